@@ -27,7 +27,7 @@ pub(crate) use self::checkpoints::catalog_of;
 use self::growth::Growths;
 use self::remote::Ask;
 pub(crate) use self::remote::OF_NODE;
-use self::waiting::{Waiting, gives, withdraws};
+use self::waiting::{Waiting, gives, lets_in, shuts_out, withdraws};
 use crate::background::Background;
 use crate::config::NodeConfig;
 use crate::core::{Core, FileOwner};
@@ -95,6 +95,8 @@ pub(crate) struct Controller {
     proposed: VecDeque<(LogIndex, Wanted)>,
     /// The last proposed change that gives somebody permissions. Until it is applied nobody knows all that a revocation has to take.
     gives_at: LogIndex,
+    /// The last proposed change that shuts somebody out. Until it is applied his requests are still let through.
+    shuts_out_at: LogIndex,
     waiting: Vec<Waiting>,
     growths: Growths,
     /// The newest view that each shard has taken.
@@ -144,6 +146,7 @@ impl Controller {
             view_is_out: false,
             proposed: VecDeque::new(),
             gives_at: LogIndex(0),
+            shuts_out_at: LogIndex(0),
             waiting: Vec::new(),
             growths: Growths::default(),
             taken: vec![0; usize::from(node.shards)],
@@ -230,7 +233,7 @@ impl Controller {
     }
 
     pub(crate) fn stepped_down(&mut self, core: &mut Core) {
-        (self.serving, self.gives_at) = (None, LogIndex(0));
+        (self.serving, self.gives_at, self.shuts_out_at) = (None, LogIndex(0), LogIndex(0));
         let unknown = Error::new(ErrorKind::OutcomeUnknown, "the controller stopped before the change was committed");
         for (_, purpose) in self.proposed.drain(..) {
             if let Wanted::Request(origin) | Wanted::ApiKey(origin, _) = purpose {
@@ -315,6 +318,12 @@ impl Controller {
             {
                 Err(Error::new(ErrorKind::Overloaded, "permissions are being given at the moment; try again soon"))
             }
+            // It may come from who is being shut out, and would be applied behind that.
+            ControllerRequest::ChangeAccess { command, .. }
+                if lets_in(&command) && self.applied.0 < self.shuts_out_at =>
+            {
+                Err(Error::new(ErrorKind::Overloaded, "access is being withdrawn at the moment; try again soon"))
+            }
             ControllerRequest::ChangeAccess { command, made } => {
                 wanted = made.map_or(wanted, |key| Wanted::ApiKey(origin, key));
                 plan::change_access(&view, command)
@@ -359,6 +368,9 @@ impl Controller {
         self.proposed.push_back((proposed.index, purpose));
         if gives(command) {
             self.gives_at = proposed.index;
+        }
+        if shuts_out(command) {
+            self.shuts_out_at = proposed.index;
         }
         Ok(())
     }

@@ -44,6 +44,19 @@ pub(super) fn gives(command: &Command) -> bool {
     }
 }
 
+/// Whether a planned change takes a credential or a permission from somebody.
+pub(super) fn shuts_out(command: &Command) -> bool {
+    match command {
+        Command::ChangeGrants { revoke, .. } => !revoke.is_empty(),
+        _ => withdraws(command),
+    }
+}
+
+/// Whether a change gives somebody a credential or a permission.
+pub(super) fn lets_in(command: &Command) -> bool {
+    gives(command) || matches!(command, Command::SetPassword { .. })
+}
+
 /// Who only asks for the newest gives up earlier.
 pub(super) fn patience_ms(origin: Origin, of_others: u64) -> u64 {
     if origin.is_look { LOOK_MS } else { of_others }
