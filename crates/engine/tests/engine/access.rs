@@ -26,12 +26,12 @@ pub(crate) fn login(user: &str, password: &str) -> proto::Auth {
     proto::Auth { credential: Some(Credential::Login(proto::Login { user: user.into(), password: password.into() })) }
 }
 
-fn create_key(node: &mut Node, c: ConnectionId, name: &str, grants: &[&str]) -> String {
+pub(crate) fn create_key(node: &mut Node, c: ConnectionId, name: &str, grants: &[&str]) -> String {
     let create = proto::CreateApiKey { name: name.into(), grants: texts(grants) };
     node.ask::<_, proto::CreateApiKeyOk>(c, &create).api_key
 }
 
-fn create_user(node: &mut Node, c: ConnectionId, name: &str, grants: &[&str]) {
+pub(crate) fn create_user(node: &mut Node, c: ConnectionId, name: &str, grants: &[&str]) {
     let create = proto::CreateUser { name: name.into(), password: "correct horse".into(), grants: texts(grants) };
     let _: proto::CreateUserOk = node.ask(c, &create);
 }
@@ -43,14 +43,14 @@ fn change(node: &mut Node, c: ConnectionId, name: &str, grant: &[&str], revoke: 
 }
 
 /// A connection of who has this key.
-fn connect_as(node: &mut Node, shard: usize, key: &str) -> ConnectionId {
+pub(crate) fn connect_as(node: &mut Node, shard: usize, key: &str) -> ConnectionId {
     let c = node.connect(shard);
     let _: proto::AuthOk = node.ask(c, &with_key(key));
     c
 }
 
 /// A node with an administrator, who is connected.
-fn guarded(shards: u16) -> (Node, ConnectionId) {
+pub(crate) fn guarded(shards: u16) -> (Node, ConnectionId) {
     let mut node = Node::new(shards);
     let c = node.connect(0);
     let key = create_key(&mut node, c, "root", EVERYTHING);

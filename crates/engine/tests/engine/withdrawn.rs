@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use lockgate_wire::{ErrorKind, proto};
 
-use crate::access::{EVERYTHING, login, texts, with_key};
+use crate::access::{EVERYTHING, connect_as, create_key, create_user, guarded, login, texts, with_key};
 use crate::newest::make_credentials;
 use crate::support::{Cluster, Rig};
 
@@ -39,6 +39,40 @@ fn whoever_was_shut_out_makes_no_key_by_way_of_a_node_that_has_not_heard_of_it()
     }
     let again = rig.cluster.ask::<_, proto::CreateApiKeyOk>(behind, connection, &create, Bytes::new());
     assert_eq!(again.unwrap_err().kind, ErrorKind::Unauthenticated);
+}
+
+#[test]
+fn whoever_is_being_shut_out_gives_himself_nothing_back() {
+    for (is_deleted, later) in [(false, ErrorKind::Forbidden), (true, ErrorKind::Unauthenticated)] {
+        let (mut node, admin) = guarded(1);
+        let key = create_key(&mut node, admin, "deputy", EVERYTHING);
+        create_user(&mut node, admin, "ann", EVERYTHING);
+        let deputy = connect_as(&mut node, 0, &key);
+        let kind = proto::PrincipalKind::ApiKey as i32;
+        let give = proto::ChangeGrants { kind, name: "deputy".into(), grant: texts(EVERYTHING), revoke: Vec::new() };
+        let take = proto::ChangeGrants { grant: Vec::new(), revoke: texts(EVERYTHING), ..give.clone() };
+        node.hold_journal = true;
+        let taken = if is_deleted {
+            node.send_and_run(admin, &proto::DeletePrincipal { kind, name: "deputy".into() }, Bytes::new())
+        } else {
+            node.send_and_run(admin, &take, Bytes::new())
+        };
+        let create = proto::CreateApiKey { name: "back-door".into(), grants: texts(EVERYTHING) };
+        let set = proto::SetPassword { user: "ann".into(), password: "battery staple".into() };
+        let asked = [
+            node.send_and_run(deputy, &give, Bytes::new()),
+            node.send_and_run(deputy, &create, Bytes::new()),
+            node.send_and_run(deputy, &set, Bytes::new()),
+        ];
+        node.release();
+        assert!(node.answer(admin, taken).unwrap().is_ok());
+        for id in asked {
+            assert_eq!(node.answer(deputy, id).unwrap().unwrap_err().kind, ErrorKind::Overloaded);
+        }
+        assert_eq!(node.try_ask::<_, proto::ChangeGrantsOk>(deputy, &give).unwrap_err().kind, later);
+        // The name is free, and others are held up no longer.
+        create_key(&mut node, admin, "back-door", &[]);
+    }
 }
 
 #[test]
