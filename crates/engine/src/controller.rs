@@ -448,7 +448,8 @@ impl Controller {
                 self.wait(core, origin, OutFrame::response(origin.request_id, &told), false);
             }
             (Some(Wanted::ProducerIds), Ok(Outcome::ProducerIds { first, count })) => {
-                self.producer_ids = first.0..first.0 + i64::from(count);
+                // 0 is refused in a batch. A block begins with it where the clock was never set.
+                self.producer_ids = first.0.max(1)..first.0 + i64::from(count);
                 self.give_producer_ids(core);
             }
             (Some(Wanted::ProducerIds), Err(error)) => {
