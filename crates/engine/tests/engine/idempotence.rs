@@ -131,6 +131,17 @@ fn a_sixth_batch_under_way_is_refused_and_may_come_again() {
 }
 
 #[test]
+fn a_producer_id_that_was_left_at_zero_is_refused_and_makes_no_duplicates() {
+    let (mut node, c, topic, _) = start();
+    for value in ["a", "b"] {
+        let error = node.publish(c, topic, 0, numbered_batch(&[value], Some(producer(0, 0, 0)))).unwrap_err();
+        assert_eq!(error.kind, ErrorKind::BadBatch);
+        assert!(error.message.contains("write -1"), "{error}");
+    }
+    assert_eq!(node.publish(c, topic, 0, numbered_batch(&["a"], None)).unwrap().base_offset, 0);
+}
+
+#[test]
 fn numbered_batches_are_taken_at_quorum_only() {
     let (mut node, c, topic, id) = start();
     let numbered = numbered_batch(&["a"], Some(producer(id, 0, 0)));
