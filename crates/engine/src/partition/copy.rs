@@ -423,7 +423,7 @@ fn take_batch(said: &copy_log_ok::Batch, payload: &mut Bytes) -> Result<StoredBa
         return Err("it ends within a batch".into());
     }
     let batch = payload.split_to(bytes);
-    let header = lockgate_wire::batch::validate(&batch, u32::MAX).map_err(|error| error.to_string())?;
+    let header = lockgate_wire::batch::check_whole(&batch).map_err(|error| error.to_string())?;
     if header.count as u32 != count {
         return Err("a batch has another number of records than is said of it".into());
     }

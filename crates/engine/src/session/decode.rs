@@ -259,8 +259,7 @@ fn publish(frame: &Frame, door: &mut Door<'_>) -> Result<Request, Error> {
     let max = topic.config.max_batch_bytes.min(door.node.topic_limits().max_batch_bytes());
     let max = u32::try_from(max).unwrap_or(u32::MAX);
     let header = validate(&frame.payload, max).map_err(|error| error.to_error())?;
-    // A field that was never filled in: all batches but the first would pass for duplicates. Not in `validate`, which copies of
-    // logs go through too.
+    // A field that was never filled in: all batches but the first would pass for duplicates.
     if header.producer_id == 0 {
         let message = "producer id 0 is nobody's; write -1 for a batch without numbers, or the id from InitProducer";
         return Err(Error::new(ErrorKind::BadBatch, message));

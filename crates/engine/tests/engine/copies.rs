@@ -449,3 +449,16 @@ fn a_catalog_that_a_leader_sent_in_vain_shows_no_damage_after_a_crash() {
     cluster.restart(away);
     check_catalog(&mut cluster, away);
 }
+
+#[test]
+fn a_log_whose_records_got_their_times_from_the_broker_is_copied_like_any_other() {
+    let mut rig = with_lost_disk(1);
+    alter(&mut rig, 0, "timestamps", "append");
+    rig.cluster.advance(1_000);
+    rig.publish(0, 0, "stamped");
+    replace_third(&mut rig);
+    rig.cluster.until(|cluster| cluster.node(2).ready > 0);
+    rig.connections[2] = rig.cluster.node(2).connect(0);
+    rig.wait_for_sync(0);
+    assert_eq!(rig.read_from(2, 0), ["first", "stamped", "last"]);
+}

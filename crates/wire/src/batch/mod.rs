@@ -26,7 +26,7 @@ pub use error::BatchError;
 pub use header::{BatchHeader, Producer, delivery_prefix, sequence_after};
 pub use record::{DecodedBatch, MIN_RECORD_BYTES, Record, RecordHeader, RecordRef, decode, find_record};
 pub use rewrite::{restamp, rewrite_append_time};
-pub use validate::{split, validate};
+pub use validate::{check_whole, split, validate};
 
 /// Bytes before the records.
 pub const HEADER_BYTES: usize = 61;

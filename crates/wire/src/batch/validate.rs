@@ -31,8 +31,9 @@ pub fn validate(bytes: &[u8], max_batch_bytes: u32) -> Result<BatchHeader, Batch
     Ok(header)
 }
 
-/// Exactly one undamaged batch with a known codec and a possible count: what holds at the door and for readers.
-pub(super) fn check_whole(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
+/// Exactly one undamaged batch with a known codec and a possible count: what holds at the door, and of every batch
+/// in a log. One that a broker has given its own time would not pass the door again.
+pub fn check_whole(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(bytes)?;
     let size = header.size();
     if bytes.len() < size {
