@@ -150,7 +150,7 @@ impl Default for ScrubSettings {
 }
 
 /// The directory of the catalog's checkpoints.
-pub(crate) const METADATA_DIRECTORY: &str = "metadata";
+pub const METADATA_DIRECTORY: &str = "metadata";
 /// The directory of the shards' journals; those of later sets have a number behind it.
 const SHARDS_DIRECTORY: &str = "shards";
 /// The directory that holds a directory for each partition.

@@ -31,7 +31,10 @@ pub mod settings;
 mod shard;
 mod turns;
 
-pub use config::{AccessSettings, ClusterSecret, Features, JournalSettings, NodeConfig, PeerSettings, ScrubSettings};
+pub use config::{
+    AccessSettings, ClusterSecret, Features, JournalSettings, METADATA_DIRECTORY, NodeConfig, PeerSettings,
+    ScrubSettings,
+};
 pub use input::Input;
 pub use latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
 pub use limits::Limits;

@@ -8,9 +8,15 @@ use lockgate_sim::{Counts, shrink};
 
 /// Seeds of every ordinary test run.
 const SEEDS: std::ops::Range<u64> = 1..21;
-/// Faults around the processes, those that strike while something is copied or on the ways to nodes, what comes when all has healed, and
+/// Faults of disks and around the processes, those that strike while something is copied or on the ways to nodes, what comes when all has healed, and
 /// what only some clusters have: each of them has to be there in some of the seeds.
-const AROUND: [&str; 10] = [
+const AROUND: [&str; 16] = [
+    "power losses",
+    "lost disks",
+    "sync errors",
+    "full disks",
+    "cuts one way",
+    "ambushes",
     "outages",
     "slow disks",
     "clock jumps",

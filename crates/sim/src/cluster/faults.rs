@@ -270,7 +270,7 @@ impl Cluster {
         if machine.runs() && !machine.disk_failed && !partitions.is_empty() {
             let directory = format!("partitions/{}", rng.pick(&partitions));
             if let Ok(Some(path)) = rot::turn_bit(&machine.disk, &directory, rng) {
-                (self.machines[node].is_hurt, self.board.is_hurt) = (true, true);
+                self.machines[node].is_hurt = true;
                 self.saw(What::DiskHurt { node: NodeId(node as u32 + 1) });
                 self.faults.count("turned bits");
                 self.tell(node, "ROT", &format!(": a bit of {path}"));

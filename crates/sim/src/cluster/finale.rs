@@ -2,7 +2,7 @@
 //! read back, all nodes stop in order, and what they have on their disks is compared. Some clusters are restarted node by node before
 //! that, and everything is read back once more.
 
-use lockgate_engine::catalog_view;
+use lockgate_engine::{METADATA_DIRECTORY, catalog_view};
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{Disk, DiskResult};
 use lockgate_storage::segment::inspect;
@@ -278,6 +278,7 @@ impl Cluster {
 
     /// What each node has of each partition, and of the catalog.
     fn compare_disks(&mut self) {
+        let mut catalogs = Vec::new();
         for node in 0..self.machines.len() {
             let id = NodeId(node as u32 + 1);
             let machine = &self.machines[node];
@@ -285,7 +286,7 @@ impl Cluster {
                 Ok(view) => {
                     self.saw(viewed(view.clone()));
                     changed_in(&view, self.now).into_iter().for_each(|what| self.saw(what));
-                    self.versions.insert(view.version);
+                    catalogs.push((view.version, read_state(&self.machines[node].disk, METADATA_DIRECTORY)));
                     view
                 }
                 Err(error) => {
@@ -297,26 +298,27 @@ impl Cluster {
             };
             for partition in self.board.partitions().into_iter().filter(is_here) {
                 let disk = &self.machines[node].disk;
-                match read_log(disk, partition).and_then(|batches| Ok((batches, read_state(disk, partition)?))) {
+                let state = read_state(disk, &directory_of(partition));
+                match read_log(disk, partition).and_then(|batches| Ok((batches, state?))) {
                     Ok((batches, state)) => self.saw(What::Stored { node: id, partition, batches, state }),
                     Err(error) => self.report("every_node_has_the_same", format!("node {id}: {error}")),
                 }
             }
         }
-        if self.versions.len() > 1 {
-            let text = format!("the nodes' catalogs are of versions {:?}", self.versions);
+        if catalogs.iter().any(|catalog| catalog.1.is_err() || *catalog != catalogs[0]) {
+            let text = format!("the nodes' catalogs have these versions and snapshots: {catalogs:?}");
             self.report("every_node_has_the_same", text);
         }
     }
 }
 
 /// A hash of what a replica remembers beside its log. An orderly stop writes that to a checkpoint.
-fn read_state(disk: &SimDisk, partition: PartitionId) -> DiskResult<u64> {
-    let newest = checkpoint::load_newest(disk, &directory_of(partition))?.checkpoint;
+fn read_state(disk: &SimDisk, directory: &str) -> DiskResult<u64> {
+    let newest = checkpoint::load_newest(disk, directory)?.checkpoint;
     Ok(fingerprint(&newest.map(|(_, chunks)| chunks.concat::<u8>()).unwrap_or_default()))
 }
 
-fn directory_of(partition: PartitionId) -> String {
+pub(super) fn directory_of(partition: PartitionId) -> String {
     format!("partitions/{partition}")
 }
 

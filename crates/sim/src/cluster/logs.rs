@@ -1,8 +1,12 @@
 //! What replicas have committed, looked at again and again while a run goes on: in the end one of several logs may have taken the others'
-//! place.
+//! place. For the same reason each removal of a log is looked at.
 
+use lockgate_engine::ClusterView;
+use lockgate_wire::NodeId;
+
+use super::finale::directory_of;
 use super::{Cluster, Happening};
-use crate::invariants::committed_logs_agree;
+use crate::invariants::{committed_logs_agree, only_the_given_up_is_removed};
 use crate::time::{MS, Time};
 
 /// How often it is looked at.
@@ -22,6 +26,26 @@ impl Cluster {
         });
         if let Some(text) = broken {
             self.report(committed_logs_agree::NAME, format!("node {}: {text}", node + 1));
+        }
+    }
+
+    pub(super) fn note_replicas(&mut self, view: &ClusterView) {
+        for assignment in view.assignments() {
+            for placed in &assignment.replicas {
+                self.first_replicas.placed(assignment.partition, placed.node, placed.replica);
+            }
+        }
+    }
+
+    /// A node begins to remove a directory.
+    pub(super) fn look_at_removal(&mut self, node: usize, path: &str) {
+        let node = NodeId(node as u32 + 1);
+        let assignment = self.catalog.assignments().find(|assignment| directory_of(assignment.partition) == path);
+        if let Some(assignment) = assignment
+            && let Some(placed) = assignment.replica_on(node)
+            && let Err(text) = self.first_replicas.check(assignment.partition, node, placed)
+        {
+            self.report(only_the_given_up_is_removed::NAME, text);
         }
     }
 }

@@ -212,8 +212,9 @@ impl Cluster {
     fn read_disk(&mut self, node: usize) -> Result<Vec<RecoveredShard>, StartError> {
         let hurt = self.rot(node);
         let recovered = self.machines[node].recover();
-        let Some(path) = hurt.filter(|_| recovered.is_err()) else { return recovered };
-        // Whoever runs it brings that back from a copy.
+        let has_lost_all = recovered.as_ref().is_err_and(|error| error.has_no_journal);
+        let Some(path) = hurt.filter(|_| has_lost_all) else { return recovered };
+        // That is as good as a lost disk, and the only damage that needs an operator. This one brings it back from a copy.
         self.faults.count("rot refused a start");
         let machine = &self.machines[node];
         let copy = machine.older.as_ref().expect("it was copied before it was hurt");
@@ -247,7 +248,7 @@ impl Cluster {
         let hurt = is_hurt.then(|| rot::hurt(&machine.disk, (&copy, older.as_ref()), &mut rng));
         machine.older = Some(copy);
         let hurt = hurt?.expect("a disk can be written to that nobody uses")?;
-        (machine.is_hurt, self.board.is_hurt) = (true, true);
+        machine.is_hurt = true;
         self.saw(What::DiskHurt { node: NodeId(node as u32 + 1) });
         self.faults.count("rot");
         self.tell(node, "ROT", &format!(": {}", hurt.what));

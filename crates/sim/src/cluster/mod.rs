@@ -21,7 +21,7 @@ mod tests;
 mod ways;
 mod work;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -31,6 +31,7 @@ use lockgate_wire::PartitionId;
 
 use crate::history::{ClientNo, Event, WORLD, What};
 use crate::invariants::committed_logs_agree::Committed;
+use crate::invariants::only_the_given_up_is_removed::FirstReplicas;
 use crate::invariants::{Judge, NOTHING_PANICS};
 use crate::oracle::{Board, Phase, founder};
 use crate::queue::Queue;
@@ -182,8 +183,7 @@ struct Cluster {
     committed: Committed,
     /// The newest catalog that some node had.
     catalog: Arc<ClusterView>,
-    /// Versions of the catalogs that the nodes have in the end.
-    versions: BTreeSet<u64>,
+    first_replicas: FirstReplicas,
     /// Of all that is not drawn by somebody of its own.
     rng: Rng,
     /// Of the faults: when and how they strike depends on nothing else, so that one can be left out and the others stay.
@@ -235,7 +235,7 @@ impl Cluster {
             rolled: 0,
             committed: Committed::default(),
             catalog: Arc::default(),
-            versions: BTreeSet::new(),
+            first_replicas: FirstReplicas::default(),
             fault_rng: rng.fork(),
             site_rng,
             occasion_rng,

@@ -56,6 +56,7 @@ impl Cluster {
                 }
                 Output::View(view) => {
                     self.saw(viewed(ClusterView::clone(&view)));
+                    self.note_replicas(&view);
                     if view.version > self.catalog.version {
                         self.catalog = view.clone();
                     }

@@ -37,9 +37,10 @@ const STRUCK_PER_MILLE: u64 = 300;
 const SLOW_WAYS: u64 = 0x6c6f_6e67_7761_7973;
 const SHUT_OUTS: u64 = 0x636c_6f73_6564;
 const ROLLING: u64 = 0x72_6f6c_6c69_6e67;
-/// The same of topics with few replicas, and of rushes with their limits.
+/// The same of topics with few replicas, of rushes with their limits, and of topics whose records get the broker's time.
 const FEW_REPLICAS: u64 = 0x66_6577;
 const RUSHES: u64 = 0x7275_7368_6573;
+const APPEND_TIMES: u64 = 0x7374_616d_7073;
 
 /// Everything that a seed fixes.
 pub(super) struct Plan {
@@ -146,6 +147,11 @@ impl Plan {
         }
         if plan.faults.rots.is_none() && plan.faults.loses_disk.is_none() {
             plan.draw_few_replicas(&mut Rng::new(seed ^ FEW_REPLICAS));
+        }
+        let mut stamps = Rng::new(seed ^ APPEND_TIMES);
+        for topic in plan.topics.iter_mut().filter(|_| stamps.per_mille(STRUCK_PER_MILLE)) {
+            topic.append_time = true;
+            topic.settings.insert("timestamps".to_owned(), "append".to_owned());
         }
         plan
     }

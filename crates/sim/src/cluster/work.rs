@@ -25,6 +25,9 @@ impl Cluster {
     }
 
     pub(super) fn start_file(&mut self, place: Place, lane: Lane, token: FileToken, op: FileOp) {
+        if let FileOp::RemoveDirectory { path } = &op {
+            self.look_at_removal(place.node, path);
+        }
         let usual = self.machines[place.node].speed.file(&op, &mut self.rng);
         let now = self.now;
         let Some(slot) = self.slot(place) else { return };

@@ -17,6 +17,7 @@ mod nobody_votes_twice;
 mod nothing_appears_twice;
 mod one_leader_per_term;
 mod one_value_per_offset;
+pub mod only_the_given_up_is_removed;
 mod only_the_old_expires;
 mod only_the_purged_goes;
 mod order_per_producer;

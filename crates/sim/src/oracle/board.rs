@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, TopicId};
+use lockgate_wire::{NodeId, Offset, PartitionId, TopicId};
 
 use super::gate::Gate;
 use super::session::Known;
@@ -68,8 +68,6 @@ pub struct Board {
     pub topics: Vec<TopicInfo>,
     /// There are several nodes: requests go to the one that leads the partition.
     pub is_cluster: bool,
-    /// A disk has lost something: whoever reads there is refused until it was taken in anew.
-    pub is_hurt: bool,
     /// With how many replicas some topics are made, by full name. The others get as many as they do by themselves.
     pub replicas: BTreeMap<String, u32>,
     /// Clients that use one partition alone, and go where it is led.
@@ -112,14 +110,6 @@ impl Board {
     /// With how many replicas this topic is made; 0: with as many as it gets by itself.
     pub fn replicas_of(&self, name: &str) -> u32 {
         self.replicas.get(name).copied().unwrap_or(0)
-    }
-
-    /// Damage refuses whoever comes to it, until a replica has taken in anew what it lost.
-    pub fn excuse(&self, error: Error) -> Error {
-        if self.is_hurt && error.kind == ErrorKind::LogDamaged {
-            return Error::new(ErrorKind::Recovering, error.message);
-        }
-        error
     }
 
     /// A topic and one of its partitions.

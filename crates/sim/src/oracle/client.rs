@@ -183,7 +183,6 @@ impl Client {
                 self.lose(environment);
             }
             Incoming::Answer { request, answer } => {
-                let answer = answer.map_err(|error| environment.board.excuse(error));
                 if let Err(error) = &answer {
                     self.look_for_leader(error, environment);
                 }

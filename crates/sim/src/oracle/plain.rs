@@ -115,7 +115,7 @@ impl Role for Plain {
         let Some(asked) = self.asked.remove(&request) else { return };
         let Asked { partition, batch, records, fault, ack, .. } = asked;
         // What one of several has may go with it: the answer is as good as none.
-        if io.board.is_cluster && ack == Ack::Leader && answer.is_ok() {
+        if io.board.is_cluster && ack == Ack::Leader && answer.is_ok() && fault.is_none() {
             return;
         }
         match answer.and_then(|frame| frame.message::<proto::PublishOk>()) {

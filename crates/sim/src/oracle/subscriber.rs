@@ -287,7 +287,7 @@ impl Subscriber {
         let Some(reading) = self.reading.take_if(|reading| reading.subscription == closed.subscription_id) else {
             return;
         };
-        let error = closed.error.clone().map(Error::from_proto).map(|error| io.board.excuse(error));
+        let error = closed.error.clone().map(Error::from_proto);
         match closed.reason() {
             proto::CloseReason::Shutdown => {}
             proto::CloseReason::OwnerMoved if io.board.is_cluster => {}

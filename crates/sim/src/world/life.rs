@@ -46,11 +46,13 @@ pub(crate) struct StartError {
     pub(crate) text: String,
     /// The disk failed or was full: nothing is wrong with what it holds.
     pub(crate) is_of_the_disk: bool,
+    /// Nothing at all is left of the first shard's journal.
+    pub(crate) has_no_journal: bool,
 }
 
 impl From<DiskError> for StartError {
     fn from(error: DiskError) -> Self {
-        Self { text: error.to_string(), is_of_the_disk: true }
+        Self { text: error.to_string(), is_of_the_disk: true, has_no_journal: false }
     }
 }
 
@@ -60,6 +62,7 @@ pub(crate) fn recover_shards(disk: &SimDisk, node: &NodeConfig) -> Result<Vec<Re
         recover(disk, node, ShardId(shard)).map_err(|error| StartError {
             text: format!("shard {shard}: {error}"),
             is_of_the_disk: error.disk().is_some(),
+            has_no_journal: error == lockgate_engine::RecoveryError::JournalMissing,
         })
     });
     recovered.collect()
@@ -146,7 +149,7 @@ impl World {
                 let with_power = self.next_crash_is_power_loss();
                 return self.crash(with_power);
             }
-            Err(StartError { text, is_of_the_disk: true }) => return self.start_is_refused(&text),
+            Err(StartError { text, is_of_the_disk: true, .. }) => return self.start_is_refused(&text),
             Err(StartError { text, .. }) => return self.report("recovery_takes_what_a_crash_leaves", text),
         };
         for (shard, recovered) in recovered.iter().enumerate() {

@@ -77,7 +77,9 @@ impl From<FollowError<DiskError>> for StartError {
     fn from(error: FollowError<DiskError>) -> Self {
         match error {
             FollowError::Remove(error) | FollowError::Switch(error) => error.into(),
-            FollowError::Move(error) => Self { text: error.to_string(), is_of_the_disk: error.disk().is_some() },
+            FollowError::Move(error) => {
+                Self { text: error.to_string(), is_of_the_disk: error.disk().is_some(), has_no_journal: false }
+            }
         }
     }
 }
