@@ -36,6 +36,10 @@ use crate::args::Global;
 use crate::command_line::{Cli, Command};
 use crate::failure::Failure;
 
+/// With thousands of partitions a shard mostly waits for memory. This one keeps what is used together close, in huge pages (decision 0054).
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let Cli { global, command } = Cli::parse();
     match run(command, &global) {

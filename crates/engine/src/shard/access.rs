@@ -346,13 +346,13 @@ impl Shard {
                 });
             }
         }
-        for (id, partition) in self.partitions.iter_mut() {
+        self.partitions.for_each(|partition| {
             partition.answer_fetches_of(&self.core, shard, changes);
             // Nothing else may bring it into the round.
             if partition.has_work(&self.core) {
-                self.dirty.insert(*id);
+                self.dirty.insert(partition.id);
             }
-        }
+        });
     }
 }
 

@@ -1,65 +1,69 @@
 //! The replicas of a shard, in the order of their ids.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::RangeFrom;
 
 use lockgate_wire::PartitionId;
+use rustc_hash::FxHashMap;
 
 use crate::partition::Partition;
 
-/// Each replica has memory of its own, so that the map stays small: with thousands of them every record is looked up several times,
-/// and what lies far apart is not in the processor's caches.
+/// Every record has its partition looked up several times, and of a tree with thousands little is in the processor's caches. So they are
+/// found by a hash, whose order nobody sees.
 #[derive(Default)]
-pub(super) struct Partitions(BTreeMap<PartitionId, Box<Partition>>);
+pub(super) struct Partitions {
+    by_id: FxHashMap<PartitionId, Box<Partition>>,
+    order: BTreeSet<PartitionId>,
+}
 
 impl Partitions {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.order.len()
     }
 
     pub(super) fn contains_key(&self, id: &PartitionId) -> bool {
-        self.0.contains_key(id)
+        self.by_id.contains_key(id)
     }
 
     pub(super) fn get(&self, id: &PartitionId) -> Option<&Partition> {
-        self.0.get(id).map(Box::as_ref)
+        self.by_id.get(id).map(Box::as_ref)
     }
 
     pub(super) fn get_mut(&mut self, id: &PartitionId) -> Option<&mut Partition> {
-        self.0.get_mut(id).map(Box::as_mut)
+        self.by_id.get_mut(id).map(Box::as_mut)
     }
 
     /// Takes the place of a replica that was there.
     pub(super) fn insert(&mut self, id: PartitionId, partition: Partition) {
-        self.0.insert(id, Box::new(partition));
+        self.order.insert(id);
+        self.by_id.insert(id, Box::new(partition));
     }
 
     pub(super) fn remove(&mut self, id: &PartitionId) -> Option<Box<Partition>> {
-        self.0.remove(id)
+        self.order.remove(id);
+        self.by_id.remove(id)
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &PartitionId> {
-        self.0.keys()
+        self.order.iter()
     }
 
     pub(super) fn values(&self) -> impl ExactSizeIterator<Item = &Partition> + Clone {
-        self.0.values().map(Box::as_ref)
-    }
-
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.0.values_mut().map(Box::as_mut)
+        self.order.iter().map(|id| &*self.by_id[id])
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&PartitionId, &Partition)> {
-        self.0.iter().map(|(id, partition)| (id, &**partition))
-    }
-
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&PartitionId, &mut Partition)> {
-        self.0.iter_mut().map(|(id, partition)| (id, &mut **partition))
+        self.keys().zip(self.values())
     }
 
     /// Those from an id on.
     pub(super) fn range(&self, ids: RangeFrom<PartitionId>) -> impl Iterator<Item = (&PartitionId, &Partition)> {
-        self.0.range(ids).map(|(id, partition)| (id, &**partition))
+        self.order.range(ids).map(|id| (id, &*self.by_id[id]))
+    }
+
+    pub(super) fn for_each(&mut self, mut act: impl FnMut(&mut Partition)) {
+        for id in &self.order {
+            act(self.by_id.get_mut(id).expect("both have the same ids"));
+        }
     }
 }

@@ -53,7 +53,7 @@ impl Shard {
             Heard::Up(node) => {
                 self.core.host.connected(node);
                 // What it was asked before there was a connection, nobody heard.
-                self.partitions.values_mut().for_each(|partition| partition.lost_source(node));
+                self.partitions.for_each(|partition| partition.lost_source(node));
                 let led = self.led_here();
                 self.tell_of_leaders(node, &led);
                 self.new_leaders.extend(self.leaders.found(node));
@@ -210,7 +210,7 @@ impl Shard {
     fn lost_peer(&mut self, node: NodeId) {
         self.core.host.disconnected(node);
         self.leaders.lost(node);
-        self.partitions.values_mut().for_each(|partition| partition.lost_source(node));
+        self.partitions.for_each(|partition| partition.lost_source(node));
         if let Some(controller) = &mut self.controller {
             controller.lost_leader(&mut self.core, node);
         }

@@ -421,9 +421,7 @@ impl Shard {
             return;
         }
         self.core.metrics.partitions_looked_after += self.partitions.len() as u64;
-        for partition in self.partitions.values_mut() {
-            partition.connections_gone(&mut self.core, &gone);
-        }
+        self.partitions.for_each(|partition| partition.connections_gone(&mut self.core, &gone));
     }
 }
 

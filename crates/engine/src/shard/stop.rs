@@ -180,7 +180,7 @@ impl Shard {
     /// `left_ms` is how long the last frames may take.
     fn end_sessions_and_journals(&mut self, left_ms: u32) {
         // Whatever is asked from now on, by a shard that is not as far, is refused before it reaches a journal.
-        self.partitions.values_mut().for_each(Partition::shut);
+        self.partitions.for_each(Partition::shut);
         self.core.host.poison();
         self.advance_groups();
         self.pass_on_replies();

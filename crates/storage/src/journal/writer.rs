@@ -6,10 +6,11 @@
 
 mod upcoming;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use lockgate_wire::{GroupId, MonoTime};
+use rustc_hash::FxHashMap;
 
 use super::external::{External, Retractable};
 use super::files::{Files, Purpose};
@@ -60,7 +61,7 @@ pub struct JournalWriter {
     salt: u32,
     epoch: u64,
     pub(super) files: Files,
-    counters_by_group: BTreeMap<GroupId, u64>,
+    counters_by_group: FxHashMap<GroupId, u64>,
     /// The next record's sequence.
     next: u64,
     /// Everything up to here is in finished writes.
@@ -112,7 +113,7 @@ impl JournalWriter {
             files: Files::new(&config, position.files, position.needed, position.gap_in),
             config,
             epoch: position.epoch,
-            counters_by_group: position.counters,
+            counters_by_group: position.counters.into_iter().collect(),
             next: position.next_sequence,
             written: recovered,
             synced: recovered,
