@@ -1,7 +1,7 @@
 //! A bounded journal with replicas in it: none of them keeps its files for good, and who cannot let go is replaced.
 
 use lockgate_engine::limits::{COPY_ANEW_MS, COPY_STALL_MS, READ_AHEAD_BYTES, RETURN_LEAD_MS};
-use lockgate_engine::recover;
+use lockgate_engine::{NodeConfig, recover, shard_of};
 use lockgate_wire::{ConnectionId, Error, PartitionId, ShardId, proto};
 
 use crate::restarts::preferred;
@@ -13,7 +13,7 @@ const EIO: i32 = 5;
 const MISSED: usize = 250;
 
 /// Publishes large records to a partition of a cluster.
-fn fill_replicated(rig: &mut Rig, by: usize, partition: u32, records: usize) {
+pub(crate) fn fill_replicated(rig: &mut Rig, by: usize, partition: u32, records: usize) {
     let leader = rig.leader(by, partition);
     let (connection, body) = (rig.connections[leader], publish(rig.topic, partition));
     for number in 0..records {
@@ -24,17 +24,23 @@ fn fill_replicated(rig: &mut Rig, by: usize, partition: u32, records: usize) {
 
 /// Three nodes with bounded journals, which have nothing of a log in memory that is in its segments, and a topic.
 fn replicated() -> Rig {
+    replicated_with(2, |_| {})
+}
+
+/// The same with so many partitions, and a change to each node's configuration.
+pub(crate) fn replicated_with(partitions: u32, change: fn(&mut NodeConfig)) -> Rig {
     let configs = (0..3).map(|number| {
         let mut config = member(number, 3, 1);
         config.journal = bounded().journal;
         config.limits.tail_bytes_per_shard = 0;
+        change(&mut config);
         config
     });
     let mut cluster = Cluster::of(configs.collect());
     cluster.until_ready();
     let connections: Vec<ConnectionId> = (0..3).map(|node| cluster.node(node).connect(0)).collect();
     let settings = [("max_batch_bytes".to_owned(), "64KiB".to_owned())].into();
-    let body = proto::CreateTopic { name: "orders".into(), partitions: 2, settings, ..Default::default() };
+    let body = proto::CreateTopic { name: "orders".into(), partitions, settings, ..Default::default() };
     let made: proto::CreateTopicOk = cluster.ask(0, connections[0], &body, bytes::Bytes::new()).unwrap();
     Rig { cluster, connections, topic: made.topic_id }
 }
@@ -337,4 +343,43 @@ fn no_replica_is_given_up_for_the_bound_of_a_journal_that_has_nothing_of_it() {
     rig.wait_for_sync(leader);
     let logs = &rig.cluster.node(hurt).logs;
     assert!(!logs.iter().any(|line| line.contains("begins anew here")), "{logs:#?}");
+}
+
+/// Found by seed 16 of clusters.
+#[test]
+fn a_deleted_topic_does_not_begin_again_by_an_older_catalog_when_the_journal_has_let_go_of_its_removal() {
+    const PARTITIONS: u32 = 8;
+    let on_second_shard = |topic: u64| {
+        let mut ids = (0..PARTITIONS).map(|partition| PartitionId { topic: topic.into(), partition });
+        ids.find(|id| shard_of(*id, 2) == ShardId(1)).expect("there are several")
+    };
+    let mut rig = replicated_with(PARTITIONS, |config| config.shards = 2);
+    let settings = [("max_batch_bytes".to_owned(), "64KiB".to_owned())].into();
+    let create = proto::CreateTopic { name: "gone".into(), partitions: PARTITIONS, settings, ..Default::default() };
+    let made: proto::CreateTopicOk = rig.cluster.ask(0, rig.connections[0], &create, bytes::Bytes::new()).unwrap();
+    let directory = format!("partitions/{}/", on_second_shard(made.topic_id));
+    rig.cluster.advance(2_000);
+    // The next start knows the catalog up to here.
+    rig.cluster.stop(2);
+    rig.restart(2);
+    rig.cluster.advance(2_000);
+    assert!(!rig.cluster.node(2).disk.files(&directory).is_empty());
+    let known = rig.cluster.node(2).metrics(0).view_version;
+    let delete = proto::DeleteTopic { name: "gone".into() };
+    let _: proto::DeleteTopicOk = rig.cluster.ask(0, rig.connections[0], &delete, bytes::Bytes::new()).unwrap();
+    rig.cluster.until(|cluster| cluster.node(2).disk.files(&directory).is_empty());
+
+    // The catalog's journal stays as it is, while the other one lets go of every file that it has now.
+    rig.cluster.node(2).hold_journal_of = Some(0);
+    let busy = on_second_shard(rig.topic).partition;
+    fill_replicated(&mut rig, 0, busy, 200);
+    assert!(rig.cluster.node(2).metrics(1).journal.files_freed >= FILES);
+    rig.cluster.kill(2);
+    [0, 1].into_iter().for_each(|other| rig.cluster.cut(2, other));
+    rig.cluster.restart(2);
+    rig.cluster.advance(1_000);
+    let node = rig.cluster.node(2);
+    assert!((1..=known).contains(&node.metrics(1).view_version), "its catalog has the topic");
+    let begun = node.disk.files(&directory);
+    assert!(begun.is_empty(), "{begun:?}");
 }

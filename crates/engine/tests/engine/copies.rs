@@ -255,6 +255,34 @@ fn a_node_that_took_nothing_for_a_while_hears_who_came_to_lead_meanwhile() {
     assert!(leaders.contains(&node), "{leaders:?}");
 }
 
+/// Found by seed 130667844839 of clusters.
+#[test]
+fn a_new_replica_that_dies_between_its_copy_and_the_snapshot_does_not_go_by_the_first_members() {
+    const VALUES: usize = 20;
+    let (mut rig, leader, away) = with_one_away(reading_from_disks(), VALUES);
+    rig.replace(leader, away);
+    copy_pieces(&mut rig, leader, away, 1);
+    rig.cluster.node(away).hold_upkeep = true;
+    rig.cluster.node(leader).release();
+    rig.cluster.until(|cluster| {
+        cluster.node(away).release_upkeep();
+        !cluster.node(away).disk.files("-0/state.").is_empty()
+    });
+    // All of it is written down, and the leader never hears of that.
+    rig.cluster.cut(leader, away);
+    rig.cluster.node(away).release();
+    rig.cluster.advance(1_000);
+    rig.cluster.kill(away);
+    rig.cluster.heal();
+    rig.restart(away);
+    rig.wait_for_sync(leader);
+    let logs = &rig.cluster.node(away).logs;
+    let says = |words: &str| logs.iter().any(|line| line.contains(words));
+    assert!(says("they are copied"), "it lags until a snapshot says who takes part: {logs:#?}");
+    assert!(!says("begins anew here, as replica"), "{logs:#?}");
+    check(&mut rig, away, |_| 0..VALUES);
+}
+
 /// An old leader has entries that nobody confirmed where the others have what they committed since. It has copied that, and dies before its
 /// journal knows.
 fn copied_over_unconfirmed(values: usize) -> (Rig, usize) {

@@ -146,3 +146,24 @@ fn who_lost_its_disk_gives_no_second_vote_in_the_term_in_which_it_voted() {
     rig.restart(new);
     assert_eq!(rig.read(new, 0), ["first", "second"]);
 }
+
+/// Found by seed 567 of clusters.
+#[test]
+fn the_next_leader_gives_a_new_replica_its_vote_though_nobody_writes_to_the_partition() {
+    for ms in (0..2_000).step_by(250) {
+        println!("after {ms} ms");
+        let mut rig = Rig::new(Cluster::new(3, 1), 1);
+        let leader = rig.leader(0, 0);
+        let [lost, other] = [1, 2].map(|step| (leader + step) % 3);
+        rig.cluster.kill(lost);
+        rig.replace(leader, lost);
+        rig.restart(lost);
+        rig.cluster.advance(ms);
+        // Whoever leads next has just had a look at the partition, as a follower.
+        [leader, other].into_iter().for_each(|node| rig.cluster.kill(node));
+        [leader, other].into_iter().for_each(|node| rig.cluster.restart(node));
+        rig.cluster.advance(5_000);
+        rig.connections[leader] = rig.cluster.node(leader).connect(0);
+        rig.wait_for_sync(leader);
+    }
+}

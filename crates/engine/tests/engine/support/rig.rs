@@ -46,6 +46,15 @@ impl Rig {
         self.connections[node] = self.cluster.node(node).connect(0);
     }
 
+    /// A node that is down loses its disk, and another one is told that it is to be replaced. It stays down.
+    pub fn replace(&mut self, by: usize, lost: usize) {
+        self.cluster.wipe(lost);
+        // Until the others have noticed that it is gone.
+        self.cluster.advance(5_000);
+        let replace = proto::ReplaceNode { node_id: lost as u32 + 1 };
+        let _: proto::ReplaceNodeOk = self.cluster.ask(by, self.connections[by], &replace, Bytes::new()).unwrap();
+    }
+
     /// All that there is of a partition.
     pub fn read(&mut self, by: usize, partition: u32) -> Vec<String> {
         self.read_records(by, partition).into_iter().map(|(_, value)| value).collect()
