@@ -6,6 +6,7 @@ use lockgate_engine::{Input, ScrubSettings};
 use lockgate_wire::proto;
 use lockgate_wire::replication::{Envelope, Message};
 
+use crate::bounded_replicas::{fill_replicated, replicated_with};
 use crate::support::{Cluster, FaultyDisk, Rig, member};
 
 const BLOCK_BYTES: usize = 4096;
@@ -36,6 +37,9 @@ const STALE_BLOCK_OF_FRAMES: Damage = |file, at| {
     let end = file.len().min(begin.next_multiple_of(BLOCK_BYTES));
     file[begin..end].fill(0);
 };
+/// The same in a journal, of which the block has an older write with checksums that are right: the one behind the file's header.
+const STALE_BLOCK_OF_A_WRITE: Damage =
+    |file, at| file.copy_within(BLOCK_BYTES..2 * BLOCK_BYTES, at / BLOCK_BYTES * BLOCK_BYTES);
 
 /// Three nodes that find damage soon, with sealed segments; the third one has a checkpoint too.
 fn filled() -> Rig {
@@ -188,6 +192,52 @@ fn a_stale_block_in_a_checkpoint_is_mended_and_no_record_is_lost() {
 #[test]
 fn a_stale_block_in_the_catalog_is_mended_and_no_record_is_lost() {
     repairs_itself(CATALOG, STALE_BLOCK);
+}
+
+#[test]
+fn a_stale_block_with_an_older_write_in_a_journal_is_mended_and_no_record_is_lost() {
+    repairs_itself(JOURNAL, STALE_BLOCK_OF_A_WRITE);
+}
+
+/// The first segment of a follower is damaged, which its journal cannot put back: it gets every record from the others.
+fn repairs_a_sealed_segment(damage: Damage) {
+    const RECORDS: usize = 200;
+    let mut rig = replicated_with(1, |config| {
+        config.scrub = ScrubSettings { bytes_per_second: 8 << 20, every_ms: 1_000 };
+        config.limits.seal_after_ms = 100;
+    });
+    let set = [("segment_bytes".to_owned(), "1MiB".to_owned())].into();
+    let alter = proto::AlterTopic { name: "orders".into(), set, ..Default::default() };
+    let _: proto::AlterTopicOk = rig.cluster.ask(0, rig.connections[0], &alter, bytes::Bytes::new()).unwrap();
+    fill_replicated(&mut rig, 0, 0, RECORDS);
+    rig.cluster.advance(3_000);
+    let leader = rig.leader(0, 0);
+    let hurt = (leader + 1) % 3;
+    assert!(rig.cluster.node(hurt).metrics(0).journal.files_freed > 5, "more than a segment has");
+    rig.cluster.kill(hurt);
+    let (disk, _) = rig.cluster.down(hurt);
+    let path = disk.files(INDEX).first().expect("a sealed segment").replace(INDEX, SEGMENT);
+    let mut bytes = disk.memory.file(&path).unwrap();
+    let middle = bytes.len() / 2;
+    damage(&mut bytes, middle);
+    disk.memory.set_file(&path, bytes);
+    rig.restart(hurt);
+
+    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for_sync(leader);
+    let records = rig.read_from(hurt, 0);
+    let expected = (0..RECORDS).map(|number| number.to_string()).chain(["last".into()]);
+    assert!(records.iter().map(|value| value.trim_end_matches('.')).eq(expected), "{} records", records.len());
+}
+
+#[test]
+fn a_truncation_of_a_sealed_segment_is_mended_and_no_record_is_lost() {
+    repairs_a_sealed_segment(TRUNCATION);
+}
+
+#[test]
+fn a_stale_block_in_a_sealed_segment_is_mended_and_no_record_is_lost() {
+    repairs_a_sealed_segment(STALE_BLOCK);
 }
 
 #[test]
