@@ -167,3 +167,28 @@ fn each_partition_of_a_new_topic_is_led_by_the_first_of_its_nodes() {
     let told: proto::DescribeTopicOk = rig.cluster.ask(0, rig.connections[0], &describe, Bytes::new()).unwrap();
     assert!(told.partitions.iter().all(|partition| partition.leader_node == partition.replica_nodes[0]), "{told:?}");
 }
+
+#[test]
+fn the_replicas_of_each_partition_are_in_different_zones() {
+    const ZONES: [&str; 4] = ["a", "a", "b", "c"];
+    let configs = ZONES.into_iter().enumerate().map(|(number, zone)| {
+        let mut config = member(number, ZONES.len(), 1);
+        config.peers.as_mut().expect("it has others").zone = zone.into();
+        config
+    });
+    let mut cluster = Cluster::of(configs.collect());
+    cluster.until_ready();
+    // Until all have said where they are.
+    cluster.advance(2_000);
+    let mut rig = Rig::with_replicas(cluster, 24, 3);
+    rig.wait_for_sync(0);
+    let describe = proto::DescribeTopic { name: "orders".into() };
+    let told: proto::DescribeTopicOk = rig.cluster.ask(0, rig.connections[0], &describe, Bytes::new()).unwrap();
+    for partition in &told.partitions {
+        let mut zones: Vec<&str> = partition.replica_nodes.iter().map(|node| ZONES[*node as usize - 1]).collect();
+        zones.sort_unstable();
+        assert_eq!(zones, ["a", "b", "c"], "{partition:?}");
+    }
+    let is_used = |node: u32| told.partitions.iter().any(|partition| partition.replica_nodes.contains(&node));
+    assert!((1..=4).all(is_used), "{told:?}");
+}
