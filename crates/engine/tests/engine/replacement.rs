@@ -119,6 +119,46 @@ fn when_the_leader_dies_while_a_lost_node_is_replaced_nothing_acknowledged_is_lo
 }
 
 #[test]
+fn everything_acknowledged_survives_the_death_of_the_leader_also_while_a_node_is_being_removed() {
+    // The leader makes a change each second: the old replica leaves, then the new one is called.
+    for ms in (0..3_000).step_by(500) {
+        println!("after {ms} ms");
+        let mut rig = Rig::with_replicas(Cluster::new(5, 1), 1, 5);
+        rig.connections = (0..5).map(|node| rig.cluster.node(node).connect(0)).collect();
+        rig.publish(0, 0, "before");
+        let leader = rig.leader(0, 0);
+        let [lost, by, other] = [1, 2, 3].map(|step| (leader + step) % 5);
+        let (connection, describe) = (rig.connections[by], proto::DescribeTopic { name: "orders".into() });
+        let described = |cluster: &mut Cluster| {
+            let mut told: proto::DescribeTopicOk = cluster.ask(by, connection, &describe, bytes::Bytes::new()).unwrap();
+            told.partitions.remove(0)
+        };
+        let generation = described(&mut rig.cluster).generation;
+        rig.cluster.kill(lost);
+        rig.replace(leader, lost);
+        rig.cluster.until(|cluster| described(cluster).generation > generation);
+        rig.cluster.advance(ms);
+        rig.publish(by, 0, "during");
+        let told = described(&mut rig.cluster);
+        assert_eq!(told.leader_node, leader as u32 + 1);
+        assert!(!told.in_sync_nodes.contains(&(lost as u32 + 1)), "its place is given away, and not taken yet");
+
+        // It never comes back.
+        rig.cluster.kill(leader);
+        rig.cluster.advance(2_000);
+        assert_eq!(rig.read(by, 0), ["before", "during"]);
+        rig.restart(lost);
+        rig.cluster.until(|cluster| described(cluster).in_sync_nodes.contains(&(lost as u32 + 1)));
+        // From now on there is no majority without the new replica.
+        rig.cluster.advance(10_000);
+        rig.cluster.kill(other);
+        rig.cluster.advance(2_000);
+        rig.publish(by, 0, "after");
+        assert_eq!(rig.read(by, 0), ["before", "during", "after"]);
+    }
+}
+
+#[test]
 fn a_replica_that_lags_and_is_needed_for_the_majority_gets_what_it_lacks() {
     let mut rig = Rig::new(Cluster::new(3, 1), 1);
     let leader = rig.cluster.leader(0, rig.connections[0], "orders", 0);
