@@ -193,6 +193,40 @@ fn a_replica_that_copied_more_than_the_next_leader_has_applied_goes_on_with_that
     assert!(records.iter().map(|value| &value[..3]).eq((0..VALUES + 2).map(|number| format!("{number:03}"))));
 }
 
+#[test]
+fn a_reader_above_a_new_leaders_commit_mark_is_not_told_that_it_is_out_of_range() {
+    let mut rig = Rig::new(Cluster::new(3, 1), 1);
+    let leader = rig.leader(0, 0);
+    let others = [1, 2].map(|step| (leader + step) % 3);
+    // The others have both, and would hear with the next heartbeat that the second one is committed.
+    ["a", "b"].into_iter().for_each(|value| rig.publish(leader, 0, value));
+    rig.cluster.kill(leader);
+    let fetch = proto::Fetch { topic_id: rig.topic, partition: 0, offset: 2, max_bytes: 1 << 20, max_wait_ms: 0 };
+    let mut asked = Vec::new();
+    // Both are asked at every step of the election, also between its end and the commit of the winner's first entry.
+    rig.cluster.until(|cluster| {
+        for node in others {
+            asked.push((node, cluster.node(node).send_and_run(rig.connections[node], &fetch, Bytes::new())));
+        }
+        let is_served = others.into_iter().any(|node| cluster.node(node).metrics(0).partitions_serving == 1);
+        for node in others {
+            cluster.release_links(node);
+            cluster.hold_links(node);
+        }
+        is_served
+    });
+    others.into_iter().for_each(|node| rig.cluster.release_links(node));
+    rig.cluster.advance(1_000);
+    for (node, id) in asked {
+        if let Err(error) = rig.cluster.node(node).answer(rig.connections[node], id).expect("it is answered") {
+            assert!(matches!(error.kind, ErrorKind::LeaderUnknown | ErrorKind::NotLeader), "{error}");
+        }
+    }
+    rig.publish(others[0], 0, "c");
+    let next = rig.leader(others[0], 0);
+    assert_eq!(rig.cluster.node(next).read_all(rig.connections[next], rig.topic, 0, 2), [(2, "c".to_owned())]);
+}
+
 /// A leader that stood still and has not heard yet that another one took its place, and two records of a producer. Gives both.
 fn replaced_unawares() -> (Rig, usize, usize) {
     let mut rig = Rig::new(Cluster::new(3, 1), 1);

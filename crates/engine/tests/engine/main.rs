@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod access;
+mod assignments;
 mod bounded_replicas;
 mod cluster;
 mod copies;
