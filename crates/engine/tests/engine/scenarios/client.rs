@@ -9,7 +9,7 @@ use lockgate_wire::{ConnectionId, ProducerId, proto};
 
 use super::told::{ended, told};
 use super::{Line, Story};
-use crate::support::{numbered_batch, publish, subscribe};
+use crate::support::{numbered_batch, publish_at, subscribe};
 
 impl Story {
     pub(super) fn client(&mut self, c: ConnectionId, line: &Line, expected: Option<&str>) {
@@ -25,8 +25,15 @@ impl Story {
                 });
                 let value = line.values()[0];
                 let value = value.to_owned() + &".".repeat(line.option("size", 0_usize).saturating_sub(value.len()));
-                let body =
-                    proto::Publish { partitioning_version: line.option("version", 1), ..publish(topic, partition) };
+                let ack = match line.options.get("ack").copied() {
+                    None => proto::Ack::Quorum,
+                    Some("leader") => proto::Ack::Leader,
+                    Some(other) => panic!("{other} is no level"),
+                };
+                let body = proto::Publish {
+                    partitioning_version: line.option("version", 1),
+                    ..publish_at(topic, partition, ack)
+                };
                 self.node().send_and_run(c, &body, numbered_batch(&[&value], producer));
             }
             ["subscribe", id, place] => {

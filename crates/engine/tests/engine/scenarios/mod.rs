@@ -97,7 +97,7 @@ impl Story {
                 self.cluster.until_ready();
             }
             "leads" => {}
-            "cut" | "heal" | "dies" | "starts" | "repaired" | "mishears" | "asks" => self.fate(&line),
+            "cut" | "is" | "won" | "heal" | "dies" | "starts" | "repaired" | "mishears" | "asks" => self.fate(&line),
             "connect" => self.connect(&line, expected),
             "topic" => self.create_topic(&line),
             "hold" => match line.words[1] {
@@ -268,7 +268,7 @@ fn every_story_goes_as_it_is_written() {
     let files = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let mut files: Vec<_> = files.filter(|path| path.extension().is_some_and(|extension| extension == "txt")).collect();
     files.sort();
-    assert!(files.len() >= 63);
+    assert!(files.len() >= 70);
     for file in files {
         let name = file.file_name().unwrap().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&file).unwrap();

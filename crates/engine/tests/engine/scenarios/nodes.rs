@@ -1,7 +1,7 @@
 //! What becomes of the nodes of a story, and of the network between them.
 
 use lockgate_engine::{Scope, repair};
-use lockgate_wire::replication::{Envelope, Message};
+use lockgate_wire::replication::{Envelope, LogEntry, Message};
 use lockgate_wire::{GroupId, ReplicaId, ShardId, proto};
 
 use super::{Line, Story};
@@ -48,6 +48,11 @@ impl Story {
         match line.words[..] {
             ["cut"] => (0..self.cluster.nodes.len()).for_each(|other| self.cluster.cut(self.at, other)),
             ["cut", "from", other] => self.cluster.cut(self.at, self.names[other]),
+            ["cut", "behind", what, "to", other] => {
+                self.cluster.cut_behind = Some((self.at, self.names[other], message(what)))
+            }
+            ["is", "cut"] => self.cluster.until(|cluster| cluster.cut_behind.is_none()),
+            ["won", "nothing"] => assert_eq!(self.node().metrics(0).elections_won, 0, "elections since its start"),
             ["heal"] => self.cluster.heal(),
             ["dies"] => {
                 self.cluster.kill(self.at);
@@ -79,6 +84,24 @@ impl Story {
     pub(super) fn with_names(&self, text: String) -> String {
         let named = |text: String, (name, at): (&String, &usize)| text.replace(&format!("n{}:7400", at + 1), name);
         self.names.iter().fold(text, named)
+    }
+}
+
+/// What knows a partition's message by its word in a story.
+fn message(word: &str) -> fn(&mut Envelope) -> bool {
+    match word {
+        "entries" => |envelope| !entries(envelope).is_empty(),
+        "change" => |envelope| entries(envelope).iter().any(|entry| entry.is_configuration),
+        "snapshot" => |envelope| envelope.group != GroupId(0) && matches!(envelope.message, Message::Snapshot { .. }),
+        _ => panic!("{word} is no message"),
+    }
+}
+
+/// What a message brings for a partition's log.
+fn entries(envelope: &Envelope) -> &[LogEntry] {
+    match &envelope.message {
+        Message::Append { entries, .. } if envelope.group != GroupId(0) => entries,
+        _ => &[],
     }
 }
 

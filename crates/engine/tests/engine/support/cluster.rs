@@ -45,6 +45,8 @@ pub struct Cluster {
     late: BTreeMap<usize, Vec<Wish>>,
     /// A message from one node to another, or to any, is changed on its way.
     change: Option<(usize, Option<usize>, Change)>,
+    /// A node is cut off from all others once a message that is meant has got from it to this other one.
+    pub cut_behind: Option<(usize, usize, Change)>,
     /// A node whose wall clock is ahead of the others', by so many milliseconds.
     pub wrong_clock: Option<(usize, i64)>,
     /// A node to which nobody can open a connection. It can to others, and is answered.
@@ -100,6 +102,7 @@ impl Cluster {
             torn: BTreeSet::new(),
             late: BTreeMap::new(),
             change: None,
+            cut_behind: None,
             wrong_clock: None,
             closed: None,
         }
@@ -162,7 +165,13 @@ impl Cluster {
                 let mut frame = Frame::decode(&mut bytes.into(), u32::MAX).unwrap().expect("a whole frame");
                 let is_way = |from: usize, to: Option<usize>| from == number && to.is_none_or(|to| to == other);
                 self.change.take_if(|(from, to, change)| is_way(*from, *to) && change_one(&mut frame, *change));
+                let last = self
+                    .cut_behind
+                    .take_if(|(from, to, meant)| is_way(*from, Some(*to)) && change_one(&mut frame, *meant));
                 node.input(shard, Input::FrameReceived { connection: ConnectionId(id), frame });
+                if last.is_some() {
+                    (0..self.nodes.len()).for_each(|other| self.cut(number, other));
+                }
             }
             Wish::Close { connection } => self.break_off(connection),
         }
