@@ -89,13 +89,32 @@ impl Wire {
         }
     }
 
+    /// The topic's only partition, as a host describes it that is not `out`.
+    fn partition(&self, out: Option<usize>) -> serde_json::Value {
+        let asked: Vec<String> =
+            (1..=HOSTS).filter(|host| Some(*host) != out).map(|host| format!("10.0.0.{host}:7400")).collect();
+        let mut describe = self.lockgate(0, &["topic", "describe", "t", "--json"]);
+        let told = succeeded(describe.env("LOCKGATE_SERVER", asked.join(",")).output().unwrap());
+        let told: serde_json::Value = serde_json::from_str(&told).unwrap();
+        told["partitions"][0].clone()
+    }
+
+    /// Waits until more lines are committed than now, or all, by a host that is not `out`.
+    fn goes_on_without(&self, out: usize) {
+        self.leader(Some(out));
+        let mut before = None;
+        wait_until("publishes go on", || {
+            let told = self.partition(Some(out));
+            let end = told["leader"].as_u64().and(told["high_watermark"].as_u64());
+            end.is_some_and(|end| end > *before.get_or_insert(end) || end == LINES as u64)
+        });
+    }
+
     /// The host that leads the topic's only partition, once one does that is not `out`.
     fn leader(&self, out: Option<usize>) -> usize {
         let mut leader = None;
         wait_until("another host leads", || {
-            let told = self.run(&["topic", "describe", "t", "--json"]);
-            let told: serde_json::Value = serde_json::from_str(&told).unwrap();
-            leader = told["partitions"][0]["leader"].as_u64().map(|node| node as usize);
+            leader = self.partition(out)["leader"].as_u64().map(|node| node as usize);
             leader.is_some() && leader != out
         });
         leader.unwrap()
@@ -159,6 +178,7 @@ fn hosts_that_vanish_from_the_network_are_heard_by_nobody_or_late_cost_time_and_
     let own = wire.namespace(second);
     routes.iter().for_each(|route| wire.ip(&format!("-n {own} route add blackhole {route}")));
     std::thread::sleep(CUT);
+    wire.goes_on_without(second);
     routes.iter().for_each(|route| wire.ip(&format!("-n {own} route del blackhole {route}")));
 
     // Whoever leads now has more to say than gets through.
