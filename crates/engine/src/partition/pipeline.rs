@@ -77,6 +77,10 @@ impl Pipeline {
         !self.waiting.is_empty()
     }
 
+    pub(crate) fn has_proposed(&self) -> bool {
+        !self.proposed.is_empty()
+    }
+
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }

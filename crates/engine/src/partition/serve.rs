@@ -158,10 +158,11 @@ impl Partition {
         }
     }
 
-    /// Whether publishes wait that are not proposed before the journal's write under way has ended: they are few.
+    /// Whether publishes wait that are not proposed before the journal's write under way has ended: they are few, and more may come to
+    /// share their entry. As in Nagle's algorithm (RFC 896) only behind others: where a publish comes alone, it is proposed while the device works.
     pub(crate) fn waits_for_journal(&self, core: &Core) -> bool {
         let is_little = self.pipeline.waiting_bytes() < SHARED_ENTRY_BYTES;
-        self.pipeline.has_waiting() && is_little && core.is_writing(self.journal())
+        self.pipeline.has_waiting() && self.pipeline.has_proposed() && is_little && core.is_writing(self.journal())
     }
 
     /// Proposes what waits, as far as there is room for it.

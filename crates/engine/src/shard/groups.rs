@@ -88,11 +88,13 @@ impl Shard {
     /// wait for it. Only what may be written ahead of the journal does, as its place is behind all that is applied.
     pub(super) fn write_before_applying(&mut self) {
         self.drain_groups();
-        for kind in JOURNALS {
-            let pending = self.core.journals.get(kind).pending_bytes() as u64;
-            if (1..self.core.node.journal.external_min_bytes).contains(&pending) {
-                self.start_write(kind);
-            }
+        JOURNALS.into_iter().for_each(|kind| self.start_small_write(kind));
+    }
+
+    fn start_small_write(&mut self, kind: JournalKind) {
+        let pending = self.core.journals.get(kind).pending_bytes() as u64;
+        if (1..self.core.node.journal.external_min_bytes).contains(&pending) {
+            self.start_write(kind);
         }
     }
 
@@ -249,6 +251,10 @@ impl Shard {
                 self.core.host.persisted(kind, up_to);
                 if kind == JournalKind::Buffered {
                     self.buffered_sync.written(self.next_sync());
+                }
+                // Nothing has waited to be proposed, so the next write is complete.
+                if self.publishing.is_empty() {
+                    self.start_small_write(kind);
                 }
             }
             Err(_) => self.poisoned(),

@@ -330,3 +330,18 @@ fn the_time_from_a_publish_to_its_answer_and_to_its_delivery_is_counted_by_level
     assert_eq!((metrics.publish_leader.count(), metrics.publish_leader.sum_us), (1, 20_000));
     assert_eq!((metrics.delivery.count(), metrics.delivery.sum_us), (3, 73_000), "whole milliseconds, begun ones too");
 }
+
+#[test]
+fn while_the_journal_writes_a_partitions_first_publish_is_proposed_and_those_behind_it_wait_to_share_an_entry() {
+    let mut node = Node::new(1);
+    let c = node.connect(0);
+    let topic = node.create_topic(c, "orders", 2, &[]);
+    let before = node.metrics(0);
+    node.hold_journal = true;
+    let ids = [0, 1, 1, 1, 1].map(|partition| node.send_and_run(c, &publish(topic, partition), batch(&["a"])));
+    node.release();
+    assert!(ids.into_iter().all(|id| node.answer(c, id).unwrap().is_ok()));
+    let after = node.metrics(0);
+    assert_eq!(after.entries_applied - before.entries_applied, 3);
+    assert_eq!(after.journal.writes - before.journal.writes, 2, "who has waited misses no write");
+}
