@@ -256,6 +256,8 @@ impl<D: Driver> ShardLoop<D> {
         self.metrics.rounds += 1;
         self.has_worked = !self.inbox.is_empty();
         self.take_messages(now);
+        // A journal's next write does not wait until the sockets are read.
+        self.carry_out(now.mono);
         let mut handler = EngineHandler {
             shard: &mut self.shard,
             now,
