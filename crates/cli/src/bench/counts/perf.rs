@@ -1,6 +1,5 @@
 //! What `perf` counts of another process while something is done.
 
-use std::fs;
 use std::io::{self, Read, Write};
 use std::process::{Command, Stdio};
 
@@ -10,24 +9,20 @@ use crate::failure::Failure;
 pub(super) const SYSTEM_CALLS: &str = "raw_syscalls:sys_enter";
 /// Every call of one of [`FUNCTIONS`].
 pub(super) const ALLOCATIONS: &str = "lockgate_bench:*";
-/// The C library's functions by which memory is had.
-const FUNCTIONS: [&str; 5] = ["malloc", "calloc", "realloc", "posix_memalign", "aligned_alloc"];
+/// The allocator's functions by which memory is had.
+const FUNCTIONS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
 
 /// The kernel's probes at the functions that allocate; gone when dropped.
 pub(super) struct Probes(());
 
 impl Probes {
-    /// Sets them in the C library that this binary uses, as its brokers do.
+    /// Sets them in this binary, which is that of its brokers too.
     pub(super) fn begin() -> Result<Self, Failure> {
-        let maps = fs::read_to_string("/proc/self/maps").map_err(Failure::io("/proc/self/maps cannot be read"))?;
-        let Some(library) = c_library(&maps) else {
-            let what = "this binary has the C library within it, where its allocations cannot be counted; use one that is linked to it";
-            return Err(Failure::Usage(what.into()));
-        };
+        let binary = std::env::current_exe().map_err(Failure::io("this binary cannot be found"))?;
         // Of a run that was killed.
         remove();
         let probes = FUNCTIONS.map(|name| format!("--add=lockgate_bench:{name}={name}"));
-        let added = Command::new("perf").args(["probe", "--quiet", "--exec", library]).args(probes).output();
+        let added = Command::new("perf").args(["probe", "--quiet", "--exec"]).arg(binary).args(probes).output();
         let added = added.map_err(Failure::io("perf, which counts, cannot be started"))?;
         let probes = Self(());
         if !added.status.success() {
@@ -90,12 +85,6 @@ fn refused(told: &[u8]) -> Failure {
     Failure::Incomplete { what, unknown: false }
 }
 
-/// The file of the C library among a process's mappings.
-fn c_library(maps: &str) -> Option<&str> {
-    let files = maps.lines().filter_map(|line| line.split_once('/').map(|(before, _)| &line[before.len()..]));
-    files.into_iter().find(|file| file.rsplit('/').next().is_some_and(|name| name.starts_with("libc.so")))
-}
-
 /// All counts together; `None` if there is none, or one that could not be had.
 fn sum(told: &str) -> Option<f64> {
     let counts = told.lines().filter_map(|line| line.split_once(";")).map(|(count, _)| match count {
@@ -118,13 +107,5 @@ mod tests {
         assert_eq!(sum("<not counted>;;raw_syscalls:sys_enter;0;100.00;;\n"), Some(0.0));
         assert_eq!(sum(&format!("{told}<not supported>;;lockgate_bench:realloc;0;100.00;;\n")), None);
         assert_eq!(sum("event syntax error: 'raw_syscalls:sys_enter'\n"), None);
-    }
-
-    #[test]
-    fn the_c_library_is_found_among_the_mappings() {
-        let maps = "5581-5590 r--p 00000000 fe:00 12  /usr/bin/lockgate\n7f01-7f02 rw-p 00000000 00:00 0 \n\
-                    7f29-7f2b r--p 00000000 fe:00 3405  /usr/lib/x86_64-linux-gnu/libc.so.6\n";
-        assert_eq!(c_library(maps), Some("/usr/lib/x86_64-linux-gnu/libc.so.6"));
-        assert_eq!(c_library("5581-5590 r--p 00000000 fe:00 12  /usr/bin/lockgate\n"), None);
     }
 }

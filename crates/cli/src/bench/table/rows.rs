@@ -18,8 +18,9 @@ use crate::scrape::Metrics;
 /// Records of 1 KiB that are a batch of 64 KiB.
 const BATCH_RECORDS: u32 = 63;
 const BATCH_BYTES: usize = 64 * 1024;
-/// How much longer than others many partitions get until they are measured: they make their files first.
-const SETTLING: u64 = 5;
+/// How much longer than others many partitions get until they are measured: they make their files first, and the journal its own. From then on
+/// it uses these again, for which partitions are written down all the time.
+const SETTLING: u64 = 15;
 const EXTERNAL_BYTES: &str = "lockgate_journal_external_bytes_total";
 /// How names of segment files end.
 const SEGMENTS: &str = "log";
