@@ -46,7 +46,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// What searches found once, and what was wrong. Clients, faults and topics were added since: these seeds have the nodes and partitions that
 /// they had, and other runs.
-const FOUND: [(u64, &str); 13] = [
+const FOUND: [(u64, &str); 14] = [
     (
         16,
         "a deleted topic's partition began again by an older catalog, as the journal had let go of the record that it was removed",
@@ -63,6 +63,7 @@ const FOUND: [(u64, &str); 13] = [
     (114235187170, "a journal had lost the replica that took another one's place, and the node took it for that one"),
     (130667844839, "a replica that had copied its log and ended then went by the members with which the group began"),
     (146209970923, "a deleted topic's files were gone before the journal said so, and the next start missed them"),
+    (164558128318, "a journal was full for a lost replica, and had no room for the catalog's word of who replaces it"),
 ];
 
 #[test]

@@ -18,6 +18,7 @@ use crate::limits::{
     BOUND_TOLD_EVERY_MS, CARRIED_AT_ONCE, LONG_ENDS_PART, ROOM_EVERY_MS, WRITTEN_DOWN_AT_ONCE, WRITTEN_DOWN_PART,
 };
 use crate::output::{About, EventKind, Level};
+use crate::partition::Partition;
 
 /// The records before `floor` are not needed, once everything that was appended when that was found is durable.
 #[derive(Clone, Copy, Debug)]
@@ -90,6 +91,14 @@ impl Shard {
     /// Whether something may be lost: for what that was, the journals are kept as they are.
     fn keeps_all(&self) -> bool {
         self.doubts.is_some() || self.core.host.suspects().next().is_some()
+    }
+
+    /// Whether the journals keep files for something that is lost. Only the catalog can say who takes its place, or that it is deleted: so
+    /// its entries are taken whatever is left of the reserve.
+    fn needs_catalog_for_room(&self) -> bool {
+        let now = self.core.now.mono;
+        let is_lost = |partition: &Partition| partition.has_lost_something() || partition.is_to_be_replaced(now, true);
+        self.keeps_all() || (self.core.journals.synced.is_at_bound() && self.partitions.values().any(is_lost))
     }
 
     /// Lets files go whose time has come.
@@ -186,8 +195,7 @@ impl Shard {
         let Message::Append { after, entries, .. } = &mut envelope.message else { return };
         // A leader's first entry has nothing in it: who refused that would leave the partition without anybody who serves.
         let is_empty = |entry: &LogEntry| !entry.is_configuration && entry.context.is_empty() && entry.data.is_empty();
-        // Where the journals keep everything, only the catalog can say who takes the place of what was lost.
-        if entries.iter().all(is_empty) || (group == METADATA_GROUP && self.keeps_all()) {
+        if entries.iter().all(is_empty) || (group == METADATA_GROUP && self.needs_catalog_for_room()) {
             return;
         }
         let journal = &self.core.journals.synced;

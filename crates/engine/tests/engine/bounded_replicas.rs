@@ -2,6 +2,7 @@
 
 use lockgate_engine::limits::{COPY_ANEW_MS, COPY_STALL_MS, READ_AHEAD_BYTES, RETURN_LEAD_MS};
 use lockgate_engine::{NodeConfig, recover, shard_of};
+use lockgate_storage::disk::Disk;
 use lockgate_wire::{ConnectionId, Error, PartitionId, ShardId, proto};
 
 use crate::restarts::preferred;
@@ -382,4 +383,28 @@ fn a_deleted_topic_does_not_begin_again_by_an_older_catalog_when_the_journal_has
     assert!((1..=known).contains(&node.metrics(1).view_version), "its catalog has the topic");
     let begun = node.disk.files(&directory);
     assert!(begun.is_empty(), "{begun:?}");
+}
+
+/// Found by seed 164558128318 of clusters.
+#[test]
+fn a_journal_that_is_full_for_a_lost_replica_still_hears_from_the_catalog_who_takes_its_place() {
+    let mut rig = replicated();
+    let leader = rig.leader(0, 0);
+    let hurt = (leader + 1) % 3;
+    unreplicated(&mut rig, hurt, "always");
+    // More than is carried forward.
+    fill_replicated(&mut rig, leader, 0, 3);
+    [1, 2].into_iter().for_each(|step| rig.cluster.cut(hurt, (hurt + step) % 3));
+    let start = format!("partitions/{}-0/start", rig.topic);
+    rig.cluster.node(hurt).disk.write(&start, 0, &["rot".into()]).unwrap();
+    // Each start takes a file, also of the reserve.
+    for _ in 0..FILES {
+        rig.cluster.kill(hurt);
+        rig.cluster.restart(hurt);
+        rig.cluster.advance(1_000);
+    }
+    assert!(rig.cluster.node(hurt).metrics(0).journal_files >= FILES);
+    rig.cluster.heal();
+    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for_sync(leader);
 }
