@@ -26,7 +26,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 /// build scripts too. To add one here is a decision: it must keep the crate pure.
 const PURE: &[(&str, &[&str])] = &[
     ("wire", &["bytes", "crc32c", "flate2", "lz4_flex", "prost", "prost-build", "protox", "snap", "zstd"]),
-    ("storage", &["bytes", "crc32c"]),
+    ("storage", &["bytes", "crc32c", "rustc-hash"]),
     ("consensus", &["bytes", "raft", "rustc-hash", "slog"]),
     ("catalog", &["bytes", "prost", "sha2"]),
     ("engine", &["bytes", "hmac", "prost", "rustc-hash", "sha2"]),

@@ -52,7 +52,7 @@ fn at_the_journals_bound_publishes_get_507_reads_go_on_a_restart_serves_and_all_
 
     wait_until("the log says it", || broker.log().contains(IN_WORDS));
     wait_until("a metric tells it", || broker.metric("lockgate_journal_at_bound") == 1.0);
-    assert!(broker.metric("lockgate_publish_refused_total") > 0.0);
+    wait_until("the refusal is counted", || broker.metric("lockgate_publish_refused_total") > 0.0);
     let (code, body) = broker.get("/v1/system/ready");
     assert_eq!(code, 200, "readers are served: {body}");
     assert!(body.contains(IN_WORDS) && body.contains("partition 1-0 failed"), "{body}");

@@ -3,7 +3,7 @@
 use lockgate_engine::limits::{COPY_ANEW_MS, COPY_STALL_MS, READ_AHEAD_BYTES, RETURN_LEAD_MS};
 use lockgate_engine::{NodeConfig, recover, shard_of};
 use lockgate_storage::disk::Disk;
-use lockgate_wire::{ConnectionId, Error, PartitionId, ShardId, proto};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, PartitionId, ShardId, proto};
 
 use crate::restarts::preferred;
 use crate::room::{FILES, bounded, large};
@@ -391,19 +391,20 @@ fn a_journal_that_is_full_for_a_lost_replica_still_hears_from_the_catalog_who_ta
     let mut rig = replicated();
     let leader = rig.leader(0, 0);
     let hurt = (leader + 1) % 3;
-    unreplicated(&mut rig, hurt, "always");
+    let (topic_id, partition) = unreplicated(&mut rig, hurt, "always");
     // More than is carried forward.
     fill_replicated(&mut rig, leader, 0, 3);
+    rig.cluster.stop(hurt);
     [1, 2].into_iter().for_each(|step| rig.cluster.cut(hurt, (hurt + step) % 3));
     let start = format!("partitions/{}-0/start", rig.topic);
-    rig.cluster.node(hurt).disk.write(&start, 0, &["rot".into()]).unwrap();
-    // Each start takes a file, also of the reserve.
-    for _ in 0..FILES {
-        rig.cluster.kill(hurt);
-        rig.cluster.restart(hurt);
-        rig.cluster.advance(1_000);
-    }
-    assert!(rig.cluster.node(hurt).metrics(0).journal_files >= FILES);
+    rig.cluster.down(hurt).0.write(&start, 0, &["rot".into()]).unwrap();
+    rig.restart(hurt);
+    // Cursors take the part of the reserve that the catalog has, too.
+    let commit = proto::CommitCursor { topic_id, partition, name: "billing".into(), ..Default::default() };
+    let refusal = (0..1_000).find_map(|_| {
+        rig.cluster.ask::<_, proto::CommitCursorOk>(hurt, rig.connections[hurt], &commit, bytes::Bytes::new()).err()
+    });
+    assert_eq!(refusal.map(|error| error.kind), Some(ErrorKind::StorageFull));
     rig.cluster.heal();
     rig.wait_for(hurt, 1, "begins anew here");
     rig.wait_for_sync(leader);

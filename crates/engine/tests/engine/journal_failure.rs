@@ -289,9 +289,9 @@ fn others_lead_what_a_node_led_whose_disk_does_not_answer_and_it_comes_back_by_i
     let (connection, topic) = (rig.connections[stuck], rig.topic);
     let node = rig.cluster.node(stuck);
     node.hold_journal = true;
-    // The first one is in the write that does not end, the others wait for that.
-    let send = |partition: &u32| node.send_and_run(connection, &publish(topic, *partition), batch(&["a"]));
-    let asked: Vec<u64> = led.iter().map(send).collect();
+    // The first one of each partition goes to the followers. The second one waits for the write that does not end.
+    let mut send = |partition: u32, value| node.send_and_run(connection, &publish(topic, partition), batch(&[value]));
+    let asked: Vec<u64> = led.iter().flat_map(|partition| [send(*partition, "a"), send(*partition, "waits")]).collect();
     rig.cluster.advance(JOURNAL_STALL_MS - 1_000);
     assert!(led.iter().all(|partition| rig.leader(by, *partition) == stuck), "its disk may be slow");
 
@@ -306,9 +306,8 @@ fn others_lead_what_a_node_led_whose_disk_does_not_answer_and_it_comes_back_by_i
 
     node.release();
     rig.wait_for_sync(by);
-    for (place, partition) in led.iter().enumerate() {
-        let expected: &[&str] = if place == 0 { &["a", "b"] } else { &["b"] };
-        assert_eq!(rig.read(by, *partition), expected, "partition {partition}");
+    for partition in led {
+        assert_eq!(rig.read(by, partition), ["a", "b"], "partition {partition}");
     }
 }
 
