@@ -12,6 +12,9 @@ use lockgate_sim::{Outcome, shrink};
 use options::Command;
 use search::World;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let succeeded = match options::parse(std::env::args().skip(1)) {
         Ok(Command::Replay { seed, is_cluster, reduction, trace }) => {
