@@ -77,6 +77,14 @@ impl<D> Background<D> {
         before.is_some_and(|before| self.queue.drain(before + 1..=last).count() > 0)
     }
 
+    /// Whether a plan that completes this is still to be carried out.
+    pub(crate) fn has(&self, done: &D) -> bool
+    where
+        D: PartialEq,
+    {
+        self.queue.iter().any(|planned| planned.done.as_ref() == Some(done))
+    }
+
     /// Whether an operation was started and has not ended.
     pub(crate) fn is_under_way(&self) -> bool {
         self.in_flight

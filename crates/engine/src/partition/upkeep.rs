@@ -225,6 +225,8 @@ impl Partition {
         match done {
             Done::Made => self.upkeep.is_being_made = false,
             Done::Removed | Done::BegunAnew => {}
+            // That was for a copy before. The next one waits for its own mark.
+            Done::CopyingMarked if self.upkeep.background.has(&done) => {}
             Done::CopyingMarked => self.copying_marked(core),
             Done::Flushed => {
                 self.log.flush_done(core.now.mono);
