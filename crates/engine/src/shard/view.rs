@@ -344,6 +344,11 @@ impl Shard {
             partition.place(&mut self.core, assignment.clone(), topic.clone());
             return self.add(group, partition);
         }
+        // A newer view may have removed it, and then it voted, and some of its files may be left. The journal says so only until that record's
+        // file is let go.
+        if may_be_lost && self.core.is_behind {
+            return;
+        }
         if self.leftover.get(&id) == Some(&true) {
             // One that gave way has others. Whether this one has begun since then and was lost, nobody can tell.
             let gave_way = self.removed.range((group, ReplicaId(0))..(group, replica)).next().is_some();
@@ -361,10 +366,6 @@ impl Shard {
             // Where others have it, it is replaced, and not only once another view comes.
             partition.place(&mut self.core, assignment.clone(), topic.clone());
             return self.add(group, partition);
-        }
-        // A newer view may have removed it, and then it voted. The journal says so only until that record's file is let go.
-        if may_be_lost && self.core.is_behind {
-            return;
         }
         self.begin(topic, assignment, replica);
     }
