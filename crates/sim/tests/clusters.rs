@@ -46,7 +46,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// What searches found once, and what was wrong. Clients, faults and topics were added since: these seeds have the nodes and partitions that
 /// they had, and other runs.
-const FOUND: [(u64, &str); 14] = [
+const FOUND: [(u64, &str); 17] = [
     (
         16,
         "a deleted topic's partition began again by an older catalog, as the journal had let go of the record that it was removed",
@@ -64,6 +64,9 @@ const FOUND: [(u64, &str); 14] = [
     (130667844839, "a replica that had copied its log and ended then went by the members with which the group began"),
     (146209970923, "a deleted topic's files were gone before the journal said so, and the next start missed them"),
     (164558128318, "a journal was full for a lost replica, and had no room for the catalog's word of who replaces it"),
+    (165091903579, "by an older catalog, what was left of a deleted topic's files was told as the loss of a journal"),
+    (167847261463, "the simulator read everything back while publishes at level none were still on their way"),
+    (167847267798, "a copy took the removal of the last one's mark for its own mark, and was given up again and again"),
 ];
 
 #[test]

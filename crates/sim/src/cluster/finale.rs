@@ -25,6 +25,8 @@ const FOUNDING_BOUND: Time = 60 * SECOND;
 const SERVING_BOUND: Time = 20 * SECOND;
 /// How long it may take until everybody has all answers: a client may wait for one on a dead connection.
 const SETTLING_BOUND: Time = 90 * SECOND;
+/// A publish is taken for the last one when no other has come for so long.
+const LAST_PUBLISH: Time = SECOND;
 /// How long reading everything back may take.
 const AUDIT_BOUND: Time = 20 * SECOND;
 /// How long followers have to get what is left.
@@ -115,7 +117,9 @@ impl Cluster {
             Stage::Founding => !self.board.topics.is_empty(),
             Stage::Stirring => self.now >= self.stir_ends(),
             Stage::Healing => !self.witnesses_wait(),
-            Stage::Settling | Stage::Auditing => !waits && self.machines.iter().all(|node| node.is_ready()),
+            Stage::Settling | Stage::Auditing => {
+                !waits && !self.is_publishing() && self.machines.iter().all(|node| node.is_ready())
+            }
             Stage::Resting => {
                 let rests = lasts >= if self.is_hurt() { REST + MENDING } else { REST };
                 rests && self.find_leftover().is_none() && self.look_for_replicas().is_ok()
@@ -231,6 +235,13 @@ impl Cluster {
             return false;
         }
         true
+    }
+
+    /// Whether publishes are still on their way. No client waits for those at level `none`.
+    fn is_publishing(&mut self) -> bool {
+        let mut shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
+        self.now < self.published_at + LAST_PUBLISH
+            || shards.any(|slot| slot.shard.metrics().publish_in_flight_bytes > 0)
     }
 
     fn is_hurt(&self) -> bool {

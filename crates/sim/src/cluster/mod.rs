@@ -173,6 +173,8 @@ struct Cluster {
     judge: Judge,
     stage: Stage,
     stage_began: Time,
+    /// When a node last took a publish from a connection.
+    published_at: Time,
     /// When the faults ended, once they have.
     stirred: Option<Time>,
     /// The first of the clients that have to get a batch through when the faults are over.
@@ -230,6 +232,7 @@ impl Cluster {
             judge: Judge::default(),
             stage: Stage::Founding,
             stage_began: 0,
+            published_at: 0,
             stirred: None,
             first_witness: 0,
             rolled: 0,

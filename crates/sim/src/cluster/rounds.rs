@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use lockgate_engine::{Input, Lane, Output, Shard};
 use lockgate_storage::journal::JournalKind;
-use lockgate_wire::{ConnectionId, Frame};
+use lockgate_wire::{ConnectionId, Frame, Op};
 
 use super::network::side_of;
 use super::work::Work;
@@ -187,7 +187,12 @@ impl Cluster {
             }
             let has_moved = std::mem::take(&mut side.has_moved);
             let input = match Frame::decode(&mut side.unread, slot.shard.frame_limit(connection)) {
-                Ok(Some(frame)) => Input::FrameReceived { connection, frame },
+                Ok(Some(frame)) => {
+                    if frame.op() == Some(Op::Publish) {
+                        self.published_at = self.now;
+                    }
+                    Input::FrameReceived { connection, frame }
+                }
                 Ok(None) if has_moved && tells_parts => Input::BytesReceived { connection },
                 Ok(None) => break,
                 Err(error) => {
