@@ -89,6 +89,11 @@ impl Calls {
         self.open.len()
     }
 
+    /// Why the last attempt of an open call was refused, if it was.
+    pub(super) fn last_refusal(&self, id: CallId) -> Option<&Error> {
+        self.open.get(&id)?.last.as_ref()
+    }
+
     pub(super) fn start<B: Body>(
         &mut self,
         context: &mut Context,

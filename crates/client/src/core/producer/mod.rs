@@ -18,7 +18,7 @@ use self::batch::{Identity, Outcome};
 use self::partition::{Partition, Wants};
 use super::call::{Calls, Purpose, Resend};
 use super::context::Context;
-use super::ids::{BatchId, FlushId, ProducerKey, Way};
+use super::ids::{BatchId, CallId, FlushId, ProducerKey, Way};
 use super::{Output, Ticket, Topic};
 use crate::config::ProducerConfig;
 use crate::error::ClientError;
@@ -64,7 +64,10 @@ pub(super) struct Producer {
     grown: Option<Topic>,
     /// The newest id that was got.
     identity: Option<Identity>,
-    identity_asked: bool,
+    /// The call for another one.
+    identity_asked: Option<CallId>,
+    /// Why the call before that brought none.
+    identity_missed: Option<String>,
     /// Where records without a key go until their batch is closed.
     sticky: u32,
     /// A record went there since the last move.
@@ -94,7 +97,8 @@ impl Producer {
             partitions,
             grown: None,
             identity: None,
-            identity_asked: false,
+            identity_asked: None,
+            identity_missed: None,
             sticky,
             sticky_used: false,
             buffered_bytes: 0,
@@ -245,13 +249,17 @@ impl Producer {
     pub(super) fn tick(&mut self, context: &mut Context, calls: &mut Calls, partition: u32) {
         let place = &mut self.partitions[partition as usize];
         place.alarm.fired();
-        place.expire(context, &mut self.outcomes);
+        let no_identity = self.identity_asked.map(|call| {
+            let refusal = calls.last_refusal(call).map(|error| error.message.as_str());
+            refusal.or(self.identity_missed.as_deref()).unwrap_or("the broker has not answered")
+        });
+        place.expire(context, no_identity, &mut self.outcomes);
         self.pump(context, calls, partition);
     }
 
     /// A new id, or why there is none.
     pub(super) fn identity(&mut self, context: &mut Context, calls: &mut Calls, answer: Result<Frame, ClientError>) {
-        self.identity_asked = false;
+        (self.identity_asked, self.identity_missed) = (None, None);
         let identity = answer.and_then(|frame| {
             let ok: proto::InitProducerOk = frame.message().map_err(|error| ClientError::Protocol(error.message))?;
             match i16::try_from(ok.producer_epoch) {
@@ -264,7 +272,7 @@ impl Producer {
         match identity {
             Ok(identity) => self.identity = Some(identity),
             // Asked for again by the next pump; batches end by their own deadlines.
-            Err(ClientError::Unavailable { .. }) => {}
+            Err(ClientError::Unavailable { last, .. }) => self.identity_missed = Some(last),
             Err(error) => {
                 for partition in &mut self.partitions {
                     partition.fail_unsent(&error, &mut self.outcomes);
@@ -287,12 +295,12 @@ impl Producer {
     pub(super) fn pump(&mut self, context: &mut Context, calls: &mut Calls, partition: u32) {
         let place = &mut self.partitions[partition as usize];
         let wants = place.pump(context, &self.terms, self.identity, &mut self.outcomes);
-        if wants == Wants::Identity && !self.identity_asked {
+        if wants == Wants::Identity && self.identity_asked.is_none() {
             let timeout = self.terms.config.timeout;
             let purpose = Purpose::Identity(self.terms.key);
             // With too many calls open it is asked for again by the next pump; batches end by their own deadlines.
             let asked = calls.start(context, &proto::InitProducer {}, None, timeout, Resend::Safe, purpose);
-            self.identity_asked = asked.is_ok();
+            self.identity_asked = asked.ok();
         }
         self.settle(context);
         self.send_over(context, calls);

@@ -416,8 +416,8 @@ impl Partition {
         self.arm(context, terms);
     }
 
-    /// Ends what is past its deadline.
-    pub(super) fn expire(&mut self, context: &mut Context, outcomes: &mut Vec<Outcome>) {
+    /// Ends what is past its deadline. `no_identity` says why the producer waits for an id, if it does.
+    pub(super) fn expire(&mut self, context: &mut Context, no_identity: Option<&str>, outcomes: &mut Vec<Outcome>) {
         let now = context.now.mono;
         while let Some(at) = self.in_flight.iter().position(|flight| flight.give_up_at() <= now) {
             let flight = &self.in_flight[at];
@@ -439,7 +439,10 @@ impl Partition {
             let link = context.brokers.link_or_home(self.at);
             let why = match link.refusal() {
                 Some(error) => error.to_string(),
-                None if link.takes_work() => "earlier batches are not answered".into(),
+                None if link.takes_work() => match no_identity {
+                    Some(why) => format!("the producer has no id yet: {why}"),
+                    None => "earlier batches are not answered".into(),
+                },
                 None if link.is_up() => "the broker stops".into(),
                 None => link.silence(),
             };

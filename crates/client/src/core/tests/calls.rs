@@ -125,6 +125,25 @@ fn a_change_that_was_refused_until_its_deadline_was_not_applied() {
 }
 
 #[test]
+fn batches_that_never_went_out_for_want_of_a_producer_id_say_why_the_call_for_it_was_refused() {
+    let mut world = World::connected();
+    let link = world.link();
+    let key = world.with(|core, now| core.open_producer(now, topic(1), ProducerConfig::default())).unwrap();
+    let ticket = world.with(|core, now| core.send(now, key, None, &record("a"))).unwrap();
+    while world.batches.is_empty() {
+        if let Some(asked) = world.next_sent(Op::InitProducer) {
+            world.refuse(link, &asked, &Error::new(ErrorKind::LeaderUnknown, "no majority"));
+        }
+        world.push(link, &proto::Ping {}, vec![]);
+        world.advance_to_deadline();
+    }
+    let Err(ClientError::Unavailable { last, .. }) = &world.batches[&ticket.batch] else {
+        panic!("{:?}", world.batches)
+    };
+    assert!(last.contains("the producer has no id yet: no majority"), "{last}");
+}
+
+#[test]
 fn a_deadline_shorter_than_one_attempt_still_makes_that_attempt() {
     let mut world = World::connected();
     let link = world.link();
