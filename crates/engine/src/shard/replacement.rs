@@ -82,14 +82,19 @@ impl Shard {
     /// look.
     fn follow_catalogs_replicas(&mut self) {
         let Some(members) = self.catalogs_members() else { return };
+        let wanted = self.wanted_in_catalog(members);
+        if let Some((voters, learners)) = next_members(&members.voters, &members.learners, &wanted) {
+            let _ = self.core.host.change(METADATA_GROUP, voters, learners);
+        }
+    }
+
+    /// The replicas that the catalog's group shall come to from these members.
+    pub(super) fn wanted_in_catalog(&self, members: &Configuration) -> Vec<ReplicaId> {
         // Who takes part is in the log; `cluster.nodes` only says where nodes are. Who is replaced leaves before the next one joins.
         let all = members.voters.iter().chain(&members.learners).map(|replica| catalog_replica_parts(*replica).0);
         let joining = self.view.nodes.iter().filter(|(_, known)| known.is_joining).map(|(node, _)| *node);
         let nodes: BTreeSet<NodeId> = all.chain(joining).collect();
-        let wanted: Vec<ReplicaId> = nodes.into_iter().map(|node| self.view.catalog_replica(node)).collect();
-        if let Some((voters, learners)) = next_members(&members.voters, &members.learners, &wanted) {
-            let _ = self.core.host.change(METADATA_GROUP, voters, learners);
-        }
+        nodes.into_iter().map(|node| self.view.catalog_replica(node)).collect()
     }
 
     /// The one that took the place of another one, once it votes.

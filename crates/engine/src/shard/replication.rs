@@ -1,7 +1,7 @@
 //! How replication goes, in numbers. What followers lack is known by who leads them, so each node tells of what it leads.
 
 use lockgate_consensus::{Event, GroupStatus};
-use lockgate_wire::{GroupId, Term};
+use lockgate_wire::{GroupId, ReplicaId, Term};
 
 use super::Shard;
 use crate::controller::{Controller, METADATA_GROUP};
@@ -27,16 +27,29 @@ impl Shard {
         self.controller.as_ref().is_some_and(Controller::is_stuck).then(|| words.to_owned())
     }
 
+    /// The groups that are led here, each with the replicas that the catalog gives it.
+    fn led_with_wanted_replicas(&self) -> impl Iterator<Item = (GroupId, Vec<ReplicaId>)> {
+        let led = self.partitions.values().filter(|partition| partition.is_serving());
+        let assignments = led.filter_map(|partition| self.view.assignment(partition.id));
+        let partitions = assignments.map(|one| (one.group, one.replicas.iter().map(|placed| placed.replica).collect()));
+        let term = self.controller.as_ref().and_then(Controller::leads_in);
+        let members = term.and(self.core.host.configuration(METADATA_GROUP));
+        partitions.chain(members.map(|members| (METADATA_GROUP, self.wanted_in_catalog(members))))
+    }
+
     /// Brings the gauges up to date.
     pub(super) fn gauge_replication(&mut self) {
         let leaderless = self.without_leader().count() as u64;
         let catalog_leaderless = u64::from(self.is_catalog_leaderless());
-        let led = self.partitions.values().filter(|partition| partition.is_serving()).map(|partition| partition.group);
-        let catalog = self.controller.as_ref().and_then(Controller::leads_in).map(|_| METADATA_GROUP);
         let (mut in_sync, mut lagging, mut lag_entries) = (0, 0, 0);
-        for follower in led.chain(catalog).flat_map(|group| self.core.host.followers(group)) {
-            *(if follower.is_in_sync { &mut in_sync } else { &mut lagging }) += 1;
-            lag_entries += follower.lacks.unwrap_or(0);
+        let host = &self.core.host;
+        for (group, wanted) in self.led_with_wanted_replicas() {
+            // A replica that is replaced leaves before the next one joins, and one is missing in between too.
+            let places = wanted.iter().filter(|replica| host.replica(group) != Some(**replica)).count();
+            let there = host.followers(group).filter(|one| one.is_in_sync && wanted.contains(&one.replica)).count();
+            in_sync += there as u64;
+            lagging += (places.max(host.followers(group).count()) - there) as u64;
+            lag_entries += host.followers(group).filter_map(|follower| follower.lacks).sum::<u64>();
         }
         let metrics = &mut self.core.metrics;
         (metrics.partitions_leaderless, metrics.catalog_leaderless) = (leaderless, catalog_leaderless);

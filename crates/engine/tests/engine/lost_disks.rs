@@ -56,6 +56,24 @@ fn a_node_whose_disk_is_lost_comes_back_with_an_empty_one_once_that_is_said() {
 }
 
 #[test]
+fn replicas_of_a_lost_disk_count_as_lagging_also_between_the_old_ones_leaving_and_the_new_ones_joining() {
+    let lagging =
+        |cluster: &mut Cluster| (0..2).map(|node| cluster.node(node).metrics(0).replicas_lagging).sum::<u64>();
+    let mut rig = Rig::new(Cluster::new(3, 1), 1);
+    rig.cluster.kill(2);
+    rig.cluster.wipe(2);
+    rig.cluster.advance(5_000);
+    let replace = proto::ReplaceNode { node_id: 3 };
+    let _: proto::ReplaceNodeOk = rig.cluster.ask(0, rig.connections[0], &replace, bytes::Bytes::new()).unwrap();
+    for step in 0..500 {
+        assert_eq!(lagging(&mut rig.cluster), 2, "the partition's and the catalog's, at step {step}");
+        rig.cluster.advance(20);
+    }
+    rig.cluster.restart(2);
+    rig.cluster.until(|cluster| lagging(cluster) == 0);
+}
+
+#[test]
 fn a_node_that_was_away_while_another_ones_disk_was_replaced_hears_of_that_also_from_that_one() {
     let mut cluster = Cluster::new(5, 1);
     cluster.kill(4);

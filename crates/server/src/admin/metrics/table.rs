@@ -229,7 +229,7 @@ pub const METRICS: &[Metric] = &[
     ),
     gauge(
         "lockgate_replicas_lagging",
-        "The others of them: they are silent, or lack something for a second or more.",
+        "The others of them: they are silent, lack something for a second or more, or have yet to join.",
         |p| p.engine.replicas_lagging,
     ),
     gauge("lockgate_replicas_lag_entries", "Log entries that all of them together are known to lack.", |p| {
