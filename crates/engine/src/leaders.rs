@@ -8,6 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::{NodeId, PartitionId, Term, TopicId};
 
+/// What a client that finds no leader is advised.
+pub(crate) const IF_NOBODY_LEADS: &str =
+    "try again soon; if it lasts, no majority is there to elect one, and `lockgate node list` says who is away";
+
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Leaders {

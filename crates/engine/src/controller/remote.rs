@@ -20,6 +20,7 @@ use super::waiting::{Waiting, patience_ms, withdraws};
 use super::{Controller, Done, METADATA_GROUP, Wanted};
 use crate::config::{METADATA_DIRECTORY, copying_file};
 use crate::core::{Core, Reply};
+use crate::leaders::IF_NOBODY_LEADS;
 use crate::limits::{
     CATALOG_BYTES_MAX, CONTROLLER_ASK_MS, CONTROLLER_ASKS, LEAVE_AGAIN_MS, PASS_ON_AGAIN_MS, UNHEARD_MS, VIEW_WAIT_MS,
 };
@@ -47,10 +48,10 @@ impl Ask {
     fn lose(self, core: &mut Core) {
         let is_harmless = self.origin.op == Op::InitProducer.number();
         let error = if is_harmless {
-            Error::new(ErrorKind::LeaderUnknown, "the cluster's controller did not answer; try again soon")
+            Error::new(ErrorKind::LeaderUnknown, "the catalog's leader did not answer; try again soon")
         } else {
             let message =
-                "the connection to the cluster's controller broke, or it did not answer; the change may be made or not";
+                "the connection to the catalog's leader broke, or it did not answer; the change may be made or not";
             Error::new(ErrorKind::OutcomeUnknown, message)
         };
         core.refuse(self.origin, &error);
@@ -73,9 +74,8 @@ impl Controller {
         request: ControllerRequest,
     ) {
         if self.asks.len() >= CONTROLLER_ASKS {
-            let message = format!(
-                "{CONTROLLER_ASKS} requests wait for the cluster's controller, the most that may; try again soon"
-            );
+            let message =
+                format!("{CONTROLLER_ASKS} requests wait for the catalog's leader, the most that may; try again soon");
             let error = Error::new(ErrorKind::Overloaded, message).with_limit(CONTROLLER_ASKS as u64);
             return core.refuse(origin, &error);
         }
@@ -362,6 +362,6 @@ pub(super) fn tell_refusal(core: &mut Core, error: &Error) {
 }
 
 pub(super) fn no_controller() -> Error {
-    let message = "the cluster's controller cannot be reached from here at the moment; try again soon";
+    let message = format!("no leader of the catalog can be reached from this broker; {IF_NOBODY_LEADS}");
     Error::new(ErrorKind::LeaderUnknown, message)
 }

@@ -56,6 +56,7 @@ use self::scrub::Damaged;
 use self::state::State;
 use self::upkeep::Upkeep;
 use crate::core::Core;
+use crate::leaders::IF_NOBODY_LEADS;
 use crate::mesh::Origin;
 use crate::output::{About, EventKind, Level};
 
@@ -250,7 +251,7 @@ impl Partition {
             Phase::Serving(_) | Phase::Following => Error::new(
                 ErrorKind::LeaderUnknown,
                 format!(
-                    "partition {} is not led here, and has no leader that this broker knows; try again soon",
+                    "partition {} is not led here, and has no leader that this broker knows; {IF_NOBODY_LEADS}",
                     self.id
                 ),
             ),

@@ -129,8 +129,9 @@ impl Greeting {
         let disk = known.map(|known| known.disk).filter(|disk| *disk != Uid::default());
         if disk.is_some_and(|disk| disk.0[..] != said.disk_id[..]) {
             return refuse(format!(
-                "node {node} has another disk than before, so it may have forgotten what it promised: bring its data directory \
-                 back; if that is lost, say so to another node with `lockgate node replace {node}`"
+                "node {node} has another disk than before, so it may have forgotten what it promised: if a node {node} runs \
+                 already, that node.id is taken, and the second one has to be stopped; otherwise bring its data directory back, \
+                 and if that is lost, say so to another node with `lockgate node replace {node}`"
             ));
         }
         if let Some(known) = known.filter(|known| !goes_on_from(known, said)) {

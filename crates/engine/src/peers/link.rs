@@ -142,7 +142,9 @@ impl Link {
         let (level, often) = self.told.away(now, standing, &why);
         if core.shard == METADATA_SHARD && (is_news || level != Level::Debug) {
             let (node, address) = (self.node, &self.address);
-            let message = format!("no connection to node {node} at {address}: {why}; it is tried again{often}");
+            // Nothing is promised where the secret differs: a start may end for that.
+            let again = if standing == Standing::Foreign { "" } else { "; it is tried again" };
+            let message = format!("no connection to node {node} at {address}: {why}{again}{often}");
             core.tell(level, About::peer(node, standing), message);
         }
         self.unreached = Some(Unreached { since, why });

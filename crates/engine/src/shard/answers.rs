@@ -11,6 +11,7 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, NodeId, OutFrame, PartitionI
 use prost::Message as _;
 
 use super::Shard;
+use crate::leaders::IF_NOBODY_LEADS;
 use crate::limits::{GATHERS, LEADERS_TOLD_BYTES};
 use crate::mesh::{Message, Origin};
 use crate::route::shard_of;
@@ -277,7 +278,7 @@ impl Shard {
         match self.partitions.get(&id) {
             Some(partition) => partition.describe(&self.core),
             None if self.view.assignment(id).is_some_and(|assignment| assignment.replica_on(own).is_none()) => {
-                let message = format!("partition {id} has no leader that this broker knows; try again soon");
+                let message = format!("partition {id} has no leader that this broker knows; {IF_NOBODY_LEADS}");
                 self.not_described(id, Error::new(ErrorKind::LeaderUnknown, message))
             }
             None => self.not_described(id, Error::new(ErrorKind::Recovering, format!("partition {id} is not open"))),

@@ -40,8 +40,11 @@ impl Shard {
     pub fn catching_up(&self) -> Option<String> {
         self.catching_up.since?;
         let (shard, lacking) = (self.core.shard, self.catching_up.partitions);
-        Some(format!(
-            "shard {shard} takes in what it missed while this node was away; partitions that lack something: {lacking}"
-        ))
+        Some(match lacking {
+            0 => format!("shard {shard} waits a moment for leaders to say what it missed while this node was away"),
+            _ => format!(
+                "shard {shard} takes in what it missed while this node was away; partitions that lack something: {lacking}"
+            ),
+        })
     }
 }

@@ -5,6 +5,7 @@
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op, OutFrame, proto};
 
 use super::Shard;
+use crate::leaders::IF_NOBODY_LEADS;
 use crate::limits::LOOK_AGAIN_MS;
 use crate::mesh::Origin;
 use crate::request::ControllerRequest;
@@ -100,7 +101,7 @@ impl Shard {
 /// The refusal of a broker that may not know the newest.
 pub(super) fn in_doubt(error: &Error) -> Error {
     let message = format!(
-        "{}; this broker may not know the newest, as the cluster's controller did not answer: try again soon",
+        "{}; this broker may not know the newest, as no leader of the catalog answered; {IF_NOBODY_LEADS}",
         error.message
     );
     Error::new(ErrorKind::Recovering, message)

@@ -11,6 +11,7 @@ use lockgate_wire::{
 
 use super::Shard;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD, OF_NODE};
+use crate::leaders::IF_NOBODY_LEADS;
 use crate::limits::{REGISTER_EVERY_MS, REPLICATE_BYTES};
 use crate::mesh::{Message, Origin};
 use crate::peers::{Heard, Peers, replicate};
@@ -289,7 +290,7 @@ impl Shard {
             // Its replica knows best.
             None if assignment.replica_on(own).is_some() => None,
             None => {
-                let message = format!("partition {partition} has no leader at the moment; try again soon");
+                let message = format!("partition {partition} has no leader at the moment; {IF_NOBODY_LEADS}");
                 Some(Error::new(ErrorKind::LeaderUnknown, message))
             }
         }

@@ -122,8 +122,8 @@ impl fmt::Display for ServerError {
             Self::Entropy { errno } => write!(f, "the machine gave no random bits (errno {errno})"),
             Self::Foreign(said) => write!(
                 f,
-                "most nodes of the cluster have another secret than this one ({said}). Copy theirs to the file cluster.secret_file; a node \
-                 that was never ready begins with an empty data directory then"
+                "most nodes of the cluster have another secret than this one ({said}). Copy theirs to the file cluster.secret_file, and \
+                 if this node was never ready, empty its data directory too"
             ),
             Self::StoppedWhileStarting => f.write_str("the node was told to stop before it had started"),
             Self::Failed(failures) => list(f, failures),
