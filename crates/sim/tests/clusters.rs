@@ -46,7 +46,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// What searches found once, and what was wrong. Clients, faults and topics were added since: these seeds have the nodes and partitions that
 /// they had, and other runs.
-const FOUND: [(u64, &str); 17] = [
+const FOUND: [(u64, &str); 18] = [
     (
         16,
         "a deleted topic's partition began again by an older catalog, as the journal had let go of the record that it was removed",
@@ -67,6 +67,7 @@ const FOUND: [(u64, &str); 17] = [
     (165091903579, "by an older catalog, what was left of a deleted topic's files was told as the loss of a journal"),
     (167847261463, "the simulator read everything back while publishes at level none were still on their way"),
     (167847267798, "a copy took the removal of the last one's mark for its own mark, and was given up again and again"),
+    (180944599495, "in a journal's last file, what no majority had confirmed was not carried forward and kept it full"),
 ];
 
 #[test]

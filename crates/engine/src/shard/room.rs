@@ -148,11 +148,11 @@ impl Shard {
         }
     }
 
-    /// Whether what no majority has confirmed may be written once more. That makes room, as a deletion does: at the bound nothing else holds the
+    /// Whether what no majority has confirmed may be written once more. That makes room: at the bound nothing else holds the
     /// oldest file any more, and nobody knows when there will be a majority.
     fn has_room_for_long_ends(&self, kind: JournalKind) -> bool {
         let bytes = self.core.host.long_ends_bytes();
-        let room = self.core.journals.get(kind).room_for(Purpose::Deletion);
+        let room = self.core.journals.get(kind).room_for(Purpose::Carrying);
         bytes <= self.core.node.journal.max_bytes / LONG_ENDS_PART && room.is_some_and(|room| bytes < room)
     }
 

@@ -7,7 +7,7 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, PartitionId, ShardId, proto}
 
 use crate::restarts::preferred;
 use crate::room::{FILES, bounded, large};
-use crate::support::{Cluster, Rig, member, publish};
+use crate::support::{Cluster, Node, Rig, member, publish};
 
 const EIO: i32 = 5;
 /// Large records that a replica missed: more than its leader keeps in memory.
@@ -91,6 +91,20 @@ fn unreplicated(rig: &mut Rig, node: usize, fsync: &str) -> (u64, u32) {
 
 #[test]
 fn what_no_majority_confirms_keeps_no_file_of_the_journal() {
+    unconfirmed_entries_are_carried_forward(|_, _, _| {});
+}
+
+#[test]
+fn what_no_majority_confirms_keeps_no_file_of_a_journal_in_which_cursors_have_used_up_their_reserve() {
+    unconfirmed_entries_are_carried_forward(|node, connection, (topic_id, partition)| {
+        let commit = proto::CommitCursor { topic_id, partition, name: "billing".into(), ..Default::default() };
+        let refusal = (0..1_000).find_map(|_| node.try_ask::<_, proto::CommitCursorOk>(connection, &commit).err());
+        assert_eq!(refusal.map(|error| error.kind), Some(ErrorKind::StorageFull));
+    });
+}
+
+/// `at_bound` gets the node whose journal is at its bound, a client of it, and a partition that it alone has.
+fn unconfirmed_entries_are_carried_forward(at_bound: fn(&mut Node, ConnectionId, (u64, u32))) {
     const UNCONFIRMED: usize = 3;
     let mut rig = replicated();
     let leader = rig.leader(0, 0);
@@ -108,6 +122,7 @@ fn what_no_majority_confirms_keeps_no_file_of_the_journal() {
         rig.cluster.advance(25);
     }
     assert_eq!(rig.cluster.node(leader).metrics(0).journal_at_bound, 1);
+    at_bound(rig.cluster.node(leader), connection, (alone, here));
     rig.cluster.node(leader).disk.heal();
     rig.cluster.advance(2_000);
     for number in 0..250 {

@@ -38,6 +38,8 @@ pub enum Purpose {
     Change,
     /// Deletions of topics, which make room: as changes, and on a full disk somewhat longer.
     Deletion,
+    /// What is written once more so that the oldest file can go: all of the reserve but a quarter of a file, in which that is said.
+    Carrying,
 }
 
 impl Purpose {
@@ -45,6 +47,7 @@ impl Purpose {
         match self {
             Self::Publish => RESERVE_FILES,
             Self::Change | Self::Deletion => RESERVE_FILES / 2,
+            Self::Carrying => 0,
         }
     }
 }

@@ -363,7 +363,7 @@ impl JournalWriter {
 
     /// How many more bytes of records may be appended for this before the journal is at its bound; `None` at the bound. On a
     /// full disk what is left of the file is the reserve: its first half is for changes, a further quarter for deletions
-    /// alone, and the rest for what makes room.
+    /// and carrying, and the rest for what makes room.
     pub fn room_for(&self, purpose: Purpose) -> Option<u64> {
         let header = WRITE_HEADER_BYTES as u64;
         let (file_bytes, left) =
@@ -372,7 +372,7 @@ impl JournalWriter {
             let spared = match purpose {
                 Purpose::Publish => return None,
                 Purpose::Change => file_bytes / 2,
-                Purpose::Deletion => file_bytes / 4,
+                Purpose::Deletion | Purpose::Carrying => file_bytes / 4,
             };
             return left.checked_sub(spared + self.pending_bytes as u64).filter(|room| *room > 0);
         }
@@ -380,7 +380,8 @@ impl JournalWriter {
         // Two writes one after the other take more than one full one, and each file has room for one at least.
         let max_write = u64::from(self.config.max_write_bytes);
         let in_a_file = (self.config.file_bytes - BLOCK_BYTES as u64 - max_write).max(max_write / 2);
-        (left + files * in_a_file).checked_sub(self.pending_bytes as u64).filter(|room| *room > 0)
+        let spared = if purpose == Purpose::Carrying { self.config.file_bytes / 4 } else { 0 };
+        (left + files * in_a_file).checked_sub(spared + self.pending_bytes as u64).filter(|room| *room > 0)
     }
 
     /// Whether no publish may use another file.
