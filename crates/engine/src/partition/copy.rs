@@ -372,7 +372,9 @@ impl Partition {
             return;
         }
         let in_raft = core.host.status(self.group).map_or(LogIndex(0), |status| status.applied);
-        if in_raft >= self.state.index && self.log.end() <= self.state.next_offset {
+        // A log that was begun anew names its leader's entry, also if the checkpoint of that was never written.
+        let in_files = self.state.index.max(self.log.segments.end().index);
+        if in_raft >= in_files && self.log.end() <= self.state.next_offset {
             self.copying.is_marked = false;
             self.mark_copying(vec![FileOp::Remove { paths: vec![copying_file(&partition_directory(self.id))] }]);
         }

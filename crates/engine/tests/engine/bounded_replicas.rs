@@ -142,6 +142,30 @@ fn unconfirmed_entries_are_carried_forward(at_bound: fn(&mut Node, ConnectionId,
 }
 
 #[test]
+fn more_unconfirmed_entries_than_the_only_followers_journal_holds_wait_until_its_bound_is_raised() {
+    const UNCONFIRMED: usize = 100;
+    let mut rig = replicated_with(1, |config| config.journal.max_bytes *= 8);
+    let leader = rig.leader(0, 0);
+    let [follower, away] = [1, 2].map(|step| (leader + step) % 3);
+    [follower, away].into_iter().for_each(|other| rig.cluster.kill(other));
+    for number in 0..UNCONFIRMED {
+        rig.cluster.node(leader).send_and_run(rig.connections[leader], &publish(rig.topic, 0), large(number));
+    }
+    // They are committed only with the first entry of a later term, which is behind all of them.
+    rig.cluster.advance(5_000);
+    rig.cluster.down(follower).1.journal.max_bytes /= 8;
+    rig.restart(follower);
+    rig.cluster.advance(10_000);
+    let metrics = rig.cluster.node(follower).metrics(0);
+    assert_eq!((metrics.journal_at_bound, metrics.partitions_leaderless), (1, 1));
+
+    rig.cluster.kill(follower);
+    rig.cluster.down(follower).1.journal.max_bytes *= 8;
+    rig.restart(follower);
+    assert_eq!(rig.read(leader, 0).len(), UNCONFIRMED);
+}
+
+#[test]
 fn the_lead_of_a_partition_that_is_written_down_and_has_no_records_left_returns_too() {
     let mut rig = replicated();
     let connection = rig.connections[0];
