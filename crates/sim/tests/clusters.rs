@@ -72,7 +72,8 @@ const FOUND: [(u64, &str); 19] = [
 ];
 
 /// Seeds in which a partition is left without a majority that could go on (`docs/decisions/0034`).
-const WITHOUT_MAJORITY: [u64; 6] = [167847263384, 181950846786, 181950849394, 181950849805, 181950853438, 181950854232];
+const WITHOUT_MAJORITY: [u64; 7] =
+    [167847263384, 181950846786, 181950849394, 181950849805, 181950853438, 181950854232, 181950863631];
 
 #[test]
 fn a_partition_that_is_left_without_a_majority_stands_still_and_breaks_no_other_promise() {
