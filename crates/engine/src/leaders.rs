@@ -10,7 +10,7 @@ use lockgate_wire::{NodeId, PartitionId, Term, TopicId};
 
 /// What a client that finds no leader is advised.
 pub(crate) const IF_NOBODY_LEADS: &str =
-    "try again soon; if it lasts, no majority is there to elect one, and `lockgate node list` says who is away";
+    "try again soon; if it lasts, a majority is missing or impaired, and `lockgate node list` says who is away";
 
 /// See the module.
 #[derive(Default)]

@@ -77,9 +77,11 @@ const WITHOUT_MAJORITY: [u64; 7] =
 
 #[test]
 fn a_partition_that_is_left_without_a_majority_stands_still_and_breaks_no_other_promise() {
-    for seed in WITHOUT_MAJORITY {
-        let broken = run(seed, false).violation.map(|violation| violation.to_string());
-        assert!(broken.as_ref().is_none_or(|text| text.starts_with("everything_heals_in_time")), "{seed}: {broken:?}");
+    let broken: Vec<_> =
+        WITHOUT_MAJORITY.into_iter().filter_map(|seed| Some((seed, run(seed, false).violation?))).collect();
+    assert!(!broken.is_empty(), "none of these seeds gets there any more: search for others, or move them to FOUND");
+    for (seed, violation) in broken {
+        assert!(violation.to_string().starts_with("everything_heals_in_time"), "seed {seed}: {violation}");
     }
 }
 
