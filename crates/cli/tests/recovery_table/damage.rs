@@ -185,7 +185,8 @@ fn a_catalog_that_lost_something_is_not_repaired_and_then_nothing_else_is() {
     let node = Node::with_topic(TWO_SHARDS, &["--partitions", "4"], &[&["a", "b", "c"]], End::Killed);
     for (directory, from_the_end) in [("shards/0/journal", 1), ("shards/1/journal", 2)] {
         let file = &node.journal_in(directory)[0];
-        let (offset, _) = file.entries()[file.entries().len() - from_the_end];
+        // The first entries of partitions that got no record may share one write.
+        let (offset, _) = file.entries()[file.entries().len().saturating_sub(from_the_end)];
         // In the write's header, whatever is in it.
         file.flip(offset + 60);
     }
