@@ -1,22 +1,18 @@
 //! Whatever comes in, the one who sent it gets a clear error, and nobody else notices: every test has a publisher beside it
 //! that must never be refused, and whose every record must be there in the end.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-mod support;
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
+use crate::support::raw::Raw;
+use crate::support::{Broker, Scratch, shown, wait_until};
 use lockgate_client::{Client, ClientConfig, Codec, ProducerConfig, Record};
 use lockgate_wire::batch::{self, BatchBuilder};
 use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, MAX_FRAME_BYTES_BEFORE_HELLO};
 use lockgate_wire::{ErrorKind, FrameKind, OutFrame, proto};
-use support::raw::Raw;
-use support::{Broker, Scratch, shown, wait_until};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -282,7 +278,7 @@ fn bytes_of_other_protocols_and_of_none_are_refused_by_what_they_look_like() {
         assert!(error.message.contains(names), "{bytes:?}: {error}");
     }
     // Noise of any kind, also after a good beginning: an error or a close, never a wait.
-    let mut random = support::Random::from_env("LOCKGATE_NOISE_SEED");
+    let mut random = crate::support::Random::from_env("LOCKGATE_NOISE_SEED");
     for round in 0..100 {
         let mut raw =
             if round % 2 == 0 { Raw::connect(&world.broker.client) } else { Raw::hello(&world.broker.client) };
@@ -301,7 +297,7 @@ fn bytes_of_other_protocols_and_of_none_are_refused_by_what_they_look_like() {
 fn http_on_the_client_port_is_told_where_http_is() {
     let world = World::new(&[]);
     let mut stream = TcpStream::connect(&world.broker.client).unwrap();
-    stream.set_read_timeout(Some(support::bound(30))).unwrap();
+    stream.set_read_timeout(Some(crate::support::bound(30))).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap();

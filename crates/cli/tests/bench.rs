@@ -1,17 +1,13 @@
 //! The benchmarks run and print what programs expect of them. What they measure is nobody's test.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-mod support;
-
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use crate::support::{Running, Scratch, shown, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use support::{Running, Scratch, shown, wait_until};
 
-fn bench(scratch: &Scratch, broker: &support::Broker, arguments: &[&str]) -> Value {
+fn bench(scratch: &Scratch, broker: &crate::support::Broker, arguments: &[&str]) -> Value {
     let mut all = vec!["bench"];
     all.extend(arguments);
     all.push("--json");

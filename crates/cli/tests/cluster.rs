@@ -1,11 +1,5 @@
 //! Clusters of the real binary: how they begin, what a node says that cannot be part of one, and what operators see.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-#[path = "support/certificates.rs"]
-mod certificates;
-mod support;
-
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -14,13 +8,13 @@ use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use certificates::{Authority, Signed};
+use crate::support::certificates::{Authority, Signed};
+use crate::support::names::Names;
+use crate::support::raw::Raw;
+use crate::support::says::assert_says;
+use crate::support::{Broker, Running, Scratch, Starting, begin, begin_under, shown, wait_until};
 use lockgate_client::{Client, ClientConfig, ProducerConfig, Record};
 use lockgate_wire::proto;
-use support::names::Names;
-use support::raw::Raw;
-use support::says::assert_says;
-use support::{Broker, Running, Scratch, Starting, begin, begin_under, shown, wait_until};
 
 /// What a new secret is.
 fn secret(scratch: &Scratch) -> String {

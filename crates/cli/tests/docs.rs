@@ -1,8 +1,6 @@
 //! The pages in `docs/` against the code: tables of the protocol, of settings and of metrics, and links between pages.
 //!
-//! `UPDATE_DOCS=1 ./test --test docs` writes the generated tables anew.
-
-#![allow(clippy::unwrap_used)]
+//! `UPDATE_DOCS=1 ./test -p lockgate docs::` writes the generated tables anew.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,17 +8,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::says::says;
 use lockgate_catalog::settings::SETTINGS as TOPIC_SETTINGS;
 use lockgate_server::metrics::{METRICS, documentation};
 use lockgate_wire::error::Advice;
 use lockgate_wire::op::Op;
 use lockgate_wire::{ErrorKind, frame};
-use says::says;
 
 #[allow(dead_code, reason = "only the words themselves are tested here")]
-#[path = "support/says.rs"]
-mod says;
-
 #[test]
 fn the_protocol_page_lists_every_error_with_its_code_and_advice() {
     let expected: BTreeMap<String, Vec<String>> = ErrorKind::ALL
@@ -238,7 +233,7 @@ fn holds(page: &str, name: &str, expected: &str) {
     } else {
         assert_eq!(
             found, expected,
-            "{page} is not what the code says; UPDATE_DOCS=1 ./test --test docs writes it anew"
+            "{page} is not what the code says; UPDATE_DOCS=1 ./test -p lockgate docs:: writes it anew"
         );
     }
 }

@@ -1,8 +1,6 @@
 //! The house's rules, held by a test: which crate may use which, that the pure crates are pure, that files stay short
 //! and that every dependency says what it is for. Reads manifests and sources as text; knows nothing of the code.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;

@@ -2,11 +2,7 @@
 //! its place, and in order per partition.
 //!
 //! `LOCKGATE_KILLS` (10) and `LOCKGATE_KILL_LINES` (100 000) say how hard to try, `LOCKGATE_KILL_SEED` repeats a run. The
-//! full measure: `LOCKGATE_KILLS=200 LOCKGATE_KILL_LINES=2000000 ./test --release -p lockgate --test kill --no-capture`.
-
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-mod support;
+//! full measure: `LOCKGATE_KILLS=200 LOCKGATE_KILL_LINES=2000000 ./test --release -p lockgate kill:: --no-capture`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use support::{Broker, Random, Scratch, number_from_env, shown, wait_until};
+use crate::support::{Broker, Random, Scratch, number_from_env, shown, wait_until};
 
 const TOPIC: &str = "lines";
 const PARTITIONS: u32 = 3;

@@ -1,16 +1,12 @@
 //! Starts and stops, and what the command line says when something is in the way.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-mod support;
-
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::support::says::assert_says;
+use crate::support::{Running, Scratch, bound, shown, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
-use support::says::assert_says;
-use support::{Running, Scratch, bound, shown, wait_until};
 
 fn error_of(output: &Output) -> String {
     assert!(output.stdout.is_empty(), "{}", shown(output));

@@ -1,17 +1,13 @@
 //! `lockgate storage`: what it shows is what was written, it keeps out of a running server's way, and it changes nothing.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-mod support;
-
 use std::fs;
 use std::process::Output;
 
+use crate::support::{Broker, Scratch, shown, wait_until};
 use lockgate_server::RealDisk;
 use lockgate_storage::segment::{INDEX_INTERVAL_BYTES, Limit, SegmentConfig, Segments};
 use rustix::process::Signal;
 use serde_json::Value;
-use support::{Broker, Scratch, shown, wait_until};
 
 const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1")];
 /// Small enough that some thousands of records fill several.

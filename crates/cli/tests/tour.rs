@@ -4,15 +4,11 @@
 //! Only the lines that begin with `$ ` are run (and those that a `\` continues); what else stands in a block is an example
 //! of what may be printed. Loopback's usual address is replaced by one that nobody else uses.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-mod support;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use support::{LOCKGATE, Scratch, bound, shown};
+use crate::support::{LOCKGATE, Scratch, bound, shown};
 
 /// What a newcomer reads first, in this order.
 const FIRST: [&str; 3] = ["README.md", "docs/quick-start.md", "docs/cluster.md"];

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, NODES, nodes, pairs};
-use crate::disk::Disk;
-use crate::links::Condition;
+use super::cluster::{Cluster, NODES, nodes, pairs};
+use super::disk::Disk;
+use super::links::Condition;
 use crate::support::not_run::not_run;
 use crate::support::traffic::{Extent, Traffic};
 use crate::support::{Random, bound, number_from_env, wait_until};

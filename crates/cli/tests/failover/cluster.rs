@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 
 use rustix::process::{Signal, kill_process};
 
-use crate::links::{Condition, Link};
+use super::links::{Condition, Link};
 use crate::support::{Broker, Scratch, Starting, begin, bound, shown, wait_until};
 
 pub(crate) const NODES: usize = 3;

@@ -1,6 +1,6 @@
 //! One node of three has a smaller disk than the others.
 
-use crate::cluster::{Cluster, NODES, nodes};
+use super::cluster::{Cluster, NODES, nodes};
 use crate::support::mount::Mount;
 use crate::support::traffic::{Extent, Traffic};
 use crate::support::{bound, may_mount, wait_until};

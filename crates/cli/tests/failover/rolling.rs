@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, NODES, nodes};
+use super::cluster::{Cluster, NODES, nodes};
 use crate::support::traffic::{Extent, Traffic};
 use crate::support::wait_until;
 

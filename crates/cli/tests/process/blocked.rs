@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lockgate_wire::proto;
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::says::assert_says;
 use crate::support::{Scratch, wait_until};
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::raw::Raw;
 use crate::support::says::says;
 use crate::support::{Scratch, begin_under, wait_until};

@@ -9,8 +9,8 @@ use lockgate_wire::proto;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::load::Load;
-use crate::publisher::{Publisher, encoded};
+use super::load::Load;
+use super::publisher::{Publisher, encoded};
 use crate::support::raw::Raw;
 use crate::support::says::assert_says;
 use crate::support::{Broker, Scratch, bound, shown, wait_until};

@@ -1,6 +1,6 @@
 //! Large batches, which are durable in their segment and not in the journal.
 
-use crate::load::Load;
+use super::load::Load;
 use crate::support::{Scratch, wait_until};
 
 const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1")];

@@ -6,7 +6,7 @@ use std::fs;
 use lockgate_wire::ErrorKind;
 use lockgate_wire::error::Advice;
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::mount::Mount;
 use crate::support::says::says;
 use crate::support::{Broker, Scratch, may_mount, wait_until};

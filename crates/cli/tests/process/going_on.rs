@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use lockgate_client::{Client, ClientConfig, Item, ProducerConfig, Reader, ReaderConfig, Record};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::load::Load;
+use super::load::Load;
 use crate::support::names::Names;
 use crate::support::{Broker, LOCKGATE, Running, Scratch, bound, wait_until};
 

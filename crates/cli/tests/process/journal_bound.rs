@@ -5,7 +5,7 @@ use std::fs;
 use lockgate_wire::ErrorKind;
 use lockgate_wire::error::Advice;
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::{Broker, Scratch, wait_until};
 
 const MIB: u64 = 1024 * 1024;

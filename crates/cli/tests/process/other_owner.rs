@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::{Scratch, begin, begin_under, is_root};
 
 /// A user that owns nothing: `nobody`.

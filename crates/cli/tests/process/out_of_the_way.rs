@@ -5,7 +5,7 @@ use std::fs;
 
 use lockgate_wire::ErrorKind;
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::says::{assert_says, says};
 use crate::support::{Scratch, wait_until};
 

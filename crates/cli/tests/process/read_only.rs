@@ -1,6 +1,6 @@
 //! A data directory that cannot be written.
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::mount::Mount;
 use crate::support::{Scratch, begin, may_mount, shown, wait_until};
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use lockgate_wire::ErrorKind;
 use rustix::process::Signal;
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::says::{assert_says, says};
 use crate::support::{Broker, Scratch, begin, bound, shown, wait_until};
 

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
-use crate::load::Load;
+use super::load::Load;
 use crate::support::{Scratch, wait_until};
 
 /// Few and small files, and nothing past them: every one is soon used again.

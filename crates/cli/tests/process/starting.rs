@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::{Broker, Scratch, bound, wait_until};
 
 /// The status of a probe, if anybody answers within a second: that is how long Kubernetes waits.

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use lockgate_wire::ErrorKind;
 use rustix::process::Signal;
 
-use crate::publisher::Publisher;
+use super::publisher::Publisher;
 use crate::support::says::{assert_says, says};
 use crate::support::{Scratch, wait_until};
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use crate::node::{End, Node};
+use super::node::{End, Node};
 use crate::support::says::assert_says;
 
 #[test]

@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use crate::journal::place;
-use crate::node::{End, Node, TWO_SHARDS, stop};
+use super::journal::place;
+use super::node::{End, Node, TWO_SHARDS, stop};
 use crate::support::says::assert_says;
 use crate::support::shown;
 

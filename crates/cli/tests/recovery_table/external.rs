@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::node::{End, Node, ONE_SHARD};
+use super::node::{End, Node, ONE_SHARD};
 use crate::support::shown;
 
 /// Above the least that is written past the journal.

@@ -5,7 +5,7 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use crate::node::{End, Node, ONE_SHARD, stop};
+use super::node::{End, Node, ONE_SHARD, stop};
 use crate::support::says::assert_says;
 use crate::support::{Broker, wait_until};
 

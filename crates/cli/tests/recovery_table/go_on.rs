@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-use crate::journal::{JournalFile, place};
-use crate::node::{BOTH_JOURNALS, End, Node, ONE_SHARD, TWO_SHARDS};
+use super::journal::{JournalFile, place};
+use super::node::{BOTH_JOURNALS, End, Node, ONE_SHARD, TWO_SHARDS};
 use crate::support::says::assert_says;
 
 /// The size of a journal file of these nodes.

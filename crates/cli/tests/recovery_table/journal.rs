@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::node::Node;
+use super::node::Node;
 use crate::support::shown;
 
 /// What a disk writes as a whole.

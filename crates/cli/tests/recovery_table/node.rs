@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use rustix::process::Signal;
 
-use crate::journal::JournalFile;
+use super::journal::JournalFile;
 use crate::support::{Broker, Scratch, begin, bound, shown, terminal, wait_until};
 
 /// One shard: every record is in one journal.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::node::{End, Node, ONE_SHARD, TWO_SHARDS};
+use super::node::{End, Node, ONE_SHARD, TWO_SHARDS};
 use crate::support::says::assert_says;
 
 const NODE_SEVEN: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1"), ("LOCKGATE_NODE_ID", "7")];

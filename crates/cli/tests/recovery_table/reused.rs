@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use crate::journal::{JournalFile, SECTOR_BYTES};
-use crate::node::{End, Node, stop};
+use super::journal::{JournalFile, SECTOR_BYTES};
+use super::node::{End, Node, stop};
 use crate::support::wait_until;
 
 /// Few and small files, and nothing past them: they are soon used again.
@@ -66,7 +66,7 @@ fn node_with(records: &[&str]) -> (Node, JournalFile) {
 fn last_entry_unmarked(file: &JournalFile) -> (u64, u64) {
     let (offset, bytes) = *file.entries().last().unwrap();
     let mark = file.writes().last().unwrap();
-    let (at, len) = crate::journal::place(mark);
+    let (at, len) = super::journal::place(mark);
     assert_eq!((mark["what"].as_str(), at), (Some("mark"), offset + bytes));
     let earlier = file.bytes(at + len, len);
     assert!(earlier.iter().any(|byte| *byte != 0), "something of the earlier life is behind it");
@@ -75,7 +75,7 @@ fn last_entry_unmarked(file: &JournalFile) -> (u64, u64) {
 }
 
 /// A start that finds topic `t` with these records, and serves. Gives its log.
-fn goes_on_with(node: &Node, records: &[&str]) -> crate::node::Start {
+fn goes_on_with(node: &Node, records: &[&str]) -> super::node::Start {
     let mut start = node.start();
     let broker = start.broker.take().unwrap_or_else(|| panic!("the start was refused:\n{}", start.log));
     let found = node.scratch.run(&broker, &["consume", "t"]);

@@ -1,7 +1,6 @@
 //! What tests of the real binary share: a scratch directory, brokers that are ended by their pid, waits on conditions.
 
-#![allow(dead_code, reason = "each test binary uses its own part")]
-
+pub(crate) mod certificates;
 pub(crate) mod mount;
 pub(crate) mod names;
 pub(crate) mod not_run;

@@ -2,7 +2,7 @@
 
 use lockgate_wire::{ErrorKind, proto};
 
-use crate::certificates::{Authority, Signed};
+use crate::support::certificates::{Authority, Signed};
 use crate::support::raw::Raw;
 use crate::support::{Scratch, wait_until};
 

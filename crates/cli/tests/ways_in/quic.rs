@@ -4,9 +4,9 @@ use std::process::{Child, Stdio};
 
 use rustix::process::Signal;
 
-use crate::certificates::Authority;
+use super::tls::World;
+use crate::support::certificates::Authority;
 use crate::support::{shown, wait_until};
-use crate::tls::World;
 
 const SERVED: (&str, &str) = ("LOCKGATE_TLS_QUIC", "on");
 

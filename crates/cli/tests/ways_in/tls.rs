@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::process::{Output, Stdio};
 
-use crate::certificates::{Authority, Signed};
+use crate::support::certificates::{Authority, Signed};
 use crate::support::raw::Raw;
 use crate::support::{Broker, Scratch, shown, wait_until};
 

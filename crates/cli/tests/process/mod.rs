@@ -2,11 +2,6 @@
 //!
 //! Some of it needs root, for mounts and other users' files: `./test` lists what does not run without.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-#[path = "../support/mod.rs"]
-mod support;
-
 mod access;
 mod blocked;
 mod descriptors;

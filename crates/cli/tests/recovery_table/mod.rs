@@ -18,11 +18,6 @@
 //!
 //! Rows after which nobody is refused are held for both journals. Before each start `lockgate storage verify` must announce what the start then decides, and leave every byte alone.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at the first thing that is not as it must be")]
-
-#[path = "../support/mod.rs"]
-mod support;
-
 mod buffered;
 mod damage;
 mod external;

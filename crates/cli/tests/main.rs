@@ -1,0 +1,21 @@
+//! Integration tests of the `lockgate` binary.
+//!
+//! They form one test binary so that they are compiled and linked once. Declare new files here: Cargo does not discover them.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
+
+mod support;
+
+mod bad_input;
+mod bench;
+mod cluster;
+mod docs;
+mod failover;
+mod house;
+mod kill;
+mod orderly;
+mod process;
+mod recovery_table;
+mod storage_tool;
+mod tour;
+mod ways_in;
