@@ -15,7 +15,6 @@ use lockgate_wire::error::Advice;
 use lockgate_wire::op::Op;
 use lockgate_wire::{ErrorKind, frame};
 
-#[allow(dead_code, reason = "only the words themselves are tested here")]
 #[test]
 fn the_protocol_page_lists_every_error_with_its_code_and_advice() {
     let expected: BTreeMap<String, Vec<String>> = ErrorKind::ALL
