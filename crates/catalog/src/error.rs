@@ -42,9 +42,7 @@ impl fmt::Display for CatalogError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed(error) => write!(f, "the stored metadata is malformed: {error}"),
-            Self::UnknownCommand => {
-                f.write_str("a metadata command of a kind that this build does not know: upgrade this node")
-            }
+            Self::UnknownCommand => f.write_str("unknown metadata command kind; upgrade this node"),
             Self::UnknownFormat { found, supported } => {
                 write!(
                     f,
@@ -52,7 +50,7 @@ impl fmt::Display for CatalogError {
                 )
             }
             Self::InvalidField { field, value } => {
-                write!(f, "the stored metadata holds an impossible {field}: {value}")
+                write!(f, "the stored metadata has an invalid {field}: {value}")
             }
         }
     }

@@ -46,7 +46,7 @@ fn take(counter: &mut u64, count: u64, what: &str) -> Result<u64, Error> {
     let before = *counter;
     let after = before.saturating_add(count);
     if after > MAX_ID {
-        let message = format!("the cluster has handed out all {what} ids: {before} of at most {MAX_ID}");
+        let message = format!("the cluster has run out of {what} ids: {before} of at most {MAX_ID} are allocated");
         return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_ID));
     }
     *counter = after;

@@ -26,7 +26,7 @@ pub fn place(
     let all = view.nodes.len();
     if replication_factor as usize > all {
         let brokers = if all == 1 { "1 broker" } else { &format!("{all} brokers") };
-        let message = format!("{replication_factor} replicas need as many brokers; the cluster has {brokers}");
+        let message = format!("{replication_factor} replicas require as many brokers; the cluster has {brokers}");
         return Err(Error::new(ErrorKind::NotSupported, message).with_limit(all as u64));
     }
     let place_one = |partition| {
@@ -56,8 +56,7 @@ fn share_zone(view: &ClusterView, one: &NodeId, other: &NodeId) -> bool {
 /// The kinds that this build serves.
 fn check_served(kind: TopicKind) -> Result<(), Error> {
     if kind != TopicKind::Stream {
-        let message =
-            format!("{} topics: this build serves streams; queues and caches are not served yet", kind_word(kind));
+        let message = format!("{} topics are not supported yet; this build supports streams only", kind_word(kind));
         return Err(Error::new(ErrorKind::NotSupported, message));
     }
     Ok(())

@@ -114,7 +114,8 @@ pub fn change_access(view: &ClusterView, command: Command) -> Result<Command, Er
     if let Some(revoked) = revoke.iter().find(meets) {
         let still = kept.iter().filter(|held| held.meets(revoked)).map(Grant::to_string).collect::<Vec<_>>().join(" ");
         let message = format!(
-            "{} would still be allowed {revoked}, or a part of it, by {still}; revoke that, and grant what is to stay",
+            "{} would keep all or part of {revoked} through {still}; revoke that grant, then grant the permissions to \
+             keep",
             in_words(kind, &name)
         );
         return Err(Error::new(ErrorKind::InvalidRequest, message));
@@ -126,7 +127,7 @@ pub fn change_access(view: &ClusterView, command: Command) -> Result<Command, Er
 fn users_topic(name: &str) -> Result<TopicName, Error> {
     let name = TopicName::parse(name)?;
     if name.is_system() {
-        let message = format!("{name}: names that start with __ belong to the system");
+        let message = format!("{name}: names that start with __ are reserved for the system");
         return Err(Error::new(ErrorKind::InvalidName, message));
     }
     Ok(name)

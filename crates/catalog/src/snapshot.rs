@@ -77,7 +77,7 @@ impl Catalog {
         for topic in stored.topics {
             let topic = topic.restore(&view)?;
             if view.topic(topic.id).is_some() || view.topic_by_name(&topic.name).is_some() {
-                return Err(CatalogError::invalid("topic", format_args!("{} is there twice", topic.name)));
+                return Err(CatalogError::invalid("topic", format_args!("{} appears twice", topic.name)));
             }
             view.put_topic(topic);
         }
@@ -108,7 +108,7 @@ fn restore_access(
         access.put(principal);
     }
     if version > newest || (is_required && version == 0) {
-        return Err(CatalogError::invalid("version of the access rules", version));
+        return Err(CatalogError::invalid("access rules version", version));
     }
     Ok(access)
 }
@@ -234,7 +234,7 @@ impl From<&NodeView> for StoredNode {
 impl StoredNode {
     fn restore(&self, newest: u64) -> Result<NodeView, CatalogError> {
         if self.catalog_since > newest {
-            return Err(CatalogError::invalid("replica of the catalog", self.catalog_since));
+            return Err(CatalogError::invalid("catalog replica", self.catalog_since));
         }
         Ok(NodeView {
             catalog_since: LogIndex(self.catalog_since),
@@ -433,5 +433,5 @@ fn store_ranges(ids: &IdRanges) -> BTreeMap<u64, u64> {
 fn restore_ranges(field: &'static str, stored: &BTreeMap<u64, u64>, max: u64) -> Result<IdRanges, CatalogError> {
     let stored = stored.iter().map(|(&first, &last)| (first, last));
     IdRanges::from_ranges(stored, max)
-        .ok_or_else(|| CatalogError::invalid(field, "ranges that overlap or leave the bounds"))
+        .ok_or_else(|| CatalogError::invalid(field, "overlapping or out-of-bounds ranges"))
 }

@@ -269,7 +269,7 @@ fn bytes_of_other_protocols_and_of_none_are_refused_by_what_they_look_like() {
         (b"AMQP\x00\x00\x09\x01", "AMQP"),
         (b"*1\r\n$4\r\nPING\r\n", "RESP"),
         (&[0xff; 64], "limit"),
-        (&[0; 64], "not a frame"),
+        (&[0; 64], "invalid frame"),
     ];
     for (bytes, names) in cases {
         let mut raw = Raw::connect(&world.broker.client);

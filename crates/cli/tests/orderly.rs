@@ -107,7 +107,7 @@ fn the_admin_port_does_not_listen_where_other_machines_could_reach_it() {
     let output = scratch.command(&["server", "--data-dir", "data", "--admin", "[::]:0"]).output().unwrap();
     assert!(!output.status.success(), "{}", shown(&output));
     let error = error_of(&output);
-    assert_says(&error, "A can be reached from other machines, and this port asks nobody who he is …");
+    assert_says(&error, "A is reachable from other machines, and this port has no authentication …");
     assert!(error.contains("[::]:0"), "{error}");
     assert!(!scratch.file("data").exists(), "nothing is made");
 }

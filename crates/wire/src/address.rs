@@ -38,7 +38,7 @@ impl HostPort {
         // Digits only: the number parser would take a sign.
         let port =
             Some(port).filter(|port| port.bytes().all(|b| b.is_ascii_digit())).and_then(|port| port.parse().ok());
-        let port = port.ok_or_else(|| refused(text, "has no port from 0 to 65535 after its last `:`"))?;
+        let port = port.ok_or_else(|| refused(text, "has no valid port (0 to 65535) after the last `:`"))?;
         Ok(Self { host: host.to_owned(), port })
     }
 }
@@ -54,11 +54,11 @@ fn check_host(text: &str, host: &str) -> Result<(), Error> {
         ));
     }
     if host.contains(':') {
-        return Err(refused(text, "has more than one `:`; an IPv6 address stands in brackets, like [::1]:7400"));
+        return Err(refused(text, "has more than one `:`; put an IPv6 address in brackets, such as [::1]:7400"));
     }
     match host.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '-' | '_')) {
         Some(bad) => {
-            Err(refused(text, &format!("has a host with {bad:?}; names and addresses have a-z A-Z 0-9 . - _")))
+            Err(refused(text, &format!("has invalid character {bad:?} in the host; allowed: a-z A-Z 0-9 . - _")))
         }
         None => Ok(()),
     }

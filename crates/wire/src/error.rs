@@ -1,10 +1,12 @@
-//! The protocol's errors: for people (what was wrong, the value, the limit) and for programs (code, kind, advice).
+//! Protocol errors: a message for people (the problem, the value, the limit) and a code, kind and
+//! advice for programs.
 //!
-//! One kind per cause; code and advice belong to the kind, so that a client may decide by either.
+//! There is one kind per cause. The kind determines the code and the advice, so a client may branch
+//! on any of them.
 
 use crate::proto;
 
-/// What a client may do about an error.
+/// How a client should react to an error.
 pub use crate::proto::Advice;
 
 macro_rules! kinds {
@@ -18,9 +20,9 @@ macro_rules! kinds {
             pub const ALL: &'static [ErrorKind] = &[$(ErrorKind::$variant),+];
             /// The stable name on the wire.
             pub fn name(self) -> &'static str { match self { $(ErrorKind::$variant => $name),+ } }
-            /// The code, with its HTTP meaning.
+            /// The code, which has the same meaning as the HTTP status code.
             pub fn code(self) -> u16 { match self { $(ErrorKind::$variant => $code),+ } }
-            /// What a client may do by itself.
+            /// How a client should react.
             pub fn advice(self) -> Advice { match self { $(ErrorKind::$variant => Advice::$advice),+ } }
             /// The kind with this name, if this build knows it.
             pub fn from_name(name: &str) -> Option<ErrorKind> {
@@ -31,119 +33,120 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// A field of the request is missing, malformed or out of its bounds.
+    /// A request field is missing, malformed or out of range.
     InvalidRequest = "invalid_request", 400, Terminal;
-    /// The operation's number is not known to this broker.
+    /// The broker does not know this operation number.
     UnknownOp = "unknown_op", 400, Terminal;
-    /// The bytes are not a frame of this protocol.
+    /// The bytes are not a valid frame.
     BadFrame = "bad_frame", 400, Terminal;
     /// A record batch is malformed: its layout, checksum, counts or codec.
     BadBatch = "bad_batch", 400, Terminal;
-    /// A name breaks the rules for names.
+    /// A name violates the naming rules.
     InvalidName = "invalid_name", 400, Terminal;
-    /// A setting is unknown or its value out of bounds.
+    /// A setting is unknown or its value is out of range.
     InvalidSetting = "invalid_setting", 400, Terminal;
-    /// This build or cluster cannot serve what was asked for (a kind, a replica count).
+    /// This build or cluster does not support the request (a topic kind, a replication factor).
     NotSupported = "not_supported", 400, Terminal;
-    /// The first frame of a connection was not Hello, or Hello came twice.
+    /// The first frame of a connection was not Hello, or Hello was sent twice.
     HelloRequired = "hello_required", 400, Terminal;
-    /// The connection has not said who speaks, or what it said is not right.
+    /// Credentials are missing or invalid.
     Unauthenticated = "unauthenticated", 401, Terminal;
-    /// Who speaks has no permission for this.
+    /// The principal lacks the required permission.
     Forbidden = "forbidden", 403, Terminal;
-    /// There is no such topic.
+    /// The topic does not exist.
     TopicNotFound = "topic_not_found", 404, Terminal;
     /// The topic has no such partition.
     PartitionNotFound = "partition_not_found", 404, Terminal;
     /// The session has no such subscription.
     SubscriptionNotFound = "subscription_not_found", 404, Terminal;
-    /// There is no such user or API key.
+    /// The user or API key does not exist.
     PrincipalNotFound = "principal_not_found", 404, Terminal;
-    /// A user or an API key of this name exists.
+    /// A user or API key with this name already exists.
     PrincipalExists = "principal_exists", 409, Terminal;
-    /// Nobody would be left who manages the cluster.
+    /// The change would leave no principal that can manage the cluster.
     LastManager = "last_manager", 409, Terminal;
-    /// A topic of this name exists.
+    /// A topic with this name already exists.
     TopicExists = "topic_exists", 409, Terminal;
-    /// The publish was partitioned under an older version of the topic's partitioning.
+    /// The publish used a stale partitioning version.
     StalePartitioning = "stale_partitioning", 409, Retry;
-    /// The partition is led elsewhere; the address says where.
+    /// Another node leads the partition; the error carries its address.
     NotLeader = "not_leader", 409, Redirect;
-    /// The offset is outside of what is retained and committed.
+    /// The offset is outside the retained, committed range.
     OffsetOutOfRange = "offset_out_of_range", 410, Terminal;
-    /// The thing changed since the version that the request named.
+    /// The current version differs from the version in the request.
     VersionMismatch = "version_mismatch", 412, Terminal;
-    /// A producer's batch came ahead of one that is still missing.
+    /// A producer's batch arrived before an earlier batch that is still missing.
     SequenceAhead = "sequence_ahead", 412, Retry;
-    /// A producer's number is not one that can follow, and it is no remembered batch either.
+    /// A producer's sequence number is neither a valid successor nor a known duplicate.
     SequenceInvalid = "sequence_invalid", 412, Terminal;
-    /// The producer's state is gone here (expired or never seen): it needs a new id.
+    /// The producer's state has expired or never existed; it needs a new producer id.
     ProducerUnknown = "producer_unknown", 412, Terminal;
     /// A newer epoch of this producer exists.
     ProducerFenced = "producer_fenced", 412, Terminal;
     /// A cursor would move backwards without `force`.
     CursorBackwards = "cursor_backwards", 412, Terminal;
-    /// The batch is above the topic's `max_batch_bytes`.
+    /// The batch exceeds the topic's `max_batch_bytes`.
     BatchTooLarge = "batch_too_large", 413, Terminal;
-    /// The request's body is above the limit for all of them; the connection lives on.
+    /// The request body exceeds the size limit; the connection stays open.
     RequestTooLarge = "request_too_large", 413, Terminal;
-    /// The frame is above the connection's limit; the connection closes. Or the next batch of a subscription or a fetch is above what its
-    /// client takes; only that ends.
+    /// A frame exceeds the connection's limit, which closes the connection; or the next batch of a
+    /// subscription or fetch exceeds the client's limit, which ends only that subscription or
+    /// fetch.
     FrameTooLarge = "frame_too_large", 413, Terminal;
-    /// Plain text came where only TLS is taken; the connection closes.
+    /// The listener requires TLS but received plaintext; the connection is closed.
     TlsRequired = "tls_required", 426, Terminal;
     /// A limit on a count (connections, subscriptions, cursors, producers, topics) is reached.
     LimitReached = "limit_reached", 429, Retry;
-    /// A bug of the broker, reported instead of hidden. What was asked may have been applied.
+    /// A bug in the broker. The request may have been applied.
     Internal = "internal", 500, Unknown;
-    /// The log is damaged at this place, which cannot be read again; the node's log says where.
+    /// The log is corrupt at this position and cannot be read; the node's log gives the location.
     LogDamaged = "log_damaged", 500, Terminal;
-    /// The partition has no leader that can serve right now.
+    /// The partition currently has no available leader.
     LeaderUnknown = "leader_unknown", 503, Retry;
     /// The partition is still recovering.
     Recovering = "recovering", 503, Retry;
     /// The node is shutting down.
     ShuttingDown = "shutting_down", 503, Retry;
-    /// The partition's storage failed; the node needs a restart and its operator.
+    /// The partition's storage failed; the node needs operator attention and a restart.
     StorageFailed = "storage_failed", 503, Retry;
-    /// The broker is at a bound of memory or queue and could not wait longer.
+    /// The broker is at a memory or queue limit and could not wait any longer.
     Overloaded = "overloaded", 503, Retry;
-    /// The connection was given up: the peer said nothing, or took nothing, for too long. What is unanswered may have been
-    /// applied.
+    /// The connection timed out: the peer sent or read nothing for too long. In-flight requests may
+    /// have been applied.
     ConnectionLost = "connection_lost", 504, Unknown;
-    /// The request was taken, then its outcome was lost.
+    /// The request was accepted, but its outcome is unknown.
     OutcomeUnknown = "outcome_unknown", 504, Unknown;
-    /// The disk is below its reserve: no writes until there is room.
+    /// Free disk space is below the reserve; writes are rejected until space is freed.
     StorageFull = "storage_full", 507, Retry;
 }
 
-/// An error as it crosses the wire.
+/// An error as sent on the wire.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Error {
     /// The cause.
     pub kind: ErrorKind,
-    /// What was wrong, with the value and the limit, and what to do.
+    /// The problem, with the value, the limit and the remedy.
     pub message: String,
-    /// What programs may want. Boxed, so that a `Result` stays small.
+    /// Machine-readable details. Boxed to keep `Result` small.
     pub details: Box<Details>,
 }
 
-/// Optional values that go with an error.
+/// Optional values attached to an error.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Details {
-    /// The bound that was exceeded.
+    /// The limit that was exceeded.
     pub limit: Option<u64>,
     /// The first offset that can be read.
     pub earliest_offset: Option<u64>,
-    /// The end of what can be read.
+    /// The end of the readable range.
     pub high_watermark: Option<u64>,
-    /// Do not come back sooner.
+    /// The minimum delay before a retry.
     pub retry_after_ms: Option<u32>,
-    /// The producer number that would be taken.
+    /// The sequence number that the broker expects next.
     pub expected_sequence: Option<i32>,
-    /// Where the leader is.
+    /// The leader's address.
     pub leader_address: Option<String>,
-    /// The version that is there now.
+    /// The current version.
     pub version: Option<u64>,
 }
 
@@ -152,16 +155,16 @@ impl Error {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), details: Box::default() }
     }
-    /// Adds the bound that was exceeded.
+    /// Adds the limit that was exceeded.
     pub fn with_limit(mut self, limit: u64) -> Self {
         self.details.limit = Some(limit);
         self
     }
-    /// What a client may do by itself.
+    /// How a client should react.
     pub fn advice(&self) -> Advice {
         self.kind.advice()
     }
-    /// The error as a message.
+    /// Converts the error to its protobuf message.
     pub fn to_proto(&self) -> proto::Error {
         let d = &self.details;
         proto::Error {
@@ -178,8 +181,8 @@ impl Error {
             version: d.version,
         }
     }
-    /// Reads a message. A kind that this build does not know becomes the nearest one that keeps its advice; an advice
-    /// that it does not know promises nothing.
+    /// Converts from the protobuf message. An unknown kind maps to the nearest kind with the same
+    /// advice; unknown advice is treated as an unknown outcome.
     pub fn from_proto(e: proto::Error) -> Self {
         let advice = Advice::try_from(e.advice).unwrap_or(Advice::Unknown);
         let kind = ErrorKind::from_name(&e.kind).unwrap_or(match advice {

@@ -31,16 +31,19 @@ impl Filter {
         };
         if patterns.len() > FILTER_HEADERS_MAX {
             let count = patterns.len();
-            return refuse(format!("a filter for {count} headers, at most {FILTER_HEADERS_MAX}"), FILTER_HEADERS_MAX);
+            return refuse(
+                format!("the filter has {count} headers, at most {FILTER_HEADERS_MAX} are allowed"),
+                FILTER_HEADERS_MAX,
+            );
         }
         if let Some(text) = patterns.iter().flat_map(|(name, pattern)| [name, pattern]).find(|t| is_long(t)) {
             let (bytes, max) = (text.len(), FILTER_TEXT_BYTES_MAX);
-            return refuse(format!("a name or pattern of {bytes} bytes in a filter, at most {max}"), max);
+            return refuse(format!("a filter name or pattern has {bytes} bytes, at most {max} are allowed"), max);
         }
         let bytes: usize = patterns.iter().map(|(name, pattern)| name.len() + pattern.len()).sum();
         if bytes > FILTER_BYTES_MAX {
             let message =
-                format!("a filter's names and patterns have {bytes} bytes together, at most {FILTER_BYTES_MAX}");
+                format!("the filter's names and patterns total {bytes} bytes, at most {FILTER_BYTES_MAX} are allowed");
             return refuse(message, FILTER_BYTES_MAX);
         }
         Ok(Some(Self(patterns)).filter(|filter| !filter.0.is_empty()))

@@ -92,16 +92,20 @@ impl FrameError {
         match self {
             Self::TooLarge { bytes, limit } => Error::new(
                 ErrorKind::FrameTooLarge,
-                format!("a frame of {bytes} bytes is above this connection's limit of {limit}; send smaller batches or raise the limit"),
+                format!(
+                    "a frame of {bytes} bytes exceeds this connection's limit of {limit}; send smaller batches or \
+                     raise the limit"
+                ),
             )
             .with_limit(u64::from(*limit)),
-            Self::Malformed(what) => Error::new(ErrorKind::BadFrame, format!("not a frame: {what}")),
-            Self::OtherProtocol(what) => {
-                Error::new(ErrorKind::BadFrame, format!("this port speaks Lockgate's native protocol, the bytes look like {what}"))
-            }
+            Self::Malformed(what) => Error::new(ErrorKind::BadFrame, format!("invalid frame: {what}")),
+            Self::OtherProtocol(what) => Error::new(
+                ErrorKind::BadFrame,
+                format!("this port expects Lockgate's native protocol, but the bytes look like {what}"),
+            ),
             Self::TlsRequired => Error::new(
                 ErrorKind::TlsRequired,
-                "this port takes TLS only; connect with TLS (--tls) or to a port without it",
+                "this port requires TLS; connect with TLS (--tls) or use a plaintext port",
             ),
             Self::Handshake(what) => Error::new(ErrorKind::BadFrame, what),
         }
@@ -130,7 +134,7 @@ impl Frame {
             1 => FrameKind::Response,
             2 => FrameKind::Push,
             3 => FrameKind::Error,
-            _ => return Err(FrameError::Malformed("the kind is none of 0 to 3")),
+            _ => return Err(FrameError::Malformed("the kind is not in the range 0 to 3")),
         };
         let flags = bytes.get_u8();
         let op = bytes.get_u16_le();
@@ -159,7 +163,10 @@ impl Frame {
     /// The body as its message.
     pub fn message<B: prost::Message + Default>(&self) -> Result<B, Error> {
         B::decode(self.body.clone()).map_err(|e| {
-            Error::new(ErrorKind::InvalidRequest, format!("the body is not the message of its operation: {e}"))
+            Error::new(
+                ErrorKind::InvalidRequest,
+                format!("the body cannot be decoded as this operation's message: {e}"),
+            )
         })
     }
 
@@ -200,13 +207,13 @@ fn announced(buffer: &[u8], limit: u32) -> Result<Option<usize>, FrameError> {
 fn foreign(head: &[u8; 4]) -> Option<&'static str> {
     match head {
         b"GET " | b"POST" | b"PUT " | b"HEAD" | b"DELE" | b"OPTI" | b"PATC" | b"CONN" | b"PRI " | b"HTTP" => {
-            Some("HTTP; the admin port serves that")
+            Some("HTTP; use the admin port")
         }
-        b"lgpe" => Some("another broker's; cluster.nodes has to name the port of peer.listen, not of listen"),
+        b"lgpe" => Some("the peer protocol; cluster.nodes must use the port of peer.listen, not of listen"),
         b"AMQP" => Some("AMQP"),
         b"SSH-" => Some("SSH"),
         [b'*', b'0'..=b'9', b'\r' | b'0'..=b'9', b'\n' | b'\r' | b'0'..=b'9'] => Some("RESP (Redis)"),
-        [0x16, 0x03, _, _] => Some("TLS; this listener speaks plain TCP"),
+        [0x16, 0x03, _, _] => Some("TLS; this listener uses plain TCP"),
         _ => None,
     }
 }

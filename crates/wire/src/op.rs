@@ -1,17 +1,17 @@
-//! The operations: their numbers on the wire, and which message belongs to which.
+//! Operations: their wire numbers and their message types.
 
 use crate::ids::{PartitionId, TopicId};
 use crate::proto;
 
 macro_rules! ops {
     ($($(#[$doc:meta])* $name:ident = $number:literal),+ $(,)?) => {
-        /// What a frame asks for or answers. The number is the wire's.
+        /// The operation of a request or response frame. The discriminant is the wire number.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[repr(u16)]
         pub enum Op { $($(#[$doc])* $name = $number),+ }
 
         impl Op {
-            /// Every operation, in the order of the numbers.
+            /// Every operation, in numeric order.
             pub const ALL: &'static [Op] = &[$(Op::$name),+];
 
             /// The operation with this number, if there is one.
@@ -33,101 +33,101 @@ macro_rules! ops {
 ops! {
     /// Opens a connection.
     Hello = 1,
-    /// Says who speaks.
+    /// Authenticates the connection.
     Auth = 2,
-    /// Asks for life, any answer is life.
+    /// Checks liveness; any response counts.
     Ping = 3,
-    /// Push: the broker will stop.
+    /// Push: the broker is shutting down.
     GoingAway = 4,
-    /// After a resume: which subscriptions go on, and from where.
+    /// After a resume: determines which subscriptions continue, and from which offsets.
     Reconcile = 5,
-    /// Orderly end.
+    /// Closes the session gracefully.
     Close = 6,
-    /// Brokers and partitions.
+    /// Returns brokers and partition leaders.
     Topology = 16,
-    /// Push: topics have other leaders.
+    /// Push: partition leadership changed.
     TopologyUpdate = 17,
-    /// One batch to one partition.
+    /// Publishes one batch to one partition.
     Publish = 32,
-    /// A producer id and epoch.
+    /// Allocates a producer id and epoch.
     InitProducer = 33,
-    /// Starts a reader on a partition.
+    /// Subscribes to a partition.
     Subscribe = 48,
     /// Push: batches of a subscription.
     Deliver = 49,
-    /// More bytes that a reader can take; never answered.
+    /// Grants a subscription more credit, in bytes; has no response.
     Credit = 50,
     /// Ends a subscription.
     Unsubscribe = 51,
-    /// Stores a named position.
+    /// Commits a cursor.
     CommitCursor = 52,
-    /// Reads a named position.
+    /// Reads a cursor.
     GetCursor = 53,
-    /// First and last offsets, or the offset of a time.
+    /// Returns the first and last offsets, or the offset for a timestamp.
     ListOffsets = 54,
-    /// One read of a range.
+    /// Reads a range of offsets once.
     Fetch = 55,
     /// Push: a subscription ended.
     SubscriptionClosed = 56,
-    /// The named positions of a partition.
+    /// Lists a partition's cursors.
     ListCursors = 57,
-    /// Removes a named position.
+    /// Deletes a cursor.
     DeleteCursor = 58,
-    /// Push: a topic has more partitions.
+    /// Push: partitions were added to a topic.
     PartitionsAdded = 59,
-    /// Makes a topic.
+    /// Creates a topic.
     CreateTopic = 128,
-    /// Removes a topic and its data.
+    /// Deletes a topic and its data.
     DeleteTopic = 129,
-    /// A topic's settings and partitions.
+    /// Returns a topic's settings and partitions.
     DescribeTopic = 130,
-    /// The topics.
+    /// Lists topics.
     ListTopics = 131,
     /// Changes a topic's settings.
     AlterTopic = 132,
-    /// Gives a topic more partitions.
+    /// Adds partitions to a topic.
     AddPartitions = 133,
     /// Deletes the records below an offset.
     Purge = 134,
-    /// Makes a user.
+    /// Creates a user.
     CreateUser = 160,
-    /// Gives a user another password.
+    /// Changes a user's password.
     SetPassword = 161,
-    /// Makes an API key.
+    /// Creates an API key.
     CreateApiKey = 162,
-    /// Removes a user or an API key.
+    /// Deletes a user or an API key.
     DeletePrincipal = 163,
-    /// The users, or the API keys, with their grants.
+    /// Lists users or API keys with their grants.
     ListPrincipals = 164,
     /// Grants and revokes permissions.
     ChangeGrants = 165,
-    /// The settings that may change while nodes run.
+    /// Lists the runtime settings.
     ListSettings = 176,
-    /// Changes some of them.
+    /// Changes runtime settings.
     ChangeSettings = 177,
-    /// The nodes of the cluster.
+    /// Lists the cluster's nodes.
     ListNodes = 192,
-    /// The partitions of which a node has a replica.
+    /// Lists the partition replicas on a node.
     ListReplicas = 193,
-    /// Gives a node that lost what it had other replicas.
+    /// Replaces the replicas of a node that lost its data.
     ReplaceNode = 194,
     /// Opens a connection between two nodes.
     PeerHello = 224,
-    /// Shows that the one who opened it belongs to the cluster too.
+    /// Proves that the connecting node belongs to the cluster.
     PeerProof = 225,
-    /// Messages of replicas.
+    /// Carries replication messages.
     Replicate = 226,
-    /// A request for the node where the controller is.
+    /// Forwards a request to the controller's node.
     AskController = 227,
-    /// Partitions that a node leads now.
+    /// Announces the partitions that a node now leads.
     Led = 228,
-    /// Asks the leader of a partition what it looks like.
+    /// Requests a partition's description from its leader.
     DescribePartition = 229,
-    /// An old partition of a topic that grows has its fence.
+    /// Reports the fence of an existing partition during a partition expansion.
     Fenced = 230,
-    /// A replica lacks what its leader has no longer in memory.
+    /// Tells a replica that it lags beyond the leader's in-memory log.
     Lagging = 231,
-    /// Asks the leader for a piece of a partition's log.
+    /// Requests a chunk of a snapshot transfer from the leader.
     CopyLog = 232,
 }
 
@@ -136,7 +136,7 @@ pub trait Body: prost::Message + Default {
     /// The operation whose frames carry this message.
     const OP: Op;
 
-    /// The partition whose leader has to answer this request; `None` when any broker can.
+    /// The partition whose leader must serve this request; `None` if any broker can.
     fn partition(&self) -> Option<PartitionId> {
         None
     }

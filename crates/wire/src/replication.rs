@@ -236,9 +236,9 @@ pub enum MessageError {
 impl fmt::Display for MessageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated => f.write_str("the replication frame ends within a message"),
-            Self::UnknownKind(kind) => write!(f, "replication messages of kind {kind} are not known here"),
-            Self::UnknownValue(value) => write!(f, "a replication message has {value} where it cannot be"),
+            Self::Truncated => f.write_str("the replication frame is truncated within a message"),
+            Self::UnknownKind(kind) => write!(f, "unknown replication message kind {kind}"),
+            Self::UnknownValue(value) => write!(f, "a replication message contains the invalid value {value}"),
             Self::Term(term) => write!(f, "a replication message has term {term}, at most {} is possible", Term::MAX),
             Self::Index(index) => {
                 write!(f, "a replication message has index {index}, at most {} is possible", LogIndex::MAX)

@@ -36,7 +36,7 @@ impl fmt::Display for Action {
         f.write_str(match self {
             Self::Publish => "publish to",
             Self::Subscribe => "subscribe to",
-            Self::View => "look at",
+            Self::View => "view",
             Self::Manage => "manage",
         })
     }
@@ -68,8 +68,8 @@ impl Grant {
             ("manage", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::Manage)),
             _ => {
                 let message = format!(
-                    "`{}` is no permission; write publish:topic:NAME, subscribe:topic:NAME or manage:topic:NAME, where * in \
-                     a name stands for any characters, or view:cluster:* or manage:cluster:*",
+                    "invalid permission `{}`; expected publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* \
+                     in a name matches any characters), view:cluster:* or manage:cluster:*",
                     shown(text)
                 );
                 Err(Error::new(ErrorKind::InvalidRequest, message))

@@ -73,13 +73,13 @@ impl StoredCredential {
         match (<[u8; 32]>::try_from(self.key), self.password) {
             (Err(key), Some(verifiers)) if key.is_empty() => Ok(Credential::Password(verifiers)),
             (Ok(digest), None) => Ok(Credential::Key(digest)),
-            _ => Err(CatalogError::invalid("credential", "neither the digest of a key nor that of a password")),
+            _ => Err(CatalogError::invalid("credential", "neither an API key digest nor a password digest")),
         }
     }
 }
 
 pub(crate) fn principal_kind(number: i32) -> Result<PrincipalKind, CatalogError> {
-    PrincipalKind::try_from(number).map_err(|_| CatalogError::invalid("kind of principal", number))
+    PrincipalKind::try_from(number).map_err(|_| CatalogError::invalid("principal kind", number))
 }
 
 pub(crate) fn store_grants(grants: &BTreeSet<Grant>) -> Vec<String> {

@@ -36,7 +36,8 @@ impl Catalog {
             other => unreachable!("{other:?} is not about access"),
         }
         if !access.principals().any(|principal| principal.may_on_cluster(Action::Manage)) {
-            let message = "nobody would be left who manages the cluster; grant manage:cluster:* to somebody else first";
+            let message = "no principal would be left to manage the cluster; grant manage:cluster:* to another user \
+                 or API key first";
             return Err(Error::new(ErrorKind::LastManager, message));
         }
         self.view.access = Arc::new(access);
@@ -51,14 +52,14 @@ fn create(access: &mut Access, command: &Command) -> Result<(), Error> {
     check_principal_name(name)?;
     check_grants(grants)?;
     if matches!(credential, Credential::Password(_)) != (*kind == PrincipalKind::User) {
-        return Err(Error::new(ErrorKind::InvalidRequest, "users have passwords, and API keys have none"));
+        return Err(Error::new(ErrorKind::InvalidRequest, "users require a password, and API keys cannot have one"));
     }
     if access.principal(*kind, name).is_some() {
-        let message = format!("there is {} already", in_words(*kind, name));
+        let message = format!("{} already exists", in_words(*kind, name));
         return Err(Error::new(ErrorKind::PrincipalExists, message));
     }
     if access.principals().len() >= MAX_PRINCIPALS {
-        let message = format!("there are {MAX_PRINCIPALS} users and API keys, as many as there may be: delete some");
+        let message = format!("the limit of {MAX_PRINCIPALS} users and API keys is reached; delete unused ones");
         return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_PRINCIPALS as u64));
     }
     access.is_required |= !is_founding;
@@ -77,7 +78,7 @@ fn find(access: &Access, kind: PrincipalKind, name: &str) -> Result<Principal, E
     let found = access.principal(kind, name).map(|principal| Principal::clone(principal));
     found.ok_or_else(|| {
         check_principal_name(name).err().unwrap_or_else(|| {
-            Error::new(ErrorKind::PrincipalNotFound, format!("there is no {}", in_words(kind, name)))
+            Error::new(ErrorKind::PrincipalNotFound, format!("{} does not exist", in_words(kind, name)))
         })
     })
 }

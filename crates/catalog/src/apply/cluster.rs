@@ -10,17 +10,17 @@ use crate::{Catalog, NodeView, Outcome};
 impl Catalog {
     pub(crate) fn init_cluster(&mut self, cluster_id: Uid, node: NodeId, time: WallMs) -> Result<Outcome, Error> {
         if self.view.is_initialised() {
-            let message = format!("the cluster is initialised already, as {}", self.view.cluster_id);
+            let message = format!("the cluster is already initialised as {}", self.view.cluster_id);
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         if cluster_id == Uid::default() {
             return Err(Error::new(
                 ErrorKind::InvalidRequest,
-                "a cluster id of all zeros is nobody's: draw a random one",
+                "an all-zero cluster id is invalid; generate a random one",
             ));
         }
         if node.0 == 0 {
-            return Err(Error::new(ErrorKind::InvalidRequest, "node id 0 is nobody's: node ids start at 1"));
+            return Err(Error::new(ErrorKind::InvalidRequest, "node id 0 is invalid: node ids start at 1"));
         }
         self.view.cluster_id = cluster_id;
         Arc::make_mut(&mut self.view.nodes).insert(node, NodeView { registered: time, ..NodeView::default() });
@@ -35,14 +35,14 @@ impl Catalog {
             || said.zone.len() > MAX_ZONE_BYTES;
         if node.0 == 0 || said.disk == Uid::default() || too_many {
             let message = format!(
-                "node {node} cannot be registered: it needs a number from 1 on, a disk, and at most {MAX_LISTENERS} listeners with \
-                 as many addresses each, and a zone of {MAX_ZONE_BYTES} bytes"
+                "node {node} cannot be registered: it needs an id of at least 1 and a disk id, and may have at most \
+                 {MAX_LISTENERS} listeners, as many addresses per listener, and a zone of {MAX_ZONE_BYTES} bytes"
             );
             return refuse(message);
         }
         let known = self.view.nodes.get(&node);
         if known.is_none() && self.view.nodes.len() >= MAX_NODES {
-            let message = format!("the cluster has {MAX_NODES} nodes, as many as it may");
+            let message = format!("the cluster has reached the limit of {MAX_NODES} nodes");
             return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_NODES as u64));
         }
         let registered = known.map_or(said.registered, |known| known.registered);
@@ -51,17 +51,21 @@ impl Catalog {
         if let Some(known) = known.filter(|known| known.disk != Uid::default()) {
             if known.disk != said.disk {
                 return refuse(format!(
-                    "node {node} has the disk {}, not {}: if what was on the old one is lost, say so with `lockgate node replace {node}`",
+                    "node {node} is registered with disk {}, not {}; if the old disk's data is lost, run `lockgate \
+                     node replace {node}`",
                     known.disk, said.disk
                 ));
             }
             if known.incarnation > said.incarnation {
                 let (old, new) = (said.incarnation, known.incarnation);
-                return refuse(format!("start {old} of node {node} is over, it has begun {new} times since"));
+                return refuse(format!("node {node}: stale incarnation {old}; current is {new}"));
             }
             if known.incarnation == said.incarnation && ![0, said.start].contains(&known.start) {
                 let start = said.incarnation;
-                return refuse(format!("node {node} runs twice: start {start} was on another copy of its directory"));
+                return refuse(format!(
+                    "node {node} is running twice: incarnation {start} was started from another \
+                     copy of its data directory"
+                ));
             }
         }
         let next = NodeView { registered, catalog_since, is_joining, ..said };

@@ -43,7 +43,7 @@ impl Catalog {
             {
                 growth.fences = fences.to_vec();
             }
-            _ => return refuse(ErrorKind::InvalidRequest, "it has no such growth under way"),
+            _ => return refuse(ErrorKind::InvalidRequest, "no matching partition expansion is in progress"),
         }
         (grown.partitioning_version, grown.version) = (version, self.applied.0);
         self.view.put_topic(grown);
@@ -55,19 +55,19 @@ impl Catalog {
 pub(crate) fn check_growth(topic: &TopicView, partitions: u32) -> Result<(), Error> {
     let (name, there) = (&topic.name, topic.partitions.len() as u32);
     if topic.growing().is_some() {
-        let message = format!("topic {name} is being given partitions at the moment; try again when it has them");
+        let message = format!("a partition expansion of topic {name} is in progress; retry when it completes");
         return Err(Error::new(ErrorKind::Overloaded, message));
     }
     if partitions <= there || partitions > MAX_PARTITIONS_PER_TOPIC {
         let message = format!(
-            "topic {name} cannot have {partitions} partitions: it has {there}, and they can only be added, up to \
+            "topic {name} cannot have {partitions} partitions: it has {there}, and the count can only increase, up to \
              {MAX_PARTITIONS_PER_TOPIC}"
         );
         return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_PARTITIONS_PER_TOPIC.into()));
     }
     if topic.growths.len() >= MAX_GROWTHS_PER_TOPIC {
         let message = format!(
-            "topic {name} was given partitions {MAX_GROWTHS_PER_TOPIC} times, the most that a topic may be; make a new one"
+            "topic {name} has reached the limit of {MAX_GROWTHS_PER_TOPIC} partition expansions; create a new topic"
         );
         return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_GROWTHS_PER_TOPIC as u64));
     }

@@ -17,10 +17,12 @@ impl Catalog {
         let refuse = |why: &str| Err(refusal(partition, replica, why));
         let mut next = self.assignment_of(partition, replica)?;
         if next.replicas.len() < 3 {
-            return refuse("without it no majority has what it had");
+            return refuse("the remaining replicas do not form a majority that has its data");
         }
         if next.joining.is_some_and(|joining| joining != replica) {
-            return refuse("another one of the partition is being replaced; it is its turn after that");
+            return refuse(
+                "another replica of the partition is being replaced; this one must wait until that completes",
+            );
         }
         let mut ids = self.ids;
         let id = ids.replica()?;
@@ -68,7 +70,7 @@ impl Catalog {
     /// What the node had is gone: none of its replicas is what it was, and it may come with another disk.
     pub(crate) fn replace_node(&mut self, node: NodeId) -> Result<Outcome, Error> {
         let Some(known) = self.view.nodes.get(&node) else {
-            return Err(refusal_of_node(node, "there is no such node, or it was never ready"));
+            return Err(refusal_of_node(node, "the node does not exist or was never ready"));
         };
         self.check_catalog_lives_without(node).map_err(|why| refusal_of_node(node, &why))?;
         self.check_topics_live_without(node).map_err(|why| refusal_of_node(node, &why))?;
@@ -95,10 +97,12 @@ impl Catalog {
     fn check_catalog_lives_without(&self, node: NodeId) -> Result<(), String> {
         let mut others = self.view.nodes.iter().filter(|(other, _)| **other != node);
         if self.view.nodes.len() < 3 {
-            return Err("without it no majority has the catalog".into());
+            return Err("the remaining catalog replicas do not form a majority".into());
         }
         match others.find(|(_, other)| other.is_joining) {
-            Some((other, _)) => Err(format!("node {other} is still taking in the catalog; it is its turn after that")),
+            Some((other, _)) => {
+                Err(format!("node {other} is still catching up on the catalog; retry when it has finished"))
+            }
             None => Ok(()),
         }
     }
@@ -113,7 +117,8 @@ impl Catalog {
         let (named, others) = needed.split_at(needed.len().min(NAMED_MAX));
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         Err(format!(
-            "without it no majority has some partitions of the topics {}{more}; if what it had is lost, delete them first",
+            "the remaining replicas do not form a majority for some partitions of the topics {}{more}; if the node's \
+             data is lost, delete these topics first",
             named.join(", ")
         ))
     }
@@ -123,7 +128,7 @@ impl Catalog {
         let known = self.view.nodes.get(&node).filter(|_| self.view.catalog_replica(node) == replica);
         let why = || {
             format!(
-                "node {node} has another one by now; if that is lost too, say so with `lockgate node replace {node}`"
+                "node {node} already has a different replica; if that is also lost, run `lockgate node replace {node}`"
             )
         };
         Ok((node, known.ok_or_else(|| refusal(CATALOG, replica, &why()))?))
@@ -134,7 +139,7 @@ impl Catalog {
         let assignment = assignment.filter(|placed| placed.replicas.iter().any(|placed| placed.replica == replica));
         assignment
             .map(|assignment| Assignment::clone(assignment))
-            .ok_or_else(|| refusal(partition, replica, "the partition has no such replica any more"))
+            .ok_or_else(|| refusal(partition, replica, "the partition no longer has this replica"))
     }
 
     fn put_assignment(&mut self, next: Assignment) {
@@ -164,8 +169,8 @@ fn without_node(topic: &TopicView, node: NodeId, ids: &mut Ids, version: u64) ->
         let Some(lost) = assignment.replica_on(node) else { continue };
         if assignment.joining.is_some_and(|joining| joining != lost) {
             let why = format!(
-                "another node is still taking in partition {number} of {}; try again when it has all of it. If it waits for \
-                 this one, delete the topic first",
+                "another node is still catching up on partition {number} of {}; retry when it has finished. If it is \
+                 waiting for this node, delete the topic first",
                 topic.name
             );
             return Err(refusal_of_node(node, &why));

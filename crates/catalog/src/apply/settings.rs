@@ -18,7 +18,7 @@ impl Catalog {
     ) -> Result<Outcome, Error> {
         let settings = &self.view.settings;
         if let Some(wanted) = if_version.filter(|&wanted| wanted != settings.version) {
-            let message = format!("the settings have version {}, not {wanted}: read them again", settings.version);
+            let message = format!("the settings have version {}, not {wanted}; read them again", settings.version);
             let mut error = Error::new(ErrorKind::VersionMismatch, message);
             error.details.version = Some(settings.version);
             return Err(error);
@@ -26,7 +26,7 @@ impl Catalog {
         let mut values = settings.values.clone();
         for (name, value) in set {
             if name.len().max(value.len()) > MAX_SETTING_VALUE_BYTES {
-                let message = format!("a setting's name or value is above {MAX_SETTING_VALUE_BYTES} bytes");
+                let message = format!("a setting's name or value exceeds {MAX_SETTING_VALUE_BYTES} bytes");
                 return Err(Error::new(ErrorKind::InvalidSetting, message).with_limit(MAX_SETTING_VALUE_BYTES as u64));
             }
             if value.is_empty() {

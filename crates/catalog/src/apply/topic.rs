@@ -20,7 +20,7 @@ impl Catalog {
         };
         let name = TopicName::parse(name)?;
         if let Some(topic) = self.view.topic_by_name(name.as_str()) {
-            let message = format!("topic {name} exists already (id {})", topic.id);
+            let message = format!("topic {name} already exists (id {})", topic.id);
             return Err(Error::new(ErrorKind::TopicExists, message));
         }
         placement::check_counts(*partitions, *replication_factor)?;
@@ -84,7 +84,7 @@ impl Catalog {
 /// The topic of this name, or the error that there is none.
 pub(crate) fn find<'a>(view: &'a ClusterView, name: &TopicName) -> Result<&'a Arc<TopicView>, Error> {
     view.topic_by_name(name.as_str())
-        .ok_or_else(|| Error::new(ErrorKind::TopicNotFound, format!("there is no topic {name}")))
+        .ok_or_else(|| Error::new(ErrorKind::TopicNotFound, format!("topic {name} does not exist")))
 }
 
 /// A new partition's first assignment.
@@ -118,7 +118,9 @@ pub(super) fn check_placement(
             ));
         }
         if let Some(node) = nodes.iter().find(|node| !view.nodes.contains_key(node)) {
-            return refuse(format!("partition {partition} is placed on node {node}, which is not of this cluster"));
+            return refuse(format!(
+                "partition {partition} is placed on node {node}, which is not a member of this cluster"
+            ));
         }
         if nodes.iter().collect::<BTreeSet<_>>().len() != nodes.len() {
             return refuse(format!("partition {partition} is placed on one node twice"));
@@ -129,7 +131,7 @@ pub(super) fn check_placement(
 
 fn check_room(view: &ClusterView, partitions: usize) -> Result<(), Error> {
     if view.topics().len() >= MAX_TOPICS {
-        let message = format!("the cluster has {MAX_TOPICS} topics, as many as it may: delete some");
+        let message = format!("the cluster has reached the limit of {MAX_TOPICS} topics; delete unused ones");
         return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_TOPICS as u64));
     }
     check_partitions_room(view, partitions)
@@ -139,9 +141,8 @@ fn check_room(view: &ClusterView, partitions: usize) -> Result<(), Error> {
 pub(super) fn check_partitions_room(view: &ClusterView, partitions: usize) -> Result<(), Error> {
     let there = view.partition_count();
     if there + partitions > MAX_PARTITIONS {
-        let message = format!(
-            "{partitions} partitions more would be too many: the cluster has {there} of at most {MAX_PARTITIONS}"
-        );
+        let message =
+            format!("cannot add {partitions} partitions: the cluster has {there} of at most {MAX_PARTITIONS}");
         return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_PARTITIONS as u64));
     }
     Ok(())
@@ -154,7 +155,7 @@ fn check_dead_letter(name: &TopicName, config: &TopicConfig) -> Result<(), Error
     let problem = if target == *name {
         "that is the topic itself"
     } else if target.tenant() != name.tenant() {
-        "that is a topic of another tenant"
+        "that topic belongs to another tenant"
     } else {
         return Ok(());
     };

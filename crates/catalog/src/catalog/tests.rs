@@ -383,7 +383,7 @@ fn a_snapshot_with_a_topic_twice_is_refused() {
     for other in [&first, &second] {
         let both = [first.catalog.snapshot(), other.catalog.snapshot()].concat();
         let error = Catalog::restore(&both).unwrap_err();
-        assert_eq!(error, CatalogError::invalid("topic", "default/default/a is there twice"));
+        assert_eq!(error, CatalogError::invalid("topic", "default/default/a appears twice"));
     }
 }
 

@@ -37,7 +37,7 @@ fn kinds_that_are_not_served_yet_are_refused() {
     for kind in [TopicKind::Queue, TopicKind::Cache] {
         let error = place(&brokers([1]), "default/default/q", kind, 1, 1).unwrap_err();
         assert_eq!(error.kind, ErrorKind::NotSupported);
-        assert!(error.message.contains("queues and caches are not served yet"), "{error}");
+        assert!(error.message.contains("not supported yet; this build supports streams only"), "{error}");
     }
 }
 

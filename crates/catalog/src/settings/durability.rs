@@ -14,14 +14,18 @@ pub fn durability_words(config: &TopicConfig, replicas: u32) -> String {
         (Fsync::Always, _) => {
             let spare = replicas - majority;
             let spare = match spare {
-                0 => "every disk is needed: it does not survive the loss of one".to_string(),
+                0 => "it does not survive the loss of any replica's disk".to_string(),
                 1 => "it survives the loss of any one replica".to_string(),
                 many => format!("it survives the loss of any {many} replicas"),
             };
             format!(
                 "An acknowledged batch was synced, with the file's size, to the devices of a majority of the replicas \
                  ({majority} of {replicas}); {spare}.{}",
-                if config.fsync == Fsync::Always { "" } else { " The interval is for topics with one replica." }
+                if config.fsync == Fsync::Always {
+                    ""
+                } else {
+                    " The interval applies only to topics with one replica."
+                }
             )
         }
         (Fsync::Interval { ms }, _) => format!(

@@ -42,7 +42,7 @@ impl Field {
             Self::Optional { unit, min, max, at } => (at.set)(config, Some(number(*unit, text, *min, *max)?)),
             Self::Choice { set, .. } => {
                 if !set(config, text) {
-                    return Err("not one of the allowed words".into());
+                    return Err("not one of the allowed values".into());
                 }
             }
             Self::Topic(at) if is_none(text) => (at.set)(config, None),

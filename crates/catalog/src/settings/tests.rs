@@ -204,11 +204,11 @@ fn the_durability_words_say_what_can_be_lost() {
         words.iter().for_each(|part| assert!(sentence.contains(part), "{part:?} is not in {sentence:?}"));
     };
     says(&always, 1, &["was synced", "not the loss of that disk"]);
-    says(&always, 2, &["(2 of 2)", "does not survive the loss of one"]);
+    says(&always, 2, &["(2 of 2)", "does not survive the loss of any replica's disk"]);
     says(&always, 3, &["(2 of 3)", "any one replica"]);
     says(&always, 5, &["(3 of 5)", "any 2 replicas"]);
     says(&interval, 1, &["within 50ms", "death of the process, not of the machine", "can lose acknowledged data"]);
-    says(&interval, 3, &["was synced", "(2 of 3)", "for topics with one replica"]);
+    says(&interval, 3, &["was synced", "(2 of 3)", "only to topics with one replica"]);
 }
 
 proptest::proptest! {

@@ -35,5 +35,5 @@ fn clients_are_told_the_addresses_of_the_listener_that_they_came_through() {
     let mut raw = Raw::connect(&broker.client);
     let _ = raw.request(&proto::Hello::default(), &[]);
     assert_eq!(raw.closed_with().kind, ErrorKind::TlsRequired);
-    wait_until("it is told of", || broker.log().contains("this port takes TLS only"));
+    wait_until("it is told of", || broker.log().contains("this port requires TLS"));
 }

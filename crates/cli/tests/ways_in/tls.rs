@@ -115,7 +115,7 @@ fn a_client_without_the_certificate_that_is_asked_for_is_told_so_and_one_with_it
 #[test]
 fn plain_text_to_a_port_for_tls_is_answered_in_plain_text() {
     let world = World::new();
-    world.refuses(&[], "this port takes TLS only", "this port takes TLS only", "plain_text");
+    world.refuses(&[], "this port requires TLS", "this port requires TLS", "plain_text");
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_certificate_that_cannot_be_used_keeps_a_broker_from_starting_and_names_the_
         assert!(!status.success() && log.contains(problem), "{problem:?} is not in {log}");
     }
     let (_, log) = crate::support::begin(&scratch, &[("LOCKGATE_TLS_CERT_FILE", &one.cert)]).outcome().err().unwrap();
-    assert!(log.contains("TLS needs tls.key_file too"), "{log}");
+    assert!(log.contains("TLS also requires tls.key_file"), "{log}");
 }
 
 #[test]

@@ -71,7 +71,7 @@ async fn a_configuration_out_of_bounds_is_refused_before_anything_is_sent() {
     for config in bad {
         assert_eq!(kind(Client::connect(config).await), "invalid_argument");
     }
-    assert_eq!(kind(ClientConfig::with_seeds(["no port"])), "invalid_argument");
+    assert_eq!(kind(ClientConfig::with_seeds(["no valid port"])), "invalid_argument");
 }
 
 #[tokio::test]

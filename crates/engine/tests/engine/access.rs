@@ -364,7 +364,7 @@ fn somebody_who_manages_the_cluster_is_always_left() {
     let delete = proto::DeletePrincipal { kind: PrincipalKind::ApiKey as i32, name: "root".into() };
     assert_eq!(refusal(node.try_ask::<_, proto::DeletePrincipalOk>(admin, &delete)), ErrorKind::LastManager);
     let error = change(&mut node, admin, "root", &[], &["manage:cluster:*"]).unwrap_err();
-    assert!(error.message.contains("grant manage:cluster:* to somebody else first"), "{error}");
+    assert!(error.message.contains("grant manage:cluster:* to another user or API key first"), "{error}");
 }
 
 #[test]

@@ -281,7 +281,7 @@ fn a_node_that_sends_no_frames_is_told_of_and_connected_to_anew() {
     cluster.until(|cluster| lines(cluster, connected) == 2);
     cluster.garble(0);
     cluster.until(|cluster| lines(cluster, connected) == 4);
-    assert_eq!(lines(&mut cluster, "not a frame: it was garbled; it is tried again"), 2);
+    assert_eq!(lines(&mut cluster, "invalid frame: it was garbled; it is tried again"), 2);
     cluster.until(|cluster| (1..3).all(|node| cluster.node(node).logs.iter().any(|line| line.contains("garbled"))));
 }
 

@@ -41,22 +41,28 @@ impl ClusterConfig {
             (true, None) => return None,
             (false, Some(secret_file)) => {
                 let peer_listen = values.address(PEER_LISTEN);
-                let cluster = Self { peer_listen, nodes, secret_file: secret_file.clone(), tls: values.tls(TLS), zone: values.name("node.zone") };
+                let cluster = Self {
+                    peer_listen,
+                    nodes,
+                    secret_file: secret_file.clone(),
+                    tls: values.tls(TLS),
+                    zone: values.name("node.zone"),
+                };
                 cluster.check(values, errors);
                 return Some(cluster);
             }
             (false, None) => error(
                 values,
                 &[NODES],
-                "the nodes know each other by the cluster's secret: make it once with `lockgate cluster secret > FILE`, copy the file to \
-                 every node and name it in cluster.secret_file"
+                "nodes authenticate each other with the cluster secret; create it once with `lockgate cluster secret \
+                 > FILE`, copy the file to every node and set cluster.secret_file"
                     .into(),
             ),
             (true, Some(_)) => error(
                 values,
                 &[SECRET_FILE],
-                "a cluster's secret is for a node that knows the others: list their addresses and its own in cluster.nodes, the same \
-                 list on every node"
+                "a cluster secret requires cluster.nodes; list the addresses of all nodes, including this one, \
+                 identically on every node"
                     .into(),
             ),
         };
@@ -71,15 +77,17 @@ impl ClusterConfig {
             if let Some((other, _)) = self.nodes.range(NodeId(one.0 + 1)..).find(|(_, other)| *other == address) {
                 wrong(
                     &[NODES],
-                    format!("{address} is there as node {one} and as node {other}; each has its own address"),
+                    format!(
+                        "{address} is listed for both node {one} and node {other}; each node needs its own address"
+                    ),
                 );
             }
         }
         let Some(own) = self.nodes.get(&node) else {
             let count = self.nodes.len();
             let problem = format!(
-                "this is node {node}, but the list has the addresses of {count}, in the order of their numbers from 1; set node.id to \
-                 the place that this node's address has"
+                "this is node {node}, but the list has only {count}; set node.id to the position of this node's \
+                 address in the list, counting from 1"
             );
             return wrong(&[NODE_ID, NODES], problem);
         };
@@ -87,15 +95,16 @@ impl ClusterConfig {
         let listed = HostPort { host: listen.ip().to_string(), port: listen.port() };
         if listen.port() == 0 {
             let problem = format!(
-                "port 0 is any free one, where the other nodes would not find this one; they look for it at {own}, as cluster.nodes says"
+                "port 0 selects a random port, but the other nodes connect to this node at {own}, as listed in \
+                 cluster.nodes"
             );
             wrong(&[PEER_LISTEN], problem);
         } else if let Some((other, _)) =
             self.nodes.iter().find(|(other, address)| **other != node && **address == listed)
         {
             let problem = format!(
-                "{listen} is the address of node {other} in cluster.nodes, but this is node {node}; set node.id = {other}, or listen \
-                 where the others look for node {node}: {own}"
+                "{listen} is the address of node {other} in cluster.nodes, but this is node {node}; set node.id = \
+                 {other}, or listen on the address of node {node}: {own}"
             );
             wrong(&[PEER_LISTEN, NODE_ID], problem);
         }
@@ -103,7 +112,7 @@ impl ClusterConfig {
             if values.address(name) == listen && listen.port() != 0 {
                 wrong(
                     &[PEER_LISTEN, name],
-                    format!("{listen} is the address of {name} already; other nodes need one of their own"),
+                    format!("{listen} is already used by {name}; peer connections need a separate address"),
                 );
             }
         }
@@ -122,7 +131,7 @@ fn check_tls(values: &Values, errors: &mut Vec<ConfigError>) {
     let (given, missing): (Vec<&'static str>, Vec<_>) = TLS.into_iter().partition(|name| values.file(name).is_some());
     if let Some(file) = given.first().and_then(|name| values.file(name)).filter(|_| !missing.is_empty()) {
         let (file, missing) = (file.display(), missing.join(" and "));
-        errors.push(error(values, &given, format!("{file} is for TLS between nodes; set {missing} too")));
+        errors.push(error(values, &given, format!("{file} enables TLS between nodes; set {missing} too")));
     }
 }
 

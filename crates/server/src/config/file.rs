@@ -51,9 +51,9 @@ fn scalar(value: &DeValue<'_>) -> Result<String, String> {
             texts
                 .collect::<Option<Vec<_>>>()
                 .map(|texts| texts.join(","))
-                .ok_or_else(|| "a list holds texts only".into())
+                .ok_or_else(|| "a list may contain only strings".into())
         }
-        other => Err(format!("a {} is no value of any setting: write a text or a whole number", other.type_str())),
+        other => Err(format!("a {} is not a valid setting value; use a string or an integer", other.type_str())),
     }
 }
 

@@ -63,14 +63,16 @@ impl Listeners {
             && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
         let problem = match setting {
             None => Some("a listener has bind, advertise, scope, tls and quic".to_owned()),
-            Some(_) if !is_name => {
-                Some(format!("a listener's name is 1 to {MAX_NAME_BYTES} small letters and digits, not {name:?}"))
-            }
-            Some(_) if name == DEFAULT_LISTENER => {
-                Some("that is the listener of listen and broker.advertise; give this one another name".into())
-            }
+            Some(_) if !is_name => Some(format!(
+                "a listener name must be 1 to {MAX_NAME_BYTES} lowercase letters and digits, not {name:?}"
+            )),
+            Some(_) if name == DEFAULT_LISTENER => Some(
+                "this name is reserved for the listener configured by listen and broker.advertise; choose \
+                     another name"
+                    .into(),
+            ),
             Some(_) if self.0.len() == MAX_LISTENERS && !self.0.contains_key(name) => {
-                Some(format!("there are {MAX_LISTENERS} listeners already, the most that a node may have"))
+                Some(format!("the limit of {MAX_LISTENERS} listeners per node is reached"))
             }
             Some(setting) => match setting.kind.parse(text) {
                 Some(value) => {
@@ -96,14 +98,14 @@ impl Listeners {
         for (name, values) in &self.0 {
             let Some((Value::Address(bind), place)) = values.get("bind") else {
                 let place = values.values().next().map_or(Place::Default, |(_, place)| place.clone());
-                let problem = "it needs an address to listen on".into();
+                let problem = "a bind address is required".into();
                 errors.push(ConfigError { place, setting: Some(format!("listener.{name}.bind")), problem });
                 continue;
             };
             let mut others =
                 finished.iter().map(|other| (other.name.as_str(), other.bind)).chain(taken.iter().copied());
             if let Some((other, _)) = others.find(|(_, address)| address == bind && bind.port() != 0) {
-                let problem = format!("{bind} is the address of {other} already");
+                let problem = format!("{bind} is already used by {other}");
                 errors.push(ConfigError {
                     place: place.clone(),
                     setting: Some(format!("listener.{name}.bind")),

@@ -182,7 +182,10 @@ impl Sources {
         let text = match std::fs::metadata(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && file.is_none() => None,
             Ok(found) if found.len() > MAX_FILE_BYTES => {
-                return Err(problem(format!("{} bytes are no configuration: at most {MAX_FILE_BYTES}", found.len())));
+                return Err(problem(format!(
+                    "the configuration file is too large: {} bytes, at most {MAX_FILE_BYTES} are allowed",
+                    found.len()
+                )));
             }
             _ => Some(std::fs::read_to_string(path).map_err(|error| problem(format!("cannot be read: {error}")))?),
         };

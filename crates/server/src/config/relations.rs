@@ -22,7 +22,8 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
                 values,
                 &[name],
                 format!(
-                    "{} is too small: the default max_batch_bytes of a topic ({}) and {} beside it must fit, at least {needed}",
+                    "{} is too small: it must hold a topic's default max_batch_bytes ({}) plus {} of overhead, at \
+                     least {needed}",
                     size(found),
                     size(DEFAULT_MAX_BATCH_BYTES),
                     size(BATCH_OVERHEAD_BYTES)
@@ -49,7 +50,7 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
             values,
             &["journal.max_bytes", "journal.file_bytes"],
             format!(
-                "a journal of {} cannot have {files_min} files of {}: two to be filled in turn and two in reserve",
+                "a journal of {} cannot hold {files_min} files of {}: two written in turn and two in reserve",
                 size(max),
                 size(file)
             ),
@@ -61,7 +62,7 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
             values,
             &["limits.unanswered_bytes", "limits.frame_bytes"],
             format!(
-                "a connection may hold {} in waiting requests, but one frame may have {}",
+                "a connection may hold {} of in-flight requests, but a single frame may be {}",
                 size(unanswered),
                 size(frame)
             ),
@@ -71,7 +72,7 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
         [("tls.cert_file", "tls.key_file"), ("tls.key_file", "tls.cert_file"), ("tls.client_ca_file", "tls.cert_file")]
     {
         if values.file(name).is_some() && values.file(needed).is_none() {
-            errors.push(error(values, &[name], format!("TLS needs {needed} too")));
+            errors.push(error(values, &[name], format!("TLS also requires {needed}")));
         }
     }
     if values.word("tls.quic") == "on" && values.file("tls.cert_file").is_none() {
@@ -83,8 +84,8 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
             values,
             &["admin.listen"],
             format!(
-                "{address} can be reached from other machines, and this port asks nobody who he is; bind a loopback address like \
-                 127.0.0.1:{}",
+                "{address} is reachable from other machines, and this port has no authentication; bind a loopback \
+                 address such as 127.0.0.1:{}",
                 address.port()
             ),
         ));

@@ -130,43 +130,46 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
         "listener.<name>.bind",
         Kind::Address,
         "",
-        "One more address where clients connect; port 0 takes a free one.",
+        "Address of an additional client listener; port 0 selects a free port.",
     ),
     setting(
         "listener.<name>.advertise",
         Kind::Hosts { max: 16 },
         "",
-        "The addresses under which clients of this listener reach this node, if not where it listens.",
+        "Addresses advertised to clients of this listener, if different from its bind address.",
     ),
     setting(
         "listener.<name>.scope",
         Kind::Plain(Plain::Choice(&["client", "internal"])),
         "client",
-        "Whose listener it is: once brokers can be private, only internal ones will tell their addresses. So far it changes nothing.",
+        "Scope of the listener. Currently has no effect; once brokers can be private, only internal listeners will \
+         advertise their addresses.",
     ),
     setting(
         "listener.<name>.tls",
         Kind::Plain(Plain::Choice(&["auto", "off"])),
         "auto",
-        "Whether clients of this listener must speak TLS: auto is yes if there is a certificate.",
+        "Whether this listener requires TLS; auto requires it if a certificate is configured.",
     ),
     setting(
         "listener.<name>.quic",
         Kind::Plain(Plain::Choice(&["off", "on"])),
         "off",
-        "Whether clients may come by QUIC too, at the same port of UDP; needs a certificate.",
+        "Whether this listener also accepts QUIC, on the same port number over UDP; requires a certificate.",
     ),
 ];
 
 /// Every setting of a node, but those of [further listeners](LISTENER_SETTINGS).
 pub const SETTINGS: &[Setting] = &[
-    with_flag(
-        "--data-dir",
-        setting("data_dir", Kind::Directory, "./lockgate-data", "Where the node keeps everything."),
-    ),
+    with_flag("--data-dir", setting("data_dir", Kind::Directory, "./lockgate-data", "The node's data directory.")),
     with_flag(
         "--listen",
-        setting("listen", Kind::Address, "127.0.0.1:7400", "Where clients connect; port 0 takes a free one."),
+        setting(
+            "listen",
+            Kind::Address,
+            "127.0.0.1:7400",
+            "Address for client connections; port 0 selects a free port.",
+        ),
     ),
     with_flag(
         "--admin",
@@ -174,7 +177,7 @@ pub const SETTINGS: &[Setting] = &[
             "admin.listen",
             Kind::Address,
             "127.0.0.1:7480",
-            "Where probes and metrics are served over HTTP; port 0 takes a free one.",
+            "HTTP address for health probes and metrics; port 0 selects a free port.",
         ),
     ),
     with_flag(
@@ -183,7 +186,7 @@ pub const SETTINGS: &[Setting] = &[
             "node.id",
             count(1, u32::MAX as u64),
             "1",
-            "The node's number; a data directory belongs to one number for good.",
+            "The node's id; a data directory is permanently bound to one id.",
         ),
     ),
     with_flag(
@@ -192,7 +195,8 @@ pub const SETTINGS: &[Setting] = &[
             "cluster.nodes",
             Kind::Hosts { max: MAX_FIRST_NODES },
             "",
-            "The nodes with which the cluster begins, by the address where each listens for the others: the same list on every node, node 1 first. Without it the node stands alone.",
+            "Peer addresses of the cluster's initial nodes: the same list on every node, node 1 first. If unset, the \
+             node runs standalone.",
         ),
     ),
     with_flag(
@@ -201,7 +205,7 @@ pub const SETTINGS: &[Setting] = &[
             "cluster.secret_file",
             Kind::File,
             "",
-            "The file with the cluster's secret, the same on every node: what proves that a node belongs to it.",
+            "File with the cluster secret, which authenticates nodes to each other; the same on every node.",
         ),
     ),
     with_flag(
@@ -210,27 +214,29 @@ pub const SETTINGS: &[Setting] = &[
             "peer.listen",
             Kind::Address,
             "127.0.0.1:7401",
-            "Where the cluster's other nodes connect; used by a node of a cluster only.",
+            "Address for connections from other nodes; used only in a cluster.",
         ),
     ),
     setting(
         "node.zone",
         Kind::Name { max: MAX_ZONE_BYTES },
         "",
-        "What fails as a whole and this node with it, like a rack or a building: replicas of a partition go to different ones. Used by a node of a cluster only.",
+        "This node's failure domain, such as a rack or building; replicas of a partition are placed in different \
+         zones. Used only in a cluster.",
     ),
     setting(
         "peer.tls.cert_file",
         Kind::File,
         "",
-        "The certificate that this node shows the others, with its chain, in PEM; with it nodes speak TLS, all or none. A renewed one is taken at once.",
+        "Certificate chain that this node presents to its peers, in PEM. Enables TLS between nodes; set it on all \
+         nodes or none. Reloaded on renewal.",
     ),
-    setting("peer.tls.key_file", Kind::File, "", "That certificate's private key, in PEM."),
+    setting("peer.tls.key_file", Kind::File, "", "Private key of the peer certificate, in PEM."),
     setting(
         "peer.tls.ca_file",
         Kind::File,
         "",
-        "Authorities of nodes, in PEM; every node must show a certificate that one of them has signed.",
+        "CA certificates for peers, in PEM; every node must present a certificate signed by one of them.",
     ),
     with_flag(
         "--advertise",
@@ -238,33 +244,34 @@ pub const SETTINGS: &[Setting] = &[
             "broker.advertise",
             Kind::Hosts { max: 16 },
             "",
-            "The addresses under which clients reach this node, if not where it listens.",
+            "Addresses advertised to clients, if different from the listen address.",
         ),
     ),
     setting(
         "tls.cert_file",
         Kind::File,
         "",
-        "The broker's certificate with its chain, in PEM; with it clients must speak TLS. A renewed one is taken at once.",
+        "The broker's certificate chain, in PEM; if set, clients must use TLS. Reloaded on renewal.",
     ),
-    setting("tls.key_file", Kind::File, "", "The certificate's private key, in PEM."),
+    setting("tls.key_file", Kind::File, "", "Private key of the broker's certificate, in PEM."),
     setting(
         "tls.client_ca_file",
         Kind::File,
         "",
-        "Authorities of clients, in PEM; with it every client must show a certificate that one of them has signed.",
+        "CA certificates for clients, in PEM; if set, every client must present a certificate signed by one of them.",
     ),
     setting(
         "tls.quic",
         Kind::Plain(Plain::Choice(&["off", "on"])),
         "off",
-        "Whether clients of listen may come by QUIC too, at the same port of UDP; needs a certificate.",
+        "Whether the default listener also accepts QUIC, on the same port number over UDP; requires a certificate.",
     ),
     setting(
         "websocket.origins",
         Kind::Origins { max: 64 },
         "",
-        "Origins whose web pages may connect, like https://shop.example; * is all. Without an entry only programs may.",
+        "Origins allowed to connect from a browser, such as https://shop.example; * allows all. If empty, only \
+         non-browser clients may connect.",
     ),
     with_preset(
         Preset::Cores,
@@ -272,81 +279,87 @@ pub const SETTINGS: &[Setting] = &[
             "shards.count",
             count(1, MAX_SHARDS as u64),
             "",
-            "Shard threads, each with its journal; with another count, the next start moves partitions to their new shards.",
+            "Number of shard threads, each with its own journal; after a change, the next start reshards the \
+             partitions.",
         ),
     ),
     setting(
         "shards.cpu_allocation",
         Kind::Cpus,
         "all",
-        "Which processors shards run on; each shard stays on its own if there are as many as shards.",
+        "CPUs that shards run on; each shard is pinned to one CPU if there are as many CPUs as shards.",
     ),
     setting(
         "shards.skip_zero_for_clients",
         Kind::Plain(Plain::Choice(&["off", "on"])),
         "off",
-        "Whether shard 0, which has the catalog too, is given no new client connections if there are other shards.",
+        "Whether new client connections avoid shard 0, which also hosts the catalog, if there are other shards.",
     ),
     setting(
         "mesh.inbox_capacity",
         count(1, 1 << 20),
         "1024",
-        "Messages of other threads for which each shard has room; what finds none waits where it comes from.",
+        "Capacity of each shard's inbox for messages from other threads; when it is full, messages queue at the \
+         sender.",
     ),
     setting(
         "io.driver",
         Kind::Plain(Plain::Choice(&["auto", "epoll", "uring"])),
         "auto",
-        "The system calls by which clients' sockets are driven; auto is epoll, uring needs Linux 6.1 and a process that may use io_uring.",
+        "I/O driver for client sockets; auto selects epoll, and uring requires Linux 6.1 and permission to use \
+         io_uring.",
     ),
     setting(
         "journal.file_bytes",
         blocks(8 * MIB, 4 * GIB),
         "64MiB",
-        "Size of a journal file; new ones are filled with zeros, unless writes are large.",
+        "Size of a journal file; new files are zero-filled unless writes are large.",
     ),
     setting(
         "journal.max_write_bytes",
         blocks(JOURNAL_WRITE_BYTES_MIN as u64, 64 * MIB),
         "4MiB",
-        "Largest single write to a journal; a batch must fit one, on every node that has it.",
+        "Maximum size of one journal write; a batch must fit in one write on every node that hosts a replica.",
     ),
     setting(
         "journal.max_bytes",
         bytes(32 * MIB, 1024 * GIB),
         "1GiB",
-        "Most bytes of each of a shard's two journals, at least four files; at the bound publishes are refused until files go.",
+        "Maximum size of each of a shard's two journals, at least four files; at the limit, publishes are rejected \
+         until files are freed.",
     ),
     setting(
         "journal.external_min_bytes",
         bytes(64 * KIB, 64 * MIB),
         "256KiB",
-        "With fsync = always, or while most batches are so large, what one journal write brings for one partition goes straight into its segments from this size on.",
+        "Size from which one partition's data in a journal write goes directly to its segments. Applies with fsync = \
+         always, or while most batches are this large.",
     ),
     setting(
         "limits.connections_per_shard",
         count(1, 1_000_000),
         "10000",
-        "Client connections of a shard; one more is closed at once.",
+        "Maximum client connections per shard; further connections are closed immediately.",
     ),
     setting(
         "limits.quic_connections",
         count(1, 1_000_000),
         "1000",
-        "Connections of the node by QUIC, each of which may take 6 MiB of memory; one more is refused.",
+        "Maximum QUIC connections per node, each using up to 6 MiB of memory; further connections are refused.",
     ),
     runtime("limits.subscriptions_per_session"),
     setting(
         "limits.unanswered_requests",
         count(1, 100_000),
         "1000",
-        "Requests of a connection that wait for their answer; at the bound the connection is not read.",
+        "Maximum in-flight requests per connection; at the limit, the broker stops reading from the connection.",
     ),
     setting(
         "limits.unanswered_bytes",
         bytes(MIB, 4 * GIB),
         "64MiB",
-        "Bytes of a connection in waiting requests and unsent answers; at the bound the connection is not read.",
+        "Maximum bytes of in-flight requests and unsent responses per connection; at the limit, the broker stops \
+         reading from the connection.",
     ),
     with_preset(
         Preset::QuarterOfMemory,
@@ -354,14 +367,15 @@ pub const SETTINGS: &[Setting] = &[
             "limits.publish_bytes",
             bytes(64 * MIB, 1024 * GIB),
             "",
-            "Bytes of publishes in memory that wait for their answer, of all shards; at the bound publishers are not read.",
+            "Maximum bytes of in-flight publishes in memory across all shards; at the limit, the broker stops reading \
+             from publishers.",
         ),
     ),
     setting(
         "limits.frame_bytes",
         bytes(128 * KIB, 64 * MIB),
         "8MiB",
-        "Largest frame after Hello; a larger one closes the connection.",
+        "Maximum frame size after Hello; a larger frame closes the connection.",
     ),
     runtime("limits.topics_per_request"),
     runtime("limits.cursors_per_partition"),
@@ -370,7 +384,7 @@ pub const SETTINGS: &[Setting] = &[
         "limits.tail_bytes_per_shard",
         bytes(MIB, 64 * GIB),
         "64MiB",
-        "Memory of a shard for the ends of its partitions' logs, from which tailing readers are served.",
+        "Memory per shard for caching the tails of partition logs, which serves tailing readers.",
     ),
     runtime("scrub.bytes_per_second"),
     runtime("scrub.every"),
@@ -379,7 +393,8 @@ pub const SETTINGS: &[Setting] = &[
         "sessions.heartbeat",
         duration(100, 300_000),
         "5s",
-        "Heartbeat interval of a session unless its client asks for another; three missed ones end the connection.",
+        "Default session heartbeat interval, unless the client requests another; three missed heartbeats close the \
+         connection.",
     ),
     runtime("sessions.send_stall_timeout"),
     runtime("shutdown.pre_drain"),
@@ -388,20 +403,20 @@ pub const SETTINGS: &[Setting] = &[
         "telemetry.collector",
         Kind::Hosts { max: 1 },
         "",
-        "Host and port of a collector that takes metrics by OTLP over HTTP, like localhost:4318; without one nothing is sent.",
+        "Host and port of an OTLP/HTTP metrics collector, such as localhost:4318; if unset, nothing is exported.",
     ),
-    setting("telemetry.every", duration(1_000, 3_600_000), "15s", "The time between two reports to the collector."),
+    setting("telemetry.every", duration(1_000, 3_600_000), "15s", "Interval between exports to the collector."),
     runtime("log.level"),
     setting(
         "sessions.reconnect_grace",
         duration(0, 600_000),
         "5s",
-        "How long a session waits for its client after its connection broke; with 0 it ends with the connection.",
+        "How long a session can be resumed after its connection is lost; 0 ends the session with the connection.",
     ),
     setting(
         "log.format",
         Kind::Plain(Plain::Choice(&["text", "json"])),
         "text",
-        "How log lines are written to standard error.",
+        "Format of log lines on standard error.",
     ),
 ];

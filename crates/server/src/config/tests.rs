@@ -123,9 +123,9 @@ fn all_errors_come_at_once_with_file_and_line_and_what_is_allowed() {
         [
             "lockgate.toml:1: listen: \"here\" is not allowed: an IP address and a port, like 127.0.0.1:7400 or [::1]:7400",
             "lockgate.toml:4: journal.file_bytes: \"5000\" is not allowed: bytes from 8MiB to 4GiB, a multiple of 4KiB, like 64KiB or 4MiB",
-            "lockgate.toml:5: journal.max_write_byte: there is no such setting; did you mean journal.max_write_bytes?",
+            "lockgate.toml:5: journal.max_write_byte: unknown setting; did you mean journal.max_write_bytes?",
             "lockgate.toml:7: shards.count: \"0\" is not allowed: a whole number from 1 to 256",
-            "lockgate.toml:9: log.level: a boolean is no value of any setting: write a text or a whole number",
+            "lockgate.toml:9: log.level: a boolean is not a valid setting value; use a string or an integer",
             "LOCKGATE_NODE_ID: node.id: \"0\" is not allowed: a whole number from 1 to 4294967295",
             "shutdown.drain_timeout: shutdown.drain_timeout: \"0s\" is not allowed: a time from 1ms to 600s with its unit, like 250ms, 10s or 5m",
         ]
@@ -203,11 +203,11 @@ fn what_is_wrong_with_a_listener_is_told_with_its_name() {
                 [listener.d]\nport = 1\n[listener.default]\nbind = \"127.0.0.1:2\"\n";
     let errors = refusals(file, &[], &[]);
     for (error, expected) in errors.iter().zip([
-        "lockgate.toml:2: listener.a.bind: it needs an address to listen on",
+        "lockgate.toml:2: listener.a.bind: a bind address is required",
         "lockgate.toml:4: listener.b.bind: \"here\" is not allowed: an IP address and a port",
-        "lockgate.toml:6: listener.C.bind: a listener's name is 1 to 32 small letters and digits, not \"C\"",
+        "lockgate.toml:6: listener.C.bind: a listener name must be 1 to 32 lowercase letters and digits, not \"C\"",
         "lockgate.toml:8: listener.d.port: a listener has bind, advertise, scope, tls and quic",
-        "lockgate.toml:10: listener.default.bind: that is the listener of listen and broker.advertise",
+        "lockgate.toml:10: listener.default.bind: this name is reserved for the listener configured by listen",
     ]) {
         assert!(error.starts_with(expected), "{error}");
     }
@@ -224,7 +224,7 @@ fn broken_toml_is_told_by_line() {
 fn a_misspelt_variable_of_a_known_section_is_an_error_and_foreign_ones_are_not() {
     assert_eq!(
         refusals("", &[("LOCKGATE_JOURNAL_FILE_BYTE", "1")], &[]),
-        ["LOCKGATE_JOURNAL_FILE_BYTE: there is no such setting; did you mean journal.file_bytes?"]
+        ["LOCKGATE_JOURNAL_FILE_BYTE: unknown setting; did you mean journal.file_bytes?"]
     );
     let foreign = [("LOCKGATE_SERVER", "x"), ("LOCKGATE_API_KEY", "x"), ("LOCKGATE_PORT_7400_TCP", "x"), ("PATH", "x")];
     assert!(Config::load(&sources("", &foreign, &[])).is_ok());
@@ -254,8 +254,8 @@ fn an_address_that_two_listeners_want_is_told_before_anything_starts() {
     assert_eq!(
         refusals(file, &[], &[]),
         [
-            "lockgate.toml:4: listener.b.bind: 127.0.0.1:1 is the address of a already",
-            "lockgate.toml:6: listener.c.bind: 127.0.0.1:7480 is the address of admin.listen already",
+            "lockgate.toml:4: listener.b.bind: 127.0.0.1:1 is already used by a",
+            "lockgate.toml:6: listener.c.bind: 127.0.0.1:7480 is already used by admin.listen",
         ]
     );
 }
@@ -287,47 +287,41 @@ fn a_node_of_a_cluster_knows_the_others_by_their_numbers() {
 fn a_cluster_that_makes_no_sense_is_told_with_what_to_do() {
     assert_eq!(
         refusals("", &OF_A_CLUSTER[..1], &[]),
-        [
-            "LOCKGATE_CLUSTER_NODES: cluster.nodes: the nodes know each other by the cluster's secret: make it once with `lockgate cluster secret > FILE`, copy the file to every node and name it in cluster.secret_file"
-        ]
+        ["LOCKGATE_CLUSTER_NODES: cluster.nodes: nodes authenticate each other with the cluster secret; create it \
+             once with `lockgate cluster secret > FILE`, copy the file to every node and set cluster.secret_file"]
     );
     assert_eq!(
         refusals("", &OF_A_CLUSTER[1..], &[]),
-        [
-            "LOCKGATE_CLUSTER_SECRET_FILE: cluster.secret_file: a cluster's secret is for a node that knows the others: list their addresses and its own in cluster.nodes, the same list on every node"
-        ]
+        ["LOCKGATE_CLUSTER_SECRET_FILE: cluster.secret_file: a cluster secret requires cluster.nodes; list the \
+             addresses of all nodes, including this one, identically on every node"]
     );
     for (variable, value, expected) in [
         (
             "LOCKGATE_NODE_ID",
             "4",
-            "node.id: this is node 4, but the list has the addresses of 3, in the order of their numbers from 1; set node.id to the place",
+            "node.id: this is node 4, but the list has only 3; set node.id to the position of this node's address",
         ),
         (
             "LOCKGATE_CLUSTER_NODES",
             "a:1,b:2,a:1",
-            "cluster.nodes: a:1 is there as node 1 and as node 3; each has its own address",
+            "cluster.nodes: a:1 is listed for both node 1 and node 3; each node needs its own address",
         ),
         (
             "LOCKGATE_PEER_LISTEN",
             "127.0.0.1:0",
-            "peer.listen: port 0 is any free one, where the other nodes would not find this one; they look for it at n1:7401",
+            "peer.listen: port 0 selects a random port, but the other nodes connect to this node at n1:7401",
         ),
         (
             "LOCKGATE_PEER_LISTEN",
             "[fd00::3]:7411",
             "peer.listen: [fd00::3]:7411 is the address of node 3 in cluster.nodes, but this is node 1; set node.id = 3, or listen",
         ),
-        (
-            "LOCKGATE_PEER_LISTEN",
-            "127.0.0.1:7480",
-            "peer.listen: 127.0.0.1:7480 is the address of admin.listen already",
-        ),
-        ("LOCKGATE_PEER_LISTEN", "127.0.0.1:7400", "peer.listen: 127.0.0.1:7400 is the address of listen already"),
+        ("LOCKGATE_PEER_LISTEN", "127.0.0.1:7480", "peer.listen: 127.0.0.1:7480 is already used by admin.listen"),
+        ("LOCKGATE_PEER_LISTEN", "127.0.0.1:7400", "peer.listen: 127.0.0.1:7400 is already used by listen"),
         (
             "LOCKGATE_LISTENER_MORE_BIND",
             "127.0.0.1:7401",
-            "listener.more.bind: 127.0.0.1:7401 is the address of peer.listen already",
+            "listener.more.bind: 127.0.0.1:7401 is already used by peer.listen",
         ),
     ] {
         let errors = refusals("", &[&OF_A_CLUSTER[..], &[(variable, value)]].concat(), &[]);
@@ -350,9 +344,9 @@ fn nodes_speak_tls_with_a_certificate_its_key_and_authorities_or_not_at_all() {
     assert_eq!(files, ["peer.tls.cert_file = c", "peer.tls.key_file = k", "peer.tls.ca_file = a"]);
     let certificate = &all[..all.find("key_file").unwrap()];
     let missing = "set peer.tls.key_file and peer.tls.ca_file too";
-    let told = format!("lockgate.toml:2: peer.tls.cert_file: c is for TLS between nodes; {missing}");
+    let told = format!("lockgate.toml:2: peer.tls.cert_file: c enables TLS between nodes; {missing}");
     assert_eq!(refusals(certificate, &[], &[]), [told]);
-    let told = "lockgate.toml:2: peer.tls.cert_file: c is for TLS between nodes; set peer.tls.key_file too";
+    let told = "lockgate.toml:2: peer.tls.cert_file: c enables TLS between nodes; set peer.tls.key_file too";
     assert_eq!(refusals(certificate, &[("LOCKGATE_PEER_TLS_CA_FILE", "a")], &[]), [told]);
 }
 
@@ -388,7 +382,7 @@ fn relations_between_settings_are_checked_at_their_boundaries() {
     assert_eq!(with_write(write + 4096).unwrap_err().len(), 1);
     assert!(Config::load(&sources("", &[("LOCKGATE_JOURNAL_MAX_BYTES", "256MiB")], &[])).is_ok());
     let three_files = refusals("", &[("LOCKGATE_JOURNAL_MAX_BYTES", "255MiB")], &[]);
-    assert!(three_files.len() == 1 && three_files[0].contains("cannot have 4 files"), "{three_files:?}");
+    assert!(three_files.len() == 1 && three_files[0].contains("cannot hold 4 files"), "{three_files:?}");
     assert_eq!(refusals("", &[("LOCKGATE_LIMITS_UNANSWERED_BYTES", "4MiB")], &[]).len(), 1);
     assert_eq!(refusals("", &[("LOCKGATE_ADMIN_LISTEN", "127.0.0.1:7400")], &[]).len(), 1);
 }

@@ -66,10 +66,10 @@ impl Kind {
         match self {
             Self::Plain(plain) => plain.allowed(),
             Self::Address => "an IP address and a port, like 127.0.0.1:7400 or [::1]:7400".into(),
-            Self::Hosts { max } => format!("at most {max} times host:port, separated by commas"),
+            Self::Hosts { max } => format!("at most {max} host:port addresses, separated by commas"),
             Self::Origins { max } => format!("at most {max} origins like https://shop.example, separated by commas"),
             Self::Directory => "the path of a directory".into(),
-            Self::File => "the path of a file, or nothing".into(),
+            Self::File => "the path of a file, or empty".into(),
             Self::Name { max } => format!("at most {max} letters, digits, dots, underscores and hyphens"),
             Self::Cpus => CpuAllocation::ALLOWED.into(),
         }

@@ -75,7 +75,7 @@ impl Values {
             return self.listeners.set(place, name, text, errors);
         }
         let Some(setting) = table::find(name) else {
-            let problem = format!("there is no such setting{}", nearest(name));
+            let problem = format!("unknown setting{}", nearest(name));
             return errors.push(ConfigError { place, setting: Some(name.to_owned()), problem });
         };
         match setting.kind.parse(text) {
@@ -167,7 +167,7 @@ fn unknown_variables(environment: &BTreeMap<String, String>, errors: &mut Vec<Co
         let of_tools = VARIABLES_OF_TOOLS.contains(&variable.as_str());
         if of_a_section && !of_tools && !SETTINGS.iter().any(|setting| setting.variable() == *variable) {
             let name = variable.trim_start_matches("LOCKGATE_").to_lowercase().replacen('_', ".", 1);
-            let problem = format!("there is no such setting{}", nearest(&name));
+            let problem = format!("unknown setting{}", nearest(&name));
             errors.push(ConfigError { place: Place::Environment(variable.clone()), setting: None, problem });
         }
     }

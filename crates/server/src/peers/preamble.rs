@@ -39,6 +39,6 @@ mod tests {
         }
         assert!(u32::from_le_bytes(*MAGIC.first_chunk().unwrap()) > HARD_MAX_FRAME_BYTES);
         let refusal = Frame::missing(&of(ShardId(1)), HARD_MAX_FRAME_BYTES).unwrap_err().to_string();
-        assert!(refusal.contains("cluster.nodes has to name the port of peer.listen"), "{refusal}");
+        assert!(refusal.contains("cluster.nodes must use the port of peer.listen"), "{refusal}");
     }
 }

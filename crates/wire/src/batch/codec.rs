@@ -114,7 +114,7 @@ impl FromStr for Codec {
             let shown = crate::name::shown(name);
             Error::new(
                 ErrorKind::InvalidSetting,
-                format!("compression `{shown}` is none of none, gzip, snappy, lz4, zstd"),
+                format!("unknown compression `{shown}`; expected one of none, gzip, snappy, lz4, zstd"),
             )
         })
     }
@@ -193,9 +193,9 @@ fn unsnappy(data: &[u8], max_bytes: usize) -> Result<Vec<u8>, Failure> {
         return Ok(out);
     };
     let mut blocks =
-        framed.get(SNAPPY_VERSIONS.len()..).ok_or_else(|| Failure::Bad("the framing is cut off".into()))?;
+        framed.get(SNAPPY_VERSIONS.len()..).ok_or_else(|| Failure::Bad("the framing is truncated".into()))?;
     while !blocks.is_empty() {
-        let cut_off = || Failure::Bad("a block is cut off".into());
+        let cut_off = || Failure::Bad("a block is truncated".into());
         let length = blocks.try_get_u32().map_err(|_| cut_off())? as usize;
         let block = blocks.get(..length).ok_or_else(cut_off)?;
         blocks.advance(length);

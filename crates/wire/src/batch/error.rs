@@ -95,50 +95,60 @@ pub enum BatchError {
 impl fmt::Display for BatchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Truncated { bytes, needed } => write!(f, "the batch is cut off: {bytes} bytes, it needs {needed}"),
+            Self::Truncated { bytes, needed } => {
+                write!(f, "the batch is truncated: got {bytes} bytes, expected {needed}")
+            }
             Self::Length(length) => write!(f, "the batch length {length} is shorter than a header or negative"),
             Self::Trailing { bytes, batch } => {
-                write!(f, "one batch is expected: it takes {batch} of the {bytes} bytes, the others belong to nothing")
+                write!(f, "expected exactly one batch, but it occupies only {batch} of the {bytes} payload bytes")
             }
             Self::TooLarge { bytes, limit } => write!(
                 f,
-                "a batch of {bytes} bytes is above the topic's max_batch_bytes of {limit}; send smaller batches or raise the setting"
+                "a batch of {bytes} bytes exceeds the topic's max_batch_bytes of {limit}; send smaller batches or \
+                 raise the setting"
             ),
-            Self::Magic(magic) => write!(f, "the batch has magic {magic}, only 2 is served"),
+            Self::Magic(magic) => write!(f, "the batch has magic {magic}; only 2 is supported"),
             Self::Checksum { stored, computed } => write!(
                 f,
-                "the batch's CRC-32C is {computed:#010x}, its header says {stored:#010x}: it was damaged on its way; send it again"
+                "batch CRC-32C mismatch: computed {computed:#010x}, header has {stored:#010x}; the batch was \
+                 corrupted in transit, send it again"
             ),
             Self::Codec(codec) => {
-                write!(f, "compression codec {codec} is none of none, gzip, snappy, lz4, zstd (0 to 4)")
+                write!(f, "unknown compression codec {codec}; expected one of none, gzip, snappy, lz4, zstd (0 to 4)")
             }
             Self::Attributes(bits) => write!(
                 f,
-                "attributes {bits:#06x}: a producer sets the codec (bits 0 to 2) and nothing else; transactions, control batches and append time are not taken"
+                "invalid attributes {bits:#06x}: a producer may set only the codec (bits 0 to 2); transactions, \
+                 control batches and append time are not supported"
             ),
             Self::Count { count, last_offset_delta } => write!(
                 f,
-                "a batch of {count} records whose last offset delta is {last_offset_delta}: there must be at least one, the delta one less, \
-                 {MIN_RECORD_BYTES} bytes a record, and no more records than {MAX_DECOMPRESSED_BYTES} bytes hold"
+                "invalid batch of {count} records with last offset delta {last_offset_delta}: the count must be at \
+                 least 1 and equal the delta plus 1, and the records, at {MIN_RECORD_BYTES} bytes or more each, must \
+                 fit the batch and {MAX_DECOMPRESSED_BYTES} bytes"
             ),
             Self::Timestamps { base, max } => write!(
                 f,
-                "base timestamp {base} and max timestamp {max}: both must be from {} to {} (-1 is none), the base not above the max",
+                "base timestamp {base} and max timestamp {max}: both must be from {} to {} (-1 means none), and the \
+                 base must not exceed the max",
                 TIMESTAMP_MS_RANGE.start(),
                 TIMESTAMP_MS_RANGE.end()
             ),
             Self::Producer { id, epoch, sequence } => write!(
                 f,
-                "producer id {id}, epoch {epoch}, sequence {sequence}: either all are 0 or more, or the id is -1 and nothing else is set"
+                "producer id {id}, epoch {epoch}, sequence {sequence}: either all must be non-negative, or the id \
+                 must be -1 with the others unset"
             ),
-            Self::BaseOffset(offset) => write!(f, "the base offset {offset} leaves no room for the batch's records"),
+            Self::BaseOffset(offset) => {
+                write!(f, "base offset {offset} is too large: the batch's record offsets would overflow")
+            }
             Self::Record { index, fault } => write!(f, "record {index} of the batch: {fault}"),
             Self::BytesAfterRecords(bytes) => write!(f, "{bytes} bytes follow the batch's last record"),
             Self::Decompress { codec, reason } => {
-                write!(f, "the batch's records are not readable as {codec}: {reason}")
+                write!(f, "cannot decompress the batch's records as {codec}: {reason}")
             }
             Self::RecordsTooLarge { limit } => {
-                write!(f, "the batch's records take more than {limit} bytes uncompressed; send smaller batches")
+                write!(f, "the batch's records exceed {limit} bytes uncompressed; send smaller batches")
             }
         }
     }

@@ -151,7 +151,7 @@ impl RecordParts<'_> {
 /// What is wrong with a record, before it is known which one.
 type Fault = &'static str;
 
-const ENDS_EARLY: Fault = "it ends too early";
+const ENDS_EARLY: Fault = "it is truncated";
 
 /// Reads records from the front of bytes; never panics.
 pub(super) struct Reader<'a> {
@@ -180,10 +180,10 @@ impl<'a> Reader<'a> {
     #[inline]
     fn bounded_record(&mut self, index: u32) -> Result<RecordParts<'a>, Fault> {
         let length = usize::try_from(self.varint()?).map_err(|_| "its length is negative")?;
-        let body = self.take(length).ok_or("its length is beyond the batch's end")?;
+        let body = self.take(length).ok_or("its length extends past the end of the batch")?;
         let mut body = Reader::new(body);
         let parts = body.record_body(index)?;
-        if body.rest.is_empty() { Ok(parts) } else { Err("its length is beyond its last header") }
+        if body.rest.is_empty() { Ok(parts) } else { Err("its length extends past its last header") }
     }
 
     #[inline]
@@ -191,7 +191,7 @@ impl<'a> Reader<'a> {
         self.take(1).ok_or(ENDS_EARLY)?; // Attributes: no bit of them has a meaning.
         let timestamp_delta = self.varlong()?;
         if i64::from(self.varint()?) != i64::from(index) {
-            return Err("its offset delta is not its place in the batch");
+            return Err("its offset delta does not match its position in the batch");
         }
         let key = self.nullable()?;
         let value = self.nullable()?;
@@ -216,7 +216,7 @@ impl<'a> Reader<'a> {
             -1 => Ok(None),
             length => {
                 let length = usize::try_from(length).map_err(|_| "a length is below -1")?;
-                self.take(length).map(Some).ok_or("a length is beyond the record's end")
+                self.take(length).map(Some).ok_or("a length extends past the end of the record")
             }
         }
     }
@@ -230,7 +230,7 @@ impl<'a> Reader<'a> {
 
     #[inline]
     fn varint(&mut self) -> Result<i32, Fault> {
-        let raw = u32::try_from(self.unsigned::<5>()?).map_err(|_| "a number is above 32 bits")?;
+        let raw = u32::try_from(self.unsigned::<5>()?).map_err(|_| "a varint exceeds 32 bits")?;
         Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
     }
 
@@ -257,7 +257,7 @@ impl<'a> Reader<'a> {
         let mut value = 0u64;
         for (index, byte) in self.rest.iter().take(max_bytes).enumerate() {
             if index == 9 && *byte > 1 {
-                return Err("a number is above 64 bits");
+                return Err("a varint exceeds 64 bits");
             }
             value |= u64::from(byte & 0x7f) << (7 * index);
             if *byte < 0x80 {
@@ -265,7 +265,7 @@ impl<'a> Reader<'a> {
                 return Ok(value);
             }
         }
-        Err(if self.rest.len() < max_bytes { ENDS_EARLY } else { "a number has too many bytes" })
+        Err(if self.rest.len() < max_bytes { ENDS_EARLY } else { "a varint has too many bytes" })
     }
 }
 

@@ -91,7 +91,7 @@ fn walk(header: &BatchHeader, records: &[u8]) -> Result<(), BatchError> {
             _ => {
                 return Err(BatchError::Record {
                     index,
-                    fault: "its timestamp is out of range or above the batch's greatest",
+                    fault: "its timestamp is out of range or exceeds the batch's max timestamp",
                 });
             }
         }

@@ -86,7 +86,7 @@ fn other_protocols_are_told_apart_and_named() {
         (b"PRI * HTTP/2.0\r\n", "HTTP"),
         (b"OPTIONS * HTTP/1.1\r\n", "HTTP"),
         (b"HTTP/1.1 400 Bad Request\r\n", "HTTP"),
-        (b"lgpeer\x00\x00", "another broker's"),
+        (b"lgpeer\x00\x00", "the peer protocol"),
         (b"AMQP\x00\x00\x09\x01", "AMQP"),
         (b"SSH-2.0-client\r\n", "SSH"),
         (b"*1\r\n$4\r\nPING\r\n", "RESP"),

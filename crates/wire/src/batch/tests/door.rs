@@ -165,18 +165,18 @@ fn malformed_records_are_refused() {
     let good = [12, 0, 0, 0, 1, 1, 0];
     assert!(validate(&around(Codec::None, 1, &good), NO_LIMIT).is_ok());
     let cases: &[(&str, &[u8])] = &[
-        ("length is beyond the batch", &[14, 0, 0, 0, 1, 1, 0]),
-        ("length is beyond its last header", &[14, 0, 0, 0, 1, 1, 0, 0]),
-        ("ends too early", &[10, 0, 0, 0, 1, 1, 0]),
+        ("length extends past the end of the batch", &[14, 0, 0, 0, 1, 1, 0]),
+        ("length extends past its last header", &[14, 0, 0, 0, 1, 1, 0, 0]),
+        ("is truncated", &[10, 0, 0, 0, 1, 1, 0]),
         ("length is negative", &[11, 0, 0, 0, 1, 1, 0]),
-        ("offset delta is not its place", &[12, 0, 0, 2, 1, 1, 0]),
+        ("offset delta does not match its position", &[12, 0, 0, 2, 1, 1, 0]),
         ("length is below -1", &[12, 0, 0, 0, 3, 1, 0]),
-        ("length is beyond the record's end", &[12, 0, 0, 0, 1, 10, 0]),
+        ("length extends past the end of the record", &[12, 0, 0, 0, 1, 10, 0]),
         ("header count is negative", &[12, 0, 0, 0, 1, 1, 1]),
-        ("ends too early", &[20, 0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f]),
-        ("above 64 bits", &[30, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2, 0, 1, 1, 0]),
+        ("is truncated", &[20, 0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f]),
+        ("exceeds 64 bits", &[30, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2, 0, 1, 1, 0]),
         ("header has no name", &[16, 0, 0, 0, 1, 1, 2, 1, 1]),
-        ("above 32 bits", &[0xff, 0xff, 0xff, 0xff, 0x1f, 0, 0, 0]),
+        ("exceeds 32 bits", &[0xff, 0xff, 0xff, 0xff, 0x1f, 0, 0, 0]),
         ("too many bytes", &[0x80, 0x80, 0x80, 0x80, 0x80, 0, 0, 0]),
     ];
     for (expected, records) in cases {
