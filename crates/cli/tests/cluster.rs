@@ -48,7 +48,7 @@ fn a_clusters_secret_is_one_line_that_its_nodes_take_and_never_show() {
         ("LOCKGATE_LOG_LEVEL", "debug"),
     ];
     let broker = scratch.broker_with(&settings);
-    assert_says(&broker.log(), &format!("other nodes connect here address={address}"));
+    assert_says(&broker.log(), &format!("listening for peers address={address}"));
     let shown = scratch.command(&["config", "show"]).envs(settings).output().unwrap();
     let shown = String::from_utf8(shown.stdout).unwrap() + &broker.log();
     assert!(shown.contains("cluster.secret_file"), "{shown}");
@@ -68,9 +68,9 @@ fn a_node_that_cannot_be_part_of_its_cluster_says_why() {
         ("LOCKGATE_CLUSTER_SECRET_FILE", "secret"),
         ("LOCKGATE_PEER_LISTEN", &address),
     ];
-    assert_says(&refusal(&scratch, &settings), "the file of the cluster's secret, FILE (cluster.secret_file): …");
+    assert_says(&refusal(&scratch, &settings), "the cluster secret file FILE (cluster.secret_file): …");
     fs::write(scratch.file("secret"), secret(&scratch)).unwrap();
-    assert_says(&refusal(&scratch, &settings), "… belongs to a node that stands alone …");
+    assert_says(&refusal(&scratch, &settings), "… belongs to a standalone node …");
     fs::rename(scratch.file("data"), scratch.file("alone")).unwrap();
     let taken = TcpListener::bind(&address).unwrap();
     assert_says(&refusal(&scratch, &settings), "the address A for other nodes is in use");
@@ -441,7 +441,7 @@ fn names_of_nodes_are_looked_up_at_every_attempt_and_one_that_is_not_found_stays
         assert!(nodes.len() == 3 && nodes.iter().all(|node| node["holds"] == 1), "{listed}");
         let why = nodes[2]["unreached"]["why"].as_str().unwrap_or_default();
         // A name server that is silent may be so for longer than a connection is waited for.
-        why.contains("failed to lookup") || why.contains("no answer within")
+        why.contains("failed to lookup") || why.contains("no response within")
     });
     fs::write(one.scratch.file("lines"), "one\n").unwrap();
     run(&brokers[0], &["produce", "t", "--file", "lines"]);
@@ -478,7 +478,7 @@ fn who_has_another_secret_than_most_nodes_ends_with_the_reason_and_the_others_wa
     let (first, second) = (members[0].begin(), members[1].begin());
     let Err((status, log)) = members[2].begin().outcome() else { panic!("it is ready") };
     assert_eq!(status.code(), Some(1), "{log}");
-    assert_says(&log, "most nodes of the cluster have another secret than this one …");
+    assert_says(&log, "a majority of the cluster's nodes have a different secret …");
     members[0].wait_for_line("waiting for other nodes: ");
 
     fs::remove_dir_all(scratch.file("data")).unwrap();
@@ -544,7 +544,7 @@ fn nodes_that_speak_tls_take_back_one_whose_certificate_is_of_a_new_authority() 
     let new = Authority::new(directory.path(), "new");
     let both = [&authority.file, &new.file].map(|file| fs::read_to_string(file).unwrap()).concat();
     fs::write(&authority.file, both).unwrap();
-    members.iter().for_each(|member| member.wait_for_line("new connections get the new certificate"));
+    members.iter().for_each(|member| member.wait_for_line("reloaded the certificate"));
     three.certify(&new);
     brokers[2].kill();
     brokers[2] = brokers[2].start_again(&three.scratch);
@@ -559,33 +559,30 @@ fn nodes_that_speak_tls_take_back_one_whose_certificate_is_of_a_new_authority() 
 fn where_one_of_two_nodes_speaks_tls_or_has_another_authority_both_logs_say_so() {
     let directory = tempfile::tempdir().unwrap();
     let authorities = ["one", "other"].map(|name| Authority::new(directory.path(), name));
-    let refused = "a connection to the port for other nodes is closed: ";
+    let refused = "closed a connection on the peer port: ";
 
     let mut members = Member::all(2);
     members[0].speak_tls(&authorities[0]);
     let starting: Vec<Starting> = members.iter().map(Member::begin).collect();
     let [with, without] = &members[..] else { unreachable!("there are two") };
     with.wait_for_line(&format!(
-        "no connection to node 2 at {}:7401: TLS: the other node does not speak it",
+        "no connection to node 2 at {}:7401: TLS: the peer does not use TLS",
         without.scratch.host
     ));
-    with.wait_for_line(&format!("{refused}this port takes TLS only; set peer.tls.cert_file"));
+    with.wait_for_line(&format!("{refused}this port requires TLS; set peer.tls.cert_file"));
     without.wait_for_line(&format!(
-        "no connection to node 1 at {}:7401: this port takes TLS only; set peer.tls.cert_file",
+        "no connection to node 1 at {}:7401: this port requires TLS; set peer.tls.cert_file",
         with.scratch.host
     ));
-    without
-        .wait_for_line(&format!("{refused}the other node speaks TLS, and this one does not; set peer.tls.cert_file"));
+    without.wait_for_line(&format!("{refused}the peer uses TLS, but this node does not; set peer.tls.cert_file"));
     drop(starting);
 
     let mut members = Member::all(2);
     members.iter_mut().zip(&authorities).for_each(|(member, authority)| member.speak_tls(authority));
     let starting: Vec<Starting> = members.iter().map(Member::begin).collect();
     for member in &members {
-        member.wait_for_line(
-            "the other node's certificate is not accepted: it is signed by no authority in peer.tls.ca_file",
-        );
-        member.wait_for_line(&format!("{refused}TLS: the other node does not accept this broker's certificate"));
+        member.wait_for_line("the peer's certificate was rejected: it is not signed by a CA in peer.tls.ca_file");
+        member.wait_for_line(&format!("{refused}TLS: the peer rejected this broker's certificate"));
     }
     drop(starting);
 }

@@ -136,7 +136,7 @@ fn a_message_of_the_page_is_found_with_whatever_stands_in_its_places_and_not_wit
     assert!(says(line, "FILE: cut N bytes at offset M: …"));
     assert!(says(line, "cut N bytes at offset 8192"));
     for other in [
-        "FILE: cut N bytes at offset M: made and never used: …",
+        "FILE: cut N bytes at offset M: created but never used: …",
         "FILE: cut bytes N at offset M: …",
         "cut N bytes at offset M: its body is damaged…",
         "WARN N: cut",

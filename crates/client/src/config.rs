@@ -220,7 +220,7 @@ impl ProducerConfig {
             format!("batch_records is {}, it must be 1 to {MAX_BATCH_RECORDS}", self.batch_records)
         })?;
         require(!self.idempotent || self.ack == Ack::Quorum, || {
-            "an idempotent producer needs ack = quorum; set idempotent = false for leader and none".into()
+            "an idempotent producer requires ack = quorum; set idempotent = false for leader and none".into()
         })?;
         let most = if self.idempotent { MAX_IDEMPOTENT_IN_FLIGHT } else { MAX_IN_FLIGHT };
         require((1..=most).contains(&self.in_flight), || {

@@ -111,8 +111,8 @@ impl ClientError {
 
     /// A topic's cluster is gone. The next one counts its topics from the beginning too: what has the topic's id there is another one.
     pub(crate) fn of_another_cluster() -> Self {
-        let message = "another cluster answers now, or a broker that began anew without its data: the topic is another one; open it \
-                       again";
+        let message = "the client now reaches a different cluster, or a broker that restarted without its data, so \
+             this is no longer the same topic; open it again";
         Self::NotFound(Error::new(ErrorKind::TopicNotFound, message))
     }
 
@@ -140,7 +140,7 @@ impl fmt::Display for ClientError {
         match self {
             Self::NotFound(error) | Self::Refused(error) => error.fmt(f),
             Self::Unavailable { after, last } => {
-                write!(f, "not done within {} ms, and not applied: {last}", after.as_millis())
+                write!(f, "timed out after {} ms and was not applied: {last}", after.as_millis())
             }
             Self::OutcomeUnknown { last } => write!(f, "it may or may not have been applied: {last}"),
             Self::OffsetOutOfRange { partition, earliest, high_watermark } => write!(
@@ -159,23 +159,25 @@ impl fmt::Display for ClientError {
             Self::InvalidArgument(what) => f.write_str(what),
             Self::RecordTooLarge { bytes, limit } => write!(
                 f,
-                "the record takes {bytes} bytes as a batch, the topic's max_batch_bytes is {limit}; send less or raise the setting"
+                "the record takes {bytes} bytes as a batch, the topic's max_batch_bytes is {limit}; send a smaller \
+                 record or raise the setting"
             ),
             Self::BufferFull { buffer_bytes } => {
                 write!(
                     f,
-                    "the buffer of {buffer_bytes} bytes is full; wait for answers or, in a producer, raise buffer_bytes"
+                    "the buffer of {buffer_bytes} bytes is full; wait for responses or, in a producer, raise \
+                     buffer_bytes"
                 )
             }
             Self::TooManyCalls { limit } => {
-                write!(f, "{limit} calls wait for their answers already; wait for some of them")
+                write!(f, "{limit} calls are already in flight; wait for some to complete")
             }
             Self::Corrupt { partition, offset, error } => {
                 write!(f, "partition {partition} delivered a damaged batch at offset {offset}: {error}")
             }
-            Self::Protocol(what) => write!(f, "the broker broke the protocol: {what}"),
+            Self::Protocol(what) => write!(f, "protocol violation by the broker: {what}"),
             Self::Closed => f.write_str(
-                "the client, producer or reader was closed, or its client's tokio runtime has ended; connect again",
+                "the client, producer or reader was closed, or its client's tokio runtime has shut down; connect again",
             ),
         }
     }

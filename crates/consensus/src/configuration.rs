@@ -53,10 +53,10 @@ impl Configuration {
             return Some("it has too many replicas");
         }
         if learners.iter().any(|learner| voters.contains(learner) || voters_outgoing.contains(learner)) {
-            return Some("a learner votes");
+            return Some("a learner is also a voter");
         }
         if learners_next.iter().any(|next| voters.contains(next) || !voters_outgoing.contains(next)) {
-            return Some("who is to become a learner did not vote before, or still does");
+            return Some("a replica being demoted to learner was not a voter, or still is one");
         }
         None
     }

@@ -32,15 +32,15 @@ pub enum ProposeError {
 impl fmt::Display for ProposeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotLeader => write!(f, "this replica does not lead the group"),
+            Self::NotLeader => write!(f, "this replica is not the group's leader"),
             Self::NoSuchGroup => write!(f, "this shard has no such group"),
             Self::Poisoned => write!(f, "the shard's journal failed; restart the node to recover"),
             Self::Empty => write!(f, "a proposal must carry a context or data"),
-            Self::HandingOver => write!(f, "the group's leadership is being handed over; try again in a moment"),
+            Self::HandingOver => write!(f, "a leadership transfer is in progress; retry shortly"),
             Self::TooManyUncommitted { waiting_bytes, bytes, limit_bytes } => write!(
                 f,
-                "{bytes} bytes do not fit beside {waiting_bytes} uncommitted bytes of the group, at most {limit_bytes} \
-                 are allowed; wait for some to be committed"
+                "{bytes} bytes on top of the group's {waiting_bytes} uncommitted bytes exceed the limit of \
+                 {limit_bytes}; wait for entries to commit"
             ),
         }
     }
@@ -86,19 +86,16 @@ pub enum ChangeError {
 impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotServing => write!(f, "this replica does not lead the group, or does not serve yet"),
-            Self::UnderWay => write!(f, "the group is being changed already; wait until that is done"),
+            Self::NotServing => write!(f, "this replica is not the group's leader, or is not serving yet"),
+            Self::UnderWay => write!(f, "a membership change is already in progress; wait until it completes"),
             Self::NotCaughtUp { replica, has, last } => {
-                write!(
-                    f,
-                    "replica {replica} has the log up to {has} and it ends at {last}; wait until it has caught up"
-                )
+                write!(f, "replica {replica} has the log up to {has} of {last}; wait until it has caught up")
             }
             Self::Reused { replica, newest } => {
-                write!(f, "replica id {replica} is not above {newest}, the group's highest; ids are never used again")
+                write!(f, "replica id {replica} is not above {newest}, the group's highest; ids are never reused")
             }
-            Self::Nowhere { replica } => write!(f, "nobody said on which node replica {replica} is"),
-            Self::Invalid { what } => write!(f, "the group cannot be changed so: {what}"),
+            Self::Nowhere { replica } => write!(f, "the node of replica {replica} is unknown"),
+            Self::Invalid { what } => write!(f, "invalid membership change: {what}"),
         }
     }
 }
@@ -135,13 +132,13 @@ impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LogEnds { vouched, last } => {
-                write!(f, "its log ends at {last}, but it had confirmed entries up to {vouched}")
+                write!(f, "its log ends at {last}, but it had acknowledged entries up to {vouched}")
             }
             Self::Overwritten { index, ours, theirs } => {
-                write!(f, "committed entry {index} is of term {ours} here and of term {theirs} at the leader")
+                write!(f, "committed entry {index} has term {ours} here but term {theirs} on the leader")
             }
             Self::Configuration { index } => {
-                write!(f, "the configuration of entry {index} does not follow the one before")
+                write!(f, "the configuration in entry {index} does not follow from the previous one")
             }
         }
     }
@@ -282,7 +279,7 @@ pub enum ConsensusError {
 impl fmt::Display for ConsensusError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::GroupExists { group } => write!(f, "group {group} is open already"),
+            Self::GroupExists { group } => write!(f, "group {group} is already open"),
             Self::Poisoned => write!(f, "the shard's journal failed; restart the node to recover"),
             Self::InvalidReplica { group } => write!(f, "group {group}: replica id 0; ids are 1 or more"),
             Self::NotSoleVoter { group, replica, voters } => write!(
@@ -292,8 +289,7 @@ impl fmt::Display for ConsensusError {
             ),
             Self::ConfigurationChange { group, index } => write!(
                 f,
-                "group {group}: entry {index} changes the configuration to something that this build does not know; start a \
-                 newer one"
+                "group {group}: entry {index} has a configuration that this build does not support; use a newer build"
             ),
             Self::BadRecord { group, journal, sequence, kind, what } => {
                 write!(f, "group {group}: record {sequence} of the {journal} journal is a bad {kind:?}: {what}")
@@ -301,7 +297,7 @@ impl fmt::Display for ConsensusError {
             Self::Conflict { group, index, written_in } => {
                 write!(f, "group {group}: two different entries {index} written in term {written_in}")
             }
-            Self::TermFell { group, from, to } => write!(f, "group {group}: the term fell from {from} to {to}"),
+            Self::TermFell { group, from, to } => write!(f, "group {group}: the term decreased from {from} to {to}"),
             Self::NoBootstrap { group, replica } => {
                 write!(f, "group {group}: replica {replica} has records and no bootstrap record")
             }
@@ -316,13 +312,14 @@ impl fmt::Display for ConsensusError {
             }
             Self::AppliedAboveLog { group, applied, last } => write!(
                 f,
-                "group {group}: the checkpoint is at {applied} and the log ends at {last}: confirmed entries are gone"
+                "group {group}: the checkpoint is at {applied} but the log ends at {last}: durable entries are missing"
             ),
             Self::AppliedTermDiffers { group, applied, applied_term, log_term } => write!(
                 f,
-                "group {group}: the checkpoint at {applied} is of term {applied_term}, the log's entry of term {log_term}"
+                "group {group}: the checkpoint at {applied} has term {applied_term}, but the log entry has term \
+                 {log_term}"
             ),
-            Self::Configuration { group, what } => write!(f, "group {group}: its configuration cannot be: {what}"),
+            Self::Configuration { group, what } => write!(f, "group {group}: invalid configuration: {what}"),
             Self::TermsExhausted { group, term } => {
                 write!(f, "group {group}: term {term} is the last that fits a leader epoch")
             }

@@ -167,7 +167,7 @@ pub(crate) fn decode_entry_of(record: RecordKind, body: Bytes) -> Result<Written
 
 pub(crate) fn decode_entry(mut body: Bytes) -> Result<Written, Malformed> {
     if body.len() < ENTRY_HEAD_BYTES {
-        return Err("it is shorter than an entry's head");
+        return Err("it is shorter than an entry header");
     }
     let index = index(body.get_u64_le())?;
     let term = term(body.get_u64_le())?;
@@ -184,7 +184,7 @@ pub(crate) fn decode_entry(mut body: Bytes) -> Result<Written, Malformed> {
     let carries = !(context.is_empty() && body.is_empty());
     let must_carry = matches!(kind, EntryKind::Normal | EntryKind::External);
     if (kind == EntryKind::Empty && carries) || (must_carry && !carries) {
-        return Err("its kind does not fit what it carries");
+        return Err("its kind does not match its content");
     }
     Ok(Written { written_in, entry: Entry { index, term, kind, context, data: body } })
 }
@@ -341,18 +341,18 @@ fn put_configuration(out: &mut BytesMut, configuration: &Configuration) {
 fn take_configuration(body: &mut Bytes) -> Result<Configuration, Malformed> {
     let mut list = || {
         if body.len() < 2 {
-            return Err("it ends within its configuration");
+            return Err("its configuration is truncated");
         }
         let count = usize::from(body.get_u16_le());
         if count > REPLICAS_MAX {
             return Err("its configuration has too many replicas");
         }
         if body.len() < count * 8 {
-            return Err("it ends within its configuration");
+            return Err("its configuration is truncated");
         }
         let replicas: Vec<_> = (0..count).map(|_| ReplicaId(body.get_u64_le())).collect();
         let ascending = replicas.is_sorted_by(|a, b| a < b) && replicas.first() != Some(&ReplicaId(0));
-        if ascending { Ok(replicas) } else { Err("its replica ids are not ascending from 1 on") }
+        if ascending { Ok(replicas) } else { Err("its replica ids are not positive and ascending") }
     };
     let (voters, learners) = (list()?, list()?);
     let (voters_outgoing, learners_next) = (list()?, list()?);

@@ -104,14 +104,16 @@ impl fmt::Display for ClusterKeyError {
             Self::Unreadable(error) => write!(f, "it cannot be read: {error}"),
             Self::Other => write!(
                 f,
-                "it holds no cluster's secret, which would begin with {PREFIX}; `lockgate cluster secret` makes one, once for all nodes"
+                "it does not contain a cluster secret, which starts with {PREFIX}; create one for all nodes with \
+                 `lockgate cluster secret`"
             ),
             Self::Cut { digits } => write!(
                 f,
-                "the secret has {digits} digits behind {PREFIX} and not {DIGITS}; copy the whole line from another node"
+                "the secret has {digits} digits after {PREFIX}, expected {DIGITS}; copy the whole line from another \
+                 node"
             ),
             Self::Mistyped => {
-                f.write_str("a digit of the secret is wrong: its checksum does not match; copy it from another node")
+                f.write_str("the secret's checksum does not match, so a digit is wrong; copy it from another node")
             }
         }
     }

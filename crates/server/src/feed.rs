@@ -61,8 +61,8 @@ impl fmt::Display for FeedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server(error) => error.fmt(f),
-            Self::Refused(error) => write!(f, "a request was refused: {error}"),
-            Self::Shard(what) => write!(f, "the shard ended: {what}"),
+            Self::Refused(error) => write!(f, "a request was rejected: {error}"),
+            Self::Shard(what) => write!(f, "the shard exited: {what}"),
         }
     }
 }
@@ -113,7 +113,7 @@ pub fn run(config: &Config, directory: &Path, feed: Feed) -> Result<Fed, FeedErr
     }
     let end = shard.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     end.map_err(|error| FeedError::Shard(error.to_string()))?;
-    fed.unwrap_or_else(|| Err(FeedError::Shard("before it had served".into())))
+    fed.unwrap_or_else(|| Err(FeedError::Shard("before it started serving".into())))
 }
 
 /// A connection to nobody.

@@ -119,10 +119,10 @@ impl Entrance {
         let descriptors =
             (0..self.inboxes.len()).map(load).sum::<usize>() + self.more_descriptors.load(Ordering::Relaxed);
         let why = if descriptors >= node {
-            format!("connections have {node} descriptors, as many as the limit of open files allows")
+            format!("connections use {node} file descriptors, the most that the open file limit allows")
         } else if load(shard) >= per_shard + REFUSAL_ROOM {
-            let shards = if first == 0 { "every shard" } else { "every shard but 0" };
-            format!("{shards} has its {per_shard} connections (limits.connections_per_shard)")
+            let shards = if first == 0 { "every shard" } else { "every shard except 0" };
+            format!("{shards} is at its limit of {per_shard} connections (limits.connections_per_shard)")
         } else {
             let connection = self.status.next_connection();
             let (peer, listener) = (peer.to_string().into(), Arc::clone(listener));
@@ -152,7 +152,7 @@ impl Entrance {
     fn refuse(&self, refused: &mut RateLimit, peer: SocketAddr, why: &str) {
         self.status.connections_refused.fetch_add(1, Ordering::Relaxed);
         if let Some(more) = refused.permit() {
-            tracing::warn!(more, %peer, "closed at once: {why}");
+            tracing::warn!(more, %peer, "connection rejected: {why}");
         }
     }
 
@@ -250,7 +250,7 @@ impl Accepting {
                 Err(error) => {
                     self.entrance.status.accept_failures.fetch_add(1, Ordering::Relaxed);
                     if let Some(more) = self.failed.permit() {
-                        tracing::error!(more, "no connection can be accepted: {error}; trying again every {PAUSE:?}");
+                        tracing::error!(more, "cannot accept connections: {error}; retrying every {PAUSE:?}");
                     }
                     return Some(PAUSE);
                 }

@@ -45,7 +45,7 @@ pub fn start(config: &Config) -> io::Result<()> {
     if started.is_ok() {
         tell_of_panics();
     } else {
-        tracing::debug!("another part of this process has set up its log lines already");
+        tracing::debug!("logging is already initialised in this process");
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ fn gap(missing: u64, is_json: bool) -> String {
     let mut time = String::new();
     // A string takes everything.
     SystemTime.format_time(&mut Writer::new(&mut time)).ok();
-    let message = format!("log lines are missing here, as nobody took them from standard error: {missing}");
+    let message = format!("log lines dropped because standard error was blocked: {missing}");
     match is_json {
         true => format!("{}\n", json!({ "timestamp": time, "level": "ERROR", "message": message })),
         false => format!("{time} ERROR {message}\n"),
@@ -114,7 +114,7 @@ fn gap(missing: u64, is_json: bool) -> String {
 fn tell_of_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
-        let name = thread.name().unwrap_or("without a name");
+        let name = thread.name().unwrap_or("<unnamed>");
         let backtrace = Backtrace::capture();
         let is_wanted = backtrace.status() == BacktraceStatus::Captured;
         let backtrace = if is_wanted { format!("\n{backtrace}") } else { String::new() };
@@ -133,7 +133,7 @@ mod tests {
         let text = gap(17, false);
         let (time, rest) = text.split_once(' ').unwrap();
         assert!(time.starts_with("20") && time.ends_with('Z'), "{text}");
-        assert_eq!(rest, "ERROR log lines are missing here, as nobody took them from standard error: 17\n");
+        assert_eq!(rest, "ERROR log lines dropped because standard error was blocked: 17\n");
         let line: serde_json::Value = serde_json::from_str(&gap(17, true)).unwrap();
         assert_eq!((&line["level"], line["timestamp"].as_str().unwrap().len()), (&"ERROR".into(), time.len()));
     }

@@ -65,11 +65,13 @@ fn rehearse_shard(data: &ReadDir, node: &NodeConfig, shard: ShardId, view: &Clus
     let mut refused: Vec<String> = refused.map(|(id, why)| format!("partition {id} will not serve: {why}")).collect();
     let mut report = recovered.report.clone();
     for id in recovered.unknown() {
-        let what = format!("partition {id} has segments, but the journal of shard {shard} knows nothing of it");
+        let what = format!("partition {id} has segments, but the journal of shard {shard} has no record of it");
         if recovered.has_lost_journals() {
-            refused.push(format!("{what}, nor of anything else: it was lost"));
+            refused.push(format!("{what} or of anything else: the journal was lost"));
         } else {
-            report.findings.push(format!("{what}: left of a deleted topic, or the partition will not serve"));
+            report
+                .findings
+                .push(format!("{what}: either left over from a deleted topic, or the partition will not serve"));
         }
     }
     ShardOutcome { shard, report: Some(report), refused }

@@ -17,7 +17,7 @@ use crate::tls::Certificates;
 
 /// What a start says that has done its own part.
 pub(crate) const WAITS_FOR_PEERS: &str =
-    "waiting for other nodes: a cluster's first start needs all of them, a later one a majority";
+    "waiting for other nodes: bootstrapping a cluster requires all of them, a restart requires a majority";
 
 /// A node's life.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -57,7 +57,7 @@ pub struct TlsError {
 impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let TlsFile { setting, path } = &self.file;
-        write!(f, "TLS cannot be served with {setting} = {}: {}", path.display(), self.problem)
+        write!(f, "cannot enable TLS with {setting} = {}: {}", path.display(), self.problem)
     }
 }
 impl std::error::Error for TlsError {}
@@ -135,9 +135,12 @@ impl Certificate {
         match contents.and_then(|contents| contents.understood(&self.files)) {
             Ok(current) => {
                 self.current.store(Arc::new(current));
-                tracing::info!("new connections get the new certificate in {}", self.files.cert.path.display());
+                tracing::info!(
+                    "reloaded the certificate in {}; new connections use it",
+                    self.files.cert.path.display()
+                );
             }
-            Err(error) => tracing::error!("{error}; the certificate that was read before stays in use"),
+            Err(error) => tracing::error!("{error}; the previous certificate stays in use"),
         }
     }
 }
@@ -158,7 +161,7 @@ impl Contents {
         let chain = certificates(&files.cert, &self.cert)?;
         let expires_at = chain.iter().filter_map(expiry).min().unwrap_or(u64::MAX);
         let key = PrivateKeyDer::from_pem_slice(&self.key)
-            .map_err(|error| wrong(&files.key, format!("there is no private key in PEM in it ({error})")))?;
+            .map_err(|error| wrong(&files.key, format!("it contains no PEM private key ({error})")))?;
         let authorities = Arc::new(self.authorities(files)?);
         let verifier = match &files.ca {
             None => WebPkiClientVerifier::no_client_auth(),
@@ -168,7 +171,7 @@ impl Contents {
         };
         let unusable = |error: rustls::Error| match error {
             rustls::Error::InconsistentKeys(_) => {
-                wrong(&files.key, format!("the key is not that of the certificate in {}", files.cert.path.display()))
+                wrong(&files.key, format!("the key does not match the certificate in {}", files.cert.path.display()))
             }
             error => wrong(&files.cert, error),
         };
@@ -225,7 +228,7 @@ fn provider() -> Arc<CryptoProvider> {
 fn certificates(file: &TlsFile, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
-        Ok(found) if found.is_empty() => Err(wrong(file, "there is no certificate in PEM in it")),
+        Ok(found) if found.is_empty() => Err(wrong(file, "it contains no PEM certificate")),
         Ok(found) => Ok(found),
         Err(error) => Err(wrong(file, error)),
     }
@@ -237,7 +240,7 @@ fn read(file: &TlsFile) -> Result<Vec<u8>, TlsError> {
     match opened {
         Err(error) => Err(wrong(file, error)),
         Ok(_) if bytes.len() as u64 > MAX_FILE_BYTES => {
-            Err(wrong(file, format!("more than {MAX_FILE_BYTES} bytes are no certificate")))
+            Err(wrong(file, format!("the file exceeds {MAX_FILE_BYTES} bytes")))
         }
         Ok(_) => Ok(bytes),
     }

@@ -170,8 +170,8 @@ fn a_data_directory_starts_in_its_own_cluster_and_in_no_other_way() {
     let alone = cluster.file("data-2").display().to_string();
     for (config, expected) in [
         (cluster.config(1, &[("cluster.secret_file", &secret)]), "it belongs to a node of cluster "),
-        (load(cluster.flags(1)), "which does not start alone"),
-        (cluster.config(1, &[("data_dir", &alone)]), "it belongs to a node that stands alone"),
+        (load(cluster.flags(1)), "which cannot start standalone"),
+        (cluster.config(1, &[("data_dir", &alone)]), "it belongs to a standalone node"),
     ] {
         let error = refusal(config).to_string();
         assert!(error.contains(expected), "{error}");
@@ -190,8 +190,10 @@ fn a_secret_that_is_none_and_an_address_in_use_are_told_before_anything_is_made(
     assert!(!error.contains(&secret[10..40]), "{error}");
     std::fs::write(&file, &secret).unwrap();
     let taken = TcpListener::bind(cluster.peers[0]).unwrap();
-    let expected =
-        format!("the address {} for other nodes is in use; stop what uses it, or choose another one", cluster.peers[0]);
+    let expected = format!(
+        "the address {} for other nodes is in use; stop the process that uses it, or choose another address",
+        cluster.peers[0]
+    );
     assert_eq!(refusal(cluster.config(1, &[])).to_string(), expected);
     assert!(!cluster.file("data-1").exists());
     drop(taken);
@@ -274,7 +276,7 @@ fn with_tls_only_who_shows_a_certificate_of_the_clusters_authority_gets_as_far_a
         cluster.config(1, &[("peer.tls.cert_file", &cert), ("peer.tls.key_file", key), ("peer.tls.ca_file", &cert)])
     };
     let error = refusal(with("missing")).to_string();
-    assert!(error.starts_with("TLS cannot be served with peer.tls.key_file = missing: No such file"), "{error}");
+    assert!(error.starts_with("cannot enable TLS with peer.tls.key_file = missing: No such file"), "{error}");
     let server = Server::start(with(&key)).unwrap();
     assert!(answer_to(&cluster, None).contains("fatal alert: CertificateRequired"));
     assert!(answer_to(&cluster, Some("stranger")).contains("fatal alert: "));

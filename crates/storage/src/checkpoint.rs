@@ -106,7 +106,7 @@ pub fn decode(mut bytes: Bytes) -> Result<(CheckpointHeader, Vec<Bytes>), String
     let (header, count, content, mut crc) = decode_header(&take(&mut bytes, HEADER_BYTES, "its header")?)?;
     // Every chunk takes bytes, so what is allocated is bounded by what is there.
     if (count as usize).saturating_mul(CHUNK_HEADER_BYTES) > bytes.len() {
-        return Err(format!("it ends early: {count} chunks do not fit into {} bytes", bytes.len()));
+        return Err(format!("it is truncated: {count} chunks do not fit into {} bytes", bytes.len()));
     }
     let mut chunks = Vec::with_capacity(count as usize);
     for number in 0..count {
@@ -128,7 +128,10 @@ pub fn decode(mut bytes: Bytes) -> Result<(CheckpointHeader, Vec<Bytes>), String
     }
     let total: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
     if total != content || !bytes.is_empty() {
-        return Err(format!("it has {total} bytes of content and {} behind its end, not {content} and 0", bytes.len()));
+        return Err(format!(
+            "it has {total} bytes of content and {} trailing bytes, expected {content} and 0",
+            bytes.len()
+        ));
     }
     Ok((header, chunks))
 }
@@ -136,14 +139,14 @@ pub fn decode(mut bytes: Bytes) -> Result<(CheckpointHeader, Vec<Bytes>), String
 /// The header, the number of chunks, the bytes of their content, the header's checksum.
 fn decode_header(bytes: &Bytes) -> Result<(CheckpointHeader, u32, u64, u32), String> {
     if bytes[..7] != MAGIC {
-        return Err("it is no checkpoint: its first bytes are others".to_owned());
+        return Err("it is not a checkpoint: wrong magic bytes".to_owned());
     }
     let crc = get_u32(bytes, HEADER_BYTES - 4);
     if crc32c::crc32c(&bytes[..HEADER_BYTES - 4]) != crc {
         return Err("the checksum of its header does not match".to_owned());
     }
     if bytes[7] != VERSION {
-        return Err(format!("it has format version {}, this release knows {VERSION}", bytes[7]));
+        return Err(format!("it has format version {}, this release supports {VERSION}", bytes[7]));
     }
     let header = CheckpointHeader {
         group: GroupId(get_u64(bytes, 8)),
@@ -157,7 +160,7 @@ fn decode_header(bytes: &Bytes) -> Result<(CheckpointHeader, u32, u64, u32), Str
 
 fn take(bytes: &mut Bytes, len: usize, what: &str) -> Result<Bytes, String> {
     if bytes.len() < len {
-        return Err(format!("it ends early: {what} takes {len} bytes, {} are there", bytes.len()));
+        return Err(format!("it is truncated: {what} needs {len} bytes, {} remain", bytes.len()));
     }
     Ok(bytes.split_to(len))
 }

@@ -39,7 +39,9 @@ fn connections_above_the_limit_are_answered_or_closed_at_once_and_the_log_says_w
     let served: Vec<Raw> = (0..3).map(|_| Raw::hello(&broker.client)).collect();
     let others: Vec<TcpStream> = (0..200).filter_map(|_| TcpStream::connect(&broker.client).ok()).collect();
     wait_until("some are turned away", || broker.metric("lockgate_connections_refused_total") > 0.0);
-    wait_until("the log says it", || says(&broker.log(), "closed at once: every shard has its N connections"));
+    wait_until("the log says it", || {
+        says(&broker.log(), "connection rejected: every shard is at its limit of N connections")
+    });
     served.into_iter().for_each(|mut one| one.assert_alive());
     drop(others);
     let lists = || scratch.lockgate(&broker, &["topic", "list"]).output().unwrap().status.success();
@@ -88,7 +90,7 @@ fn a_client_that_comes_while_there_is_no_descriptor_is_served_once_there_is_one(
     let few = Rlimit { current: Some(1), maximum };
     let before = prlimit(of_broker, Resource::Nofile, few).unwrap();
     let mut client = Raw::connect(&broker.client);
-    wait_until("the log says it", || says(&broker.log(), "no connection can be accepted: …"));
+    wait_until("the log says it", || says(&broker.log(), "cannot accept connections: …"));
     let collected = collect();
     assert!(collected.contains("process_open_fds 1\n") && collected.contains("process_max_fds 1\n"), "{collected}");
     prlimit(of_broker, Resource::Nofile, before).unwrap();

@@ -56,7 +56,7 @@ fn a_kill_in_the_middle_of_a_drain_loses_nothing_acknowledged_and_the_next_start
         let before = load.acknowledged();
         wait_until("lines are acknowledged", || load.acknowledged() > before + 500);
         broker.signal(Signal::TERM);
-        wait_until("it drains", || broker.log().matches("stopping in order").count() == rounds);
+        wait_until("it drains", || broker.log().matches("shutting down gracefully").count() == rounds);
         broker.kill();
         is_in_the_middle = !ended_cleanly(&scratch);
         broker = broker.start_again(&scratch);
@@ -96,7 +96,7 @@ fn a_second_sigterm_ends_the_wait_for_a_client_that_takes_nothing_and_what_was_t
     wait_until("the reader's bytes wait", || broker.metric("lockgate_outgoing_bytes") > 1e6);
     let asked = Instant::now();
     broker.signal(Signal::TERM);
-    wait_until("it drains", || broker.log().contains("a second signal ends the wait for clients"));
+    wait_until("it drains", || broker.log().contains("a second signal stops waiting for clients"));
     // Long enough for everything but the clients.
     std::thread::sleep(Duration::from_millis(1_500));
     assert_eq!(broker.ended(), None, "it waits for its clients: {}", broker.log());
@@ -206,7 +206,7 @@ fn a_client_that_takes_nothing_is_waited_for_until_the_drain_is_over_and_told_of
     // Long before a shard that does not stop would be given up.
     assert!((Duration::from_secs(2)..bound(8)).contains(&asked.elapsed()), "it took {:?}", asked.elapsed());
     assert_eq!(broker.ended().unwrap().code(), Some(0), "{}", broker.log());
-    let words = "closed before they had taken what was sent to them";
+    let words = "closed connections with undelivered data";
     assert!(
         broker.log().lines().any(|line| line.contains(words) && line.contains("connections=1")),
         "{}",

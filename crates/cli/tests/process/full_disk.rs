@@ -111,7 +111,7 @@ fn on_a_full_disk_writes_are_refused_with_the_reason_reads_go_on_and_all_resumes
 /// How journals are written, as the last start has told.
 fn way_of_writing(broker: &Broker) -> String {
     let log = broker.log();
-    let (_, told) = log.rsplit_once("synced journals are written by ").unwrap();
+    let (_, told) = log.rsplit_once("synced journal writes: ").unwrap();
     told.split(';').next().unwrap().to_owned()
 }
 

@@ -35,8 +35,8 @@ fn where_io_uring_is_forbidden_whoever_asks_for_it_is_told_what_to_do_and_nothin
     let scratch = Scratch::new();
     let (status, log) = begin_under(&scratch, FORBIDDEN, URING).outcome().err().unwrap();
     assert_eq!(status.code(), Some(1), "{log}");
-    assert!(says(&log, "io.driver = uring cannot be had: …"), "{log}");
-    assert!(log.contains("io.driver = epoll runs everywhere"), "{log}");
+    assert!(says(&log, "io.driver = uring is unavailable: …"), "{log}");
+    assert!(log.contains("io.driver = epoll works everywhere"), "{log}");
     assert!(!scratch.file("data").exists());
 }
 
@@ -46,7 +46,7 @@ fn a_broker_over_io_uring_serves_and_says_so() {
     let broker = match begin_under(&scratch, &[], URING).outcome() {
         Ok(broker) => broker,
         // As in most containers.
-        Err((_, log)) if says(&log, "io.driver = uring cannot be had: …") => {
+        Err((_, log)) if says(&log, "io.driver = uring is unavailable: …") => {
             return not_run("a broker over io_uring");
         }
         Err((status, log)) => panic!("{status}: {log}"),
@@ -57,5 +57,5 @@ fn a_broker_over_io_uring_serves_and_says_so() {
     scratch.run(&broker, &["produce", "t", "--file", "input"]);
     assert_eq!(scratch.run(&broker, &["consume", "t"]).lines().count(), 20_000);
     assert_eq!(broker.metric("lockgate_io_driver_info{driver=\"uring\"}"), 1.0);
-    assert!(broker.log().contains("sockets are driven by uring"), "{}", broker.log());
+    assert!(broker.log().contains("socket driver: uring"), "{}", broker.log());
 }

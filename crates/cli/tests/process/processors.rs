@@ -28,7 +28,7 @@ fn a_shard_stays_on_the_processor_that_it_was_given_and_the_node_serves() {
     let threads = threads(&broker, |status| field(status, "Cpus_allowed_list"));
     assert_eq!((threads["shard-0"].as_str(), threads["shard-0-journal"].as_str()), (first, first), "{threads:?}");
     assert!(!threads.contains_key("shard-1"), "one processor, one shard: {threads:?}");
-    let words = format!("each shard stays on a processor of its own, of {first}");
+    let words = format!("each shard is pinned to one of CPUs {first}");
     assert!(broker.log().contains(&words), "{}", broker.log());
     scratch.run(&broker, &["topic", "create", "t"]);
 }
@@ -59,6 +59,7 @@ fn a_processor_that_is_not_there_is_an_error_of_the_configuration_and_nothing_is
     let scratch = Scratch::new();
     let (status, log) = begin(&scratch, &[("LOCKGATE_SHARDS_CPU_ALLOCATION", "1023-1023")]).outcome().err().unwrap();
     assert_eq!(status.code(), Some(1), "{log}");
-    let words = "LOCKGATE_SHARDS_CPU_ALLOCATION: shards.cpu_allocation: 1023-1023 cannot be had: this process may not use processor 1023";
+    let words = "LOCKGATE_SHARDS_CPU_ALLOCATION: shards.cpu_allocation: 1023-1023 cannot be satisfied: this process \
+         may not use CPU 1023";
     assert!(log.contains(words), "{log}");
 }

@@ -141,7 +141,7 @@ fn a_sealed_segment_that_is_removed_is_missed_by_its_readers_with_the_reason_and
     broker.kill();
     let broker = broker.start_again(&scratch);
     let message =
-        "partition P failed: …: FILE is damaged at byte 0: it is missing, or its size is not the one it was …";
+        "partition P failed: …: FILE is damaged at byte 0: it is missing, or its size differs from its sealed …";
     assert_says(&broker.log(), message);
     let mut publisher = Publisher::again(&scratch, &broker, publisher.acknowledged);
     let refusal = publisher.publish(1000).expect_err("the partition is refused");

@@ -34,7 +34,7 @@ fn a_short_file_of_the_buffered_journal_is_damage() {
     let file = &node.journal()[1];
     let (offset, _) = *file.entries().last().unwrap();
     fs::OpenOptions::new().write(true).open(&file.path).unwrap().set_len(offset).unwrap();
-    let short = format!("{} is damaged at offset {offset}: the file ends: it was made with ", file.name);
+    let short = format!("{} is damaged at offset {offset}: the file ends: it was created with ", file.name);
     node.goes_on_without_the_partition(&[&short]);
 }
 
@@ -90,7 +90,7 @@ fn an_empty_or_all_zero_file_of_the_buffered_journal_before_others_is_damage() {
     let whole = fs::metadata(&file.path).unwrap().len();
     for bytes in [0, whole] {
         fs::write(&file.path, vec![0; bytes as usize]).unwrap();
-        node.goes_on_without_the_partition(&[&file.name, "it has no header", "The records "]);
+        node.goes_on_without_the_partition(&[&file.name, "it has no header", "Durable records "]);
     }
 }
 
@@ -111,7 +111,7 @@ fn a_short_file_of_the_buffered_journal_whose_records_are_all_there_is_told() {
     let file = &node.journal()[0];
     let whole = fs::metadata(&file.path).unwrap().len();
     fs::OpenOptions::new().write(true).open(&file.path).unwrap().set_len(whole / 2).unwrap();
-    let short = format!("it was made with {whole} bytes and has {}", whole / 2);
+    let short = format!("it was created with {whole} bytes but has {}", whole / 2);
     node.goes_on_with(&["a", "b"]).warned_of(&[&file.name, &short, "No record is missing"]);
 }
 
@@ -139,7 +139,7 @@ fn an_unknown_format_version_of_the_buffered_journal_is_refused_with_the_known_o
     for file in node.journal() {
         let good = file.bytes(0, 4096);
         file.forge_header(|sector| sector[8..12].copy_from_slice(&2_u32.to_le_bytes()));
-        node.is_refused(&[&file.name, "has journal format version 2, this program knows version 1"]);
+        node.is_refused(&[&file.name, "has journal format version 2, this release supports version 1"]);
         file.overwrite(0, &good);
     }
     node.goes_on_with(&["a", "b"]).warned_of_nothing();
@@ -154,7 +154,7 @@ fn what_was_written_behind_a_torn_tail_and_never_synced_goes_with_it() {
     files[0].flip(offset + 200);
     let start = node.start();
     for file in &files[1..] {
-        start.warned_of(&[&file.name, "nothing in it follows what was kept, and none of it had been synced"]);
+        start.warned_of(&[&file.name, "nothing in it follows the retained records, and none of it was synced"]);
     }
-    assert_says(&start.log, "nothing in it follows what was kept, …");
+    assert_says(&start.log, "nothing in it follows the retained records, …");
 }

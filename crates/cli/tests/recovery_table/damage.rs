@@ -17,8 +17,8 @@ fn a_bad_record_that_a_later_write_states_as_synced_is_damage() {
     let (offset, _) = file.entries()[file.entries().len() - 2];
     file.flip(offset + 200);
     let damaged = format!("{} is damaged at offset {offset}: ", file.name);
-    let start = node.is_refused(&[&damaged, "The records ", "lost, which had been confirmed", WHAT_TO_DO]);
-    assert_says(&start.log, "FILE is damaged at offset N: …. The records A to B are lost");
+    let start = node.is_refused(&[&damaged, "Durable records ", " are lost", WHAT_TO_DO]);
+    assert_says(&start.log, "FILE is damaged at offset N: …. Durable records A to B are lost");
     let announced = start.announced["shards"][0]["refused"][0].as_str().unwrap();
     assert!(announced.contains(&damaged), "{announced}");
 }
@@ -217,8 +217,10 @@ fn a_short_file_is_damage_and_refuses_whom_it_may_concern() {
     let whole = fs::metadata(&file.path).unwrap().len();
     let (offset, _) = *file.entries().last().unwrap();
     fs::OpenOptions::new().write(true).open(&file.path).unwrap().set_len(offset).unwrap();
-    let short =
-        format!("{} is damaged at offset {offset}: the file ends: it was made with {whole} bytes and has", file.name);
+    let short = format!(
+        "{} is damaged at offset {offset}: the file ends: it was created with {whole} bytes but has",
+        file.name
+    );
     let start = node.is_refused(&[&short, WHAT_TO_DO]);
     assert!(start.announced.to_string().contains(&short), "{}", start.announced);
 }
@@ -230,7 +232,7 @@ fn an_empty_or_all_zero_file_before_others_is_damage() {
     let whole = fs::metadata(&file.path).unwrap().len();
     for bytes in [0, whole] {
         fs::write(&file.path, vec![0; bytes as usize]).unwrap();
-        node.is_refused(&[&file.name, "it has no header", "The records ", WHAT_TO_DO]);
+        node.is_refused(&[&file.name, "it has no header", "Durable records ", WHAT_TO_DO]);
     }
 }
 
@@ -252,7 +254,7 @@ fn a_short_file_whose_records_are_all_there_is_told() {
     let whole = fs::metadata(&file.path).unwrap().len();
     fs::OpenOptions::new().write(true).open(&file.path).unwrap().set_len(whole / 2).unwrap();
     let start = node.goes_on_with(&["a", "b"]);
-    let short = format!("it was made with {whole} bytes and has {}", whole / 2);
+    let short = format!("it was created with {whole} bytes but has {}", whole / 2);
     start.warned_of(&[&file.name, &short, "No record is missing"]);
 }
 

@@ -81,7 +81,7 @@ fn a_turned_bit_in_what_the_journal_refers_to_refuses_the_partition_and_nothing_
         file.write_all_at(&[byte[0] ^ 4], position + bytes / 2).unwrap();
     };
     flip();
-    large.is_refused_until_mended(&[&format!("{LOG} is damaged at byte {position}: "), "restore it from a copy"]);
+    large.is_refused_until_mended(&[&format!("{LOG} is damaged at byte {position}: "), "restore it from a backup"]);
     flip();
     large.goes_on_with_all();
 }
@@ -93,10 +93,10 @@ fn a_log_that_ends_before_what_the_journal_refers_to_refuses_the_partition_and_n
     let (position, bytes) = *large.frames.last().unwrap();
     for end in [position + bytes / 2, position] {
         OpenOptions::new().write(true).open(large.log()).unwrap().set_len(end).unwrap();
-        large.is_refused_until_mended(&[&format!("{LOG} is damaged at byte {position}: "), "restore it from a copy"]);
+        large.is_refused_until_mended(&[&format!("{LOG} is damaged at byte {position}: "), "restore it from a backup"]);
     }
     fs::remove_file(large.log()).unwrap();
-    large.is_refused_until_mended(&[&format!("{LOG} is damaged at byte "), "restore it from a copy"]);
+    large.is_refused_until_mended(&[&format!("{LOG} is damaged at byte "), "restore it from a backup"]);
     fs::write(large.log(), whole).unwrap();
     large.goes_on_with_all();
 }

@@ -64,8 +64,8 @@ fn a_segment_with_something_behind_its_last_frame_is_cut_there() {
     is_told_once(
         &node,
         &records,
-        &[&format!("cut at byte {kept}, 100 bytes go (")],
-        "partition P: FILE: cut at byte N, M bytes go (…); the journal puts back what counts",
+        &[&format!("truncated at byte {kept}, dropping 100 bytes (")],
+        "partition P: FILE: truncated at byte N, dropping M bytes (…); the journal restores any valid data",
     );
     assert_eq!(fs::metadata(&log).unwrap().len(), kept);
 }
@@ -77,8 +77,11 @@ fn a_segment_that_ends_within_a_frame_is_cut_and_the_journal_puts_back_what_coun
     let whole = fs::metadata(&log).unwrap().len();
     shorten(&log, whole - 1);
     let start = node.goes_on_with(&["a", "b", "c"]);
-    start.warned_of(&[": cut at byte ", "the file ends within a frame"]);
-    assert_says(&start.log, "partition P: FILE: cut at byte N, M bytes go (…); the journal puts back what counts");
+    start.warned_of(&[": truncated at byte ", "the file ends within a frame"]);
+    assert_says(
+        &start.log,
+        "partition P: FILE: truncated at byte N, dropping M bytes (…); the journal restores any valid data",
+    );
     node.goes_on_with(&["a", "b", "c"]).warned_of_nothing();
 }
 
@@ -97,7 +100,7 @@ fn what_a_write_that_was_cut_short_has_left_is_removed() {
     let (node, records) = with_segments();
     let left = partition(&node).join("start.new");
     fs::write(&left, "half").unwrap();
-    is_told_once(&node, &records, &["start.new"], "partition P: FILE: removed, it was left over");
+    is_told_once(&node, &records, &["start.new"], "partition P: FILE: removed a leftover file");
     assert!(!left.exists());
 }
 
@@ -124,7 +127,7 @@ fn a_sealed_segment_that_is_shorter_than_it_was_sealed_refuses_its_partition_and
         let start = node.goes_on_without_the_partition(&["partition 1-0 failed: ", &damaged]);
         assert_says(
             &start.log,
-            "FILE is damaged at byte N: …; restore it from a copy or, where there are more replicas, from its peers",
+            "FILE is damaged at byte N: …; restore it from a backup or, if it is replicated, from its peers",
         );
         assert_says(&start.log, "partition P failed: …");
         assert_eq!(fs::metadata(&log).unwrap().len(), short, "nothing was cut");
@@ -190,8 +193,11 @@ fn a_journal_file_that_was_freed_and_is_there_again_is_removed() {
     assert!(!oldest.exists());
     fs::copy(&copy, &oldest).unwrap();
     let start = node.start();
-    start.warned_of(&[oldest.file_name().unwrap().to_str().unwrap(), "it was freed before, and its removal got lost"]);
-    assert_says(&start.log, "FILE: cut N bytes at offset 0: it was freed before, …");
+    start.warned_of(&[
+        oldest.file_name().unwrap().to_str().unwrap(),
+        "it was already freed, but its removal was not durable",
+    ]);
+    assert_says(&start.log, "FILE: truncated N bytes at offset 0: it was already freed, …");
     assert!(!oldest.exists());
     let broker = start.broker.unwrap();
     assert_eq!(node.scratch.run(&broker, &["consume", "t"]).lines().count(), 1 + published);

@@ -146,8 +146,8 @@ fn an_empty_newest_file_was_made_and_never_used_and_is_removed() {
         let node = make(&[&["a"]], End::Killed);
         let name = half_made(&node, b"");
         let start = node.goes_on_with(&["a"]);
-        start.warned_of(&[&format!("{name}: cut 0 bytes at offset 0: made and never used: it has no header")]);
-        assert_says(&start.log, "FILE: cut N bytes at offset 0: made and never used: …");
+        start.warned_of(&[&format!("{name}: truncated 0 bytes at offset 0: created but never used: it has no header")]);
+        assert_says(&start.log, "FILE: truncated N bytes at offset 0: created but never used: …");
         node.goes_on_with(&["a"]).warned_of_nothing();
     }
 }
@@ -158,7 +158,7 @@ fn an_all_zero_newest_file_was_made_and_never_used_and_is_removed() {
         let node = make(&[&["a"]], End::Killed);
         let name = half_made(&node, &vec![0; FILE_BYTES]);
         node.goes_on_with(&["a"]).warned_of(&[&format!(
-            "{name}: cut {FILE_BYTES} bytes at offset 0: made and never used: it has no header"
+            "{name}: truncated {FILE_BYTES} bytes at offset 0: created but never used: it has no header"
         )]);
         node.goes_on_with(&["a"]).warned_of_nothing();
     }
@@ -170,8 +170,10 @@ fn the_newest_file_with_a_bad_header_and_no_later_write_is_removed() {
         let node = make(&[&["a"]], End::Killed);
         let file = made_with_its_header(&node);
         file.flip(100);
-        let cut =
-            format!("{}: cut {FILE_BYTES} bytes at offset 0: made and never used: its header is damaged", file.name);
+        let cut = format!(
+            "{}: truncated {FILE_BYTES} bytes at offset 0: created but never used: its header is damaged",
+            file.name
+        );
         node.goes_on_with(&["a"]).warned_of(&[&cut]);
         node.goes_on_with(&["a"]).warned_of_nothing();
     }

@@ -95,7 +95,7 @@ impl JournalFile {
     /// What recovery reports when it cuts everything behind this place, as the file is now.
     pub(crate) fn cut_at(&self, offset: u64, why: &str) -> String {
         let end = fs::read(&self.path).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1;
-        format!("{}: cut {} bytes at offset {offset}: {why}", self.name, end - offset)
+        format!("{}: truncated {} bytes at offset {offset}: {why}", self.name, end - offset)
     }
 
     /// The number of the last record of its write at this place.

@@ -209,7 +209,7 @@ impl Node {
             let findings =
                 announced["shards"].as_array().unwrap().iter().flat_map(|shard| shard["findings"].as_array());
             // A partition that the journal does not know counts as failed, or goes with its topic: it is no finding of a start.
-            let of_journals = |finding: &&serde_json::Value| !finding.as_str().unwrap().contains("knows nothing of it");
+            let of_journals = |finding: &&serde_json::Value| !finding.as_str().unwrap().contains("has no record of it");
             let findings = findings.flatten().filter(of_journals).count();
             let found = |kind| broker.metric(&format!("lockgate_recovery_findings{{kind=\"{kind}\"}}"));
             wait_until("metrics count the findings", || found("crash") + found("damage") == findings as f64);

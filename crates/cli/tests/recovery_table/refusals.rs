@@ -70,8 +70,8 @@ fn an_unknown_format_version_is_refused_with_the_known_ones() {
     for file in node.journal() {
         let good = file.bytes(0, 4096);
         file.forge_header(|sector| sector[8..12].copy_from_slice(&2_u32.to_le_bytes()));
-        let start = node.is_refused(&[&file.name, "has journal format version 2, this program knows version 1"]);
-        assert_says(&start.log, "FILE has journal format version N, this program knows version M");
+        let start = node.is_refused(&[&file.name, "has journal format version 2, this release supports version 1"]);
+        assert_says(&start.log, "FILE has journal format version N, this release supports version M");
         file.overwrite(0, &good);
     }
     node.goes_on_with(&["a", "b"]).warned_of_nothing();
@@ -83,8 +83,8 @@ fn data_without_a_readable_identity_is_refused_and_nothing_is_made_anew() {
     let path = node.data().join("identity");
     let good = fs::read(&path).unwrap();
     fs::remove_file(&path).unwrap();
-    let start = node.is_refused(&["no identity of a node"]);
-    assert_says(&start.log, r#"the directory D holds "…" but no identity of a node"#);
+    let start = node.is_refused(&["no node identity"]);
+    assert_says(&start.log, r#"the directory D contains "…" but no node identity"#);
     assert!(!path.exists());
     fs::write(&path, &good[..good.len() / 2]).unwrap();
     let start = node.is_refused(&["its identity file is damaged"]);

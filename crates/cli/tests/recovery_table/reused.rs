@@ -94,7 +94,7 @@ fn a_torn_last_write_in_a_file_that_was_used_before_is_cut_for_good_and_the_log_
     let behind = file.bytes(offset + bytes, SECTOR_BYTES);
     file.overwrite(offset + 5 * SECTOR_BYTES, &behind);
     // Not how much: what an earlier life has left behind it is no part of it.
-    let (what, place) = (format!("{}: cut ", file.name), format!(" bytes at offset {offset}: "));
+    let (what, place) = (format!("{}: truncated ", file.name), format!(" bytes at offset {offset}: "));
     let start = node.start();
     start.warned_of(&[&what, &place]);
     assert!(start.log.contains("ended_cleanly=false"), "{}", start.log);
@@ -126,7 +126,7 @@ fn damage_in_the_middle_of_a_file_that_was_used_before_refuses_whom_it_concerns_
     file.flip(b + 200);
     let damaged = format!("{} is damaged at offset {b}: ", file.name);
     // The catalog is in the same journal, and nothing says yet that it lost nothing.
-    node.is_refused(&[&damaged, "The records ", "lost, which had been confirmed", "Keep the files as they are"]);
+    node.is_refused(&[&damaged, "Durable records ", " are lost", "Keep the files as they are"]);
     file.flip(b + 200);
     goes_on_with(&node, &["a", "b", "c"]).warned_of_nothing();
     // Now the catalog has a later record.

@@ -18,7 +18,7 @@ fn is_cut(why: &str, tear: impl Fn(&JournalFile, u64, u64)) {
         let cut = file.cut_at(torn.0, &why.replace('N', &file.last_record_at(torn.0).to_string()));
         let start = node.goes_on_with(&["a", "b"]);
         start.warned_of(&[&cut]);
-        assert_says(&start.log, "FILE: cut N bytes at offset M: …");
+        assert_says(&start.log, "FILE: truncated N bytes at offset M: …");
         assert!(file.bytes(torn.0, torn.1).iter().all(|byte| *byte == 0), "what was cut cannot come back");
         node.goes_on_with(&["a", "b"]).warned_of_nothing();
     }
@@ -26,7 +26,7 @@ fn is_cut(why: &str, tear: impl Fn(&JournalFile, u64, u64)) {
 
 #[test]
 fn a_last_write_without_its_first_sector_is_cut() {
-    is_cut("there is no good write header", |file, offset, _| file.overwrite(offset, &[0; SECTOR_BYTES as usize]));
+    is_cut("no valid write header", |file, offset, _| file.overwrite(offset, &[0; SECTOR_BYTES as usize]));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_torn_mark_loses_nothing() {
         assert_eq!(mark["what"], "mark");
         let offset = mark["offset"].as_u64().unwrap();
         files[0].flip(offset + 20);
-        let cut = files[0].cut_at(offset, "there is no good write header");
+        let cut = files[0].cut_at(offset, "no valid write header");
         node.goes_on_with(&["a", "b"]).warned_of(&[&cut]);
         node.goes_on_with(&["a", "b"]).warned_of_nothing();
     }

@@ -62,15 +62,15 @@ fn a_stop_waits_for_no_client_that_has_everything() {
     wait_until("the connection is counted", || world.broker.metric("lockgate_quic_connections") >= 1.0);
     world.broker.signal(Signal::TERM);
     wait_until("the broker ends", || world.broker.ended().is_some_and(|status| status.success()));
-    assert!(!world.broker.log().contains("closed before"), "{}", world.broker.log());
+    assert!(!world.broker.log().contains("with undelivered data"), "{}", world.broker.log());
 }
 
 #[test]
 fn a_certificate_that_is_not_trusted_or_for_another_name_or_expired_is_refused_as_that() {
     let world = World::by_quic(&[]);
     let other = Authority::new(world.scratch.path(), "other");
-    let told = "signed by nobody who is trusted here";
-    world.refuses(&["--quic", "--tls-ca", &other.file], told, "it does not know the authority", "certificate");
+    let told = "not signed by a trusted CA";
+    world.refuses(&["--quic", "--tls-ca", &other.file], told, "unknown CA", "certificate");
     let named = World::with(|authority, _| authority.sign("broker", "broker.example"), &[SERVED]);
     let trusted = ["--quic", "--tls-ca", &named.authority.file];
     let told = "is only valid for DnsName(\"broker.example\")";
@@ -88,11 +88,11 @@ fn a_client_without_the_certificate_that_is_asked_for_is_told_so() {
     let clients = Authority::new(elsewhere.path(), "clients");
     let world = World::by_quic(&[("LOCKGATE_TLS_CLIENT_CA_FILE", &clients.file)]);
     let trusted = ["--quic", "--tls-ca", world.authority.file.as_str()];
-    let logged = "the client showed no certificate";
-    world.refuses(&trusted, "it asks for a client certificate", logged, "client_certificate");
+    let logged = "the client presented no certificate";
+    world.refuses(&trusted, "it requires a client certificate", logged, "client_certificate");
     let stranger = world.authority.sign("stranger", "client");
     let shows = [&trusted[..], &["--tls-cert", &stranger.cert, "--tls-key", &stranger.key]].concat();
-    world.refuses(&shows, "it ended TLS with the alert", "certificate is not accepted", "client_certificate");
+    world.refuses(&shows, "it closed the TLS connection with alert", "certificate was rejected", "client_certificate");
     let known = clients.sign("known", "client");
     let output = world.run(&[&trusted[..], &["--tls-cert", &known.cert, "--tls-key", &known.key]].concat());
     assert!(output.status.success(), "{}", shown(&output));
@@ -103,5 +103,5 @@ fn where_nobody_serves_quic_the_client_says_what_to_look_at() {
     let world = World::with(|authority, host| authority.sign("broker", host), &[]);
     let output = world.run(&["--quic", "--tls-ca", &world.authority.file]);
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("does it serve that (tls.quic)"), "{}", shown(&output));
+    assert!(error.contains("check that the broker serves QUIC (tls.quic)"), "{}", shown(&output));
 }

@@ -81,13 +81,13 @@ fn an_expired_certificate_is_refused_as_that() {
 #[test]
 fn a_certificate_of_an_unknown_authority_is_refused_as_that() {
     let world = World::new();
-    let told = "signed by nobody who is trusted here";
+    let told = "not signed by a trusted CA";
     let other = Authority::new(world.scratch.path(), "other");
-    let logged = "it does not know the authority that signed it";
+    let logged = "unknown CA";
     world.refuses(&["--tls-ca", &other.file], told, logged, "certificate");
     let elsewhere = tempfile::tempdir().unwrap();
     let namesake = Authority::new(elsewhere.path(), "authority");
-    let logged = "it does not know the key that signed it";
+    let logged = "unknown signing key";
     world.refuses(&["--tls-ca", &namesake.file], told, logged, "certificate");
 }
 
@@ -100,13 +100,18 @@ fn a_client_without_the_certificate_that_is_asked_for_is_told_so_and_one_with_it
         &[("LOCKGATE_TLS_CLIENT_CA_FILE", &clients.file)],
     );
     let trusted = ["--tls-ca", world.authority.file.as_str()];
-    let logged = "the client showed no certificate";
-    world.refuses(&trusted, "it asks for a client certificate", logged, "client_certificate");
+    let logged = "the client presented no certificate";
+    world.refuses(&trusted, "it requires a client certificate", logged, "client_certificate");
     let show =
         |signed: &Signed| [&trusted[..], &["--tls-cert", &signed.cert, "--tls-key", &signed.key]].concat().join("\n");
     let stranger = show(&world.authority.sign("stranger", "client"));
     let stranger: Vec<&str> = stranger.lines().collect();
-    world.refuses(&stranger, "it ended TLS with the alert", "certificate is not accepted", "client_certificate");
+    world.refuses(
+        &stranger,
+        "it closed the TLS connection with alert",
+        "certificate was rejected",
+        "client_certificate",
+    );
     let known = show(&clients.sign("known", "client"));
     let known = world.run(&known.lines().collect::<Vec<_>>());
     assert!(known.status.success(), "{}", shown(&known));
@@ -125,7 +130,7 @@ fn tls_to_a_port_for_plain_text_is_told_apart_on_both_sides() {
     let broker = scratch.broker();
     let world = World { scratch, authority, broker };
     let trusted = ["--tls-ca", world.authority.file.as_str()];
-    world.refuses(&trusted, "it does not speak TLS", "the bytes look like TLS", "tls_not_served");
+    world.refuses(&trusted, "it does not use TLS", "the bytes look like TLS", "tls_not_served");
 }
 
 #[test]
@@ -136,7 +141,7 @@ fn a_renewed_certificate_is_taken_without_a_restart_and_a_bad_one_is_not() {
     assert!(world.run(&trusted).status.success());
 
     fs::write(world.scratch.file("broker.cert.pem"), "no certificate").unwrap();
-    let kept = "there is no certificate in PEM in it; the certificate that was read before stays in use";
+    let kept = "it contains no PEM certificate; the previous certificate stays in use";
     wait_until("the log says what is wrong", || world.broker.log().contains(kept));
     assert!(world.run(&trusted).status.success());
 
@@ -189,9 +194,9 @@ fn a_certificate_that_cannot_be_used_keeps_a_broker_from_starting_and_names_the_
     let (one, other) = (authority.sign("one", "a"), authority.sign("other", "a"));
     for (cert, key, problem) in [
         (one.cert.as_str(), "missing.pem", "missing.pem: No such file"),
-        (&one.cert, &other.key, "other.key.pem: the key is not that of the certificate in"),
-        (&one.key, &one.key, "one.key.pem: there is no certificate in PEM in it"),
-        (&one.cert, &one.cert, "one.cert.pem: there is no private key in PEM in it"),
+        (&one.cert, &other.key, "other.key.pem: the key does not match the certificate in"),
+        (&one.key, &one.key, "one.key.pem: it contains no PEM certificate"),
+        (&one.cert, &one.cert, "one.cert.pem: it contains no PEM private key"),
     ] {
         let settings = [("LOCKGATE_TLS_CERT_FILE", cert), ("LOCKGATE_TLS_KEY_FILE", key)];
         let (status, log) = crate::support::begin(&scratch, &settings).outcome().err().unwrap();

@@ -182,7 +182,7 @@ impl Calls {
                 Resend::Never => unknown.push(*id),
             }
         }
-        let last = format!("the connection was lost before the answer: {reason}");
+        let last = format!("the connection was lost before the response: {reason}");
         let unknown = unknown.into_iter();
         unknown
             .filter_map(|id| self.finish(context, id, Err(ClientError::OutcomeUnknown { last: last.clone() })))
@@ -207,14 +207,15 @@ impl Calls {
         let Some(call) = self.open.get_mut(&id) else { return Ok(None) };
         if frame.kind == FrameKind::Response {
             if frame.op() != Some(call.op) {
-                return Err(format!("a {} was answered with operation {}", call.op.name(), frame.op));
+                return Err(format!("the response to {} has operation {}", call.op.name(), frame.op));
             }
             if let Some(partition) = call.partition {
                 context.topology.found(partition);
             }
             return Ok(self.finish(context, id, Ok(frame)));
         }
-        let error = Error::from_proto(frame.message().map_err(|error| format!("an error cannot be read: {error}"))?);
+        let error =
+            Error::from_proto(frame.message().map_err(|error| format!("cannot decode an error response: {error}"))?);
         let again = match (error.advice(), call.resend) {
             (Advice::Retry | Advice::Redirect, _) | (Advice::Unknown, Resend::Safe | Resend::Repeatable) => true,
             (Advice::Unknown, Resend::Never) | (Advice::Terminal, _) => false,
@@ -228,7 +229,7 @@ impl Calls {
         }
         let error = match error.advice() {
             Advice::Terminal if call.maybe_applied => {
-                let last = format!("an earlier attempt was not answered, and the last one: {error}");
+                let last = format!("an earlier attempt got no response, and the last attempt failed: {error}");
                 ClientError::OutcomeUnknown { last }
             }
             Advice::Terminal => ClientError::from_terminal(error),
@@ -285,7 +286,9 @@ impl Calls {
         let end = |id: CallId| {
             let unknown = self.open.get(&id).is_some_and(Call::may_be_applied);
             let error = match unknown {
-                true => ClientError::OutcomeUnknown { last: format!("no answer had come before this: {error}") },
+                true => {
+                    ClientError::OutcomeUnknown { last: format!("no response was received before this error: {error}") }
+                }
                 false => error.clone(),
             };
             self.finish(context, id, Err(error))

@@ -183,7 +183,7 @@ impl Context {
         }
         let asked = asked.iter().filter_map(|way| Some(self.brokers.link(*way)?.address().to_string()));
         let asked = asked.collect::<Vec<_>>().join(", then ");
-        let message = format!("no leader of partition {partition} was found: {asked} was asked, which names {address}");
+        let message = format!("no leader found for partition {partition}: tried {asked}, which redirects to {address}");
         Err(Error::new(ErrorKind::NotLeader, message))
     }
 

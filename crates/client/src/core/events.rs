@@ -63,11 +63,11 @@ impl Core {
         match link.received(now.mono, frame, topology.cluster(), outputs) {
             Received::Frame(frame) => {
                 if let Err(violation) = self.dispatch(way, frame) {
-                    self.lose_link(way, format!("the broker broke the protocol: {violation}"), true);
+                    self.lose_link(way, format!("protocol violation by the broker: {violation}"), true);
                 } else if self.context.brokers.link(way).is_some_and(|link| link.is_ending())
                     && self.context.is_settled(way)
                 {
-                    self.lose_link(way, "the broker stops".into(), true);
+                    self.lose_link(way, "the broker is shutting down".into(), true);
                 }
             }
             Received::Up(outcome) => self.link_up(way, outcome),
@@ -382,7 +382,7 @@ impl Core {
         let answer: proto::ReconcileOk = match (frame.kind, frame.op()) {
             (FrameKind::Error, _) => proto::ReconcileOk::default(),
             (_, Some(Op::Reconcile)) => frame.message().map_err(|error| error.message)?,
-            _ => return Err(format!("a Reconcile was answered with operation {}", frame.op)),
+            _ => return Err(format!("the response to Reconcile has operation {}", frame.op)),
         };
         for one in answer.subscriptions {
             let Some((key, place)) = self.context.subscriber(one.subscription_id, way) else { continue };

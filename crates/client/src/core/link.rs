@@ -273,9 +273,9 @@ impl Link {
     pub(super) fn silence(&self) -> String {
         match (&self.refused, &self.last_end) {
             (Some(error), _) => error.to_string(),
-            (None, _) if self.is_up() => format!("{} did not answer", self.address()),
-            (None, Some(end)) => format!("there is no connection to {end}"),
-            (None, None) => format!("there is no connection to {}", self.address()),
+            (None, _) if self.is_up() => format!("{} did not respond", self.address()),
+            (None, Some(end)) => format!("no connection to {end}"),
+            (None, None) => format!("no connection to {}", self.address()),
         }
     }
 
@@ -364,11 +364,11 @@ impl Link {
             State::Greeting { id, request, .. } => match answer_to::<proto::HelloOk>(&frame, *request) {
                 Ok(ok) if !cluster.is_empty() && ok.cluster_id != *cluster => {
                     self.has_met_others = true;
-                    Received::Broken("a broker of another cluster is there".into())
+                    Received::Broken("the broker at this address belongs to another cluster".into())
                 }
                 Ok(ok) if self.targets.only.is_some_and(|(from, node)| self.at >= from && ok.node_id != node) => {
                     self.is_astray = true;
-                    Received::Broken(format!("node {} is there", ok.node_id))
+                    Received::Broken(format!("the broker at this address is node {}", ok.node_id))
                 }
                 Ok(ok) => {
                     let asked = u64::from(ok.heartbeat_ms);
@@ -510,11 +510,12 @@ impl Link {
             {
                 let reason = match self.state {
                     State::Dialing { .. } if self.manners.over_quic => {
-                        "it did not answer by QUIC in time; does it serve that (tls.quic), and does UDP get there?"
+                        "the QUIC handshake timed out; check that the broker serves QUIC (tls.quic) and that UDP \
+                         reaches it"
                     }
-                    State::Dialing { .. } => "it did not answer in time",
-                    State::Authenticating { .. } => "it did not say in time whether the credentials are right",
-                    _ => "it took the connection and did not answer Hello in time",
+                    State::Dialing { .. } => "connecting timed out",
+                    State::Authenticating { .. } => "authentication timed out",
+                    _ => "it accepted the connection but did not respond to Hello in time",
                 };
                 self.lost(now, reason.into(), true, rng, out)
             }
@@ -570,15 +571,15 @@ fn answer_to<A: Body>(frame: &Frame, request: u64) -> Result<A, Error> {
     match frame.kind {
         FrameKind::Error => Err(error_of(frame)),
         FrameKind::Response if frame.request_id == request && frame.op() == Some(A::OP) => {
-            frame.message().map_err(|error| broken(format!("its answer to {name} is malformed: {error}")))
+            frame.message().map_err(|error| broken(format!("its response to {name} is malformed: {error}")))
         }
-        _ => Err(broken(format!("it spoke before it answered {name}"))),
+        _ => Err(broken(format!("it sent another frame before responding to {name}"))),
     }
 }
 
 fn error_of(frame: &Frame) -> Error {
     match frame.message::<proto::Error>() {
         Ok(error) => Error::from_proto(error),
-        Err(error) => Error::new(ErrorKind::BadFrame, format!("it sent an error that cannot be read: {error}")),
+        Err(error) => Error::new(ErrorKind::BadFrame, format!("it sent an error that cannot be decoded: {error}")),
     }
 }

@@ -170,7 +170,7 @@ impl Core {
         let way = self.context.way(message.partition());
         let brokers = &self.context.brokers;
         if !brokers.is_up(way) && !brokers.is_opening(way) {
-            let last = "there is no connection".into();
+            let last = "no connection".into();
             return Err(ClientError::Unavailable { after: Duration::ZERO, last });
         }
         if !brokers.has_room(way) {

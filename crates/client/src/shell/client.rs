@@ -166,7 +166,8 @@ impl Client {
         let asked = proto::Topology { topics: vec![topic.to_owned()] };
         let answer: proto::TopologyOk = self.call(&asked, Resend::Safe).await?;
         let topic = answer.topics.into_iter().next();
-        let topic = topic.ok_or_else(|| ClientError::Protocol("a Topology was answered without the topic".into()))?;
+        let topic =
+            topic.ok_or_else(|| ClientError::Protocol("the Topology response does not contain the topic".into()))?;
         if let Some(error) = topic.error {
             return Err(ClientError::from_terminal(lockgate_wire::Error::from_proto(error)));
         }

@@ -131,7 +131,7 @@ where
     let addresses: Vec<SocketAddr> = addresses.into_iter().take(MAX_ADDRESSES).collect();
     let mut addresses = addresses.into_iter();
     let mut attempts = JoinSet::new();
-    let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut failed = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     loop {
         if let Some(address) = addresses.next() {
             attempts.spawn(connect(address));
@@ -159,7 +159,7 @@ async fn read(shared: &Arc<Shared>, link: LinkId, mut stream: impl AsyncRead + U
         }
         match stream.read_buf(&mut buffer).await {
             // What is left is the alert of somebody who expected TLS.
-            Ok(0) if buffer.starts_with(&[0x15, 3]) => return "it speaks TLS only; connect with TLS (--tls)".into(),
+            Ok(0) if buffer.starts_with(&[0x15, 3]) => return "it requires TLS; connect with TLS (--tls)".into(),
             Ok(0) => return "the broker closed the connection".into(),
             Ok(_) => {}
             Err(error) => return explained(&error),
@@ -189,8 +189,8 @@ async fn read(shared: &Arc<Shared>, link: LinkId, mut stream: impl AsyncRead + U
 /// Why the connection cannot go on. No first frame begins like an answer of HTTP: read as a length, that is above any limit.
 fn not_a_frame(buffer: &[u8], error: &FrameError) -> String {
     if buffer.starts_with(b"HTTP") {
-        return "this looks like an HTTP port; is it the broker's admin port (admin.listen)? Clients connect to the port \
-                for clients (listen)"
+        return "this looks like an HTTP port, perhaps the broker's admin port (admin.listen); connect to the client \
+             port (listen)"
             .into();
     }
     error.to_string()

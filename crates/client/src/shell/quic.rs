@@ -47,9 +47,9 @@ pub(super) fn explained(error: &io::Error) -> Option<String> {
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
             Some(alert) => in_words(&Error::AlertReceived(alert)),
             None if close.error_code == TransportErrorCode::CONNECTION_REFUSED => {
-                "the broker takes no more connections by QUIC (limits.quic_connections)".into()
+                "the broker is at its limit of QUIC connections (limits.quic_connections)".into()
             }
-            None => format!("the broker ended QUIC: {close}"),
+            None => format!("the broker closed the QUIC connection: {close}"),
         },
         ConnectionError::TransportError(found) => match alert(found.code) {
             Some(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
@@ -57,7 +57,7 @@ pub(super) fn explained(error: &io::Error) -> Option<String> {
             }
             Some(AlertDescription::BadCertificate) => {
                 format!(
-                    "{}; connect to that name, or say which to expect (server_name, --tls-server-name)",
+                    "{}; connect to that name, or set the expected name (server_name, --tls-server-name)",
                     found.reason
                 )
             }

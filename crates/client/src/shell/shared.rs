@@ -252,7 +252,7 @@ impl State {
         self.core.close(now);
         let records = failed(self.core.stats()) - before;
         if records > 0 {
-            tracing::warn!(records, "closed before these records were confirmed; flush or close the producer first");
+            tracing::warn!(records, "closed before these records were acknowledged; flush or close the producer first");
         }
     }
 

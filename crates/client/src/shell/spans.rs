@@ -69,7 +69,7 @@ impl State {
             SubscriptionState::Active { link } => {
                 if let Some(span) = subscriptions.get(&key) {
                     span.record("broker", broker(links, link));
-                    tracing::info!(parent: span, broker = broker(links, link), "subscription goes on");
+                    tracing::info!(parent: span, broker = broker(links, link), "subscription resumed");
                     return;
                 }
                 let span = tracing::info_span!(

@@ -37,16 +37,18 @@ pub(super) struct Tls {
 impl Tls {
     pub(super) fn new(config: &TlsConfig) -> Result<Self, ClientError> {
         if config.quic && !cfg!(feature = "quic") {
-            return Err(invalid("this program was built without QUIC, which is the feature quic of lockgate-client"));
+            return Err(invalid(
+                "this program was built without QUIC support; enable the quic feature of lockgate-client",
+            ));
         }
         let system = SYSTEM_CA_FILES.iter().map(Path::new).find(|file| file.exists());
         let ca_file = config.ca_file.as_deref().or(system);
-        let ca_file = ca_file.ok_or_else(|| invalid("this system has no list of authorities; name one in ca_file"))?;
+        let ca_file = ca_file.ok_or_else(|| invalid("no system CA certificates were found; set ca_file"))?;
         let mut authorities = RootCertStore::empty();
         // A system's list may have some that are too old to be understood.
         let (added, _) = authorities.add_parsable_certificates(certificates(ca_file)?);
         if added == 0 {
-            return Err(wrong(ca_file, "there is no certificate in PEM in it"));
+            return Err(wrong(ca_file, "it contains no PEM certificate"));
         }
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -58,7 +60,7 @@ impl Tls {
                 let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(key, error))?;
                 builder.with_client_auth_cert(certificates(cert)?, secret).map_err(|error| wrong(cert, error))?
             }
-            _ => return Err(invalid("a certificate to show needs both cert_file and key_file")),
+            _ => return Err(invalid("a client certificate requires both cert_file and key_file")),
         };
         let server_name = config.server_name.clone().map(ServerName::try_from).transpose().map_err(invalid)?;
         Ok(Self {
@@ -97,23 +99,25 @@ pub(super) fn explained(error: &io::Error) -> String {
 /// What went wrong with TLS, and what to do.
 pub(super) fn in_words(error: &Error) -> String {
     match error {
-        Error::InvalidMessage(_) => "it does not speak TLS; connect without TLS, or to the port that speaks it".into(),
+        Error::InvalidMessage(_) => "it does not use TLS; connect without TLS, or to a TLS port".into(),
         // The second: an authority of the same name, with another key.
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "its certificate is signed by nobody who is trusted here; name its authority (ca_file, --tls-ca)".into()
+            "its certificate is not signed by a trusted CA; specify the CA (ca_file, --tls-ca)".into()
         }
         Error::InvalidCertificate(why @ CertificateError::NotValidForNameContext { .. }) => {
-            format!("{why}; connect to that name, or say which to expect (server_name, --tls-server-name)")
+            format!("{why}; connect to that name, or set the expected name (server_name, --tls-server-name)")
         }
         Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
             let hours = time.as_secs().saturating_sub(not_after.as_secs()) / 3600;
             format!("its certificate expired {hours} hours ago; the broker needs a new one")
         }
-        Error::InvalidCertificate(why) => format!("its certificate is not accepted: {why}"),
+        Error::InvalidCertificate(why) => format!("its certificate was rejected: {why}"),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "it asks for a client certificate (cert_file and key_file, --tls-cert and --tls-key)".into()
+            "it requires a client certificate (cert_file and key_file, --tls-cert and --tls-key)".into()
         }
-        Error::AlertReceived(alert) => format!("it ended TLS with the alert {alert:?}; its log says more"),
+        Error::AlertReceived(alert) => {
+            format!("it closed the TLS connection with alert {alert:?}; see its log for details")
+        }
         other => format!("TLS: {other}"),
     }
 }

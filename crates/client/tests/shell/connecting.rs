@@ -37,7 +37,7 @@ async fn a_server_that_takes_connections_and_never_answers_is_given_up_in_time()
     let connect_timeout = Duration::from_millis(300);
     let config = ClientConfig { connect_timeout, ..ClientConfig::with_seeds(broker.seeds()).unwrap() };
     let (text, took) = refused(config).await;
-    assert!(text.contains("did not answer Hello"), "{text}");
+    assert!(text.contains("did not respond to Hello"), "{text}");
     assert!(took >= connect_timeout, "{took:?}");
 }
 

@@ -157,7 +157,7 @@ async fn a_subscription_is_a_span_that_tells_of_losses_and_moves() {
     let ended = listener.only("subscription");
     assert!(ended.is_closed);
     assert_eq!(ended.events.first().map(String::as_str), Some("subscription lost"));
-    assert_eq!(ended.events.last().map(String::as_str), Some("subscription goes on"));
+    assert_eq!(ended.events.last().map(String::as_str), Some("subscription resumed"));
 }
 
 #[tokio::test]

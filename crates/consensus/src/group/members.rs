@@ -193,7 +193,7 @@ impl Group {
             return Err(ChangeError::NotServing);
         }
         if to == self.replica || !self.configuration().voters.contains(&to) {
-            return Err(ChangeError::Invalid { what: "another voter has to take over" });
+            return Err(ChangeError::Invalid { what: "leadership must first move to another voter" });
         }
         if self.is_handing_over() {
             return Err(ChangeError::UnderWay);

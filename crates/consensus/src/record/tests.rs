@@ -157,12 +157,12 @@ fn every_bound_of_a_body_is_checked() {
     assert_eq!(entry(2, 1, TERM_MAX.0 + 1, 1, 0, b"x"), Err("its term is out of bounds"));
     assert_eq!(entry(2, 2, 1, 1, 0, b"x"), Err("it was written before its own term"));
     assert!(entry(2, 1, 1, 4, 0, b"x").is_ok());
-    assert_eq!(entry(2, 1, 1, 4, 0, b""), Err("its kind does not fit what it carries"));
+    assert_eq!(entry(2, 1, 1, 4, 0, b""), Err("its kind does not match its content"));
     assert_eq!(entry(2, 1, 1, 5, 0, b"x"), Err("its entry kind is unknown"));
     assert!(entry(2, 1, 1, 1, 1, b"x").is_ok());
     assert_eq!(entry(2, 1, 1, 1, 2, b"x"), Err("its context is longer than the body"));
-    assert_eq!(entry(2, 1, 1, 2, 0, b"x"), Err("its kind does not fit what it carries"));
-    assert_eq!(entry(2, 1, 1, 1, 0, b""), Err("its kind does not fit what it carries"));
+    assert_eq!(entry(2, 1, 1, 2, 0, b"x"), Err("its kind does not match its content"));
+    assert_eq!(entry(2, 1, 1, 1, 0, b""), Err("its kind does not match its content"));
 
     let configuration = |counts: &[(u16, &[u64])]| {
         let mut body = BytesMut::new();
@@ -174,9 +174,9 @@ fn every_bound_of_a_body_is_checked() {
     };
     assert_eq!(configuration(&[(1, &[7]), (0, &[]), (0, &[]), (0, &[])]), Ok(Configuration::sole(ReplicaId(7))));
     assert_eq!(configuration(&[(0, &[]), (0, &[]), (0, &[]), (0, &[])]), Err("its configuration has no voter"));
-    assert_eq!(configuration(&[(2, &[7])]), Err("it ends within its configuration"));
-    assert_eq!(configuration(&[(2, &[7, 7])]), Err("its replica ids are not ascending from 1 on"));
-    assert_eq!(configuration(&[(1, &[0])]), Err("its replica ids are not ascending from 1 on"));
+    assert_eq!(configuration(&[(2, &[7])]), Err("its configuration is truncated"));
+    assert_eq!(configuration(&[(2, &[7, 7])]), Err("its replica ids are not positive and ascending"));
+    assert_eq!(configuration(&[(1, &[0])]), Err("its replica ids are not positive and ascending"));
     assert_eq!(configuration(&[(65, &[0; 65])]), Err("its configuration has too many replicas"));
 }
 

@@ -460,7 +460,7 @@ fn an_entry_that_was_carried_forward_before_its_data_went_elsewhere_is_one_entry
 #[test]
 fn bad_records_are_refused_with_their_place() {
     let error = fold(vec![(Buffered, (RecordKind::Entry, vec![Bytes::from_static(b"short")]))]);
-    let what = "it is shorter than an entry's head";
+    let what = "it is shorter than an entry header";
     let (group, journal, sequence) = (GROUP, Buffered, Sequence(1));
     assert_eq!(error, Err(ConsensusError::BadRecord { group, journal, sequence, kind: RecordKind::Entry, what }));
     let kind = RecordKind::CheckpointMark;

@@ -72,7 +72,7 @@ fn a_large_batch_is_written_once_and_read_before_and_after_a_crash() {
     assert_eq!(say(&mut node, topic, &large("d")), Ok(5));
     let mut node = node.restart();
     assert_eq!(values(&mut node, topic, 3)[2..], [(5, 'd', LARGE)]);
-    assert!(!node.logs.iter().any(|line| line.contains("cut")), "{:?}", node.logs);
+    assert!(!node.logs.iter().any(|line| line.contains("truncated")), "{:?}", node.logs);
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn nothing_is_found_after_an_orderly_stop_and_what_was_cut_is_said_after_a_crash
     let topic = node.create_topic(c, "orders", 1, &[]);
     fill(&mut node, c, topic, 0..10);
     let node = node.restart();
-    let findings: Vec<&String> = node.logs.iter().filter(|line| line.contains("cut")).collect();
+    let findings: Vec<&String> = node.logs.iter().filter(|line| line.contains("truncated")).collect();
     assert_eq!(findings, Vec::<&String>::new());
 
     let mut node = node.restart();
@@ -48,7 +48,7 @@ fn nothing_is_found_after_an_orderly_stop_and_what_was_cut_is_said_after_a_crash
     new[at + 100] ^= 0x55;
     node.disk.memory.set_file(&torn, new);
     let mut node = node.crash();
-    assert!(node.logs.iter().any(|line| line.contains(&torn) && line.contains("cut")), "{:?}", node.logs);
+    assert!(node.logs.iter().any(|line| line.contains(&torn) && line.contains("truncated")), "{:?}", node.logs);
     let found = node.metrics(usize::from(shard.0));
     assert!(found.recovery_leftovers > 0 && found.recovery_damages == 0, "{:?}", node.logs);
     let c = node.connect(0);

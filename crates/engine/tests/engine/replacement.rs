@@ -424,7 +424,7 @@ fn with_a_forgetful_replica() -> (Rig, [usize; 3]) {
     rig.cluster.kill(forgetful);
     rig.cluster.down(forgetful).0 = earlier;
     rig.cluster.restart(forgetful);
-    rig.wait_for(forgetful, 1, "but it had confirmed entries up to");
+    rig.wait_for(forgetful, 1, "but it had acknowledged entries up to");
     rig.cluster.kill(leader);
     rig.cluster.kill(forgetful);
     (rig, [forgetful, leader, other])

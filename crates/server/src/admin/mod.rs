@@ -106,7 +106,7 @@ impl Admin {
 
     pub(crate) fn stop(self) {
         if self.stop.send(()).is_err() {
-            tracing::debug!("the admin thread had ended before");
+            tracing::debug!("the admin thread had already exited");
         }
         if self.thread.join().is_err() {
             tracing::error!("the admin thread panicked");
@@ -120,7 +120,7 @@ async fn watch(certificate: Arc<Certificate>) {
         tokio::time::sleep(LOOK_EVERY).await;
         let certificate = Arc::clone(&certificate);
         if let Err(error) = tokio::task::spawn_blocking(move || certificate.look()).await {
-            tracing::error!("certificates are not looked at any more: {error}");
+            tracing::error!("certificate reloading has stopped: {error}");
             return;
         }
     }
@@ -150,7 +150,7 @@ async fn refuse_names(request: Request, next: Next) -> Response {
     if request.headers().get(header::HOST).is_none_or(is_here) {
         return next.run(request).await;
     }
-    let what = "this port answers whoever asks for localhost or for an address\n";
+    let what = "this port only serves requests whose Host is localhost or an IP address\n";
     (StatusCode::MISDIRECTED_REQUEST, what).into_response()
 }
 
@@ -182,7 +182,7 @@ fn missing(status: &NodeStatus) -> Vec<String> {
     let open = status.shards.iter().enumerate().filter_map(|(number, shard)| {
         match (shard.recovered.load(Ordering::Acquire), shard.ready.load(Ordering::Acquire)) {
             (false, _) => Some(format!("shard {number} is recovering")),
-            (true, false) => Some(format!("shard {number} opens its partitions")),
+            (true, false) => Some(format!("shard {number} is opening its partitions")),
             (true, true) => None,
         }
     });

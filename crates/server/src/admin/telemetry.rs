@@ -49,11 +49,11 @@ pub(super) async fn report(telemetry: Telemetry, status: Arc<NodeStatus>, mut en
         }
         let body = encode(&Snapshot::look(&status), telemetry.node, (start, now()));
         let sent = timeout(TIMEOUT, send(&telemetry.collector, body)).await;
-        let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}")));
+        let sent = sent.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
         let collector = &telemetry.collector;
         match &sent {
-            Err(why) if is_taken => tracing::warn!("the collector {collector} does not take metrics: {why}"),
-            Ok(()) if !is_taken => tracing::info!("the collector {collector} takes metrics again"),
+            Err(why) if is_taken => tracing::warn!("cannot export metrics to collector {collector}: {why}"),
+            Ok(()) if !is_taken => tracing::info!("metrics export to collector {collector} has resumed"),
             _ => {}
         }
         is_taken = sent.is_ok();
@@ -72,7 +72,7 @@ async fn send(collector: &str, body: Value) -> Result<(), String> {
     tokio::select! {
         answer = requests.send_request(request) => match answer {
             Ok(answer) if answer.status().is_success() => Ok(()),
-            Ok(answer) => Err(format!("it answers {}", answer.status())),
+            Ok(answer) => Err(format!("it responded with {}", answer.status())),
             Err(error) => Err(error.to_string()),
         },
         ended = connection => Err(ended.err().map_or("it closed the connection".into(), |error| error.to_string())),

@@ -64,7 +64,7 @@ fn probes_tell_a_nodes_life() {
         let expected = json!({ "ready": code == 200, "reasons": reasons, "impaired": impaired });
         assert_eq!(serde_json::from_str::<serde_json::Value>(&body).unwrap(), expected);
     };
-    ready(503, &["shard 0 opens its partitions", "shard 1 is recovering"], &[]);
+    ready(503, &["shard 0 is opening its partitions", "shard 1 is recovering"], &[]);
     status.enter(Phase::Ready);
     ready(200, &[], &[]);
     // A path may have any character.
@@ -88,14 +88,17 @@ fn probes_tell_a_nodes_life() {
 fn a_start_that_waits_for_other_nodes_names_them_and_is_left_alone_by_probes() {
     let (admin, status, address) = start(1);
     let ready = || get(address, "/v1/system/ready").1;
-    status.note_peer(NodeId(2), Standing::Away, "node 2 has not answered yet".into());
+    status.note_peer(NodeId(2), Standing::Away, "node 2 has not responded yet".into());
     assert!(get(address, "/v1/system/starting").0 == 503 && ready().contains("shard 0 is recovering"), "{}", ready());
     status.shards[0].recovered.store(true, Ordering::Release);
     assert_eq!(get(address, "/v1/system/starting").0, 200, "node 2 may be started once this one is left alone");
     let told = ready();
-    assert!(told.contains("first start needs all") && told.contains("node 2 has not answered yet"), "{told}");
+    assert!(
+        told.contains("bootstrapping a cluster requires all") && told.contains("node 2 has not responded yet"),
+        "{told}"
+    );
     status.note_peer(NodeId(2), Standing::Connected, "connected to node 2".into());
-    assert!(ready().contains("shard 0 opens its partitions"), "{}", ready());
+    assert!(ready().contains("shard 0 is opening its partitions"), "{}", ready());
     admin.stop();
 }
 

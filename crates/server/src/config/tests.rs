@@ -76,7 +76,7 @@ fn where_processors_are_named_there_is_a_shard_for_each_unless_the_count_is_name
     assert_eq!(
         refusals("[shards]\ncpu_allocation = \"2-4\"\n", &[("LOCKGATE_SHARDS_COUNT", "0")], &[]),
         [
-            "lockgate.toml:2: shards.cpu_allocation: 2-4 cannot be had: this process may not use processor 4, only 0-3",
+            "lockgate.toml:2: shards.cpu_allocation: 2-4 cannot be satisfied: this process may not use CPU 4, only 0-3",
             "LOCKGATE_SHARDS_COUNT: shards.count: \"0\" is not allowed: a whole number from 1 to 256",
         ]
     );

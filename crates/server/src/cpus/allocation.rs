@@ -27,7 +27,8 @@ pub enum CpuAllocation {
 }
 
 impl CpuAllocation {
-    pub(crate) const ALLOWED: &'static str = "all, a number of processors, a list like 0-3,8 (one alone: 3-3), numa:auto, or numa:nodes=0,1;cores=4;no_ht=true (each part may be left out)";
+    pub(crate) const ALLOWED: &'static str = "all, a number of CPUs, a list like 0-3,8 (a single CPU: 3-3), \
+         numa:auto, or numa:nodes=0,1;cores=4;no_ht=true (each part is optional)";
 
     /// Reads what a user wrote.
     pub(crate) fn parse(text: &str) -> Option<Self> {

@@ -21,19 +21,19 @@ impl CpuAllocation {
     /// The processors that it means on this machine, in the order in which shards get them, at least one; or why it
     /// cannot be had.
     pub(crate) fn cpus(&self, topology: &Topology) -> Result<Vec<u32>, String> {
-        let refuse = |problem: String| Err(format!("{self} cannot be had: {problem}"));
+        let refuse = |problem: String| Err(format!("{self} cannot be satisfied: {problem}"));
         let all = &topology.cpus;
         let cpus: Vec<u32> = match self {
             Self::All => all.iter().map(|cpu| cpu.id).collect(),
             Self::Count(count) => {
                 if usize::from(*count) > all.len() {
-                    return refuse(format!("this process may use {} processors ({topology})", all.len()));
+                    return refuse(format!("this process may use {} CPUs ({topology})", all.len()));
                 }
                 all.iter().map(|cpu| cpu.id).take(usize::from(*count)).collect()
             }
             Self::Listed(ids) => {
                 if let Some(id) = ids.iter().find(|id| all.iter().all(|cpu| cpu.id != **id)) {
-                    return refuse(format!("this process may not use processor {id}, only {topology}"));
+                    return refuse(format!("this process may not use CPU {id}, only {topology}"));
                 }
                 ids.iter().copied().collect()
             }
@@ -41,7 +41,7 @@ impl CpuAllocation {
                 let there = topology.nodes();
                 if let Some(node) = nodes.iter().flatten().find(|node| !there.contains(node)) {
                     return refuse(format!(
-                        "there is no NUMA node {node} with processors for this process, only {}",
+                        "there is no NUMA node {node} with CPUs for this process, only {}",
                         ranges(&there)
                     ));
                 }
@@ -51,14 +51,14 @@ impl CpuAllocation {
                     let cpus = topology.of_node(*node, *no_ht);
                     let wanted = cores.map_or(cpus.len(), usize::from);
                     if wanted > cpus.len() {
-                        return refuse(format!("NUMA node {node} has {} processors to give, not {wanted}", cpus.len()));
+                        return refuse(format!("NUMA node {node} has {} CPUs available, not {wanted}", cpus.len()));
                     }
                     per_node.push(cpus[..wanted].to_vec());
                 }
                 in_turn(&per_node)
             }
         };
-        if cpus.is_empty() { refuse("this process may use no processor".into()) } else { Ok(cpus) }
+        if cpus.is_empty() { refuse("no CPU is available to this process".into()) } else { Ok(cpus) }
     }
 }
 
@@ -123,9 +123,9 @@ impl fmt::Display for Placement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cpus = ranges(&self.cpus.iter().copied().collect());
         if self.is_own {
-            write!(f, "each shard stays on a processor of its own, of {cpus}")
+            write!(f, "each shard is pinned to one of CPUs {cpus}")
         } else {
-            write!(f, "shards share the processors {cpus}")
+            write!(f, "shards share CPUs {cpus}")
         }
     }
 }
@@ -138,7 +138,7 @@ pub(crate) fn pin(cpus: &[u32]) {
         set.set(*cpu as usize);
     }
     if let Err(error) = sched_setaffinity(None, &set) {
-        tracing::debug!("a thread could not be bound to the processors {cpus:?}: {error}");
+        tracing::debug!("cannot pin a thread to CPUs {cpus:?}: {error}");
     }
 }
 
@@ -175,16 +175,16 @@ mod tests {
     #[test]
     fn what_this_machine_does_not_have_is_refused_with_what_it_has() {
         for (text, problem) in [
-            ("9", "9 cannot be had: this process may use 8 processors (0-7)"),
-            ("7-9", "7-9 cannot be had: this process may not use processor 8, only 0-7"),
+            ("9", "9 cannot be satisfied: this process may use 8 CPUs (0-7)"),
+            ("7-9", "7-9 cannot be satisfied: this process may not use CPU 8, only 0-7"),
             (
                 "numa:nodes=2",
-                "numa:nodes=2 cannot be had: there is no NUMA node 2 with processors for this process, only 0-1",
+                "numa:nodes=2 cannot be satisfied: there is no NUMA node 2 with CPUs for this process, only 0-1",
             ),
-            ("numa:cores=5", "numa:cores=5 cannot be had: NUMA node 0 has 4 processors to give, not 5"),
+            ("numa:cores=5", "numa:cores=5 cannot be satisfied: NUMA node 0 has 4 CPUs available, not 5"),
             (
                 "numa:nodes=1;cores=3;no_ht=true",
-                "numa:nodes=1;cores=3;no_ht=true cannot be had: NUMA node 1 has 2 processors to give, not 3",
+                "numa:nodes=1;cores=3;no_ht=true cannot be satisfied: NUMA node 1 has 2 CPUs available, not 3",
             ),
         ] {
             assert_eq!(cpus(text), Err(problem.to_owned()));

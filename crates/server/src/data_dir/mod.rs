@@ -115,7 +115,7 @@ impl DataDir {
                 // Whoever has made the directory may not have synced its name, and all that is in it would go with that. The
                 // directory above may be closed to this process.
                 if let Err(error) = sync_parent(path) {
-                    tracing::warn!("the data directory's own name may not be durable: {error}");
+                    tracing::warn!("the data directory's entry in its parent may not be durable: {error}");
                 }
             }
         }
@@ -146,14 +146,14 @@ fn make_or_check(path: &Path) -> Result<(), DataDirError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(DataDirError::NoParent(path.into())),
         Err(error) => return Err(failed("making", error)),
     }
-    let facts = fs::metadata(path).map_err(|error| failed("looking at", error))?;
+    let facts = fs::metadata(path).map_err(|error| failed("inspecting", error))?;
     if !facts.is_dir() {
         return Err(DataDirError::NotADirectory(path.into()));
     }
     check_owner(path, &facts)?;
     if facts.mode() & 0o777 != DIRECTORY_MODE {
         fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
-            .map_err(|error| failed("closing to other users", error))?;
+            .map_err(|error| failed("restricting permissions of", error))?;
     }
     Ok(())
 }
@@ -180,7 +180,7 @@ fn lock(directory: &Path) -> Result<File, DataDirError> {
     let tell = opened.and_then(|mut file| writeln!(file, "{}", std::process::id()));
     // Nothing depends on it, and a full disk must not keep a node from starting.
     if let Err(error) = tell {
-        tracing::warn!("{} does not tell who uses the directory: {error}", path.display());
+        tracing::warn!("cannot record the process id in {}: {error}", path.display());
     }
     Ok(locked)
 }
@@ -222,33 +222,35 @@ impl fmt::Display for DataDirError {
             Self::NoParent(path) => {
                 write!(
                     f,
-                    "the data directory {} cannot be made: the directory above it does not exist; make that first",
+                    "cannot create the data directory {}: its parent does not exist; create the parent first",
                     path.display()
                 )
             }
             Self::NotADirectory(path) => write!(f, "the data directory {} is not a directory", path.display()),
             Self::WrongOwner { path, owner, user } => write!(
                 f,
-                "the data directory {} belongs to user id {owner}, this process runs as {user}; start it as its owner, or name a directory of its own",
+                "the data directory {} belongs to user id {owner}, this process runs as {user}; run it as the owner, \
+                 or use another directory",
                 path.display()
             ),
             Self::Locked { path, pid: Some(pid) } => {
                 write!(
                     f,
-                    "the data directory {} is in use by process {pid}; stop that one, or name another directory",
+                    "the data directory {} is in use by process {pid}; stop that process, or use another directory",
                     path.display()
                 )
             }
             Self::Locked { path, pid: None } => {
                 write!(
                     f,
-                    "the data directory {} is in use by another process; stop that one, or name another directory",
+                    "the data directory {} is in use by another process; stop that process, or use another directory",
                     path.display()
                 )
             }
             Self::Foreign { path, example } => write!(
                 f,
-                "the directory {} holds {example:?} but no identity of a node; name an empty directory, or bring its identity file back",
+                "the directory {} contains {example:?} but no node identity; use an empty directory, or restore its \
+                 identity file",
                 path.display()
             ),
             Self::Io { stage, path, error } => write!(f, "{stage} {} failed: {error}", path.display()),

@@ -22,7 +22,7 @@ pub struct ReadDir {
 impl ReadDir {
     /// Opens the directory. With `even_if_used` also one that a server uses: what it writes meanwhile is then seen half.
     pub fn open(path: &Path, even_if_used: bool) -> Result<ReadDir, DataDirError> {
-        let failed = |error| DataDirError::Io { stage: "looking at", path: path.into(), error };
+        let failed = |error| DataDirError::Io { stage: "inspecting", path: path.into(), error };
         if !fs::metadata(path).map_err(failed)?.is_dir() {
             return Err(DataDirError::NotADirectory(path.into()));
         }
@@ -34,7 +34,7 @@ impl ReadDir {
 
     /// Opens the directory to change it. No server and no other tool uses it meanwhile.
     pub fn open_for_repair(path: &Path) -> Result<ReadDir, DataDirError> {
-        let failed = |error| DataDirError::Io { stage: "looking at", path: path.into(), error };
+        let failed = |error| DataDirError::Io { stage: "inspecting", path: path.into(), error };
         let facts = fs::metadata(path).map_err(failed)?;
         if !facts.is_dir() {
             return Err(DataDirError::NotADirectory(path.into()));

@@ -15,14 +15,14 @@ pub(super) fn read_or_make(disk: &dyn Disk) -> Result<ResumeKey, IdentityError> 
     let found = disk.read(FILE, 0, ResumeKey::BYTES + 1);
     match found.as_deref().map(<[u8; ResumeKey::BYTES]>::try_from) {
         Ok(Ok(key)) => return Ok(ResumeKey::new(key)),
-        Ok(Err(_)) => tracing::warn!("{FILE} is not {} bytes long: another key is made", ResumeKey::BYTES),
+        Ok(Err(_)) => tracing::warn!("{FILE} is not {} bytes long; generating a new key", ResumeKey::BYTES),
         Err(error) if error.is_missing() => {}
-        Err(error) => tracing::warn!("{FILE} cannot be read, another key is made: {error}"),
+        Err(error) => tracing::warn!("{FILE} cannot be read; generating a new key: {error}"),
     }
     let key: [u8; ResumeKey::BYTES] = random().map_err(IdentityError::NoEntropy)?;
     let op = FileOp::Replace { path: FILE.into(), pieces: vec![Bytes::copy_from_slice(&key)] };
     if let Err(error) = op.execute(disk) {
-        tracing::warn!("{FILE} cannot be kept; after a restart clients begin new sessions: {error}");
+        tracing::warn!("{FILE} cannot be saved; clients will get new sessions after a restart: {error}");
     }
     Ok(ResumeKey::new(key))
 }

@@ -65,7 +65,7 @@ fn another_node_is_refused_with_both_values_and_advice() {
     drop(open(&path).unwrap());
     let error = DataDir::open(&path, NodeId(7), 2, None).unwrap_err().to_string();
     assert!(error.contains("belongs to node 1, but node.id is 7; set node.id = 1"), "{error}");
-    assert!(error.contains("the directory of node 7: an empty one if that has never been ready"), "{error}");
+    assert!(error.contains("the directory of node 7 (an empty one if that node has never been ready)"), "{error}");
 }
 
 #[test]
@@ -171,10 +171,10 @@ fn a_directory_stays_in_its_cluster_and_one_without_stays_alone() {
     assert!(!open(&alone, None).unwrap().identity.is_member);
     let own = Identity::read(&RealDisk::new(&alone)).unwrap().unwrap().cluster;
     for (path, cluster, expected, advice) in [
-        (&member, other, "it belongs to a node of cluster 0101", "name the secret of its own cluster"),
+        (&member, other, "it belongs to a node of cluster 0101", "use its own cluster's secret"),
         (&member, None, "it belongs to a node of cluster 0101", "set cluster.nodes and cluster.secret_file"),
-        (&alone, one, "it belongs to a node that stands alone", "name an empty directory"),
-        (&alone, Some(own), "it belongs to a node that stands alone", "name an empty directory"),
+        (&alone, one, "it belongs to a standalone node", "use an empty directory"),
+        (&alone, Some(own), "it belongs to a standalone node", "use an empty directory"),
     ] {
         let error = open(path, cluster).unwrap_err().to_string();
         assert!(error.contains(expected) && error.contains(advice), "{error}");

@@ -53,19 +53,19 @@ impl Request {
             return refused(
                 "426 Upgrade Required",
                 "Upgrade: websocket\r\n",
-                "this port is for clients of Lockgate, by its native protocol or a WebSocket; probes and metrics are on the \
-                 admin port (admin.listen)",
+                "this port serves Lockgate clients, over the native protocol or WebSocket; probes and metrics are on \
+                 the admin port (admin.listen)",
             );
         };
         if field("Sec-WebSocket-Version") != Some("13") {
             let version = "Sec-WebSocket-Version: 13\r\n";
-            return refused("426 Upgrade Required", version, "WebSockets are served by version 13");
+            return refused("426 Upgrade Required", version, "only WebSocket version 13 is supported");
         }
         if let Some(origin) = field("Origin")
             && !origins.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(origin))
         {
             let why =
-                format!("pages of {} may not connect; websocket.origins lists those that may", origin.escape_debug());
+                format!("origin {} is not allowed; websocket.origins lists the allowed origins", origin.escape_debug());
             return refused("403 Forbidden", "", &why);
         }
         let accept = base64(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{KEY_SUFFIX}").as_bytes()).as_ref());

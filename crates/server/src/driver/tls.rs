@@ -146,21 +146,21 @@ impl Tls {
 pub(crate) fn refused(error: Error, other: Other) -> Refused {
     let (who, ca) = match other {
         Other::Client => ("the client", "tls.client_ca_file"),
-        Other::Node => ("the other node", "peer.tls.ca_file"),
+        Other::Node => ("the peer", "peer.tls.ca_file"),
     };
     let (refusal, what) = match &error {
         Error::NoCertificatesPresented => {
-            (Refusal::ClientCertificate, format!("{who} showed no certificate, and {ca} asks for one"))
+            (Refusal::ClientCertificate, format!("{who} presented no certificate, but {ca} requires one"))
         }
         Error::InvalidCertificate(why) => {
-            (Refusal::ClientCertificate, format!("{who}'s certificate is not accepted: {}", flaw(why, ca)))
+            (Refusal::ClientCertificate, format!("{who}'s certificate was rejected: {}", flaw(why, ca)))
         }
         Error::AlertReceived(alert) => match objection(*alert) {
-            Some(why) => (Refusal::Certificate, format!("{who} does not accept this broker's certificate: {why}")),
-            None => (Refusal::Protocol, format!("{who} gave up: {error}")),
+            Some(why) => (Refusal::Certificate, format!("{who} rejected this broker's certificate: {why}")),
+            None => (Refusal::Protocol, format!("{who} aborted the handshake: {error}")),
         },
         Error::InvalidMessage(_) if other == Other::Node => {
-            (Refusal::Protocol, format!("{who} does not speak it ({error}); {ON_ALL_OR_NONE}"))
+            (Refusal::Protocol, format!("{who} does not use TLS ({error}); {ON_ALL_OR_NONE}"))
         }
         _ => (Refusal::Protocol, error.to_string()),
     };
@@ -176,11 +176,11 @@ fn flaw(error: &CertificateError, ca: &str) -> String {
     match error {
         // The second: an authority of the same name, with another key.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            format!("it is signed by no authority in {ca}")
+            format!("it is not signed by a CA in {ca}")
         }
         // Only nodes are called by a name.
         CertificateError::NotValidForNameContext { .. } => {
-            format!("{error}; it has to be for the node's host in cluster.nodes")
+            format!("{error}; it must be valid for the node's host in cluster.nodes")
         }
         error => error.to_string(),
     }
@@ -188,23 +188,23 @@ fn flaw(error: &CertificateError, ca: &str) -> String {
 
 /// A node came without TLS to one that takes nothing else. Both are told this.
 pub(super) fn missing_on_the_other_node() -> FrameError {
-    FrameError::Handshake(format!("this port takes TLS only; {ON_ALL_OR_NONE}"))
+    FrameError::Handshake(format!("this port requires TLS; {ON_ALL_OR_NONE}"))
 }
 
 /// A node came with TLS to one without.
 pub(super) fn missing_on_this_node() -> FrameError {
-    FrameError::Handshake(format!("the other node speaks TLS, and this one does not; {ON_ALL_OR_NONE}"))
+    FrameError::Handshake(format!("the peer uses TLS, but this node does not; {ON_ALL_OR_NONE}"))
 }
 
 /// What somebody has against a certificate.
 pub(crate) fn objection(alert: AlertDescription) -> Option<&'static str> {
     Some(match alert {
-        AlertDescription::UnknownCA => "it does not know the authority that signed it",
-        AlertDescription::DecryptError => "it does not know the key that signed it",
+        AlertDescription::UnknownCA => "unknown CA",
+        AlertDescription::DecryptError => "unknown signing key",
         AlertDescription::CertificateExpired => "it has expired",
         AlertDescription::CertificateRevoked => "it was revoked",
         AlertDescription::BadCertificate => "it is for another name, or malformed",
-        AlertDescription::CertificateUnknown | AlertDescription::UnsupportedCertificate => "it says no more",
+        AlertDescription::CertificateUnknown | AlertDescription::UnsupportedCertificate => "no reason given",
         _ => return None,
     })
 }

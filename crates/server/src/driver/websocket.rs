@@ -95,14 +95,14 @@ impl WebSocket {
         let left = if length_bytes == 0 { u64::from(second & 0x7f) } else { long };
         let (is_last, opcode) = (first & 0x80 != 0, first & 0x0f);
         let problem = match opcode {
-            _ if first & 0x70 != 0 => Some("a WebSocket extension that was not agreed on"),
-            _ if second & 0x80 == 0 => Some("a WebSocket frame of a client without a mask"),
-            CONTINUATION if !self.in_message => Some("a WebSocket message that goes on without a beginning"),
-            BINARY if self.in_message => Some("a WebSocket message that begins within another"),
-            END | PING | PONG if !is_last || left > MAX_CONTROL_BYTES => Some("a WebSocket control frame in parts"),
+            _ if first & 0x70 != 0 => Some("a WebSocket extension that was not negotiated"),
+            _ if second & 0x80 == 0 => Some("an unmasked WebSocket frame from a client"),
+            CONTINUATION if !self.in_message => Some("a WebSocket continuation frame without a first frame"),
+            BINARY if self.in_message => Some("a WebSocket message that starts inside another"),
+            END | PING | PONG if !is_last || left > MAX_CONTROL_BYTES => Some("a fragmented WebSocket control frame"),
             CONTINUATION | BINARY | END | PING | PONG => None,
-            1 => Some("a WebSocket message of text; frames go in binary messages"),
-            _ => Some("a WebSocket frame of an unknown kind"),
+            1 => Some("a WebSocket text message; send frames in binary messages"),
+            _ => Some("a WebSocket frame with an unknown opcode"),
         };
         if let Some(problem) = problem {
             return Err(FrameError::Malformed(problem));

@@ -32,7 +32,7 @@ pub(super) async fn serve(socket: Bound, recovered: &Notify, shared: &Arc<Shared
         Ok(listener) => listener,
         Err(error) => return io::Error::new(error.kind(), format!("{address}: {error}")),
     };
-    tracing::info!(%address, "other nodes connect here");
+    tracing::info!(%address, "listening for peers");
     let (mut waiting, mut failed) = (Waiting::default(), RateLimit::default());
     loop {
         match listener.accept().await {
@@ -46,7 +46,7 @@ pub(super) async fn serve(socket: Bound, recovered: &Notify, shared: &Arc<Shared
             Err(error) => {
                 shared.status.accept_failures.fetch_add(1, Ordering::Relaxed);
                 if let Some(more) = failed.permit() {
-                    tracing::error!(more, "no other node can connect: {error}; trying again every {PAUSE:?}");
+                    tracing::error!(more, "cannot accept peer connections: {error}; retrying every {PAUSE:?}");
                 }
                 sleep(PAUSE).await;
             }
@@ -70,7 +70,7 @@ impl Waiting {
         {
             task.abort();
             shared
-                .refuse(oldest, &format!("{WAITING_MAX} came after it, and it had not said which shard is to have it"));
+                .refuse(oldest, &format!("it had not sent its preamble when {WAITING_MAX} newer connections arrived"));
         }
         self.order.push_back((peer, self.tasks.spawn(welcome(stream, peer, Arc::clone(shared)))));
     }
@@ -81,9 +81,11 @@ impl Waiting {
 async fn welcome(mut stream: TcpStream, peer: SocketAddr, shared: Arc<Shared>) {
     let mut bytes = [0; preamble::BYTES];
     let shard = match timeout(Duration::from_millis(PREAMBLE_MS), stream.read_exact(&mut bytes)).await {
-        Ok(Ok(_)) => preamble::read(bytes).ok_or("it does not begin like one; clients connect to another port".into()),
-        Ok(Err(error)) => Err(format!("it ended before it had said which shard is to have it: {error}")),
-        Err(_) => Err(format!("it did not say within {PREAMBLE_MS} ms which shard is to have it")),
+        Ok(Ok(_)) => {
+            preamble::read(bytes).ok_or("invalid peer preamble; clients must connect to the client port".into())
+        }
+        Ok(Err(error)) => Err(format!("it closed before sending its preamble: {error}")),
+        Err(_) => Err(format!("it sent no preamble within {PREAMBLE_MS} ms")),
     };
     let given = shard.and_then(|shard| {
         let connection = shared.connection(stream, None).map_err(|error| error.to_string())?;

@@ -50,7 +50,7 @@ async fn open(address: &HostPort, shard: ShardId, by: Instant, names: &Names) ->
 
 /// Tries one address after the other, each for its share of the time that is left.
 async fn connect(addresses: &[SocketAddr], by: Instant) -> io::Result<TcpStream> {
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "its host name resolves to no address");
     for (tried, address) in addresses.iter().enumerate() {
         let share = by.saturating_duration_since(Instant::now()) / (addresses.len() - tried) as u32;
         match timeout(share, TcpStream::connect(address)).await {
@@ -65,7 +65,7 @@ async fn connect(addresses: &[SocketAddr], by: Instant) -> io::Result<TcpStream>
 }
 
 fn too_slow() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {DIAL_MS} ms"))
+    io::Error::new(io::ErrorKind::TimedOut, format!("no response within {DIAL_MS} ms"))
 }
 
 /// How long an answer counts for which nobody waited any more.
@@ -111,7 +111,7 @@ impl Names {
                 *turn = Some((addresses, Instant::now()));
             }
         });
-        heard.await.unwrap_or_else(|_| Err(io::Error::other("the look-up of its name panicked")))
+        heard.await.unwrap_or_else(|_| Err(io::Error::other("the host name lookup panicked")))
     }
 
     fn turn(&self, address: &HostPort) -> Turn {

@@ -59,9 +59,9 @@ impl Dialler {
         let by = Instant::now() + Duration::from_millis(DIAL_MS);
         self.dials.try_send((dial, by)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
-                format!("{DIALS_MAX} connections to other nodes are being opened, and as many wait")
+                format!("{DIALS_MAX} peer connections are being opened, and as many are queued")
             }
-            mpsc::error::TrySendError::Closed(_) => "the thread that opens connections has ended".into(),
+            mpsc::error::TrySendError::Closed(_) => "the thread that opens connections has exited".into(),
         })
     }
 
@@ -93,7 +93,7 @@ impl Shared {
     /// How a connection is spoken on that came, or that leads to this address.
     fn listener(&self, dialled: Option<&HostPort>) -> io::Result<Listener> {
         let name = dialled.filter(|_| self.tls.is_some()).map(|address| ServerName::try_from(address.host.clone()));
-        let dialled = name.transpose().map_err(|_| io::Error::other("no certificate can be for such a name"))?;
+        let dialled = name.transpose().map_err(|_| io::Error::other("the host name is not a valid TLS server name"))?;
         Ok(Listener { is_for_nodes: true, tls: self.tls.clone(), dialled, ..Listener::default() })
     }
 
@@ -101,7 +101,7 @@ impl Shared {
     fn refuse(&self, peer: SocketAddr, why: &str) {
         self.status.peers_refused.fetch_add(1, Ordering::Relaxed);
         if let Some(more) = self.refused.lock().unwrap_or_else(PoisonError::into_inner).permit() {
-            tracing::warn!(more, %peer, "a connection to the port for other nodes is closed: {why}");
+            tracing::warn!(more, %peer, "closed a connection on the peer port: {why}");
         }
     }
 
@@ -165,7 +165,7 @@ impl Peers {
     pub(crate) fn stop(self) {
         drop(self.stop);
         if self.thread.join().is_err() {
-            tracing::error!("the thread of connections between nodes panicked");
+            tracing::error!("the peer connection thread panicked");
         }
     }
 }

@@ -217,7 +217,7 @@ fn a_node_that_does_not_answer_is_given_up_in_time() {
     let begin = Instant::now();
     node.dial(0, &address.to_string(), 0);
     let why = node.why_not(0);
-    assert!(why.ends_with(&format!("no answer within {DIAL_MS} ms")), "{why}");
+    assert!(why.ends_with(&format!("no response within {DIAL_MS} ms")), "{why}");
     assert!(begin.elapsed() >= Duration::from_millis(DIAL_MS) - Duration::from_millis(50), "it had its time");
     node.peers.stop();
 }
@@ -233,7 +233,7 @@ fn nobody_is_asked_for_more_connections_at_a_time_than_can_be_opened() {
         asking: ShardId(0),
     };
     assert!((0..DIALS_MAX).all(|_| dialler.dial(dial()).is_ok()));
-    assert!(dialler.dial(dial()).unwrap_err().contains(&format!("{DIALS_MAX} connections")));
+    assert!(dialler.dial(dial()).unwrap_err().contains(&format!("{DIALS_MAX} peer connections")));
 }
 
 #[test]

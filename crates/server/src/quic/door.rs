@@ -94,13 +94,13 @@ impl Door {
                 Ok(()) = until.changed() => {}
                 () = sleep_until(end.into()) => {
                     let connections = connections.len();
-                    tracing::warn!(connections, "closed before they had taken what was sent to them by QUIC");
+                    tracing::warn!(connections, "closed QUIC connections with undelivered data");
                     break;
                 }
             }
         }
         drop(connections);
-        self.endpoint.close(VarInt::from_u32(0), b"the broker stops");
+        self.endpoint.close(VarInt::from_u32(0), b"the broker is shutting down");
         // Whoever does not hear of it finds out by the silence.
         let _ = timeout(FAREWELL, self.endpoint.wait_idle()).await;
         Ok(())
@@ -118,9 +118,10 @@ impl Door {
         let max = self.shared.connections_max;
         if self.shared.status.quic_connections.load(Ordering::Relaxed) >= max {
             incoming.refuse();
-            self.shared
-                .entrance
-                .turn_away(peer, &format!("the node has {max} connections by QUIC (limits.quic_connections)"));
+            self.shared.entrance.turn_away(
+                peer,
+                &format!("the node is at its limit of {max} QUIC connections (limits.quic_connections)"),
+            );
             return None;
         }
         let counted = Counted::new(&self.shared, |shared| &shared.status.quic_connections);
@@ -133,7 +134,7 @@ impl Door {
         match connecting {
             Ok(connecting) => Some((connecting, counted)),
             Err(error) => {
-                tracing::info!("connection of {peer} by QUIC closed: {error}");
+                tracing::info!("QUIC connection from {peer} closed: {error}");
                 None
             }
         }
@@ -167,7 +168,7 @@ impl Door {
                 }
                 Some(_) = streams.join_next() => {}
                 () = sleep(patience()), if streams.is_empty() => {
-                    return connection.close(VarInt::from_u32(0), b"there was no stream for too long (sessions.hello_timeout)");
+                    return connection.close(VarInt::from_u32(0), b"no stream was opened in time (sessions.hello_timeout)");
                 }
                 () = is_to_end(&mut until) => break,
             }
@@ -197,7 +198,7 @@ impl Door {
             }
             Err(error) => {
                 self.shared.status.accept_failures.fetch_add(1, Ordering::Relaxed);
-                self.shared.entrance.turn_away(peer, &format!("a stream of QUIC needs two descriptors: {error}"));
+                self.shared.entrance.turn_away(peer, &format!("a QUIC stream needs two file descriptors: {error}"));
                 None
             }
         }

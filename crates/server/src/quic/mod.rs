@@ -80,7 +80,7 @@ impl Quic {
     /// Waits for the thread, which has told that it ends.
     pub(crate) fn join(self) {
         if self.thread.join().is_err() {
-            tracing::error!("the thread of QUIC panicked");
+            tracing::error!("the QUIC thread panicked");
         }
     }
 }
@@ -115,7 +115,7 @@ impl Shared {
     /// Counts a connection that did not come to have streams, and tells why.
     fn refused(&self, peer: SocketAddr, refused: Refused) {
         let error = self.status.quic_ways_in.lock().unwrap_or_else(PoisonError::into_inner).refuse(refused);
-        tracing::info!("connection of {peer} by QUIC closed: {error}");
+        tracing::info!("QUIC connection from {peer} closed: {error}");
     }
 }
 

@@ -14,16 +14,16 @@ pub(super) fn of(error: &ConnectionError) -> Refused {
     match error {
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
             Some(alert) => refused(Error::AlertReceived(alert), Other::Client),
-            None => broken(&format!("the client gave up: {close}")),
+            None => broken(&format!("the client aborted the handshake: {close}")),
         },
         ConnectionError::TransportError(found) => match alert(found.code) {
             Some(AlertDescription::CertificateRequired) => refused(Error::NoCertificatesPresented, Other::Client),
             Some(AlertDescription::NoApplicationProtocol) => {
-                broken("the client does not ask for the protocol lockgate (ALPN)")
+                broken("the client did not offer the ALPN protocol lockgate")
             }
             Some(alert) if objection(alert).is_some() => Refused::new(
                 Refusal::ClientCertificate,
-                FrameError::Handshake(format!("TLS: the client's certificate is not accepted: {}", found.reason)),
+                FrameError::Handshake(format!("TLS: the client's certificate was rejected: {}", found.reason)),
             ),
             _ => broken(&found.to_string()),
         },
@@ -32,7 +32,7 @@ pub(super) fn of(error: &ConnectionError) -> Refused {
 }
 
 pub(super) fn too_slow() -> Refused {
-    broken("the handshake was not over in time (sessions.hello_timeout)")
+    broken("the handshake timed out (sessions.hello_timeout)")
 }
 
 fn broken(what: &str) -> Refused {

@@ -34,7 +34,7 @@ impl Door {
         let mut sockets = Vec::new();
         for one in &config.listeners {
             let bound = bind("clients", one.bind)?;
-            let (what, address) = ("clients by QUIC (UDP)", bound.address);
+            let (what, address) = ("QUIC clients (UDP)", bound.address);
             let bound = if one.quic { bound.with_udp() } else { Ok(bound) };
             sockets.push(bound.map_err(|error| ServerError::Bind { what, address, error })?);
         }
@@ -76,7 +76,8 @@ impl Node {
             let address = bound.address;
             if !one.tls && !address.ip().is_loopback() {
                 tracing::warn!(
-                    "{address}: without TLS, keys and passwords can be read on their way here; set tls.cert_file and tls.key_file"
+                    "{address}: TLS is off, so API keys and passwords are sent in plaintext; set tls.cert_file and \
+                     tls.key_file"
                 );
             }
             let (name, endpoints): (Arc<str>, Arc<[String]>) = (one.name.as_str().into(), one.advertise.clone().into());
@@ -93,7 +94,7 @@ impl Node {
                 ..Listener::default()
             };
             let socket = bound.listen().map_err(|error| Failure::of("listener", format!("{address}: {error}")))?;
-            tracing::info!(listener = one.name, %address, tls = one.tls, quic = one.quic, "clients connect here");
+            tracing::info!(listener = one.name, %address, tls = one.tls, quic = one.quic, "listening for clients");
             sockets.push((socket, Arc::new(listener)));
         }
         let entrance = Arc::new(Entrance::new(self.inboxes.clone(), self.status.clone(), limits));
@@ -118,7 +119,7 @@ pub(super) fn take_descriptors() {
     if current != maximum
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
     {
-        tracing::warn!("the limit of open files could not be raised: {error}");
+        tracing::warn!("cannot raise the open file limit: {error}");
     }
 }
 

@@ -103,29 +103,34 @@ impl fmt::Display for ServerError {
             }
             Self::Disk(error) => error.fmt(f),
             Self::Bind { what, address, error } if error.kind() == io::ErrorKind::AddrInUse => {
-                write!(f, "the address {address} for {what} is in use; stop what uses it, or choose another one")
+                write!(
+                    f,
+                    "the address {address} for {what} is in use; stop the process that uses it, or choose \
+                     another address"
+                )
             }
             Self::Bind { what, address, error } => {
                 write!(f, "the address {address} for {what} cannot be used: {error}")
             }
             Self::Tls(error) => error.fmt(f),
             Self::ClusterKey { file, error } => {
-                write!(f, "the file of the cluster's secret, {} (cluster.secret_file): {error}", file.display())
+                write!(f, "the cluster secret file {} (cluster.secret_file): {error}", file.display())
             }
             Self::NoUring(error) => write!(
                 f,
-                "io.driver = uring cannot be had: {error}. It needs Linux 6.1 or later, and neither a container's seccomp profile nor \
-                 the sysctl kernel.io_uring_disabled may forbid io_uring; io.driver = epoll runs everywhere"
+                "io.driver = uring is unavailable: {error}. It requires Linux 6.1 or later, and io_uring must not be \
+                 blocked by a container's seccomp profile or the sysctl kernel.io_uring_disabled; io.driver = epoll \
+                 works everywhere"
             ),
-            Self::Admin(error) => write!(f, "the admin thread with its signal handlers cannot be set up: {error}"),
-            Self::Thread(error) => write!(f, "a thread cannot be set up: {error}"),
-            Self::Entropy { errno } => write!(f, "the machine gave no random bits (errno {errno})"),
+            Self::Admin(error) => write!(f, "cannot start the admin thread and its signal handlers: {error}"),
+            Self::Thread(error) => write!(f, "cannot start a thread: {error}"),
+            Self::Entropy { errno } => write!(f, "cannot get random bytes from the operating system (errno {errno})"),
             Self::Foreign(said) => write!(
                 f,
-                "most nodes of the cluster have another secret than this one ({said}). Copy theirs to the file cluster.secret_file, and \
-                 if this node was never ready, empty its data directory too"
+                "a majority of the cluster's nodes have a different secret ({said}). Copy their secret to \
+                 cluster.secret_file; if this node was never ready, also empty its data directory"
             ),
-            Self::StoppedWhileStarting => f.write_str("the node was told to stop before it had started"),
+            Self::StoppedWhileStarting => f.write_str("shutdown was requested during startup"),
             Self::Failed(failures) => list(f, failures),
             Self::NotStopped { shards, waited_ms, failures } => {
                 let shards: Vec<String> = shards.iter().map(|shard| format!("shard {shard}")).collect();

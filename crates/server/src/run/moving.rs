@@ -13,7 +13,7 @@ pub(super) fn follow_shard_count(data: &mut DataDir, config: &Config) -> Result<
     let identity = match found == wanted {
         true => data.identity.clone(),
         false => {
-            tracing::info!("the data directory has {found} shards, {wanted} are configured: its partitions are moved");
+            tracing::info!("the data directory has {found} shards, {wanted} are configured: resharding its partitions");
             data.identity.with_shards(wanted).map_err(failed)?
         }
     };
@@ -27,7 +27,7 @@ pub(super) fn follow_shard_count(data: &mut DataDir, config: &Config) -> Result<
         for finding in &moved.findings {
             tracing::warn!("{finding}");
         }
-        tracing::info!(replicas = moved.groups, records = moved.records, "moved to {wanted} shards");
+        tracing::info!(replicas = moved.groups, records = moved.records, "resharded to {wanted} shards");
         Ok(())
     });
     followed.map(drop).map_err(|error| match error {

@@ -42,14 +42,14 @@ impl Gate {
         let own = &nodes[&config.node];
         if cluster.may_be_missed(config.node) {
             tracing::warn!(
-                "other nodes look for this one at {own} (cluster.nodes), but it listens on {peer_listen} (peer.listen); unless \
-                 something forwards their connections, they will not find it"
+                "other nodes connect to this node at {own} (cluster.nodes), but it listens on {peer_listen} \
+                 (peer.listen); they cannot reach it unless their connections are forwarded"
             );
         }
         if tls.is_none() && !peer_listen.ip().is_loopback() {
             tracing::warn!(
-                "{peer_listen}: what nodes tell each other is not encrypted; set peer.tls.cert_file, peer.tls.key_file and \
-                 peer.tls.ca_file, or keep it on a network that is yours alone"
+                "{peer_listen}: traffic between nodes is not encrypted; set peer.tls.cert_file, peer.tls.key_file and \
+                 peer.tls.ca_file, or use a private network"
             );
         }
         let ways = config.listeners.iter().zip(door.addresses()).map(|(listener, bound)| {
@@ -84,7 +84,7 @@ impl Node {
         events: &Sender<Event>,
     ) -> Result<(PeerSettings, Dialler), ServerError> {
         for (node, address) in nodes.iter().filter(|(node, _)| **node != self.data.identity.node) {
-            let words = format!("node {node} at {address} has not answered yet");
+            let words = format!("node {node} at {address} has not responded yet");
             self.status.note_peer(*node, Standing::Away, words);
         }
         let (disk, starts) = (self.data.identity.disk, self.data.identity.starts.clone());
@@ -106,17 +106,16 @@ fn reached_at(listener: &ListenerConfig, bound: SocketAddr, own: &HostPort) -> R
     let advertise = listener.advertise_setting();
     let why = match bound.ip() {
         ip if ip.is_unspecified() => format!(
-            "that is every address of this machine, and none that clients could be told; set {advertise} to where clients reach \
-             this broker"
+            "a wildcard address cannot be advertised; set {advertise} to an address at which clients reach this broker"
         ),
         ip if ip.is_loopback() && !is_loopback(&own.host) => format!(
-            "only this machine reaches that; set {} to an address that clients reach, or, if something forwards them here, \
-             {advertise} to where it does",
+            "it is reachable only from this machine; set {} to an address that clients can reach or, if their \
+             connections are forwarded, set {advertise} to the forwarding address",
             listener.bind_setting()
         ),
         _ => return Ok(vec![bound.to_string()]),
     };
-    Err(format!("other brokers cannot send clients to {bound}: {why}"))
+    Err(format!("other brokers cannot redirect clients to {bound}: {why}"))
 }
 
 #[cfg(test)]
@@ -138,12 +137,12 @@ mod tests {
         for (name, bound, setting) in [
             ("default", "0.0.0.0:7400", "set broker.advertise"),
             ("inside", "[::]:7400", "set listener.inside.advertise"),
-            ("default", "127.0.0.1:7400", "set listen to an address that clients reach"),
-            ("inside", "127.0.0.1:7400", "set listener.inside.bind to an address that clients reach"),
+            ("default", "127.0.0.1:7400", "set listen to an address that clients can reach"),
+            ("inside", "127.0.0.1:7400", "set listener.inside.bind to an address that clients can reach"),
         ] {
             let problem = reached(name, &[], bound, "n1:7401").unwrap_err();
             assert!(
-                problem.contains(&format!("cannot send clients to {bound}")) && problem.contains(setting),
+                problem.contains(&format!("cannot redirect clients to {bound}")) && problem.contains(setting),
                 "{problem}"
             );
         }

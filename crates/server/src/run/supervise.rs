@@ -97,10 +97,7 @@ impl Node {
         );
         let synced_mode = probe(&data.disk).map_err(ServerError::Disk)?;
         let sockets = config.io_driver.name();
-        tracing::info!(
-            "synced journals are written by {synced_mode}; sockets are driven by {sockets}; {}",
-            config.placement
-        );
+        tracing::info!("synced journal writes: {synced_mode}; socket driver: {sockets}; {}", config.placement);
         let mut status = NodeStatus::new(config.shards, identity.incarnation);
         status.io_driver = config.io_driver;
         status.certificates = certificates;
@@ -199,13 +196,13 @@ impl Node {
             Event::ShardReady(_) => None,
             Event::Signal(name) => {
                 let failures = if name == SIGTERM { self.serve_on() } else { Vec::new() };
-                tracing::info!("{name}: stopping in order; a second signal ends the wait for clients");
+                tracing::info!("{name}: shutting down gracefully; a second signal stops waiting for clients");
                 Some(failures)
             }
             Event::StopWanted => Some(Vec::new()),
             Event::ShardEnded { shard, failure } => {
                 self.running.remove(&shard);
-                let what = failure.unwrap_or_else(|| "it ended without being told to".into());
+                let what = failure.unwrap_or_else(|| "it exited unexpectedly".into());
                 Some(vec![noticed(&self.status, Failure::of(format!("shard {shard}"), what))])
             }
             Event::QuicEnded(failure) => Some(self.quic_ended(failure).into_iter().collect()),
@@ -240,7 +237,8 @@ impl Node {
         self.status.enter(Phase::Draining);
         let ms = pre_drain.as_millis();
         let message = format!(
-            "{SIGTERM}: not ready any more, serving on for {ms} ms (shutdown.pre_drain); a second signal ends that"
+            "{SIGTERM}: no longer ready, still serving for {ms} ms (shutdown.pre_drain); a second signal ends this \
+             period"
         );
         self.status.events.happened(Level::Info, "draining", &message);
         let until = Instant::now() + pre_drain;
@@ -262,7 +260,7 @@ impl Node {
     pub(super) fn stop(mut self, mut failures: Vec<Failure>) -> Result<(), ServerError> {
         let begin = Instant::now();
         self.status.enter(Phase::Draining);
-        self.status.events.happened(Level::Info, "stopping", "the node stops");
+        self.status.events.happened(Level::Info, "stopping", "the node is shutting down");
         self.status.events.end();
         if let Some(acceptor) = self.acceptor.take() {
             acceptor.stop();
@@ -310,7 +308,7 @@ impl Node {
                 Ok(Event::QuicEnded(failure)) => failures.extend(self.quic_ended(failure)),
                 Ok(Event::Failed(failure)) => failures.push(noticed(&self.status, failure)),
                 Ok(Event::Signal(name)) => {
-                    tracing::warn!("{name} again: closing all connections; what was taken is still written down");
+                    tracing::warn!("{name} again: closing all connections; accepted writes are still flushed");
                     self.running.iter().for_each(|shard| untold.push(*shard, Message::Abandon));
                     if let Some(quic) = &self.quic {
                         quic.end_by(Instant::now());
@@ -343,12 +341,12 @@ impl Progress {
 }
 
 fn noticed(status: &NodeStatus, failure: Failure) -> Failure {
-    status.events.happened(Level::Error, "failed", &format!("{failure}; the node goes down"));
+    status.events.happened(Level::Error, "failed", &format!("{failure}; shutting down the node"));
     failure
 }
 
 fn lost_channel() -> Failure {
-    Failure::of("supervisor", "nobody is left to report")
+    Failure::of("supervisor", "all supervised threads have exited")
 }
 
 #[cfg(test)]

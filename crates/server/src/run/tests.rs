@@ -68,7 +68,9 @@ fn an_address_in_use_is_named_and_nothing_stays_behind() {
     let Err(error) = Server::start(wanted.clone()) else { panic!("two listeners on one address") };
     assert_eq!(
         error.to_string(),
-        format!("the address {address} for clients is in use; stop what uses it, or choose another one")
+        format!(
+            "the address {address} for clients is in use; stop the process that uses it, or choose another address"
+        )
     );
     wanted.listeners = config(&data).listeners;
     wanted.admin_listen = address;

@@ -326,7 +326,7 @@ impl<D: Driver> ShardLoop<D> {
                         }
                         Err(error) => {
                             self.status.shard(self.id).connections.fetch_sub(1, Ordering::Relaxed);
-                            tracing::warn!(shard = self.id.0, %peer, "a connection could not be taken over: {error}");
+                            tracing::warn!(shard = self.id.0, %peer, "cannot register a connection: {error}");
                         }
                     }
                 }
@@ -497,7 +497,7 @@ impl<D: Driver> ShardLoop<D> {
         if connections > 0 {
             self.metrics.connections_cut_off = connections;
             self.publish_now();
-            tracing::warn!(shard = self.id.0, connections, "closed before they had taken what was sent to them");
+            tracing::warn!(shard = self.id.0, connections, "closed connections with undelivered data");
         }
         Ok(())
     }

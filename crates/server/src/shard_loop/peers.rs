@@ -64,7 +64,7 @@ impl Peers {
         status.peers_refused.fetch_add(1, Ordering::Relaxed);
         if let Some(more) = self.refused.permit() {
             let shard = self.shard.0;
-            tracing::warn!(shard, more, %peer, "a connection to the port for other nodes is closed: {why}");
+            tracing::warn!(shard, more, %peer, "closed a connection on the peer port: {why}");
         }
     }
 
@@ -86,7 +86,7 @@ impl<D: Driver> ShardLoop<D> {
         let max = self.peers.max;
         let opened = match dialled {
             None if self.peers.len() >= max => {
-                Err(io::Error::other(format!("this shard has {max} connections with other nodes already")))
+                Err(io::Error::other(format!("this shard is at its limit of {max} peer connections")))
             }
             _ => self.driver.open(connection, stream, listener),
         };

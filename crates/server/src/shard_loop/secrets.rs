@@ -41,7 +41,7 @@ pub(super) fn execute(job: SecretJob) -> SecretResult {
 }
 
 fn drawn<const N: usize>() -> Result<[u8; N], String> {
-    random().map_err(|errno| format!("the machine gave no random bits (errno {errno})"))
+    random().map_err(|errno| format!("cannot get random bytes from the operating system (errno {errno})"))
 }
 
 fn protect(password: &str) -> Result<Verifiers, String> {

@@ -75,7 +75,7 @@ fn the_newest_whole_one_is_loaded_and_newer_bad_ones_are_named() {
     assert_eq!(loaded.indices, [LogIndex(5), LogIndex(10)]);
     let (names, reasons): (Vec<String>, Vec<String>) = loaded.rejected.into_iter().unzip();
     assert_eq!(names, ["state.00000000000000001000", "state.00000000000000000200"]);
-    assert!(reasons[0].contains("ends early") && reasons[1].contains("checksum of chunk 2 of 4"), "{reasons:?}");
+    assert!(reasons[0].contains("is truncated") && reasons[1].contains("checksum of chunk 2 of 4"), "{reasons:?}");
     assert_eq!(disk.file(&format!("{}.new", path_of(300))), None, "what an unfinished write left is removed");
     assert!(disk.file(&path_of(1000)).is_some(), "bad ones are left for people to look at");
 }
@@ -96,7 +96,7 @@ fn a_checkpoint_of_a_later_version_is_named_as_such() {
     bytes[7] = VERSION + 1;
     let crc = crc32c::crc32c(&bytes[..HEADER_BYTES - 4]);
     bytes[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
-    assert_eq!(decode(bytes.into()).unwrap_err(), "it has format version 2, this release knows 1");
+    assert_eq!(decode(bytes.into()).unwrap_err(), "it has format version 2, this release supports 1");
 }
 
 #[test]

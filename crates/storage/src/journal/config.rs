@@ -94,7 +94,7 @@ impl JournalConfig {
         let (file_min, file_max) = (Self::FILE_BYTES_MIN, Self::FILE_BYTES_MAX);
         require(in_blocks(file, file_min, file_max), "journal.file_bytes", file, blocks(file_min, file_max))?;
         let write_max = Self::MAX_WRITE_BYTES_MAX.min(file - BLOCK);
-        let rule = blocks(BLOCK, write_max) + ", so that it fits a file beside the file's header";
+        let rule = blocks(BLOCK, write_max) + ", so that it fits in a file after the file header";
         require(in_blocks(write, BLOCK, write_max), "journal.max_write_bytes", write, rule)?;
         let (bound_min, bound_max) = (Self::FILES_MIN * file, Self::MAX_BYTES_MAX);
         let rule = format!("from {bound_min} ({} files) to {bound_max}", Self::FILES_MIN);

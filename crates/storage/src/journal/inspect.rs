@@ -112,7 +112,7 @@ pub fn inspect(disk: &dyn Disk, path: &str, item: &mut dyn FnMut(Item)) -> DiskR
         Err(FileHeaderFault::Empty) => return Ok(Err("it has no header".into())),
         Err(FileHeaderFault::Bad) => return Ok(Err("its header is damaged".into())),
         Err(FileHeaderFault::UnknownVersion(found)) => {
-            return Ok(Err(format!("it has format version {found}, this program knows version {FORMAT_VERSION}")));
+            return Ok(Err(format!("it has format version {found}, this release supports version {FORMAT_VERSION}")));
         }
     };
     item(Item::File(FileFacts {
@@ -191,9 +191,12 @@ impl Reader<'_> {
             Err(RecordsFault::Broken(why) | RecordsFault::Contradiction(why)) => facts.fault = Some(why),
         }
         if header.epoch != self.header.epoch {
-            facts.fault = Some(format!("it is of start {}, its file of start {}", header.epoch, self.header.epoch));
+            facts.fault = Some(format!(
+                "it belongs to incarnation {}, but its file to incarnation {}",
+                header.epoch, self.header.epoch
+            ));
         } else if header.chain != chain && facts.fault.is_none() {
-            facts.fault = Some("it does not follow what stands before it".into());
+            facts.fault = Some("it does not follow the preceding write".into());
         }
         Ok((facts, after))
     }

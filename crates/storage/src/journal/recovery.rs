@@ -146,7 +146,7 @@ pub struct Cut {
 
 impl fmt::Display for Cut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: cut {} bytes at offset {}: {}", self.file, self.bytes, self.offset, self.why)
+        write!(f, "{}: truncated {} bytes at offset {}: {}", self.file, self.bytes, self.offset, self.why)
     }
 }
 

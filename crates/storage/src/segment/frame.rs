@@ -117,7 +117,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Frame, Fault> {
     }
     let (base_offset, count, size) = (get_u64(header, 32), get_u32(header, 40), get_u32(header, 44) as usize);
     if count == 0 || size < BATCH_HEADER_BYTES || base_offset > i64::MAX as u64 - u64::from(count) {
-        return Err(Fault::Bad("the frame header's count, size or offset is impossible"));
+        return Err(Fault::Bad("the frame header's count, size or offset is invalid"));
     }
     let whole = HEADER_BYTES + size;
     if bytes.len() < whole {

@@ -103,7 +103,9 @@ pub fn frames(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(FrameFacts)) ->
             }
             Fault::Incomplete(_) => Some("the file ends within a frame".to_owned()),
             Fault::Bad(reason) => Some(reason.to_owned()),
-            Fault::Version(found) => Some(format!("it has format version {found}, this release knows {VERSION_AHEAD}")),
+            Fault::Version(found) => {
+                Some(format!("it has format version {found}, this release supports {VERSION_AHEAD}"))
+            }
         };
         return Ok(LogEnd { position, fault });
     }

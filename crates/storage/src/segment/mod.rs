@@ -123,11 +123,11 @@ impl fmt::Display for SegmentError {
         match self {
             Self::Disk(error) => error.fmt(f),
             Self::Damaged { path, position, reason } => {
-                let what_to_do = "restore it from a copy or, where there are more replicas, from its peers";
+                let what_to_do = "restore it from a backup or, if it is replicated, from its peers";
                 write!(f, "{path} is damaged at byte {position}: {reason}; {what_to_do}")
             }
             Self::UnknownVersion { path, found, known } => {
-                write!(f, "{path} has format version {found}, this release knows {known}: start a later release")
+                write!(f, "{path} has format version {found}, this release supports {known}: run a later release")
             }
         }
     }

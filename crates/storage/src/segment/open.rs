@@ -43,11 +43,12 @@ impl OpenReport {
         let cut = self.cut.iter().map(|cut| {
             let Cut { path, kept_bytes, cut_bytes, reason } = cut;
             format!(
-                "{path}: cut at byte {kept_bytes}, {cut_bytes} bytes go ({reason}); the journal puts back what counts"
+                "{path}: truncated at byte {kept_bytes}, dropping {cut_bytes} bytes ({reason}); the journal restores \
+                 any valid data"
             )
         });
         let bad = self.bad_indexes.iter().map(|path| format!("{path}: no valid seal, the segment was scanned"));
-        let removed = self.removed.iter().map(|path| format!("{path}: removed, it was left over"));
+        let removed = self.removed.iter().map(|path| format!("{path}: removed a leftover file"));
         cut.chain(bad).chain(removed).collect()
     }
 }
@@ -151,7 +152,7 @@ impl Survey {
         let missing = SegmentError::Damaged {
             path: path.clone(),
             position: place.byte,
-            reason: "what its journal has confirmed to be here is missing, or is something else",
+            reason: "data that the journal records as durable here is missing or different",
         };
         let because =
             |cut: &Cut| SegmentError::Damaged { path: cut.path.clone(), position: cut.kept_bytes, reason: cut.reason };
@@ -345,7 +346,7 @@ impl Survey {
             let before_sealed = last_sealed.is_some_and(|sealed| base <= sealed);
             if base != end.offset {
                 if before_sealed {
-                    return Err(damaged(0, "the segment before it is missing or ends early"));
+                    return Err(damaged(0, "the preceding segment is missing or truncated"));
                 }
                 break;
             }
@@ -404,7 +405,7 @@ fn find_sealed(
                 return Err(SegmentError::Damaged {
                     path: log_path(directory, base),
                     position: log_bytes.unwrap_or(0).min(segment.bytes),
-                    reason: "it is missing, or its size is not the one it was sealed with",
+                    reason: "it is missing, or its size differs from its sealed size",
                 });
             }
             None => report.bad_indexes.push(path),
@@ -441,7 +442,7 @@ fn scan(
                         end = segment.end();
                         continue;
                     }
-                    None => break Fault::Bad("a frame that does not follow the one before it"),
+                    None => break Fault::Bad("a frame that does not follow the previous frame"),
                 },
                 Err(fault) => fault,
             };

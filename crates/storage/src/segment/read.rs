@@ -78,7 +78,7 @@ impl Segments {
         let at = self.settle(position);
         let segment = self.segment(at.segment);
         if bytes.len() < asked {
-            return Err(self.damage(at, bytes.len(), "the file is shorter than what was written to it"));
+            return Err(self.damage(at, bytes.len(), "the file is shorter than the data written to it"));
         }
         let mut batches: Vec<StoredBatch> = Vec::new();
         let mut next = at;
@@ -92,7 +92,7 @@ impl Segments {
                     next.offset = frame.batch.end_offset();
                     batches.push(frame.batch);
                 }
-                Ok(_) => break Fault::Bad("a whole frame of another place"),
+                Ok(_) => break Fault::Bad("a valid frame that belongs at another position"),
                 Err(fault) => match frame::filler(&rest, next.byte, fault, next.byte + rest.len() as u64 == end) {
                     Some(len) if len <= rest.len() => {
                         drop(rest.split_to(len));
@@ -120,7 +120,7 @@ impl Segments {
         match fault {
             Fault::Incomplete(needed) => match segment {
                 Some(segment) if at.byte.saturating_add(needed as u64) > segment.bytes => {
-                    Err(self.damage(at, 0, "a frame goes on beyond the end of its segment"))
+                    Err(self.damage(at, 0, "a frame extends past the end of its segment"))
                 }
                 _ => Ok(needed),
             },

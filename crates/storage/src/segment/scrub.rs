@@ -119,7 +119,7 @@ impl Segments {
     fn check_seal(&self, segment: &Segment, result: DiskResult<Bytes>) -> Result<(), Damage> {
         let reason = match result {
             Ok(bytes) if bytes == index::encode(segment) => return Ok(()),
-            Ok(_) => "it is not what its log was sealed with".to_owned(),
+            Ok(_) => "it does not match the seal of its log".to_owned(),
             Err(error) => error.to_string(),
         };
         Err(Damage::Seal { path: index_path(&self.config.directory, segment.base), reason })
@@ -159,7 +159,7 @@ impl Segments {
         for batch in &parsed.batches {
             if before.is_some_and(|before| batch.index < before.index || batch.term < before.term) {
                 skip(scrub, segment, position + 1);
-                return Err(damaged(position, "an entry that is older than the one before it"));
+                return Err(damaged(position, "an entry that is older than the previous entry"));
             }
             before = Some(LogPoint { offset: batch.end_offset(), index: batch.index, term: batch.term });
             position += frame_bytes(batch);
@@ -167,7 +167,7 @@ impl Segments {
         let is_end = parsed.next.segment != at.segment || parsed.next.byte == segment.bytes;
         if is_end && before.is_some_and(|before| before != segment.end()) {
             skip(scrub, segment, segment.bytes);
-            return Err(damaged(position, "it ends with another entry than it was sealed with"));
+            return Err(damaged(position, "its last entry does not match its seal"));
         }
         scrub.before = before;
         scrub.at = if is_end { end_of(segment) } else { parsed.next };

@@ -151,7 +151,7 @@ impl Producer {
         match (target, &record.key) {
             (Some(partition), _) if partition < partitions => Ok(partition),
             (Some(partition), _) => Err(ClientError::InvalidArgument(format!(
-                "partition {partition} of {}: it has the partitions 0 to {}",
+                "partition {partition} of {}: the topic has partitions 0 to {}",
                 self.terms.topic.name,
                 partitions - 1
             ))),
@@ -251,7 +251,7 @@ impl Producer {
         place.alarm.fired();
         let no_identity = self.identity_asked.map(|call| {
             let refusal = calls.last_refusal(call).map(|error| error.message.as_str());
-            refusal.or(self.identity_missed.as_deref()).unwrap_or("the broker has not answered")
+            refusal.or(self.identity_missed.as_deref()).unwrap_or("the broker has not responded")
         });
         place.expire(context, no_identity, &mut self.outcomes);
         self.pump(context, calls, partition);

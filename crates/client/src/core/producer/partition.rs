@@ -296,7 +296,7 @@ impl Partition {
         };
         if frame.kind == FrameKind::Response {
             if frame.op() != Some(Op::Publish) {
-                return Err(format!("a Publish was answered with operation {}", frame.op));
+                return Err(format!("the response to Publish has operation {}", frame.op));
             }
             let ok: proto::PublishOk = frame.message().map_err(|error| error.message)?;
             self.backoff.succeeded();
@@ -309,7 +309,7 @@ impl Partition {
             };
             self.resolve(at, Ok(receipt), outcomes);
         } else {
-            let error = frame.message().map_err(|error| format!("an error cannot be read: {error}"))?;
+            let error = frame.message().map_err(|error| format!("cannot decode an error response: {error}"))?;
             self.refused(context, terms, at, Error::from_proto(error), outcomes);
         }
         self.lead_to_the_end(outcomes);
@@ -367,7 +367,7 @@ impl Partition {
                 self.paused_until = self.backoff.failed(context.now.mono, Some(&error), &mut context.rng);
             }
             Advice::Terminal if flight.maybe_applied => {
-                let last = format!("an earlier attempt was not answered, and the last one: {error}");
+                let last = format!("an earlier attempt got no response, and the last attempt failed: {error}");
                 self.fail(at, ClientError::OutcomeUnknown { last }, outcomes);
             }
             Advice::Terminal => self.fail(at, ClientError::from_terminal(error), outcomes),
@@ -402,7 +402,7 @@ impl Partition {
         while at < self.in_flight.len() {
             let flight = &mut self.in_flight[at];
             if flight.state == Flight::Sent && !terms.resends_unknown() {
-                let last = format!("the connection was lost before the answer: {reason}");
+                let last = format!("the connection was lost before the response: {reason}");
                 self.fail(at, ClientError::OutcomeUnknown { last }, outcomes);
                 continue;
             }
@@ -441,9 +441,9 @@ impl Partition {
                 Some(error) => error.to_string(),
                 None if link.takes_work() => match no_identity {
                     Some(why) => format!("the producer has no id yet: {why}"),
-                    None => "earlier batches are not answered".into(),
+                    None => "earlier batches are still in flight".into(),
                 },
-                None if link.is_up() => "the broker stops".into(),
+                None if link.is_up() => "the broker is shutting down".into(),
                 None => link.silence(),
             };
             let result = Err(unavailable(&ready.batch, now, why));
@@ -469,7 +469,9 @@ impl Partition {
         while let Some(flight) = self.in_flight.front() {
             context.forget(flight.request);
             let error = match flight.maybe_applied || flight.state == Flight::Sent {
-                true => ClientError::OutcomeUnknown { last: format!("no answer had come before this: {reason}") },
+                true => ClientError::OutcomeUnknown {
+                    last: format!("no response was received before this error: {reason}"),
+                },
                 false => reason.clone(),
             };
             self.fail(0, error, outcomes);
@@ -498,7 +500,7 @@ impl Partition {
     fn lead_to_the_end(&mut self, outcomes: &mut Vec<Outcome>) {
         while self.burnt && self.in_flight.front().is_some_and(|flight| flight.state == Flight::Behind) {
             if self.in_flight.front().is_some_and(|flight| flight.maybe_applied) {
-                let last = "an earlier attempt was not answered, and a batch before it failed or is lost".into();
+                let last = "an earlier attempt got no response, and a preceding batch failed or was lost".into();
                 self.resolve(0, Err(ClientError::OutcomeUnknown { last }), outcomes);
                 continue;
             }

@@ -111,12 +111,12 @@ impl Reader {
         if let Some(number) = numbers.iter().find(|number| **number >= topic.partitions) {
             let last = topic.partitions - 1;
             return Err(ClientError::InvalidArgument(format!(
-                "partition {number} of {}: it has 0 to {last}",
+                "partition {number} of {}: the topic has partitions 0 to {last}",
                 topic.name
             )));
         }
         if numbers.is_empty() {
-            return Err(ClientError::InvalidArgument("a reader of no partition".into()));
+            return Err(ClientError::InvalidArgument("a reader needs at least one partition".into()));
         }
         let (stop_at_end, credit_bytes) = (config.stop_at_end, config.credit_bytes);
         let filter = Filter::new(config.filter.clone());
@@ -273,7 +273,7 @@ impl Reader {
         let missing = self.partitions.iter().filter(|partition| partition.position.is_none());
         let missing = missing.map(|partition| match &partition.last {
             Some(last) => format!("partition {}: {last}", partition.number),
-            None => format!("partition {}: no answer", partition.number),
+            None => format!("partition {}: no response", partition.number),
         });
         let last = missing.collect::<Vec<_>>().join("; ");
         self.opening = None;

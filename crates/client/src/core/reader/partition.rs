@@ -252,7 +252,7 @@ impl Partition {
                 }
                 self.leave(context);
                 self.state = State::Waiting;
-                self.tell_lost(context, terms, "another broker leads it now".into(), items);
+                self.tell_lost(context, terms, "leadership moved to another broker".into(), items);
             }
             State::Ended => return,
         }
@@ -271,17 +271,17 @@ impl Partition {
             return Ok(());
         }
         if frame.kind == FrameKind::Error {
-            let error = frame.message().map_err(|error| format!("an error cannot be read: {error}"))?;
+            let error = frame.message().map_err(|error| format!("cannot decode an error response: {error}"))?;
             self.refused(context, terms, Error::from_proto(error), items);
             return Ok(());
         }
         if frame.op() != Some(Op::Subscribe) {
-            return Err(format!("a Subscribe was answered with operation {}", frame.op));
+            return Err(format!("the response to Subscribe has operation {}", frame.op));
         }
         let ok: proto::SubscribeOk = frame.message().map_err(|error| error.message)?;
         let next = Offset(ok.next_offset);
         if self.position.is_some_and(|position| position != next) {
-            return Err(format!("partition {} goes on at {next} instead of {:?}", self.number, self.position));
+            return Err(format!("partition {} resumed at {next} instead of {:?}", self.number, self.position));
         }
         context.topology.found(terms.partition(self.number));
         self.state = State::Active;
@@ -310,7 +310,7 @@ impl Partition {
     ) -> Result<(), String> {
         let Some(mut position) = self.position.filter(|_| self.state == State::Active) else { return Ok(()) };
         if self.granted_bytes <= 0 && !payload.is_empty() {
-            return Err(format!("partition {} was delivered beyond the credit that the reader gave", self.number));
+            return Err(format!("deliveries for partition {} exceeded the reader's credit", self.number));
         }
         self.granted_bytes -= payload.len() as i64;
         self.partitioning_version = self.partitioning_version.max(deliver.partitioning_version);
@@ -325,7 +325,7 @@ impl Partition {
             }
             if base > position {
                 self.position = Some(position);
-                self.lose(context, terms, format!("offsets {position} to {base} were left out"), items);
+                self.lose(context, terms, format!("offsets {position} to {base} were skipped"), items);
                 return Ok(());
             }
             let wanted = after > position && self.end.is_none_or(|end| position < end);
@@ -565,7 +565,9 @@ impl Partition {
 
 /// The first offset of a batch and the one after its last.
 fn span(header: &BatchHeader) -> Result<(Offset, Offset), String> {
-    let base = u64::try_from(header.base_offset).map_err(|_| format!("a batch begins at {}", header.base_offset))?;
-    let records = u64::try_from(header.last_offset_delta).map_err(|_| "a batch of a negative count".to_owned())? + 1;
+    let base = u64::try_from(header.base_offset)
+        .map_err(|_| format!("a batch has the invalid base offset {}", header.base_offset))?;
+    let records =
+        u64::try_from(header.last_offset_delta).map_err(|_| "a batch has a negative record count".to_owned())? + 1;
     Ok((Offset(base), Offset(base.saturating_add(records))))
 }

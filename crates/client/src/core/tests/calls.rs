@@ -178,7 +178,7 @@ fn without_a_connection_a_call_waits_until_its_deadline() {
     let change = change_call(&mut world, Duration::from_secs(2));
     world.advance(2_000);
     let Err(ClientError::Unavailable { last, .. }) = &world.calls[&change] else { panic!("{:?}", world.calls) };
-    assert_eq!(last, "there is no connection to a:1: cut");
+    assert_eq!(last, "no connection to a:1: cut");
 }
 
 #[test]

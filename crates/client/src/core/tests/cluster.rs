@@ -282,7 +282,7 @@ fn brokers_that_name_each_other_are_asked_once_a_pause_and_named_in_the_error() 
     let Err(ClientError::Unavailable { last, .. }) = &nodes.world.calls[&call] else {
         panic!("{:?}", nodes.world.calls)
     };
-    assert!(last.contains("no leader of partition") && last.contains("n1:1") && last.contains("n2:2"), "{last}");
+    assert!(last.contains("no leader found for partition") && last.contains("n1:1") && last.contains("n2:2"), "{last}");
 }
 
 #[test]

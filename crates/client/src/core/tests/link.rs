@@ -46,7 +46,7 @@ fn a_server_that_takes_the_connection_and_never_answers_hello_is_left() {
     assert_eq!(world.connected, None);
     world.advance(1);
     let Some(Err(error)) = &world.connected else { panic!("{:?}", world.connected) };
-    assert!(error.to_string().contains("did not answer Hello"), "{error}");
+    assert!(error.to_string().contains("did not respond to Hello"), "{error}");
     assert_eq!(world.closed, [link]);
 }
 
@@ -71,8 +71,8 @@ fn a_record_that_could_not_be_sent_says_where_to_and_which_broker_is_away_and_wh
     let ticket = world.with(|core, now| core.send(now, key, None, &record("a"))).unwrap();
     world.advance(2_000);
     let error = world.batches[&ticket.batch].as_ref().unwrap_err().to_string();
-    let why = "topic default/default/t, partition 0: there is no connection to a:1: cut";
-    assert_eq!(error, format!("not done within 2000 ms, and not applied: {why}"));
+    let why = "topic default/default/t, partition 0: no connection to a:1: cut";
+    assert_eq!(error, format!("timed out after 2000 ms and was not applied: {why}"));
 }
 
 #[test]

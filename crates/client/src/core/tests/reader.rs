@@ -117,7 +117,7 @@ fn opening_fails_with_the_names_of_the_partitions_that_were_not_reached() {
         world.advance_to_deadline();
     }
     let Err(ClientError::Unavailable { last, .. }) = &world.opened[&key] else { panic!("{:?}", world.opened) };
-    assert_eq!(last, "partition 1: still recovering (503 recovering); partition 2: no answer");
+    assert_eq!(last, "partition 1: still recovering (503 recovering); partition 2: no response");
     assert!(world.core.readers.is_empty());
 }
 

@@ -132,7 +132,7 @@ impl<S: Socket> Connection<S> {
     fn begin_web(&mut self) -> Result<(), Refused> {
         let request = match self.listener.tls.is_some() && !self.transport.is_tls() {
             false => Request::read(self.incoming.first_bytes(), &self.listener.origins),
-            true => http::refused("400 Bad Request", "", "this port takes TLS only: https, or wss for a WebSocket"),
+            true => http::refused("400 Bad Request", "", "this port requires TLS: use https, or wss for a WebSocket"),
         };
         match request {
             Request::Unfinished => Ok(()),

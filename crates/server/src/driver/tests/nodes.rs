@@ -59,16 +59,16 @@ pub(super) fn nodes_that_do_not_fit_are_both_told_why<K: Kernel>(mut world: Worl
         (
             node(Some(&one), name),
             node(Some(&other), None),
-            &["it is signed by no authority in peer.tls.ca_file", "it does not know the key that signed it"],
+            &["it is not signed by a CA in peer.tls.ca_file", "unknown signing key"],
         ),
         (
             node(Some(&elsewhere), name),
             node(Some(&elsewhere), None),
-            &["it has to be for the node's host in cluster.nodes", "it is for another name"],
+            &["it must be valid for the node's host in cluster.nodes", "it is for another name"],
         ),
-        (node(Some(&one), name), node(None, None), &["this one does not; set peer.tls", "does not speak it"]),
+        (node(Some(&one), name), node(None, None), &["this node does not; set peer.tls", "does not use TLS"]),
         // The other one gets this as a frame.
-        (node(None, None), node(Some(&one), None), &["this port takes TLS only; set peer.tls"]),
+        (node(None, None), node(Some(&one), None), &["this port requires TLS; set peer.tls"]),
     ];
     for (here, there, expected) in cases {
         world.toy = Toy { limit: lockgate_wire::frame::MAX_FRAME_BYTES_BEFORE_HELLO, ..Toy::default() };

@@ -51,14 +51,14 @@ fn nothing_behind_a_close_counts() {
 fn what_breaks_the_protocol_is_named() {
     let bare = [0x82, 1, 0, 0, 0, 0, 0].to_vec();
     for (bytes, problem) in [
-        (bare, "without a mask"),
-        (masked(0x81, b"text"), "frames go in binary messages"),
+        (bare, "unmasked"),
+        (masked(0x81, b"text"), "send frames in binary messages"),
         (masked(0xc2, b"deflated"), "extension"),
-        (masked(0x80, b"more"), "without a beginning"),
-        ([masked(0x02, b"a"), masked(0x82, b"b")].concat(), "within another"),
-        (masked(0x09, b"half"), "control frame in parts"),
-        (masked(0x89, &[0; 126]), "control frame in parts"),
-        (masked(0x83, b"?"), "unknown kind"),
+        (masked(0x80, b"more"), "without a first frame"),
+        ([masked(0x02, b"a"), masked(0x82, b"b")].concat(), "starts inside another"),
+        (masked(0x09, b"half"), "fragmented WebSocket control frame"),
+        (masked(0x89, &[0; 126]), "fragmented WebSocket control frame"),
+        (masked(0x83, b"?"), "unknown opcode"),
     ] {
         let error = WebSocket::default().unwrap(&mut bytes.clone(), 0).unwrap_err();
         assert!(error.to_string().contains(problem), "{error}");

@@ -57,15 +57,15 @@ pub enum RecoveryError {
     Damage(Damage),
 }
 
-const WHAT_TO_DO: &str = "Keep the files as they are, and restore the data directory from a copy";
+const WHAT_TO_DO: &str = "Keep the files as they are, and restore the data directory from a backup";
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} is damaged at offset {}: {}. ", self.file, self.offset, self.what)?;
         match self.lost {
             Lost::Nothing => write!(f, "No record is missing"),
-            Lost::Records(first, last) => write!(f, "The records {first} to {last} are lost, which had been confirmed"),
-            Lost::From(first) => write!(f, "The records from {first} on cannot be trusted"),
+            Lost::Records(first, last) => write!(f, "Durable records {first} to {last} are lost"),
+            Lost::From(first) => write!(f, "Records from {first} on cannot be trusted"),
         }
     }
 }
@@ -82,8 +82,8 @@ impl fmt::Display for RecoveryError {
             ),
             Self::UnknownVersion { file, found } => write!(
                 f,
-                "{file} has journal format version {found}, this program knows version {FORMAT_VERSION}: start the version \
-                 that wrote it"
+                "{file} has journal format version {found}, this release supports version {FORMAT_VERSION}: run the \
+                 release that wrote it"
             ),
             Self::Damage(damage) => write!(f, "{damage}. {WHAT_TO_DO}"),
         }

@@ -151,12 +151,15 @@ fn open(
     }
     let (number, first) = (header.file_sequence, header.first_sequence);
     if (number, first) != (file.number, file.first_sequence) {
-        return Ok(Err(format!("its header says file {number} from record {first}, its name does not")));
+        return Ok(Err(format!("its header says file {number} from record {first}, which does not match its name")));
     }
     // A file that was taken over has the writes of the start that did it, and no crash leaves an older header before them.
     let epoch = scan::first_epoch(&view(disk, config, file))?;
     if epoch.is_some_and(|epoch| epoch > header.epoch) {
-        return Ok(Err(format!("its header is older than what is written behind it, of start {}", header.epoch)));
+        return Ok(Err(format!(
+            "its header is older than the writes that follow it, from incarnation {}",
+            header.epoch
+        )));
     }
     Ok(Ok((header, chain)))
 }
@@ -165,13 +168,13 @@ fn open(
 fn check_size_and_place(file: &mut FoundFile, previous: Option<&FoundFile>) {
     let Some((header, _)) = &file.header else { return };
     if file.bytes < header.file_bytes {
-        let what = format!("it was made with {} bytes and has {}", header.file_bytes, file.bytes);
+        let what = format!("it was created with {} bytes but has {}", header.file_bytes, file.bytes);
         file.fault = Some((file.bytes, what));
     }
     file.bytes = file.bytes.min(header.file_bytes);
     let epoch_before = previous.and_then(|previous| previous.header.as_ref()).map_or(1, |(header, _)| header.epoch);
     if header.epoch < epoch_before || header.epoch > NUMBER_MAX {
-        let what = format!("it was opened in start {}, after a file of start {epoch_before}", header.epoch);
+        let what = format!("it was opened in incarnation {}, after a file of incarnation {epoch_before}", header.epoch);
         (file.header, file.fault) = (None, Some((0, what)));
     }
 }

@@ -34,16 +34,16 @@ pub(super) fn repair(
 ) -> Result<Vec<Cut>, RecoveryError> {
     let mut cuts = Vec::new();
     for file in inventory.freed.iter().filter(|_| !keeps.freed) {
-        let why = "it was freed before, and its removal got lost".into();
+        let why = "it was already freed, but its removal was not durable".into();
         cuts.push(remove(disk, config, &file.path, file.bytes, why)?);
     }
     if let Some(unused) = inventory.unused.as_ref().filter(|_| !keeps.unused) {
         let (_, what) = unused.fault.as_ref().expect("that is why it is unused");
-        cuts.push(remove(disk, config, &unused.path, unused.bytes, format!("made and never used: {what}"))?);
+        cuts.push(remove(disk, config, &unused.path, unused.bytes, format!("created but never used: {what}"))?);
     }
     for index in end.removed(inventory) {
         let file = &inventory.files[index];
-        let why = "nothing in it follows what was kept, and none of it had been synced".into();
+        let why = "nothing in it follows the retained records, and none of it was synced".into();
         cuts.push(remove(disk, config, &file.path, file.bytes, why)?);
     }
     if let Some(tail) = end.tail.as_ref().filter(|tail| tail.end > tail.offset) {

@@ -87,10 +87,7 @@ pub(super) fn write_at(view: &FileView<'_>, offset: u64, chain: u32) -> DiskResu
     let mut bytes = view.disk.read(view.path, offset, BLOCK_BYTES)?;
     let Some(header) = view.header_of(&bytes, offset) else {
         let zero = bytes.iter().all(|byte| *byte == 0);
-        return Ok(Found::Broken(
-            None,
-            if zero { "nothing was written" } else { "there is no good write header" }.into(),
-        ));
+        return Ok(Found::Broken(None, if zero { "nothing was written" } else { "no valid write header" }.into()));
     };
     if let Some(what) = contradiction(&header, left, chain) {
         return Ok(Found::Contradiction(what));
@@ -114,9 +111,7 @@ fn contradiction(header: &WriteHeader, left: u64, chain: u32) -> Option<String> 
         return Some(format!("a write of {count} records with flags {flags:#x}"));
     }
     if header.chain != chain || *first_sequence == 0 || first_sequence.checked_add(u64::from(*count)).is_none() {
-        return Some(format!(
-            "a write that begins with record {first_sequence}, but does not follow the one before it"
-        ));
+        return Some(format!("a write that starts at record {first_sequence} but does not follow the previous write"));
     }
     None
 }
@@ -128,13 +123,13 @@ pub(in crate::journal) fn records(
 ) -> Result<(Vec<RecoveredRecord>, u32), RecordsFault> {
     let broken = |at: u64, what: &str| RecordsFault::Broken(format!("record {at} {what}"));
     let Some(mut rest) = bytes.get(WRITE_HEADER_BYTES..header.length as usize) else {
-        return Err(broken(header.first_sequence, "is cut short"));
+        return Err(broken(header.first_sequence, "is truncated"));
     };
     let mut chain = header.chain;
     let mut found = Vec::new();
     for sequence in header.first_sequence..header.next_sequence() {
         let (record, after) =
-            RecordHeader::decode(rest, chain).ok_or_else(|| broken(sequence, "has no good header"))?;
+            RecordHeader::decode(rest, chain).ok_or_else(|| broken(sequence, "has no valid header"))?;
         chain = after;
         let end = record_bytes(record.body_bytes as usize);
         let kind = RecordKind::from_code(record.kind);

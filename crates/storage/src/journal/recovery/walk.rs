@@ -219,7 +219,7 @@ impl<'a> Walk<'a> {
         let file = &inventory.files[index];
         let mut stop = match &file.header {
             Some((_, chain)) => self.follow(inventory, index, BLOCK, *chain)?,
-            None => Stop { offset: BLOCK, why: "there is no good write".into(), behind: BLOCK, chain: Chain::Unknown },
+            None => Stop { offset: BLOCK, why: "no valid write".into(), behind: BLOCK, chain: Chain::Unknown },
         };
         loop {
             let place = match self.decide(inventory, index, &stop)? {
@@ -275,11 +275,11 @@ impl<'a> Walk<'a> {
             self.chain_end = Some((index, offset, chain));
             let (why, behind, chain) = match scan::write_at(&view, offset, chain)? {
                 Found::Write(header, ..) if header.next_sequence() > limit => {
-                    ("a write that was cut before".into(), header.padded_bytes(), Chain::Broken)
+                    ("a write that was previously truncated".into(), header.padded_bytes(), Chain::Broken)
                 }
                 Found::Write(header, ..) if header.first_sequence != self.expected => {
                     let (found, expected) = (header.first_sequence, self.expected);
-                    let why = format!("a write begins with record {found}, expected was {expected}");
+                    let why = format!("a write starts at record {found}, expected {expected}");
                     (why, BLOCK, Chain::Contradicted)
                 }
                 Found::Write(header, records, after) => {
@@ -309,8 +309,10 @@ impl<'a> Walk<'a> {
             let (group, counter) = (record.group, record.counter);
             let before = self.counters.insert(group, counter);
             if !self.doubts.record(group, before, counter) {
-                let what =
-                    format!("record {} is number {counter} of group {group}, which does not follow", record.sequence);
+                let what = format!(
+                    "record {} is number {counter} of group {group}, which is out of sequence",
+                    record.sequence
+                );
                 self.damaged(file, offset, what, Lost::Nothing);
             }
             // Nobody needs what a removed replica had; the next one of its group begins with nothing.

@@ -113,7 +113,8 @@ fn after_a_cut_the_numbers_go_on_from_there() {
     assert_eq!(found.recovered.position.next_sequence(), Sequence(3));
     assert_eq!(
         found.recovered.cuts[0].to_string(),
-        "shards/1/synced/0000000001-00000000000000000001.journal: cut 11160 bytes at offset 16384: record 4 does not match its body's CRC"
+        "shards/1/synced/0000000001-00000000000000000001.journal: truncated 11160 bytes at offset 16384: record 4 \
+         does not match its body's CRC"
     );
     assert_eq!(rig.append(2, 10), Sequence(3));
     rig.write();
@@ -233,7 +234,7 @@ fn the_newest_file_with_a_bad_header_and_no_write_is_removed_and_said_so() {
         let (mut rig, found) = rig.restart();
         assert_eq!(found.recovered.cuts.len(), 1);
         assert_eq!(found.recovered.cuts[0].file, unused);
-        assert!(found.recovered.cuts[0].why.starts_with("made and never used: it"));
+        assert!(found.recovered.cuts[0].why.starts_with("created but never used: it"));
         assert_eq!(rig.disk.file(&unused), None);
         rig.write_blocks(1, 1);
         assert_eq!(sequences(&rig.restart().1), [1, 2]);
@@ -272,7 +273,7 @@ fn an_unknown_version_is_refused_with_the_known_ones() {
     });
     let refused = rig.recover().unwrap_err();
     assert_eq!(refused, RecoveryError::UnknownVersion { file: write.path, found: 2 });
-    assert!(refused.to_string().contains("format version 2, this program knows version 1"));
+    assert!(refused.to_string().contains("format version 2, this release supports version 1"));
 }
 
 #[test]

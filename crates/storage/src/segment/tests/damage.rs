@@ -174,7 +174,7 @@ fn a_sealed_segment_at_the_end_that_is_missing_is_damage() {
     log.segments.segments.iter().skip(2).for_each(|s| log.disk.remove(&log_path(DIRECTORY, s.base)).unwrap());
     let error = log.reopen().unwrap_err();
     assert!(matches!(&error, SegmentError::Damaged { path, .. } if *path == log_path(DIRECTORY, sealed)), "{error}");
-    assert!(error.to_string().contains("from a copy"), "who has no peers is told what to do, too: {error}");
+    assert!(error.to_string().contains("from a backup"), "who has no peers is told what to do, too: {error}");
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn a_frame_of_a_later_version_is_refused_not_cut() {
     let error = log.reopen().unwrap_err();
     let path = log_path(DIRECTORY, Offset(0));
     assert_eq!(error, SegmentError::UnknownVersion { path, found: 3, known: 2 });
-    assert!(error.to_string().contains("start a later release"));
+    assert!(error.to_string().contains("run a later release"));
 }
 
 #[test]
