@@ -8,10 +8,10 @@ use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
 use lockgate_client::{Ack, Client, HostPort, TlsConfig};
 
-/// What every command takes.
+/// Options common to all commands.
 #[derive(Args)]
 pub(crate) struct Global {
-    /// Brokers to connect to, separated by commas; one that answers is enough
+    /// Brokers to connect to, separated by commas; one reachable broker is enough
     #[arg(
         long,
         global = true,
@@ -21,21 +21,21 @@ pub(crate) struct Global {
         default_value = lockgate_client::DEFAULT_ADDRESS
     )]
     pub(crate) server: Vec<HostPort>,
-    /// An API key; better in the environment, where other users do not see it
+    /// API key; prefer the environment variable, which other users cannot see
     #[arg(long, global = true, env = "LOCKGATE_API_KEY", hide_env_values = true, value_name = "KEY")]
     pub(crate) api_key: Option<String>,
-    /// A file with the API key
+    /// File containing the API key
     #[arg(long, global = true, env = "LOCKGATE_API_KEY_FILE", value_name = "F")]
     pub(crate) api_key_file: Option<OsString>,
-    /// A user, whose password is in --password-file
+    /// User name; requires --password-file
     #[arg(long, global = true, env = "LOCKGATE_USER", value_name = "NAME")]
     pub(crate) user: Option<String>,
-    /// A file with the user's password
+    /// File containing the user's password
     #[arg(long, global = true, env = "LOCKGATE_PASSWORD_FILE", value_name = "F")]
     pub(crate) password_file: Option<OsString>,
     #[command(flatten)]
     pub(crate) tls: Tls,
-    /// Print results, and errors, as JSON
+    /// Print results and errors as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
     /// Print results and errors only
@@ -46,25 +46,25 @@ pub(crate) struct Global {
     pub(crate) client: OnceLock<Client>,
 }
 
-/// How connections speak TLS; any of these options turns it on.
+/// TLS options; any of them enables TLS.
 #[derive(Debug, Args)]
 pub(crate) struct Tls {
-    /// Connect with TLS; the other options of TLS mean this one too
+    /// Connect with TLS; implied by the other TLS options
     #[arg(long, global = true, env = "LOCKGATE_TLS", value_parser = FalseyValueParser::new())]
     tls: bool,
-    /// Authorities that brokers' certificates may be signed by, in PEM, instead of those that the system trusts
+    /// CA certificates for verifying brokers, in PEM; replaces the system's trust store
     #[arg(long, global = true, env = "LOCKGATE_TLS_CA", value_name = "F")]
     tls_ca: Option<OsString>,
-    /// Certificate to show to brokers that ask for one, in PEM
+    /// Client certificate for brokers that require one, in PEM
     #[arg(long, global = true, env = "LOCKGATE_TLS_CERT", value_name = "F")]
     tls_cert: Option<OsString>,
-    /// Its private key, in PEM
+    /// Private key of the client certificate, in PEM
     #[arg(long, global = true, env = "LOCKGATE_TLS_KEY", value_name = "F")]
     tls_key: Option<OsString>,
-    /// Connect by QUIC, which is always TLS
+    /// Connect over QUIC, which always uses TLS
     #[arg(long, global = true, env = "LOCKGATE_QUIC", value_parser = FalseyValueParser::new())]
     quic: bool,
-    /// Name that brokers' certificates must be for, instead of the host that is connected to
+    /// Name to verify broker certificates against, instead of the host connected to
     #[arg(long, global = true, env = "LOCKGATE_TLS_SERVER_NAME", value_name = "N")]
     tls_server_name: Option<String>,
 }
@@ -87,12 +87,12 @@ impl Tls {
 /// `--ack`, as users write it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
 pub(crate) enum AckArg {
-    /// A majority of the replicas holds the records
+    /// A majority of the replicas has the records
     #[default]
     Quorum,
-    /// The leader holds the records; not idempotent: a batch that is refused and sent again may come behind later ones
+    /// The leader has the records; not idempotent, so a retried batch may be reordered
     Leader,
-    /// Nothing is answered; not idempotent
+    /// No acknowledgement; not idempotent
     None,
 }
 
@@ -109,12 +109,12 @@ impl AckArg {
 /// How records are written as bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// A value a line
+    /// One value per line
     #[default]
     Text,
-    /// A JSON object a line
+    /// One JSON object per line
     Json,
-    /// Values byte for byte, line ends included
+    /// Values byte for byte, including line endings
     Raw,
 }
 

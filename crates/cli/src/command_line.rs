@@ -32,10 +32,10 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a broker
     Server(ServerArgs),
-    /// Begin a cluster of several brokers
+    /// Set up a cluster of several brokers
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// See the brokers of a cluster, and what each of them has
+    /// List, describe and replace the nodes of a cluster
     #[command(subcommand)]
     Node(NodeCommand),
     /// Create, list, describe, alter and delete topics
@@ -45,29 +45,29 @@ pub(crate) enum Command {
     Produce(Produce),
     /// Print records
     Consume(Consume),
-    /// List, get, set and delete cursors: named positions of readers
+    /// List, get, set and delete cursors (named read positions)
     #[command(subcommand)]
     Cursor(CursorCommand),
-    /// Make, list and delete users, set their passwords and say what they may do
+    /// Manage users, their passwords and their permissions
     #[command(subcommand)]
     User(UserCommand),
-    /// Make, list and delete API keys and say what they may do
+    /// Manage API keys and their permissions
     #[command(subcommand)]
     Key(KeyCommand),
     /// Check and show the server's configuration
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Show and change the settings that may change while brokers run
+    /// Show and change runtime settings
     #[command(subcommand)]
     Settings(SettingsCommand),
-    /// Look into a data directory, and check it
+    /// Inspect, verify and repair a data directory
     #[command(subcommand)]
     Storage(StorageCommand),
-    /// Three brokers on this machine, and what clients see when the one that leads is killed
+    /// Run three local brokers, kill the leader and show what clients observe
     Demo(Demo),
-    /// Measure a broker, and what this machine allows
+    /// Benchmark a broker and this machine
     #[command(subcommand)]
     Bench(BenchCommand),
-    /// Print a shell's completion script
+    /// Print a shell completion script
     Completions(Completions),
 }

@@ -32,7 +32,7 @@ pub(crate) fn run(global: &Global, command: impl Future<Output = Result<(), Fail
 /// One worker beside the main thread: the connection lives on while a command waits for its output to be read.
 pub(crate) fn runtime() -> Result<Runtime, Failure> {
     let built = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    built.map_err(Failure::io("the runtime cannot be set up"))
+    built.map_err(Failure::io("cannot start the async runtime"))
 }
 
 /// A client of the brokers that the command line names.
@@ -66,14 +66,15 @@ fn credentials(global: &Global) -> Result<Option<Credentials>, Failure> {
         (Some(key), None) => Ok(Some(Credentials::ApiKey(key))),
         (None, Some(user)) => {
             let file = file(&global.password_file)
-                .ok_or_else(|| Failure::Usage(format!("--user {user} needs --password-file")))?;
+                .ok_or_else(|| Failure::Usage(format!("--user {user} requires --password-file")))?;
             let password = secret_of(&file)?;
-            let password = password.ok_or_else(|| Failure::Usage(format!("{} holds no password", file.display())))?;
+            let password =
+                password.ok_or_else(|| Failure::Usage(format!("{} contains no password", file.display())))?;
             Ok(Some(Credentials::Password { user, password }))
         }
         (Some(_), Some(user)) => Err(Failure::Usage(format!(
-            "both an API key and the user {user} are given, by options or LOCKGATE_API_KEY, LOCKGATE_API_KEY_FILE and \
-             LOCKGATE_USER; give one"
+            "both an API key and the user {user} are set, by options or by LOCKGATE_API_KEY, LOCKGATE_API_KEY_FILE \
+             and LOCKGATE_USER; use only one"
         ))),
     }
 }

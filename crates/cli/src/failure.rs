@@ -106,7 +106,7 @@ impl fmt::Display for Failure {
             Self::Usage(what) | Self::Damaged(what) | Self::Incomplete { what, .. } => f.write_str(what),
             Self::Config(errors) => {
                 let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
-                write!(f, "the configuration is wrong\n  {}", lines.join("\n  "))
+                write!(f, "invalid configuration\n  {}", lines.join("\n  "))
             }
             Self::Server(error) => error.fmt(f),
             Self::Client(ClientError::Connect { attempts }) => {
@@ -123,14 +123,14 @@ impl fmt::Display for Failure {
 
 fn nobody_answers(f: &mut fmt::Formatter<'_>, attempts: &[(&HostPort, &str)]) -> fmt::Result {
     let tried: Vec<String> = attempts.iter().map(|(address, reason)| format!("{address} ({reason})")).collect();
-    write!(f, "no broker answers at {}", tried.join(", "))?;
+    write!(f, "no broker is reachable at {}", tried.join(", "))?;
     let default = lockgate_client::DEFAULT_ADDRESS;
     match attempts.first() {
         // Somebody is there, and the reason says what to do.
         Some((_, reason)) if !reason.contains("refused") => Ok(()),
         Some((first, _)) if first.to_string() != default => {
-            write!(f, "\nname one with --server, or start one: lockgate server --listen {first}")
+            write!(f, "\nspecify one with --server, or start one: lockgate server --listen {first}")
         }
-        _ => f.write_str("\nname one with --server, or start one: lockgate server"),
+        _ => f.write_str("\nspecify one with --server, or start one: lockgate server"),
     }
 }

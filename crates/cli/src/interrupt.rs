@@ -12,7 +12,7 @@ pub(crate) struct Interrupt {
 
 impl Interrupt {
     pub(crate) fn listen() -> Result<Self, Failure> {
-        let listen = |kind| signal(kind).map_err(Failure::io("the signal handlers cannot be set up"));
+        let listen = |kind| signal(kind).map_err(Failure::io("cannot install the signal handlers"));
         Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
     }
 

@@ -37,7 +37,7 @@ impl FromStr for Position {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |digits: &str| {
-            digits.parse::<u64>().map_err(|_| format!("`{digits}` in `{text}` is not a number from 0 on"))
+            digits.parse::<u64>().map_err(|_| format!("`{digits}` in `{text}` is not a non-negative integer"))
         };
         match text.split_once(':') {
             None if text == "earliest" => Ok(Self::Earliest),
@@ -57,14 +57,16 @@ pub(crate) fn means_one_partition(topic: &Topic) -> Result<(), Failure> {
     if *partitions == 1 {
         return Ok(());
     }
-    Err(Failure::Usage(format!("an offset means one partition, and {name} has {partitions}; name it with --partition")))
+    Err(Failure::Usage(format!(
+        "an offset applies to one partition, but {name} has {partitions}; select one with --partition"
+    )))
 }
 
 /// Milliseconds since 1970, or a date with or without a time of day, in UTC: `2026-11-29`, `2026-11-29T18:30:00Z`.
 fn time_ms(text: &str) -> Result<i64, String> {
     let wrong = || {
         format!(
-            "`{text}` is not a time: give milliseconds since 1970, or a time in UTC like 2026-11-29T18:30:00Z, or a date"
+            "`{text}` is not a time: use Unix time in milliseconds, a UTC time such as 2026-11-29T18:30:00Z, or a date"
         )
     };
     if let Ok(ms) = text.parse::<i64>() {
@@ -155,7 +157,7 @@ mod tests {
         }
         for text in ["yesterday", "-5", "2026-13-01", "2026-02-29", "2026-11-29T24:00:00Z", "2026-11-29T1:1", "1-1-1"] {
             let error = format!("time:{text}").parse::<Position>().unwrap_err();
-            assert!(error.contains("milliseconds since 1970"), "{error}");
+            assert!(error.contains("Unix time in milliseconds"), "{error}");
         }
     }
 }

@@ -244,7 +244,7 @@ fn an_offset_for_several_partitions_at_once_is_refused_by_every_command_that_tak
     ] {
         let output = world.scratch.lockgate(&world.broker, command).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{}", shown(&output));
-        assert!(String::from_utf8_lossy(&output.stderr).contains("name it with --partition"), "{}", shown(&output));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("select one with --partition"), "{}", shown(&output));
     }
 }
 

@@ -86,7 +86,7 @@ fn without_perf_it_is_said_what_is_missing_and_nothing_is_counted() {
     let output = scratch.command(&["bench", "counts"]).env("PATH", "").output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.stdout.is_empty() && said.starts_with("error: perf, which counts, cannot be started"), "{said}");
+    assert!(output.stdout.is_empty() && said.starts_with("error: cannot start perf"), "{said}");
 }
 
 #[test]

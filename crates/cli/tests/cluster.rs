@@ -193,7 +193,7 @@ fn an_operator_sees_who_is_away_what_lags_and_what_nobody_leads() {
     let number = (at + 1).to_string();
     let described = run(&brokers[0], &["node", "describe", &number]);
     assert!(
-        described.contains(&format!("node {number}: not reached for ")) && described.contains("\norders "),
+        described.contains(&format!("node {number}: unreachable for ")) && described.contains("\norders "),
         "{described}"
     );
 

@@ -330,7 +330,7 @@ fn acknowledgements_that_cannot_be_written_down_are_an_error_and_still_reported(
     let output = scratch.lockgate(&broker, &arguments).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
     assert!(String::from_utf8_lossy(&output.stdout).contains("input lines acknowledged: 1-3"), "{}", shown(&output));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("file for acknowledgements"), "{}", shown(&output));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("acknowledgements file"), "{}", shown(&output));
     assert_eq!(scratch.run(&broker, &["consume", "t"]), "one\ntwo\nthree\n", "each once");
 }
 
@@ -381,7 +381,7 @@ fn a_partition_that_is_read_no_further_is_named() {
     assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
     let error = String::from_utf8_lossy(&output.stderr);
     for partition in 0..2 {
-        assert!(error.contains(&format!("partition {partition} is read no further: ")), "{error}");
+        assert!(error.contains(&format!("stopped reading partition {partition}: ")), "{error}");
     }
 }
 

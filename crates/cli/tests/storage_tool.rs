@@ -102,7 +102,7 @@ fn inspect_shows_every_file_of_a_node_in_short() {
     assert!(journal["groups"].as_object().unwrap().len() >= 2, "the catalog and the partition: {journal}");
 
     let shown = text(&scratch, &["inspect"]);
-    for words in ["shards/0/journal\n", "ended in order", "offsets 0-", "seal of ", "checkpoint of group"] {
+    for words in ["shards/0/journal\n", "closed cleanly", "offsets 0-", "seal of ", "checkpoint of group"] {
         assert!(shown.contains(words), "{words:?} is not in\n{shown}");
     }
     assert!(!shown.contains("DAMAGED") && !shown.contains("FAULT"), "{shown}");

@@ -15,81 +15,81 @@ use crate::failure::Failure;
 use crate::output;
 
 /// What is written in a list of grants.
-const GRANT: &str = "publish:topic:NAME, subscribe:topic:NAME or manage:topic:NAME, * stands for any characters; \
-                     view:cluster:* or manage:cluster:*";
+const GRANT: &str = "publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* matches any characters), \
+     view:cluster:* or manage:cluster:*";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Make a user; the password is asked for, or read from standard input
+    /// Create a user; the password is prompted for or read from standard input
     Create {
-        /// The user
+        /// User name
         name: String,
         #[command(flatten)]
         grants: Grants,
         #[command(flatten)]
         password: NewPassword,
     },
-    /// List the users and what they may do
+    /// List users and their permissions
     List,
-    /// Remove a user; what it has open ends
+    /// Delete a user and revoke access for its open sessions
     Delete {
-        /// The user
+        /// User name
         name: String,
     },
-    /// Set a user's password; whoever uses the old one has to authenticate again
+    /// Set a user's password; sessions that used the old one must authenticate again
     Password {
-        /// The user
+        /// User name
         name: String,
         #[command(flatten)]
         password: NewPassword,
     },
-    /// Let a user do more
+    /// Grant permissions to a user
     Grant(Change),
-    /// Let a user do less
+    /// Revoke permissions from a user
     Revoke(Change),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Make an API key and print it; nobody can read it again
+    /// Create an API key and print it; it cannot be shown again
     Create {
-        /// The key's name
+        /// API key name
         name: String,
         #[command(flatten)]
         grants: Grants,
     },
-    /// List the API keys and what they may do
+    /// List API keys and their permissions
     List,
-    /// Remove an API key; what it has open ends
+    /// Delete an API key and revoke access for its open sessions
     Delete {
-        /// The key's name
+        /// API key name
         name: String,
     },
-    /// Let the owner of an API key do more
+    /// Grant permissions to an API key
     Grant(Change),
-    /// Let the owner of an API key do less
+    /// Revoke permissions from an API key
     Revoke(Change),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Grants {
-    /// What it may do
+    /// Permissions to grant
     #[arg(long = "grant", value_name = "GRANT", long_help = GRANT)]
     grants: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Change {
-    /// Who
+    /// Name of the user or API key
     name: String,
-    /// What
+    /// Permissions to grant or revoke
     #[arg(value_name = "GRANT", required = true, long_help = GRANT)]
     grants: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct NewPassword {
-    /// A file with the new password
+    /// File containing the new password
     #[arg(long = "new-password-file", value_name = "F")]
     file: Option<PathBuf>,
 }
@@ -100,12 +100,12 @@ pub(crate) async fn user(command: UserCommand, global: &Global) -> Result<(), Fa
         UserCommand::Create { name, grants, password } => {
             let password = password::read(&name, password.file.as_deref())?;
             connect(global).await?.access().create_user(&name, &password, grants.grants).await?;
-            done(global, &name, format!("user {name} is made"))
+            done(global, &name, format!("created user {name}"))
         }
         UserCommand::Password { name, password } => {
             let password = password::read(&name, password.file.as_deref())?;
             connect(global).await?.access().set_password(&name, &password).await?;
-            done(global, &name, format!("user {name} has a new password"))
+            done(global, &name, format!("changed the password of user {name}"))
         }
         UserCommand::List => list(KIND, &connect(global).await?.access(), global).await,
         UserCommand::Delete { name } => delete(KIND, &name, global).await,
@@ -119,7 +119,7 @@ pub(crate) async fn key(command: KeyCommand, global: &Global) -> Result<(), Fail
     match command {
         KeyCommand::Create { name, grants } => {
             let key = connect(global).await?.access().create_api_key(&name, grants.grants).await?;
-            output::note(global, format!("API key {name} is made; nobody can read it again:"));
+            output::note(global, format!("created API key {name}; it cannot be shown again:"));
             output::print(global, || key.clone(), || json!({ "name": name, "api_key": key }))
         }
         KeyCommand::List => list(KIND, &connect(global).await?.access(), global).await,
@@ -131,7 +131,7 @@ pub(crate) async fn key(command: KeyCommand, global: &Global) -> Result<(), Fail
 
 async fn delete(kind: PrincipalKind, name: &str, global: &Global) -> Result<(), Failure> {
     connect(global).await?.access().delete(kind, name).await?;
-    done(global, name, format!("{} {name} is deleted", word(kind)))
+    done(global, name, format!("deleted {} {name}", word(kind)))
 }
 
 async fn change(
@@ -141,18 +141,23 @@ async fn change(
     revoke: Vec<String>,
     global: &Global,
 ) -> Result<(), Failure> {
+    let text = if revoke.is_empty() {
+        format!("granted {} to {} {name}", grant.join(" "), word(kind))
+    } else {
+        format!("revoked {} from {} {name}", revoke.join(" "), word(kind))
+    };
     connect(global).await?.access().change_grants(kind, name, grant, revoke).await?;
-    done(global, name, format!("{} {name} has other permissions", word(kind)))
+    done(global, name, text)
 }
 
 async fn list(kind: PrincipalKind, access: &Access, global: &Global) -> Result<(), Failure> {
     let principals = access.list(kind).await?;
     let text = || {
         if principals.is_empty() {
-            return format!("there is no {}", word(kind));
+            return format!("there are no {}s", word(kind));
         }
         let row = |principal: &Principal| [principal.name.clone(), principal.grants.join(" ")];
-        output::table(["NAME", "MAY"], principals.iter().map(row))
+        output::table(["NAME", "PERMISSIONS"], principals.iter().map(row))
     };
     let item = |principal: &Principal| json!({ "name": principal.name, "created_ms": principal.created_ms, "grants": principal.grants });
     output::print(global, text, || principals.iter().map(item).collect())

@@ -25,9 +25,9 @@ fn typed(user: &str) -> Result<String, Failure> {
     let input = io::stdin();
     let mut line = String::new();
     let read = if input.is_terminal() {
-        let before = tcgetattr(&input).map_err(io::Error::from).map_err(Failure::io("looking at the terminal"))?;
+        let before = tcgetattr(&input).map_err(io::Error::from).map_err(Failure::io("querying the terminal"))?;
         show_again_when_interrupted(before.clone())?;
-        eprint!("new password of {user}: ");
+        eprint!("new password for {user}: ");
         unseen(&input, before, &mut line)
     } else {
         input.lock().take(INPUT_BYTES_MAX).read_line(&mut line).map(drop)

@@ -67,7 +67,7 @@ impl Matcher {
 /// Publishes the load while a reader follows the topic's end.
 pub(super) fn measure(load: &Load, target: &Target) -> Result<Report, Failure> {
     if load.ack.level() == Ack::None {
-        let what = "without acknowledgements nobody knows which record was due when; use --ack quorum or leader";
+        let what = "end-to-end latency cannot be measured without acknowledgements; use --ack quorum or leader";
         return Err(Failure::Usage(what.into()));
     }
     let before = cpu_used();

@@ -15,13 +15,13 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Failover {
-    /// How often the broker that leads is stopped
+    /// Number of times to stop the leader
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     kills: u32,
-    /// Stop it by SIGTERM, so that it hands over first, instead of kill -9
+    /// Stop it with SIGTERM, so that it transfers leadership first, instead of SIGKILL
     #[arg(long)]
     planned: bool,
-    /// Records that are published in a second
+    /// Records published per second
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..=100_000))]
     rate: u32,
 }
@@ -43,7 +43,9 @@ async fn measure(args: &Failover, global: &Global) -> Result<(), Failure> {
         let broker = stall.broker;
         output::note(
             global,
-            format_args!("{number}: broker {broker}, {published} ms without an answer, {read} without a record"),
+            format_args!(
+                "{number}: broker {broker}, {published} ms without an acknowledgement, {read} without a record"
+            ),
         );
         trial.start_again(broker).await?;
     }
@@ -66,11 +68,12 @@ async fn measure(args: &Failover, global: &Global) -> Result<(), Failure> {
 
 fn text(machine: &Machine, outcome: &Outcome, args: &Failover, (publishing, reading): (&Waits, &Waits)) -> String {
     let Outcome { acknowledged, lost, doubled, skipped, repeated, .. } = outcome;
-    let how = if args.planned { "stopped in order" } else { "killed" };
+    let how = if args.planned { "stopped gracefully" } else { "killed" };
     let leaders = output::count(publishing.0.len() as u64, "leader");
     format!(
-        "{machine}\n\n{leaders} {how} under {} records/s\nwithout an acknowledgement: {}\nwithout a delivery: {}\n{acknowledged} \
-         records acknowledged, {lost} lost, {doubled} there twice; the reader missed {skipped} and got {repeated} twice",
+        "{machine}\n\n{leaders} {how} under {} records/s\nwithout an acknowledgement: {}\nwithout a delivery: \
+         {}\n{acknowledged} records acknowledged, {lost} lost, {doubled} duplicated; the reader missed {skipped} and \
+         got {repeated} twice",
         args.rate,
         publishing.text(),
         reading.text()

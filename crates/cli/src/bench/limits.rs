@@ -15,13 +15,13 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Limits {
-    /// Bytes of a write
+    /// Bytes per write
     #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024, value_parser = clap::value_parser!(u32).range(1..=64 << 20))]
     size: u32,
-    /// How long each loop runs
+    /// Duration of each loop, in seconds
     #[arg(long, value_name = "S", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// Where the files are written; by default in the directory for temporary files
+    /// Directory for the test files; defaults to the temporary directory
     #[arg(long, value_name = "D")]
     directory: Option<PathBuf>,
 }

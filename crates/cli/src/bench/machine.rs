@@ -40,13 +40,13 @@ impl Machine {
 
 /// Refuses to begin what would fill the disk.
 pub(super) fn check_room(directory: &Path, needed: u64) -> Result<(), Failure> {
-    let facts = statvfs(directory).map_err(|errno| Failure::io("the disk's room cannot be told")(errno.into()))?;
+    let facts = statvfs(directory).map_err(|errno| Failure::io("cannot determine free disk space")(errno.into()))?;
     let free = facts.f_bavail * facts.f_frsize;
     if free >= needed {
         return Ok(());
     }
     let what = format!(
-        "{} has {} free, this benchmark takes up to {}; name another directory with TMPDIR",
+        "{} has {} free, this benchmark needs up to {}; choose another directory with TMPDIR",
         directory.display(),
         bytes(free as f64),
         bytes(needed as f64)

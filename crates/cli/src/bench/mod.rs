@@ -27,19 +27,19 @@ use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Publish, and measure until the acknowledgement
+    /// Measure publish throughput and acknowledgement latency
     Produce(produce::Produce),
-    /// Read a topic from its beginning
+    /// Measure reading a topic from its beginning
     Consume(consume::Consume),
-    /// Publish while reading the end, and measure until the delivery
+    /// Measure end-to-end latency from publish to a tailing reader
     E2e(e2e::EndToEnd),
-    /// Stop the broker that leads, of three on this machine, again and again, and measure how long clients wait
+    /// Repeatedly stop the leader of three local brokers and measure the client-visible pause
     Failover(failover::Failover),
-    /// What this machine allows without a broker: bare writes and syncs, a bare TCP stream
+    /// Measure this machine's baselines without a broker: raw writes and syncs, and a raw TCP stream
     Limits(limits::Limits),
-    /// The system calls and allocations that a request costs the broker, counted by perf; needs root
+    /// Count the broker's system calls and allocations per request with perf; requires root
     Counts(counts::Counts),
-    /// The whole table of budgets, each against what this machine allows, with brokers of its own
+    /// Run all benchmarks on temporary brokers and compare them with their budgets and this machine's baselines
     All(table::All),
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn run(command: BenchCommand, global: &Global) -> Result<(), Failure>
     };
     match done {
         Ok(()) if stop::is_wanted() => Err(Failure::Incomplete {
-            what: "interrupted: the figures are of what was done by then".into(),
+            what: "interrupted: the figures cover only the completed work".into(),
             unknown: false,
         }),
         done => done,

@@ -17,52 +17,53 @@ const RECORD_OVERHEAD_BYTES: u64 = 32;
 /// The load.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Load {
-    /// A topic that is there already; by default one of its own, deleted at the end
+    /// Existing topic to use; by default a temporary topic is created and deleted at the end
     #[arg(long, value_name = "T")]
     pub(super) topic: Option<String>,
-    /// Bytes of a record's value
+    /// Size of a record's value, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=16 << 20))]
     pub(super) size: u32,
     /// Stop after this many records
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) records: Option<u64>,
-    /// Stop after this long; 10 unless records are given
+    /// Stop after this many seconds; defaults to 10 unless --records is given
     #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) seconds: Option<u64>,
-    /// Unanswered requests of each producer; an idempotent one sends at most 5 per partition of them
+    /// In-flight requests per producer; an idempotent producer sends at most 5 per partition
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) in_flight: u32,
-    /// Records of a request
+    /// Records per request
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) batch_records: u32,
-    /// Producers, each with a connection and a thread
+    /// Number of producers, each with its own connection and thread
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     pub(super) producers: u32,
-    /// Partitions of the topic that is made
+    /// Partitions of the temporary topic
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) partitions: u32,
-    /// Replicas of the topic that is made; with --own, more than one starts three brokers
+    /// Replicas of the temporary topic; with --own, more than one starts three brokers
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=7))]
     pub(super) replicas: u32,
-    /// When a record counts as acknowledged
+    /// Acknowledgement level
     #[arg(long, value_enum, default_value_t)]
     pub(super) ack: AckArg,
-    /// Number the batches, so that none is appended twice or, sent again, behind later ones; off with --ack leader and none
+    /// Use an idempotent producer, so that retries neither duplicate nor reorder batches; off with --ack leader and
+    /// none
     #[arg(long, value_enum)]
     pub(super) idempotent: Option<Switch>,
-    /// The fsync setting of the topic that is made: always or interval:MS
+    /// The fsync setting of the temporary topic: always or interval:MS
     #[arg(long, value_name = "F", default_value = "always")]
     pub(super) fsync: String,
-    /// Publish this long before measuring
+    /// Warm-up time before measuring
     #[arg(long, value_name = "S", default_value_t = 1)]
     pub(super) warmup: u64,
-    /// Records per second of all producers together; by default as many as go
+    /// Total records per second across all producers; unlimited by default
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) rate: Option<u64>,
     /// More settings of the topic that is made.
     #[arg(skip)]
     pub(super) settings: &'static [(&'static str, &'static str)],
-    /// Start a broker for this alone, with its data in the directory for temporary files
+    /// Start a dedicated broker, with its data in the temporary directory
     #[arg(long)]
     pub(super) own: bool,
 }
@@ -101,14 +102,14 @@ impl Load {
     /// Whether the options fit together.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if self.idempotent == Some(Switch::On) && self.ack != AckArg::Quorum {
-            let what = "--idempotent on needs --ack quorum; leave one of them out";
+            let what = "--idempotent on requires --ack quorum; omit one of them";
             return Err(Failure::Usage(what.into()));
         }
         let batch = (u64::from(self.size) + RECORD_OVERHEAD_BYTES) * u64::from(self.batch_records);
         let limit = u64::from(lockgate_wire::frame::DEFAULT_MAX_FRAME_BYTES) - 64 * 1024;
         if batch > limit {
             let what = format!(
-                "{} records of {} bytes are more than a batch of {limit} bytes; lower --size or --batch-records",
+                "{} records of {} bytes exceed the batch limit of {limit} bytes; lower --size or --batch-records",
                 self.batch_records, self.size
             );
             return Err(Failure::Usage(what));

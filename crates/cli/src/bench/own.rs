@@ -38,7 +38,7 @@ impl OwnServer {
     /// Kills the broker and starts it again on the same data, with the same settings. Gives how long that start took until
     /// it was ready; what `between` does while no broker runs is not counted.
     pub(super) fn restart(&mut self, between: impl FnOnce(&Path) -> Result<(), Failure>) -> Result<Duration, Failure> {
-        let failed = || Failure::io("the benchmark's broker cannot be started again");
+        let failed = || Failure::io("the benchmark's broker cannot be restarted");
         self.kill().map_err(failed())?;
         between(&self.directory)?;
         let log = fs::File::create(self.directory.join("log")).map_err(failed())?;
@@ -56,7 +56,7 @@ impl OwnServer {
     fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let mut line = String::new();
         if let Some(out) = self.child.stdout.take() {
-            let failed = Failure::io("the benchmark's broker said nothing");
+            let failed = Failure::io("the benchmark's broker printed nothing");
             BufReader::new(out).read_line(&mut line).map_err(failed)?;
         }
         let Some((client, admin)) = addresses(&line) else {

@@ -68,7 +68,7 @@ impl Report {
         if let Some((name, latency)) = &self.beside {
             lines.push(format!("{}: {}", name.replace('_', " "), latency_text(latency)));
         }
-        lines.push(format!("the generator took {:.2} µs of processor time per record", self.generator_us()));
+        lines.push(format!("the generator used {:.2} µs of CPU time per record", self.generator_us()));
         if let Some(error) = &self.recorder.first_error {
             lines.push(format!("{}, the first: {error}", output::count(self.recorder.errors, "error")));
         }

@@ -30,7 +30,7 @@ pub(super) fn listen() -> Result<(), Failure> {
     };
     // It ends with the process.
     let thread = std::thread::Builder::new().name("signals".into()).spawn(waiting);
-    thread.map(drop).map_err(Failure::io("a thread for signals cannot be started"))
+    thread.map(drop).map_err(Failure::io("cannot start the signal thread"))
 }
 
 /// Whether a signal came.

@@ -84,5 +84,5 @@ impl Target {
 
 /// One thread for everything: what generates load must not wake other threads to do it.
 pub(super) fn runtime() -> Result<Runtime, Failure> {
-    Builder::new_current_thread().enable_all().build().map_err(Failure::io("the runtime cannot be set up"))
+    Builder::new_current_thread().enable_all().build().map_err(Failure::io("cannot start the async runtime"))
 }

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Make a new cluster's secret; every node of the cluster gets a copy
+    /// Generate the secret for a new cluster; copy it to every node
     Secret(secret::Secret),
 }
 

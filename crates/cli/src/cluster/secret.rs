@@ -16,16 +16,16 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Secret {
-    /// Write it to a new file that only its owner can read, instead of printing it
+    /// Write the secret to a new file readable only by its owner, instead of printing it
     #[arg(long, value_name = "F")]
     file: Option<PathBuf>,
-    /// Make another secret for this cluster, whose own is lost or known to others; `identity` in a data directory has the id
+    /// Generate a replacement for this cluster's lost or leaked secret; the id is in `identity` in a data directory
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     cluster: Option<Uid>,
 }
 
 fn parse_cluster(text: &str) -> Result<Uid, String> {
-    Uid::parse(text).ok_or_else(|| "a cluster's id has 32 hexadecimal digits".into())
+    Uid::parse(text).ok_or_else(|| "a cluster id has 32 hexadecimal digits".into())
 }
 
 pub(crate) fn run(args: &Secret, global: &Global) -> Result<(), Failure> {
@@ -40,10 +40,10 @@ pub(crate) fn run(args: &Secret, global: &Global) -> Result<(), Failure> {
     output::confirm(
         global,
         || match args.cluster {
-            None => format!("{name} has the secret of the new cluster {cluster}: every node gets a copy"),
+            None => format!("wrote the secret of the new cluster {cluster} to {name}; copy it to every node"),
             Some(_) => format!(
-                "{name} has another secret for the cluster {cluster}: every node gets a copy, and all have to be \
-                 stopped before one starts with it"
+                "wrote a replacement secret for cluster {cluster} to {name}; copy it to every node, and stop all \
+                 nodes before starting any with it"
             ),
         },
         || json!({ "cluster": cluster, "file": name }),
@@ -56,7 +56,8 @@ fn write(file: &Path, secret: &str) -> io::Result<()> {
     let mut opened = opened.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => io::Error::new(
             io::ErrorKind::AlreadyExists,
-            "it exists, and nodes that began with what it holds cannot start without it; name another file for a new cluster",
+            "the file exists, and nodes that use its secret cannot start without it; choose another file for a new \
+             cluster",
         ),
         _ => error,
     })?;

@@ -9,5 +9,5 @@ use crate::output;
 
 pub(crate) fn run(file: &FileArgs, global: &Global) -> Result<(), Failure> {
     file.load()?;
-    output::confirm(global, || "the configuration is right".into(), || json!({ "ok": true }))
+    output::confirm(global, || "the configuration is valid".into(), || json!({ "ok": true }))
 }

@@ -15,12 +15,12 @@ fn row(setting: &Setting) -> String {
     let preset = match setting.preset {
         Preset::Text("") => "none".into(),
         Preset::Text(text) => format!("`{text}`"),
-        Preset::Cores => "one for each processor named below, else the number of cores, at least 2".into(),
+        Preset::Cores => "one per CPU in shards.cpu_allocation, otherwise the number of cores, at least 2".into(),
         Preset::QuarterOfMemory => "a quarter of the memory".into(),
     };
     let applies = match setting.applies {
         Applies::Restart => "restart",
-        Applies::Runtime => "at once",
+        Applies::Runtime => "immediately",
     };
     let flag = setting.flag.map(|flag| format!("`{flag}`")).unwrap_or_default();
     let allowed = setting.kind.allowed();

@@ -12,9 +12,9 @@ use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Tell everything that is wrong with the configuration, and whether anything is
+    /// Validate the configuration and report every error
     Check(FileArgs),
-    /// Print every setting with its value and where that comes from
+    /// Print every setting with its value and source
     Show(FileArgs),
     /// Print the documentation of all settings, in Markdown
     Docs,
@@ -22,7 +22,7 @@ pub(crate) enum ConfigCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArgs {
-    /// The configuration file; without it ./lockgate.toml, if there is one
+    /// Configuration file; defaults to ./lockgate.toml if it exists
     #[arg(long, value_name = "F")]
     config: Option<String>,
 }

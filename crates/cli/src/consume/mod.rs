@@ -23,24 +23,25 @@ const OUT_BUFFER_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Args)]
 pub(crate) struct Consume {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Where to begin: earliest, latest, offset:N, time:T, last:N, or cursor:NAME, which is also committed after printing
+    /// Start position: earliest, latest, offset:N, time:T, last:N, or cursor:NAME, which also commits the cursor after
+    /// printing
     #[arg(long, value_name = "POSITION", default_value = "earliest")]
     from: Position,
-    /// One partition; by default all of them
+    /// Only this partition; defaults to all
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
-    /// Only records whose header of this name fits the pattern, in which * is any text and ? any byte; may be given for several
+    /// Only records whose named header matches the pattern (* matches any text, ? any byte); repeatable
     #[arg(long, value_name = "HEADER=PATTERN", value_parser = parse_pair)]
     filter: Vec<(String, String)>,
-    /// Wait for more at the end, until interrupted
+    /// Keep waiting for new records until interrupted
     #[arg(long)]
     follow: bool,
     /// Stop after this many records
     #[arg(long, value_name = "N")]
     max: Option<u64>,
-    /// text: a value a line; json: an object a line; raw: values alone. With --json it is json and nothing else
+    /// text: one value per line; json: one object per line; raw: values without separators. --json requires json
     #[arg(long, value_enum)]
     format: Option<Format>,
 }
@@ -85,7 +86,7 @@ pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> 
     match interrupted {
         // A script that goes on must not take this for everything.
         Some(signal) if !args.follow => Err(Failure::Incomplete {
-            what: format!("interrupted by {signal}: there may be more than what was printed"),
+            what: format!("interrupted by {signal}: more records may remain"),
             unknown: false,
         }),
         _ => Ok(()),
@@ -97,8 +98,8 @@ impl Consume {
     fn tell_way_on(&self, global: &Global, error: &ClientError) {
         if let (Position::Cursor(name), ClientError::OffsetOutOfRange { partition, .. }) = (&self.from, error) {
             let text = format!(
-                "the records at cursor {name} are not kept any more; to go on with the first that is there: \
-                 lockgate cursor set {} {name} --partition {partition} --to earliest",
+                "the records at cursor {name} are no longer retained; to continue from the earliest record: lockgate \
+                 cursor set {} {name} --partition {partition} --to earliest",
                 self.topic
             );
             output::note(global, text);
@@ -108,7 +109,7 @@ impl Consume {
     fn filter(&self) -> Result<BTreeMap<String, String>, Failure> {
         let filter: BTreeMap<String, String> = self.filter.iter().cloned().collect();
         if filter.len() < self.filter.len() {
-            return Err(Failure::Usage("--filter names a header twice; it takes one pattern for each".into()));
+            return Err(Failure::Usage("--filter names a header twice; only one pattern per header is allowed".into()));
         }
         Ok(filter)
     }
@@ -116,9 +117,7 @@ impl Consume {
     fn format(&self, global: &Global) -> Result<Format, Failure> {
         match (self.format, global.json) {
             (None | Some(Format::Json), true) => Ok(Format::Json),
-            (Some(_), true) => Err(Failure::Usage(
-                "--json prints JSON, and --format asks for something else; leave one of them out".into(),
-            )),
+            (Some(_), true) => Err(Failure::Usage("--json conflicts with this --format; omit one of them".into())),
             (format, false) => Ok(format.unwrap_or_default()),
         }
     }
@@ -168,7 +167,7 @@ impl<'a> Printing<'a> {
             Ok(Some(Err(error))) => {
                 let partition =
                     reader.failed_partition().map_or_else(|| "a partition".into(), |p| format!("partition {p}"));
-                output::note(self.global, format_args!("{partition} is read no further: {error}"));
+                output::note(self.global, format_args!("stopped reading {partition}: {error}"));
                 self.failed.get_or_insert(error);
             }
         }
@@ -190,10 +189,10 @@ impl<'a> Printing<'a> {
                 }
             }
             Item::PartitionLost { partition, error } => {
-                output::note(self.global, format_args!("partition {partition} is lost for now: {error}"));
+                output::note(self.global, format_args!("partition {partition} is temporarily unavailable: {error}"));
             }
             Item::PartitionRecovered { partition } => {
-                output::note(self.global, format_args!("partition {partition} is back"));
+                output::note(self.global, format_args!("partition {partition} is available again"));
             }
             Item::EndOfPartition { .. } => {}
         }

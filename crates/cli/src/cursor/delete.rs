@@ -22,6 +22,6 @@ pub(crate) async fn run(args: &CursorArgs, client: &Client, global: &Global) -> 
         return Err(Failure::Incomplete { what, unknown: false });
     }
     let partitions = output::count(deleted.len() as u64, "partition");
-    let text = || format!("cursor {} is deleted in {partitions} of {}", args.name, args.topic);
+    let text = || format!("deleted cursor {} in {partitions} of {}", args.name, args.topic);
     output::confirm(global, text, || json!({ "cursor": args.name, "deleted": deleted }))
 }

@@ -10,9 +10,9 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// One partition; by default all of them
+    /// Only this partition; defaults to all
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
 }

@@ -17,22 +17,22 @@ use crate::failure::Failure;
 pub(crate) enum CursorCommand {
     /// List a topic's cursors
     List(list::List),
-    /// Show where a cursor is
+    /// Show a cursor's position
     Get(CursorArgs),
     /// Move a cursor
     Set(set::Set),
-    /// Remove a cursor
+    /// Delete a cursor
     Delete(CursorArgs),
 }
 
 /// A cursor, in all partitions or in one.
 #[derive(Debug, Args)]
 pub(crate) struct CursorArgs {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// The cursor's name
+    /// Cursor name
     name: String,
-    /// One partition; by default all of them
+    /// Only this partition; defaults to all
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
 }

@@ -14,10 +14,10 @@ use crate::position::{Position, means_one_partition};
 pub(crate) struct Set {
     #[command(flatten)]
     cursor: CursorArgs,
-    /// Where to: earliest, latest, offset:N, time:T, last:N or cursor:NAME
+    /// New position: earliest, latest, offset:N, time:T, last:N or cursor:NAME
     #[arg(long, value_name = "POSITION")]
     to: Position,
-    /// Move it backwards, too
+    /// Allow moving the cursor backwards
     #[arg(long)]
     force: bool,
 }

@@ -10,14 +10,14 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    /// The node's number
+    /// Node id
     node: u32,
 }
 
 pub(crate) async fn run(args: &Describe, admin: &Admin, global: &Global) -> Result<(), Failure> {
     let listed = admin.nodes().await?;
     let Some(node) = listed.nodes.iter().find(|node| node.node_id == args.node) else {
-        return Err(Failure::Usage(format!("there is no node {}; see lockgate node list", args.node)));
+        return Err(Failure::Usage(format!("node {} does not exist; see lockgate node list", args.node)));
     };
     let replicas = admin.replicas_of(args.node).await?;
     let answers = listed.answered_by == node.node_id;

@@ -13,11 +13,11 @@ use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// List the nodes: how clients reach them, what they lead, and whether the one that answers reaches them
+    /// List the nodes with their client addresses, leaderships and reachability from the responding node
     List,
-    /// Show one node, and the partitions that it has
+    /// Show a node and its partitions
     Describe(describe::Describe),
-    /// Say that what a node had is gone for good, so that it may come with an empty data directory
+    /// Declare a node's data permanently lost, so that it can rejoin with an empty data directory
     Replace(replace::Replace),
 }
 

@@ -10,13 +10,17 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Replace {
-    /// The node's number
+    /// Node id
     node: u32,
 }
 
 pub(crate) async fn run(args: &Replace, admin: &Admin, global: &Global) -> Result<(), Failure> {
     let node = args.node;
     admin.replace_node(node).await?;
-    let text = || format!("node {node} may come with an empty data directory; the others give it what it had");
+    let text = || {
+        format!(
+            "node {node} can rejoin with an empty data directory; its replicas will be rebuilt from the other nodes"
+        )
+    };
     output::confirm(global, text, || json!({ "node": node }))
 }

@@ -19,7 +19,7 @@ pub(super) fn list_text(listed: &ListNodesOk) -> String {
             state(node, listed.answered_by == node.node_id),
         ]
     });
-    output::table(["NODE", "CLIENTS", "START", "VERSION", "LEADS", "HOLDS", "STATE"], rows)
+    output::table(["NODE", "CLIENTS", "INCARNATION", "VERSION", "LEADS", "HOLDS", "STATE"], rows)
 }
 
 pub(super) fn list_json(listed: &ListNodesOk) -> Value {
@@ -27,9 +27,9 @@ pub(super) fn list_json(listed: &ListNodesOk) -> Value {
 }
 
 pub(super) fn describe_text(node: &NodeSummary, answers: bool, replicas: &[ReplicaSummary]) -> String {
-    let peers = if node.peer_address.is_empty() { "none, it stands alone" } else { &node.peer_address };
+    let peers = if node.peer_address.is_empty() { "none (standalone)" } else { &node.peer_address };
     let mut text = format!(
-        "node {}: {}\nclients: {}\nother nodes: {peers}\nzone: {}\nstart {}, version {}\nleads {} of the {} that it has",
+        "node {}: {}\nclients: {}\nother nodes: {peers}\nzone: {}\nincarnation {}, version {}\nleads {} of its {}",
         node.node_id,
         state(node, answers),
         clients(node, answers),
@@ -41,14 +41,14 @@ pub(super) fn describe_text(node: &NodeSummary, answers: bool, replicas: &[Repli
     );
     let unseen = (node.holds as usize).saturating_sub(replicas.len());
     if unseen > 0 {
-        text += &format!("; {unseen} of topics that you may not see");
+        text += &format!("; {unseen} in topics that you have no permission to see");
     }
     if replicas.is_empty() {
         return text;
     }
     let rows = replicas.iter().map(|replica| {
         let leader = match replica.leader_node {
-            0 => "none known".into(),
+            0 => "unknown".into(),
             leader if leader == node.node_id => "this node".into(),
             leader => format!("node {leader}"),
         };
@@ -97,7 +97,7 @@ fn clients(node: &NodeSummary, answers: bool) -> String {
         if name == DEFAULT_LISTENER { endpoints } else { format!("{name}={endpoints}") }
     };
     if node.listeners.is_empty() {
-        return if answers { "where you connected" } else { "not known" }.into();
+        return if answers { "the address you connected to" } else { "unknown" }.into();
     }
     node.listeners.iter().map(listener).collect::<Vec<_>>().join(" ")
 }
@@ -107,16 +107,16 @@ fn start(node: &NodeSummary) -> String {
 }
 
 fn version(node: &NodeSummary) -> &str {
-    if node.version.is_empty() { "not known" } else { &node.version }
+    if node.version.is_empty() { "unknown" } else { &node.version }
 }
 
 fn state(node: &NodeSummary, answers: bool) -> String {
     let state = match (answers, node.is_reached) {
-        (true, _) => "answers".into(),
-        (false, true) => "reached".into(),
-        (false, false) => format!("not reached for {}: {}", duration(node.unreached_ms), node.unreached_why),
+        (true, _) => "responding".into(),
+        (false, true) => "reachable".into(),
+        (false, false) => format!("unreachable for {}: {}", duration(node.unreached_ms), node.unreached_why),
     };
-    if node.leads_catalog { format!("{state}, leads the catalog") } else { state }
+    if node.leads_catalog { format!("{state}, catalog leader") } else { state }
 }
 
 /// A time as people say it, in one unit.
@@ -146,7 +146,7 @@ mod tests {
         let node = NodeSummary { node_id: 2, unreached_ms: 5_000, unreached_why: why(), ..NodeSummary::default() };
         let listed = ListNodesOk { answered_by: 1, nodes: vec![node] };
         let text = list_text(&listed);
-        let row = "2     not known  none   not known  0      0      not reached for 5 s: n2:7401: refused";
+        let row = "2     unknown  none         unknown  0      0      unreachable for 5 s: n2:7401: refused";
         assert_eq!(text.lines().nth(1), Some(row));
         let json = list_json(&listed);
         assert_eq!((&json[0]["version"], &json[0]["unreached"]["why"]), (&Value::Null, &json!(why())));
@@ -157,7 +157,10 @@ mod tests {
         let node = NodeSummary { node_id: 1, is_reached: true, leads: 2, holds: 3, ..NodeSummary::default() };
         let replica = ReplicaSummary { topic: "default/default/orders".into(), leader_node: 1, ..Default::default() };
         let text = describe_text(&node, true, &[replica]);
-        assert!(text.contains("leads 2 of the 3 partitions that it has; 2 of topics that you may not see\n"), "{text}");
+        assert!(
+            text.contains("leads 2 of its 3 partitions; 2 in topics that you have no permission to see\n"),
+            "{text}"
+        );
         assert!(text.ends_with("orders  0          this node"), "{text}");
     }
 }

@@ -37,38 +37,38 @@ const BUFFER_BYTES: usize = 8 * 1024 * 1024;
 
 #[derive(Debug, Args)]
 pub(crate) struct Produce {
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Where the lines are; without it, standard input
+    /// Input file; defaults to standard input
     #[arg(long, value_name = "F")]
     file: Option<PathBuf>,
-    /// text: a line is a value; json: a line is an object with key, value, headers, timestamp and partition, as consume
-    /// prints them, and nothing else; raw: a line with its end is a value
+    /// text: each line is a value; json: each line is an object with only key, value, headers, timestamp and partition,
+    /// as consume prints them; raw: each line, including its line ending, is a value
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// The key of every record
+    /// Key for every record
     #[arg(long, value_name = "K", conflicts_with = "key_separator")]
     key: Option<String>,
-    /// What is before the first C of a line is its key
+    /// Use the text before the first C on each line as its key
     #[arg(long, value_name = "C")]
     key_separator: Option<char>,
-    /// A header of every record; may be given more than once
+    /// Header for every record; repeatable
     #[arg(long = "header", value_name = "K=V", value_parser = parse_pair)]
     headers: Vec<(String, String)>,
-    /// When a record counts as acknowledged
+    /// Acknowledgement level
     #[arg(long, value_enum, default_value_t)]
     ack: AckArg,
-    /// A batch of records does not grow above this
+    /// Maximum batch size, in bytes
     #[arg(long, value_name = "B", default_value_t = 64 * 1024)]
     batch_bytes: usize,
-    /// Most batches of a partition that wait for their answer: 1 to 5, with --ack leader or none 1 to 1000
+    /// Maximum in-flight batches per partition: 1 to 5, or 1 to 1000 with --ack leader or none
     #[arg(long, value_name = "N", default_value_t = MAX_IDEMPOTENT_IN_FLIGHT)]
     in_flight: usize,
-    /// How long a record may wait for its acknowledgement, in seconds. The broker has to be there at the start; once
-    /// connected, it is tried again and again for this long
+    /// Seconds that a record may wait for its acknowledgement. The first connection must succeed; after that, the
+    /// client retries for this long
     #[arg(long, value_name = "S", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=24 * 60 * 60))]
     timeout: u64,
-    /// Write a line `LINE PARTITION OFFSET` to this file for every acknowledged input line, as soon as it is known
+    /// Write `LINE PARTITION OFFSET` to this file for each input line as soon as it is acknowledged
     #[arg(long, value_name = "F")]
     acks: Option<PathBuf>,
 }
@@ -91,14 +91,15 @@ enum End {
 pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> {
     let maker = Maker::new(args.format, args.key.as_deref(), args.key_separator, &args.headers);
     let acks = args.acks.as_deref().map(|path| {
-        let what = format!("the file {} for acknowledgements cannot be made", path.display());
+        let what = format!("cannot create the acknowledgements file {}", path.display());
         File::create(path).map(BufWriter::new).map_err(Failure::io(what))
     });
     let input = open(args, global)?;
     let client = connect(global).await?;
     let producer = client.producer(&args.topic, args.config()).await?;
     let limit = producer.topic().max_batch_bytes as usize;
-    let mut lines = lines::start(input, limit, args.format == Format::Raw).map_err(Failure::io("a thread"))?;
+    let mut lines =
+        lines::start(input, limit, args.format == Format::Raw).map_err(Failure::io("starting the input thread"))?;
     let mut interrupt = Interrupt::listen()?;
 
     let started = Instant::now();
@@ -107,7 +108,7 @@ pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> 
     if !matches!(end, End::Input) && !ledger.is_empty() {
         output::note(
             global,
-            format_args!("stopping: waiting for the answers to {}", output::count(ledger.len() as u64, "line")),
+            format_args!("stopping: waiting for the acknowledgement of {}", output::count(ledger.len() as u64, "line")),
         );
     }
     settle_all(&client, &mut ledger, &mut interrupt).await;
@@ -134,7 +135,7 @@ impl Produce {
 fn open(args: &Produce, global: &Global) -> Result<Box<dyn io::Read + Send>, Failure> {
     let Some(path) = &args.file else {
         if io::stdin().is_terminal() {
-            output::note(global, "each line is a record; Ctrl-D ends");
+            output::note(global, "each line is a record; press Ctrl-D to finish");
         }
         return Ok(Box::new(io::stdin()));
     };

@@ -49,7 +49,7 @@ impl Maker {
             Some(separator) => {
                 let separator = separator.as_bytes();
                 let at = line.windows(separator.len()).position(|bytes| bytes == separator);
-                let at = at.ok_or("it has no key: the separator is not in it")?;
+                let at = at.ok_or("it has no key: the separator is missing")?;
                 (Some(line.slice(..at)), line.slice(at + separator.len()..))
             }
         };
@@ -78,7 +78,7 @@ impl Maker {
         }
         let partition = number_of(&object, "partition")?;
         let partition = partition.map(u32::try_from).transpose();
-        let partition = partition.map_err(|_| "its partition is not a number from 0 on".to_owned())?;
+        let partition = partition.map_err(|_| "its partition is not a non-negative integer".to_owned())?;
         Ok((partition, Record { key, value: bytes_of(&object, "value")?, headers, timestamp_ms }))
     }
 }
@@ -94,7 +94,7 @@ fn header_of(header: &Value) -> Result<RecordHeader, String> {
 fn only_known(object: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
     match object.keys().find(|name| !known.contains(&name.as_str())) {
         None => Ok(()),
-        Some(name) => Err(format!("a field `{name}`, the fields are {}", known.join(", "))),
+        Some(name) => Err(format!("an unknown field `{name}`; allowed: {}", known.join(", "))),
     }
 }
 
@@ -107,7 +107,7 @@ fn bytes_of(object: &Map<String, Value>, name: &str) -> Result<Option<Bytes>, St
             Some(bytes) => Ok(Some(bytes.into())),
             None => Err(format!("its {encoded} is not Base64")),
         },
-        (_, Some(_)) => Err(format!("it has more than one of {name} and {encoded}, or no text in {encoded}")),
+        (_, Some(_)) => Err(format!("it has both {name} and {encoded}, or {encoded} is not a string")),
         (Some(Value::String(text)), None) => Ok(Some(Bytes::copy_from_slice(text.as_bytes()))),
         (Some(other), None) => Ok(Some(other.to_string().into())),
     }
@@ -116,7 +116,7 @@ fn bytes_of(object: &Map<String, Value>, name: &str) -> Result<Option<Bytes>, St
 fn number_of(object: &Map<String, Value>, name: &str) -> Result<Option<i64>, String> {
     match object.get(name) {
         None | Some(Value::Null) => Ok(None),
-        Some(value) => value.as_i64().map(Some).ok_or_else(|| format!("its {name} is not a whole number")),
+        Some(value) => value.as_i64().map(Some).ok_or_else(|| format!("its {name} is not an integer")),
     }
 }
 
@@ -163,7 +163,7 @@ mod tests {
             ("[1]", "JSON object"),
             ("{", "JSON object"),
             (r#"{"value_base64":"?"}"#, "Base64"),
-            (r#"{"value":"a","value_base64":"AAE="}"#, "more than one"),
+            (r#"{"value":"a","value_base64":"AAE="}"#, "it has both"),
             (r#"{"headers":{"a":"b"}}"#, "headers"),
             (r#"{"headers":[{"value":"b"}]}"#, "name"),
             (r#"{"partition":-1}"#, "partition"),
@@ -171,7 +171,7 @@ mod tests {
             (r#"{"timestamp":-5}"#, "-5"),
             (r#"{"timestamp":9223372036854775807}"#, "from -1 to 9223372036854775806"),
             (r#"{"valu":"x"}"#, "`valu`"),
-            (r#"{"headers":[{"name":"h","val":"b"}]}"#, "a header has a field `val`"),
+            (r#"{"headers":[{"name":"h","val":"b"}]}"#, "a header has an unknown field `val`"),
         ];
         for (line, names) in cases {
             let problem = maker(Format::Json, None, None).record(Bytes::from(line)).unwrap_err();

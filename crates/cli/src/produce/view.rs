@@ -24,7 +24,7 @@ impl Report<'_> {
     pub(super) fn text(&self) -> String {
         let ledger = self.ledger;
         let count = ledger.acknowledged.count();
-        let done = if self.ack == AckArg::None { "sent, without asking for answers" } else { "acknowledged" };
+        let done = if self.ack == AckArg::None { "sent without acknowledgement" } else { "acknowledged" };
         let per_second = self.per_second(count);
         let mut text = format!(
             "{} {done}, in {:.2} s: {per_second:.0} records/s, {}/s",
@@ -81,7 +81,7 @@ impl Report<'_> {
         let ledger = self.ledger;
         let what = match (self.end, &ledger.first_error, &ledger.acks_error) {
             (_, Some((line, error)), _) => format!("line {line} was not acknowledged: {error}"),
-            (_, None, Some(error)) => format!("the file for acknowledgements cannot be written: {error}"),
+            (_, None, Some(error)) => format!("cannot write the acknowledgements file: {error}"),
             (End::Input | End::NotAcknowledged, None, None) => return None,
             (End::Interrupted(signal), None, None) => {
                 format!("interrupted by {signal}: the rest of the input was not sent")
@@ -100,7 +100,7 @@ impl Report<'_> {
 fn unreadable(error: &ReadError) -> String {
     match error {
         ReadError::LineTooLong { line, limit } => format!(
-            "line {line} was not sent: it is longer than the topic's max_batch_bytes, {limit}; cut it, or raise the setting"
+            "line {line} was not sent: it exceeds the topic's max_batch_bytes, {limit}; split it, or raise the setting"
         ),
         ReadError::Io { line, error } => format!("the input cannot be read after line {line}: {error}"),
     }

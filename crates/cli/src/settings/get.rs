@@ -10,14 +10,14 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// The setting
+    /// Setting name
     name: String,
 }
 
 pub(crate) async fn run(args: &Get, admin: &Admin, global: &Global) -> Result<(), Failure> {
     let listed = admin.settings().await?;
     let Some(setting) = listed.settings.iter().find(|setting| setting.name == args.name) else {
-        let message = format!("{} is no setting that may change at run time; see lockgate settings list", args.name);
+        let message = format!("{} is not a runtime setting; see lockgate settings list", args.name);
         return Err(Failure::Usage(message));
     };
     output::print(global, || setting.value.clone(), || view::setting_json(setting))

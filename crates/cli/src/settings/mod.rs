@@ -13,11 +13,11 @@ use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SettingsCommand {
-    /// Show all settings that may change at run time, with where their values come from
+    /// List all runtime settings with their values and sources
     List,
     /// Print one setting's value
     Get(get::Get),
-    /// Change settings on all brokers, at once
+    /// Change settings on all brokers, effective immediately
     Set(set::Set),
 }
 

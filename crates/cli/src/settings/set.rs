@@ -10,15 +10,15 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Set {
-    /// New values; without a value (`K=`) each broker's own configuration holds again
+    /// New values; an empty value (`K=`) reverts to each broker's own configuration
     #[arg(value_name = "K=V", value_parser = parse_pair, required = true)]
     settings: Vec<(String, String)>,
-    /// Only if the settings still have this version, as `settings list` shows it
+    /// Apply only if the settings still have this version, as shown by `settings list`
     #[arg(long, value_name = "N")]
     if_version: Option<u64>,
 }
 
 pub(crate) async fn run(args: Set, admin: &Admin, global: &Global) -> Result<(), Failure> {
     let version = admin.change_settings(args.settings.into_iter().collect(), args.if_version).await?;
-    output::confirm(global, || format!("the settings have version {version} now"), || json!({ "version": version }))
+    output::confirm(global, || format!("updated the settings to version {version}"), || json!({ "version": version }))
 }

@@ -14,7 +14,7 @@ use crate::output;
 pub(crate) struct Inspect {
     #[command(flatten)]
     source: Source,
-    /// A file, for everything in it, or a directory, for its files in short; within the data directory
+    /// Path within the data directory: a file to show in full, or a directory to summarise
     #[arg(value_name = "PATH", default_value = "")]
     path: String,
 }

@@ -17,22 +17,22 @@ use crate::failure::Failure;
 pub(crate) enum StorageCommand {
     /// Show the structure of journals, segments and checkpoints
     Inspect(inspect::Inspect),
-    /// Read everything, and tell what a start would decide
+    /// Read all data and report what startup recovery would do
     Verify(verify::Verify),
-    /// Give up what a damaged journal has lost, so that its partitions serve what is left
+    /// Discard the lost parts of a damaged journal, so that its partitions serve the remaining data
     Repair(repair::Repair),
 }
 
 /// Which data directory, and how.
 #[derive(Debug, Args)]
 pub(crate) struct Source {
-    /// The server's configuration file; without it ./lockgate.toml, if there is one
+    /// Server configuration file; defaults to ./lockgate.toml if it exists
     #[arg(long, value_name = "F")]
     config: Option<String>,
-    /// Where the node keeps everything
+    /// Data directory
     #[arg(long, value_name = "D")]
     data_dir: Option<String>,
-    /// Read it although a server uses it: what is being written may look damaged
+    /// Read even while a server is running; in-progress writes may look damaged
     #[arg(long)]
     force_read: bool,
 }

@@ -24,16 +24,17 @@ const GIVEN_UP: &str = "given-up";
 
 #[derive(Debug, Args)]
 pub(crate) struct Repair {
-    /// The server's configuration file; without it ./lockgate.toml, if there is one
+    /// Server configuration file; defaults to ./lockgate.toml if it exists
     #[arg(long, value_name = "F")]
     config: Option<String>,
-    /// Where the node keeps everything
+    /// Data directory
     #[arg(long, value_name = "D")]
     data_dir: Option<String>,
-    /// Also partitions with more than two replicas, of which a majority is lost or damaged; with a number like 5-0 that one alone
+    /// Also repair partitions with more than two replicas whose majority is lost or damaged; an id such as 5-0 selects
+    /// only that partition
     #[arg(long, value_name = "PARTITION", value_parser = parse_partition)]
     replicated: Option<Option<PartitionId>>,
-    /// Do it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -43,7 +44,7 @@ fn parse_partition(text: &str) -> Result<PartitionId, String> {
     let parsed = text.split_once('-').and_then(|(topic, partition)| {
         Some(PartitionId { topic: TopicId(topic.parse().ok()?), partition: partition.parse().ok()? })
     });
-    parsed.ok_or_else(|| "a partition's number is that of its topic and its own, like 5-0".into())
+    parsed.ok_or_else(|| "a partition id is the topic id and the partition number, such as 5-0".into())
 }
 
 /// What a repair comes to, in the words of a report.
@@ -80,16 +81,20 @@ pub(super) fn run(args: &Repair, global: &Global) -> Result<(), Failure> {
     }
     if proposed.repairable == 0 {
         let end = match proposed.hopeless + proposed.failed {
-            0 => "nothing has to be given up: start the broker",
+            0 => "nothing needs to be discarded: start the broker",
             _ => "nothing can be repaired",
         };
         print(global, &proposed, end)?;
         return hopeless(&proposed);
     }
     if !args.yes {
-        print(global, &proposed, "nothing is changed yet; a copy of the data directory keeps what is given up")?;
+        print(
+            global,
+            &proposed,
+            "nothing has been changed yet; back up the data directory to keep the data to be discarded",
+        )?;
         if !agrees(proposed.repairable)? {
-            return Err(Failure::Usage("nothing was changed: answer `yes`, or give --yes".into()));
+            return Err(Failure::Usage("nothing was changed: answer `yes`, or pass --yes".into()));
         }
     }
     remember(&config.data_dir, &proposed)?;
@@ -97,8 +102,8 @@ pub(super) fn run(args: &Repair, global: &Global) -> Result<(), Failure> {
     let end = match (done.failed, scope) {
         (0, Scope::Alone) => "done: start the broker",
         // Two replicas that forgot the same would outvote the one that has it.
-        (0, _) => "done: start the broker, and repair no other one before these partitions have a leader",
-        _ => "not everything was done: repair again",
+        (0, _) => "done: start the broker, and do not repair another one until these partitions have a leader",
+        _ => "the repair is incomplete: run it again",
     };
     print(global, &done, end)?;
     hopeless(&done)
@@ -113,7 +118,7 @@ fn remember(data_dir: &Path, proposed: &Report) -> Result<(), Failure> {
     let written = opened.and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.sync_all()));
     // The repair will outlast a loss of power, so the file's name has to.
     let written = written.and_then(|()| File::open(data_dir)?.sync_all());
-    let what = format!("nothing was repaired, as noting in {} what is given up", path.display());
+    let what = format!("nothing was repaired: recording the data to be discarded in {}", path.display());
     written.map_err(Failure::io(what))
 }
 
@@ -143,7 +148,7 @@ impl Report {
             let Repaired { of, damage, outcome } = repair;
             let (what, count) = match &outcome {
                 Ok(kept) => (kept.to_string(), &mut self.repairable),
-                Err(why) if is_left_to_others => (format!("left alone: {why}"), &mut self.left_to_others),
+                Err(why) if is_left_to_others => (format!("skipped: {why}"), &mut self.left_to_others),
                 Err(why) => (format!("cannot be repaired: {why}"), &mut self.hopeless),
             };
             *count += 1;
@@ -166,7 +171,7 @@ fn print(global: &Global, report: &Report, end: &str) -> Result<(), Failure> {
     let (lines, end) = match (report.lines.is_empty(), report.damage.is_empty()) {
         (false, _) => (&report.lines, end),
         (true, true) => (&report.lines, "no journal has lost anything: nothing to repair"),
-        (true, false) => (&report.damage, "no partition is refused for that: nothing to repair"),
+        (true, false) => (&report.damage, "no partition is refused because of it: nothing to repair"),
     };
     let text = || lines.iter().map(String::as_str).chain([end]).collect::<Vec<_>>().join("\n");
     output::print(global, text, || json!({ "repairs": report.items, "damage": report.damage, "message": end }))
@@ -176,7 +181,8 @@ fn hopeless(report: &Report) -> Result<(), Failure> {
     let what = match (report.failed, report.hopeless) {
         (0, 0) => return Ok(()),
         (0, partitions) => format!(
-            "{partitions} cannot be repaired: restore a copy, look for a node that has more of it, or delete the topic"
+            "{partitions} cannot be repaired: restore a backup, look for a node with more of the data, or delete the \
+             topic"
         ),
         (shards, _) => format!("nothing was repaired in {shards} of the shards"),
     };
@@ -188,7 +194,7 @@ fn agrees(repairs: usize) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Ok(false);
     }
-    eprint!("Give this up for good, {repairs} in all? Type yes: ");
+    eprint!("Permanently discard this data, {repairs} in total? Type yes: ");
     io::stderr().flush().map_err(Failure::io("asking"))?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(Failure::io("reading the answer"))?;

@@ -62,7 +62,7 @@ impl JournalSummary {
             Item::File(facts) => self.header = Some(facts),
             Item::Void { is_zero: true, .. } | Item::Void { is_reused: true, .. } => {}
             Item::Void { offset, bytes, .. } => {
-                self.faults.push((offset, format!("{bytes} bytes that are no write of this file")));
+                self.faults.push((offset, format!("{bytes} bytes that are not a write of this file")));
             }
             Item::Write(write) => {
                 self.writes += 1;

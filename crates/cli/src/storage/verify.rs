@@ -40,7 +40,7 @@ pub(super) fn run(args: &Verify, global: &Global) -> Result<(), Failure> {
     if refused + reading.damage.len() == 0 {
         return Ok(());
     }
-    let what = format!("damaged: a start would refuse {refused} things, {} files are damaged", reading.damage.len());
+    let what = format!("damaged: startup would refuse {refused} items, {} files are damaged", reading.damage.len());
     Err(Failure::Damaged(what))
 }
 
@@ -83,26 +83,28 @@ fn sealed_damage(
         return Ok(Some(format!("{path} is sealed, and damaged at byte {}: {fault}", end.position)));
     }
     let wrong = end_offset != Some(seal.end_offset);
-    Ok(wrong.then(|| format!("{path} is sealed up to offset {}, and its frames end elsewhere", seal.end_offset)))
+    Ok(wrong.then(|| format!("{path} is sealed up to offset {}, but its frames end elsewhere", seal.end_offset)))
 }
 
 fn text(rehearsal: &Rehearsal, reading: &Reading) -> String {
     let mut lines = Vec::new();
     match &rehearsal.identity {
-        None => lines.push("the directory is empty: a start would make a new node".to_owned()),
+        None => lines.push("the directory is empty: startup would create a new node".to_owned()),
         Some(identity) => lines.push(format!(
-            "node {} of cluster {}, disk {}: start {} would find",
+            "node {} of cluster {}, disk {}: incarnation {} would find",
             identity.node, identity.cluster, identity.disk, identity.incarnation
         )),
     }
     if let Some(wanted) = rehearsal.moves_to {
         let found = rehearsal.shards.len();
-        lines.push(format!("its partitions would move from {found} to {wanted} shards, unless one of them is refused"));
+        lines.push(format!(
+            "its partitions would be resharded from {found} to {wanted} shards, unless one of them is refused"
+        ));
     }
     for outcome in &rehearsal.shards {
         let shard = outcome.shard;
         if let Some(report) = &outcome.report {
-            let stop = if report.ended_cleanly { "an orderly stop" } else { "a crash" };
+            let stop = if report.ended_cleanly { "a graceful shutdown" } else { "a crash" };
             lines.push(format!("shard {shard}: {} records in its journals, after {stop}", report.journal_records));
             let findings = report.findings.iter().chain(&report.damage);
             lines.extend(findings.map(|finding| format!("shard {shard}: {finding}")));

@@ -61,7 +61,7 @@ fn content_text(content: &Content) -> String {
         Content::Start(Some(start)) => {
             format!("the log begins at offset {}, after entry {} of term {}", start.offset, start.index, start.term)
         }
-        Content::Start(None) => "DAMAGED: it does not state a log's start".into(),
+        Content::Start(None) => "DAMAGED: no valid log start".into(),
         Content::Checkpoint(Ok((header, chunks))) => format!(
             "checkpoint of group {}, replica {}: entry {} of term {}, next offset {}; {} chunks",
             header.group,
@@ -72,7 +72,7 @@ fn content_text(content: &Content) -> String {
             chunks.len()
         ),
         Content::Checkpoint(Err(why)) => format!("DAMAGED: {why}"),
-        Content::Other => "not of the journal, segments or checkpoints".into(),
+        Content::Other => "not a journal, segment or checkpoint file".into(),
     }
 }
 
@@ -93,13 +93,13 @@ fn journal_text(journal: &JournalSummary) -> String {
         groups => format!(" of {groups} groups"),
     };
     let mut text = format!(
-        "{} file {} of start {}: {sequences}{groups}{kinds}, {} writes, {} of them marks{}",
+        "{} file {} of incarnation {}: {sequences}{groups}{kinds}, {} writes, {} of them marks{}",
         header.kind,
         header.file_sequence,
         header.epoch,
         journal.writes,
         journal.marks,
-        if journal.ended { ", ended in order" } else { "" }
+        if journal.ended { ", closed cleanly" } else { "" }
     );
     for (offset, fault) in &journal.faults {
         let _ = write!(text, "; FAULT at {offset}: {fault}");
@@ -195,8 +195,8 @@ fn seal_json(seal: &SealFacts) -> Value {
 pub(super) fn item_text(item: &Item) -> String {
     match item {
         Item::File(file) => format!(
-            "{} journal of {}; file {} of start {}, from record {}, made with {} bytes, synced before: {}, oldest file needed: {}\n\
-             {:>12}  {:>9}  {:>5}  {:>21}  {:>10}  content",
+            "{} journal of {}; file {} of incarnation {}, from record {}, created with {} bytes, synced before: {}, \
+             oldest file needed: {}\n{:>12}  {:>9}  {:>5}  {:>21}  {:>10}  content",
             file.kind,
             file.identity,
             file.file_sequence,
@@ -214,8 +214,8 @@ pub(super) fn item_text(item: &Item) -> String {
         Item::Void { offset, bytes, is_zero, is_reused } => {
             let what = match (is_zero, is_reused) {
                 (true, _) => "nothing was written",
-                (false, true) => "no write, perhaps left of an earlier life",
-                (false, false) => "no write of this file",
+                (false, true) => "not a write; possibly left from the file's previous use",
+                (false, false) => "not a write of this file",
             };
             format!("{offset:>12}  {bytes:>9}  {:>5}  {:>21}  {:>10}  {what}", "", "", "")
         }

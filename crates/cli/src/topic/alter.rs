@@ -10,12 +10,12 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Alter {
-    /// The topic
+    /// Topic name
     name: String,
-    /// A setting's new value; without a value (`K=`) it is the default again
+    /// New value of a setting; an empty value (`K=`) restores the default
     #[arg(long = "set", value_name = "K=V", value_parser = parse_pair, required_unless_present = "partitions")]
     settings: Vec<(String, String)>,
-    /// How many partitions it is to have: more than now, up to 1024. Keys get new partitions
+    /// New partition count: more than the current one, up to 1024. Keys may map to different partitions afterwards
     #[arg(long, value_name = "N")]
     partitions: Option<u32>,
 }
@@ -24,11 +24,7 @@ pub(crate) async fn run(args: Alter, admin: &Admin, global: &Global) -> Result<(
     let Alter { name, settings, partitions } = args;
     if !settings.is_empty() {
         let version = admin.alter_topic(&name, settings.into_iter().collect(), None).await?;
-        output::confirm(
-            global,
-            || format!("topic {name} is altered"),
-            || json!({ "topic": name, "version": version }),
-        )?;
+        output::confirm(global, || format!("altered topic {name}"), || json!({ "topic": name, "version": version }))?;
     }
     if let Some(partitions) = partitions {
         let version = admin.add_partitions(&name, partitions).await?;

@@ -13,16 +13,16 @@ use crate::output;
 pub(crate) struct Create {
     /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
     name: String,
-    /// What it is
+    /// Topic kind
     #[arg(long, value_enum, value_name = "K", default_value_t)]
     kind: Kind,
-    /// How many partitions, 1 to 1024; they are the unit of order
+    /// Number of partitions, 1 to 1024; records are ordered within a partition
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     partitions: u32,
-    /// How many replicas, 1 to 7; by default 3, or as many brokers as there are
+    /// Number of replicas, 1 to 7; defaults to 3, or the number of brokers if lower
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
     replicas: Option<u32>,
-    /// A setting; `topic describe` shows all of them
+    /// A topic setting; `topic describe` lists all of them
     #[arg(long = "set", value_name = "K=V", value_parser = parse_pair)]
     settings: Vec<(String, String)>,
 }
@@ -34,7 +34,7 @@ enum Kind {
     Stream,
     /// An ordered log, read by leases
     Queue,
-    /// Keys with values and time to live
+    /// Key-value pairs with a time to live
     Cache,
 }
 
@@ -56,7 +56,7 @@ pub(crate) async fn run(args: Create, admin: &Admin, global: &Global) -> Result<
         .await?;
     let text = || {
         let plural = if partitions == 1 { "" } else { "s" };
-        format!("topic {name} is made, with {partitions} partition{plural}")
+        format!("created topic {name} with {partitions} partition{plural}")
     };
     output::confirm(global, text, || json!({ "topic": name, "topic_id": id.0, "partitions": partitions }))
 }

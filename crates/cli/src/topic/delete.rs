@@ -10,11 +10,11 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// The topic
+    /// Topic name
     name: String,
 }
 
 pub(crate) async fn run(args: &Delete, admin: &Admin, global: &Global) -> Result<(), Failure> {
     admin.delete_topic(&args.name).await?;
-    output::confirm(global, || format!("topic {} is deleted", args.name), || json!({ "topic": args.name }))
+    output::confirm(global, || format!("deleted topic {}", args.name), || json!({ "topic": args.name }))
 }

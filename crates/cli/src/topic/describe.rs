@@ -10,7 +10,7 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    /// The topic
+    /// Topic name
     name: String,
 }
 

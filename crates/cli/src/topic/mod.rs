@@ -16,17 +16,17 @@ use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
-    /// Make a topic
+    /// Create a topic
     Create(create::Create),
     /// List all topics
     List,
-    /// Show a topic's settings, partitions and what its acknowledgements are worth
+    /// Show a topic's settings, partitions and durability guarantee
     Describe(describe::Describe),
     /// Change a topic's settings
     Alter(alter::Alter),
-    /// Delete records of a topic, from its beginning
+    /// Delete records from the beginning of a topic
     Purge(purge::Purge),
-    /// Remove a topic and its data
+    /// Delete a topic and its data
     Delete(delete::Delete),
 }
 

@@ -13,12 +13,12 @@ use crate::position::means_one_partition;
 
 #[derive(Debug, Args)]
 pub(crate) struct Purge {
-    /// The topic
+    /// Topic name
     name: String,
-    /// One partition; by default all of them
+    /// Only this partition; defaults to all
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
-    /// Keep the records from this offset on; by default nothing is kept of what is there now
+    /// Delete the records before this offset; defaults to all current records
     #[arg(long, value_name = "OFFSET")]
     before: Option<u64>,
 }
@@ -35,7 +35,7 @@ pub(crate) async fn run(args: &Purge, client: &Client, global: &Global) -> Resul
     }
     let text = || {
         let rows = begin.iter().map(|(partition, offset)| [partition.to_string(), offset.to_string()]);
-        output::table(["PARTITION", "BEGINS AT"], rows)
+        output::table(["PARTITION", "EARLIEST"], rows)
     };
     let partitions = || begin.iter().map(|(partition, offset)| json!({ "partition": partition, "earliest": offset.0 }));
     output::confirm(global, text, || json!({ "topic": args.name, "partitions": partitions().collect::<Value>() }))

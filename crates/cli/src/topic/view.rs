@@ -9,7 +9,7 @@ use crate::position::time_text;
 
 pub(super) fn list_text(topics: &[TopicSummary]) -> String {
     if topics.is_empty() {
-        return "there are no topics; make one: lockgate topic create NAME".into();
+        return "there are no topics; create one: lockgate topic create NAME".into();
     }
     let rows = topics.iter().map(|topic| {
         let (partitions, replicas) = (topic.partitions.to_string(), topic.replication_factor.to_string());
@@ -54,9 +54,9 @@ pub(super) fn describe_text(topic: &DescribeTopicOk) -> String {
 fn possible_loss(partition: &PartitionDescription) -> Option<String> {
     let loss = partition.last_possible_loss.as_ref()?;
     Some(format!(
-        "\n\nPartition {} may have lost records: of those that were acknowledged before {}, any from offset {} on may be \
-         gone. The machine went down before they were synced, or a repair gave them up. Newer records may have their \
-         offsets.",
+        "\n\nPartition {} may have lost records: those acknowledged before {} may be missing from offset {} on. \
+         Either the machine crashed before they were synced, or a repair discarded them. Their offsets may have been \
+         reused.",
         partition.partition,
         time_text(loss.found_ms),
         loss.from_offset,
@@ -151,7 +151,7 @@ mod tests {
         let topic = DescribeTopicOk { partitions, ..DescribeTopicOk::default() };
         let text = describe_text(&topic);
         let (_, told) = text.split_once("\n\nPartition 1 may have lost records: ").unwrap();
-        assert!(told.contains("acknowledged before 2000-02-29T00:00:00Z, any from offset 120 on"), "{text}");
+        assert!(told.contains("acknowledged before 2000-02-29T00:00:00Z may be missing from offset 120 on"), "{text}");
         assert!(!text.contains("Partition 0"), "{text}");
         let json = describe_json(&topic);
         assert_eq!(json["partitions"][0]["last_possible_loss"], Value::Null);

@@ -78,7 +78,7 @@ fn a_turned_bit_in_a_segment_is_never_served() {
     wait_until("the log says it", || says(&broker.log(), message));
     let output = scratch.lockgate(&broker, &["consume", "t"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    assert_says(&String::from_utf8_lossy(&output.stderr), "partition P is read no further");
+    assert_says(&String::from_utf8_lossy(&output.stderr), "stopped reading partition P");
     assert!(String::from_utf8_lossy(&output.stderr).contains("is damaged at byte"));
     assert_eq!(String::from_utf8_lossy(&output.stdout).lines().count() as u64, offset, "all that is whole, no more");
     // Others go on, and so do publishes and the reading of what is whole.

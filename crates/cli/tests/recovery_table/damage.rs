@@ -124,7 +124,7 @@ fn a_partition_that_lost_something_serves_what_is_left_once_it_was_repaired() {
     let (node, damaged) = with_a_lost_record();
     let asked = node.tool(&["repair"]);
     assert_eq!(asked.status.code(), Some(2), "{}", shown(&asked));
-    for word in ["partition 1-0: keeps its log up to entry", "gives up what was lost", &damaged, "give --yes"] {
+    for word in ["partition 1-0: keeps its log up to entry", "gives up what was lost", &damaged, "pass --yes"] {
         assert!(shown(&asked).contains(word), "{word:?} is not in {}", shown(&asked));
     }
     node.goes_on_without_the_partition(&["lockgate storage repair"]);
@@ -138,7 +138,7 @@ fn a_partition_that_lost_something_serves_what_is_left_once_it_was_repaired() {
     }
     let again = shown(&node.tool(&["repair"]));
     assert!(
-        again.contains(&damaged) && again.contains("no partition is refused for that: nothing to repair"),
+        again.contains(&damaged) && again.contains("no partition is refused because of it: nothing to repair"),
         "{again}"
     );
 }
@@ -150,7 +150,7 @@ fn a_repair_gives_up_nothing_before_somebody_has_typed_yes() {
     for answer in ["y", "no", ""] {
         let refused = node.tool_with_typed(&["repair"], answer);
         assert_eq!(refused.status.code(), Some(2), "{}", shown(&refused));
-        assert!(shown(&refused).contains("Give this up for good, 1 in all?"), "{}", shown(&refused));
+        assert!(shown(&refused).contains("Permanently discard this data, 1 in total?"), "{}", shown(&refused));
     }
     assert!(node.contents() == before, "nothing was to be changed");
     let repaired = node.tool_with_typed(&["repair"], "yes");

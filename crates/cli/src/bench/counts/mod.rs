@@ -29,13 +29,13 @@ const NUMBERS_ARE_NEW: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub(crate) struct Counts {
-    /// Count over this many requests; a tenth of them where they carry batches
+    /// Number of requests to count over; workloads with batches use a tenth of this
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(100..))]
     requests: u64,
-    /// Partitions of the topic, each number by itself
+    /// Partition counts of the topic, each measured separately
     #[arg(long, value_name = "N", default_values_t = [1, 1000], value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=1024))]
     partitions: Vec<u32>,
-    /// How the broker drives its sockets, each way by itself
+    /// Socket I/O drivers, each measured separately
     #[arg(long, value_name = "D", value_enum, default_values_t = [Driver::Epoll, Driver::Uring], value_delimiter = ',')]
     driver: Vec<Driver>,
 }
@@ -103,9 +103,9 @@ fn works(requests: u64) -> [Work; 4] {
     let work = |name, load: &Load, measure| Work { name, load: load.clone(), measure };
     [
         work("single 100-byte records, 64 in flight", &single, produce::measure),
-        work("single records, and a reader at the end", &single, e2e::measure),
+        work("single records, with a tailing reader", &single, e2e::measure),
         work("64 KiB batches, 16 in flight", &batches, produce::measure),
-        work("64 KiB batches, and a reader at the end", &batches, e2e::measure),
+        work("64 KiB batches, with a tailing reader", &batches, e2e::measure),
     ]
 }
 
@@ -144,7 +144,8 @@ fn count(work: &Work, driver: Driver, partitions: u32, global: &Global, probes: 
 fn text(machine: &Machine, rows: &[Row]) -> String {
     let mut lines = vec![
         format!("{machine}\n"),
-        "| work | driver | partitions | system calls a request | allocations a request | requests a journal write |"
+        "| work | driver | partitions | system calls per request | allocations per request | requests per journal \
+         write |"
             .into(),
         "|---|---|---|---|---|---|".into(),
     ];

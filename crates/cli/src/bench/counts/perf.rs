@@ -23,7 +23,7 @@ impl Probes {
         remove();
         let probes = FUNCTIONS.map(|name| format!("--add=lockgate_bench:{name}={name}"));
         let added = Command::new("perf").args(["probe", "--quiet", "--exec"]).arg(binary).args(probes).output();
-        let added = added.map_err(Failure::io("perf, which counts, cannot be started"))?;
+        let added = added.map_err(Failure::io("cannot start perf"))?;
         let probes = Self(());
         if !added.status.success() {
             return Err(refused(&added.stderr));
@@ -38,7 +38,7 @@ impl Probes {
         events: &str,
         work: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<f64, Failure> {
-        let failed = || Failure::io("perf, which counts, failed");
+        let failed = || Failure::io("perf failed");
         let process = process.to_string();
         // It counts until its command ends: `cat` does when nobody writes to it any more. What it gives back tells that
         // counting has begun.
@@ -80,8 +80,10 @@ fn begin(to: Option<&mut impl Write>, from: Option<&mut impl Read>) -> io::Resul
 
 fn refused(told: &[u8]) -> Failure {
     let told = String::from_utf8_lossy(told);
-    let what =
-        format!("perf cannot count here, which mostly needs root and a kernel with uprobes; it says: {}", told.trim());
+    let what = format!(
+        "perf cannot count events here; it usually requires root and a kernel with uprobes. Its output: {}",
+        told.trim()
+    );
     Failure::Incomplete { what, unknown: false }
 }
 

@@ -21,13 +21,13 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct All {
-    /// Measure each load this long
+    /// Seconds to measure each workload
     #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// A second a load and little data: to see that it works, not for the figures
+    /// Smoke test with one second per workload and little data; the figures are not meaningful
     #[arg(long)]
     small: bool,
-    /// Only these measurements
+    /// Run only these measurements
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(rows::ROWS.map(|(name, _)| name)))]
     only: Vec<String>,
 }

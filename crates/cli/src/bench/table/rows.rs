@@ -98,7 +98,7 @@ fn publish_interval(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
 fn single_records(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     let works = [
         (Switch::Off, "single 100-byte records, 64 in flight", [Budget::AtMost(1.0 / 16.0), Budget::AtMost(4.0)]),
-        (Switch::On, "single 100-byte records, numbered, 5 in flight", [Budget::None, Budget::None]),
+        (Switch::On, "single 100-byte records, idempotent, 5 in flight", [Budget::None, Budget::None]),
     ];
     let mut rows = Vec::new();
     for (idempotent, work, [syncs_budget, cpu_budget]) in works {
@@ -119,8 +119,8 @@ fn single_records(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
             budget: syncs_budget,
         });
         rows.push(Row {
-            work: format!("{work}: broker's µs of processor time per record"),
-            measured: format!("{:.0} ms of processor time", cpu_us / 1e3),
+            work: format!("{work}: broker CPU time per record, µs"),
+            measured: format!("{:.0} ms of CPU time", cpu_us / 1e3),
             against: format!("{records:.0} records"),
             ratio: cpu_us / records,
             budget: cpu_budget,
@@ -160,10 +160,7 @@ fn cold_read(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     Ok(vec![Row {
         work: "cold read from segments".into(),
         measured: rate(&read),
-        against: format!(
-            "the same files, plainly, not in the page cache either: {}/s",
-            bytes(plain.bytes_per_second())
-        ),
+        against: format!("raw read of the same files, also uncached: {}/s", bytes(plain.bytes_per_second())),
         ratio: read.bytes_per_second() / plain.bytes_per_second(),
         budget: Budget::AtLeast(0.7),
     }])
@@ -208,7 +205,7 @@ fn one_against_many(extent: &Extent<'_>, replicas: u32) -> Result<Vec<Row>, Fail
             budget: budgets[0],
         },
         slower(format!("the same, {half} records/s to each: p99"), (&calm.0, &calm.1), budgets[1]),
-        slower("the same, to each as many as it takes: p99".into(), (&one, &many), Budget::None),
+        slower("the same, each at its maximum rate: p99".into(), (&one, &many), Budget::None),
     ])
 }
 

@@ -46,7 +46,7 @@ pub(super) fn idle(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     let row = |what: &str, grown: f64, budget: f64| Row {
         work: format!("memory of an idle {what}, KiB"),
         measured: format!("{:.1} MiB", grown / f64::from(1 << 20)),
-        against: format!("{half} more, behind as many"),
+        against: format!("{half} added to as many existing"),
         ratio: grown / 1024.0 / half as f64,
         budget: Budget::AtMost(budget),
     };
@@ -72,10 +72,10 @@ pub(super) fn busy(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     let (slowest, median) = (done[0], done[done.len() / 2]);
     Ok(vec![Row {
         work: format!(
-            "{count} connections publish, a 100-byte record each at a time: the median's rate beyond the slowest's"
+            "{count} connections, each publishing one 100-byte record at a time: median rate over slowest rate"
         ),
         measured: format!("{} records, the slowest connection {slowest}", done.iter().sum::<u64>()),
-        against: format!("the connection in the middle: {median}"),
+        against: format!("the median connection: {median}"),
         ratio: median as f64 / slowest as f64,
         budget: Budget::AtMost(3.0),
     }])

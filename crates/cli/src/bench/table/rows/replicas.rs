@@ -52,8 +52,8 @@ fn idle(extent: &Extent<'_>) -> Result<Row, Failure> {
     let (used, took) = (used()? - before, begin.elapsed().as_secs_f64());
     let brokers = f64::from(REPLICAS);
     Ok(Row {
-        work: format!("{} idle partitions with three replicas: per cent of a processor, each broker", load.partitions),
-        measured: format!("{:.0} ms of processor time", used * 1e3),
+        work: format!("{} idle partitions with three replicas: CPU per broker, per cent", load.partitions),
+        measured: format!("{:.0} ms of CPU time", used * 1e3),
         against: format!("{took:.1} s, three brokers"),
         ratio: 100.0 * used / took / brokers,
         budget: Budget::None,

@@ -41,14 +41,12 @@ pub(super) fn measure(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     let (took, [journals, segments]) = (took.as_secs_f64(), plain);
     Ok(vec![Row {
         work: format!(
-            "start after a kill, {} partitions, {} MiB published: seconds until ready beyond the plain reading",
+            "restart after a kill, {} partitions, {} MiB published: seconds until ready, beyond a raw read",
             extent.many_partitions,
             extent.restart_bytes >> 20
         ),
         measured: format!("{took:.2} s"),
-        against: format!(
-            "plainly: the journals' files {journals:.2} s, segments, of which none is full, {segments:.2} s"
-        ),
+        against: format!("raw read: journal files {journals:.2} s, segments (none full) {segments:.2} s"),
         ratio: took - journals - segments,
         budget: Budget::AtMost(2.0),
     }])

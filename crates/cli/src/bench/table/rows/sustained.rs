@@ -70,7 +70,7 @@ pub(super) fn measure(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     let against = |before: f64, after: f64| {
         format!("loops of 1 MiB appends, {writes}, before: {}/s, after: {}/s", bytes(before), bytes(after))
     };
-    let refused = if refused > 0 { format!(", {refused} publishes refused and sent again") } else { String::new() };
+    let refused = if refused > 0 { format!(", {refused} publishes rejected and retried") } else { String::new() };
     let mut rows = vec![
         Row {
             work: format!(
@@ -102,7 +102,7 @@ pub(super) fn measure(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
         },
     ];
     rows.extend(overwritten.map(|overwritten| Row {
-        work: "fed in process, against writes to blocks that the file has already".into(),
+        work: "fed in process, against overwrites of allocated blocks".into(),
         measured: format!("{}/s", bytes(in_process)),
         against: format!("a loop of 1 MiB over 64 MiB, O_DIRECT+O_DSYNC: {}/s", bytes(overwritten.bytes_per_second())),
         ratio: in_process / overwritten.bytes_per_second(),
