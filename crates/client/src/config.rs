@@ -1,4 +1,4 @@
-//! What callers choose: one struct a handle, with units, bounds and defaults beside each field.
+//! Configuration: one struct per handle, with units, limits and defaults on each field.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,52 +12,52 @@ use lockgate_wire::{HostPort, Offset, proto};
 
 use crate::error::ClientError;
 
-/// Where a broker listens unless said otherwise.
+/// The default broker address.
 pub const DEFAULT_ADDRESS: &str = "127.0.0.1:7400";
-/// Most unresolved batches an idempotent producer may have in a partition: what brokers remember.
+/// Maximum in-flight batches per partition for an idempotent producer: the number that brokers deduplicate.
 pub const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
-/// Most unanswered batches any producer may have in a partition.
+/// Maximum in-flight batches per partition for any producer.
 pub const MAX_IN_FLIGHT: usize = 1000;
-/// Most records of one batch.
+/// Maximum records per batch.
 pub const MAX_BATCH_RECORDS: usize = 1_000_000;
-/// Shortest and longest timeout that can be set.
+/// The range of allowed timeouts.
 pub const TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(24 * 3600);
 
-/// What [`Client::connect`](crate::Client::connect) needs.
+/// Configuration for [`Client::connect`](crate::Client::connect).
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// Where to begin; one is enough, at least one. All stay candidates for ever, and their names are resolved again at
-    /// every attempt. Default: [`DEFAULT_ADDRESS`].
+    /// Bootstrap addresses; at least one is required. All remain candidates for the client's lifetime, and host names
+    /// are resolved on every attempt. Default: [`DEFAULT_ADDRESS`].
     pub seeds: Vec<HostPort>,
-    /// For the broker's logs, at most 249 bytes. Default: `lockgate-client`.
+    /// Identifies the client in the broker's logs; at most 249 bytes. Default: `lockgate-client`.
     pub client_id: String,
-    /// Who this client is, said at every connect. Brokers that serve only their own machine may not ask. Default: nobody.
+    /// Credentials sent on every connection. Brokers that listen only on loopback may not require any. Default: none.
     pub credentials: Option<Credentials>,
-    /// How long a call is retried, 0 to 24 h. One attempt is made however short this is, and gets at least a second to
-    /// be answered once it was sent. Default: 30 s.
+    /// How long a call is retried, 0 to 24 h. At least one attempt is made, and once sent it waits at least a second
+    /// for the response. Default: 30 s.
     pub call_timeout: Duration,
-    /// How long `connect` takes at most: each seed is tried once, within its share of this time. Credentials are given up to
-    /// 10 s more to be checked. Default: 2 s.
+    /// Time limit for `connect`: each seed is tried once, within its share of this time. Authentication may take up to
+    /// 10 s longer. Default: 2 s.
     pub connect_timeout: Duration,
-    /// Largest frame that is accepted, 64 KiB to 64 MiB. Default: 8 MiB.
+    /// Maximum size of a received frame, 64 KiB to 64 MiB. Default: 8 MiB.
     pub max_frame_bytes: u32,
-    /// Speak TLS, and how. Default: plain TCP.
+    /// TLS configuration. Default: plain TCP.
     pub tls: Option<TlsConfig>,
 }
 
-/// How a client speaks TLS. The files are read once, when it connects for the first time.
+/// TLS configuration. The files are read once, on the first connect.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TlsConfig {
-    /// The authorities that brokers' certificates may be signed by, in PEM. Default: those that the system trusts.
+    /// CA certificates for verifying brokers, in PEM. Default: the system's trust store.
     pub ca_file: Option<PathBuf>,
-    /// The certificate to show to brokers that ask for one, with its chain, in PEM. Default: none.
+    /// Client certificate chain for brokers that require one, in PEM. Default: none.
     pub cert_file: Option<PathBuf>,
-    /// Its private key, in PEM.
+    /// Private key of the client certificate, in PEM.
     pub key_file: Option<PathBuf>,
-    /// The name or address that brokers' certificates must be for. Default: the host that is dialled.
+    /// The name or address to verify broker certificates against. Default: the host connected to.
     pub server_name: Option<String>,
-    /// Connect by QUIC, over UDP, to brokers that serve it (`tls.quic`). Needs the feature `quic` of this crate. A program
-    /// that ends at once may take with it what was not sent yet: see [`Client::end`](crate::Client::end). Default: false.
+    /// Connect over QUIC (UDP) to brokers that serve it (`tls.quic`). Requires this crate's `quic` feature. Unsent data
+    /// may be lost if the program exits immediately; see [`Client::end`](crate::Client::end). Default: false.
     pub quic: bool,
 }
 
@@ -76,7 +76,7 @@ impl Default for ClientConfig {
 }
 
 impl ClientConfig {
-    /// The defaults with these seeds, each `host:port`.
+    /// Returns the default configuration with these seeds, each `host:port`.
     pub fn with_seeds<S: AsRef<str>>(seeds: impl IntoIterator<Item = S>) -> Result<Self, ClientError> {
         let seeds = seeds.into_iter().map(|seed| HostPort::parse(seed.as_ref())).collect::<Result<_, _>>();
         let seeds = seeds.map_err(|error| ClientError::InvalidArgument(error.message))?;
@@ -95,10 +95,10 @@ impl ClientConfig {
     }
 }
 
-/// What a client proves itself with. Prints no secret.
+/// Client credentials. The `Debug` output omits secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// An API key, as it was shown when it was made.
+    /// An API key, as returned when it was created.
     ApiKey(String),
     /// A user's name and password.
     Password {
@@ -129,16 +129,16 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// When a publish counts as done.
+/// The acknowledgement level of a publish.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Ack {
-    /// A majority of the replicas holds the batch as durably as the topic's `fsync` says.
+    /// A majority of the replicas has the batch, as durably as the topic's `fsync` setting specifies.
     #[default]
     Quorum,
-    /// The leader holds it as durably as the topic's `fsync` says.
+    /// The leader has the batch, as durably as the topic's `fsync` setting specifies.
     Leader,
-    /// Nothing is answered: done when it was handed to the connection. What is lost is not reported. A program that ends then should
-    /// wait for [`Client::end`](crate::Client::end), or what is not written yet goes with it.
+    /// No acknowledgement: the publish completes when it is handed to the connection, and losses are not reported.
+    /// Await [`Client::end`](crate::Client::end) before exiting, or unwritten data is lost.
     None,
 }
 
@@ -152,42 +152,43 @@ impl Ack {
     }
 }
 
-/// What a producer without idempotence does about a batch whose outcome is unknown.
+/// How a non-idempotent producer handles a batch whose outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum OnUnknown {
-    /// The sends get [`ClientError::OutcomeUnknown`].
+    /// The sends fail with [`ClientError::OutcomeUnknown`].
     #[default]
     Return,
-    /// Send it again: at least once, so records may be there twice.
+    /// Resend the batch. Delivery is at least once, so records may be duplicated.
     Resend,
 }
 
-/// How a [`Producer`](crate::Producer) works.
+/// Configuration of a [`Producer`](crate::Producer).
 #[derive(Clone, Debug)]
 pub struct ProducerConfig {
-    /// How long a batch waits for more records. With 0 a batch leaves at once while fewer than `in_flight` are unanswered
-    /// in its partition; behind that bound records gather by themselves. Default: 0.
+    /// How long a batch waits for more records. With 0, a batch is sent immediately while its partition has fewer than
+    /// `in_flight` batches in flight; at that limit, records accumulate. Default: 0.
     pub linger: Duration,
-    /// A batch is closed before it grows above this, 1 to the topic's `max_batch_bytes` (which bounds it too). A record that
-    /// is larger travels alone. Default: 64 KiB.
+    /// Maximum batch size, from 1 up to the topic's `max_batch_bytes`, which also caps it. A larger record is sent in
+    /// its own batch. Default: 64 KiB.
     pub batch_bytes: usize,
-    /// Most records of a batch, 1 to 1 000 000. Default: 10 000.
+    /// Maximum records per batch, 1 to 1 000 000. Default: 10 000.
     pub batch_records: usize,
-    /// How batches are compressed. Default: not.
+    /// Compression codec for batches. Default: none.
     pub compression: Codec,
-    /// When a publish counts as done. Default: [`Ack::Quorum`].
+    /// The acknowledgement level. Default: [`Ack::Quorum`].
     pub ack: Ack,
-    /// Number the batches, so that one is appended once however often it is sent. Needs [`Ack::Quorum`]. Default: true.
+    /// Gives batches sequence numbers, so that each is appended once however often it is resent. Requires
+    /// [`Ack::Quorum`]. Default: true.
     pub idempotent: bool,
-    /// Most unanswered batches in a partition: 1 to 5 when idempotent, else 1 to 1000. Default: 5.
+    /// Maximum in-flight batches per partition: 1 to 5 when idempotent, otherwise 1 to 1000. Default: 5.
     pub in_flight: usize,
-    /// Most bytes of records that are not answered yet, 1 or more; `send` waits above it. A record that is larger is taken
-    /// when nothing else is buffered. Default: 32 MiB.
+    /// Maximum bytes of unacknowledged records, at least 1; `send` waits at the limit. A larger record is accepted when
+    /// the buffer is empty. Default: 32 MiB.
     pub buffer_bytes: usize,
-    /// Without idempotence: what to do when an outcome is unknown. Default: [`OnUnknown::Return`].
+    /// How to handle an unknown outcome when not idempotent. Default: [`OnUnknown::Return`].
     pub on_unknown: OnUnknown,
-    /// How long a record may take to its answer before it fails, once `send` had room for it: up to 24 h, more than `linger`.
-    /// Default: 30 s.
+    /// How long a record may wait for its acknowledgement after `send` has buffered it: longer than `linger`, up to 24
+    /// h. Default: 30 s.
     pub timeout: Duration,
 }
 
@@ -229,24 +230,24 @@ impl ProducerConfig {
     }
 }
 
-/// Where a reader begins in each partition.
+/// A reader's start position in each partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Start {
-    /// The first record that is retained.
+    /// The earliest retained record.
     #[default]
     Earliest,
-    /// Only what is committed from now on.
+    /// Only records committed from now on.
     Latest,
     /// This offset.
     Offset(Offset),
-    /// The first record with this timestamp (ms since 1970) or a later one.
+    /// The first record at or after this timestamp (Unix time in milliseconds).
     Time(i64),
-    /// That many records before the high watermark, at most what is retained.
+    /// This many records before the high watermark, limited by retention.
     Last(u64),
-    /// Where this cursor is; where it is not set: the earliest record.
+    /// This cursor's position, or the earliest record where the cursor is not set.
     Cursor(String),
-    /// These offsets, as [`Reader::positions`](crate::Reader::positions) gave them; partitions that are not named begin at
-    /// the earliest record.
+    /// These offsets, as returned by [`Reader::positions`](crate::Reader::positions); unlisted partitions start at the
+    /// earliest record.
     Positions(BTreeMap<u32, Offset>),
 }
 
@@ -269,20 +270,22 @@ impl Start {
     }
 }
 
-/// How a [`Reader`](crate::Reader) works.
+/// Configuration of a [`Reader`](crate::Reader).
 #[derive(Clone, Debug)]
 pub struct ReaderConfig {
-    /// Where to begin. Default: [`Start::Earliest`].
+    /// The start position. Default: [`Start::Earliest`].
     pub from: Start,
-    /// Which partitions; `None` is all of them. Default: all.
+    /// The partitions to read; `None` means all. Default: all.
     pub partitions: Option<Vec<u32>>,
-    /// Most bytes that are delivered ahead of the caller, shared evenly by the partitions; every partition gets at least
-    /// one largest batch. When the topic is given partitions, the old ones keep their share for now. Default: 8 MiB.
+    /// Maximum bytes prefetched ahead of the caller, shared evenly among the partitions; each gets at least one
+    /// maximum-size batch. After a partition expansion, existing partitions keep their share for the time being.
+    /// Default: 8 MiB.
     pub credit_bytes: u64,
-    /// Stop at what was committed when the reader was opened, instead of waiting for more. Default: false.
+    /// Stop at the records committed when the reader was opened, instead of waiting for more. Default: false.
     pub stop_at_end: bool,
-    /// Patterns by header name: only records with every one of these headers, and values that fit, are given. `*` is any text,
-    /// `?` any byte. At most 16 headers, 256 bytes each. Positions stand behind the last record that was given. Default: none.
+    /// Patterns by header name: a record is returned only if it has all of these headers with matching values. `*`
+    /// matches any text, `?` any byte. At most 16 headers, 256 bytes each. Positions point after the last record
+    /// returned. Default: none.
     pub filter: BTreeMap<String, String>,
 }
 
@@ -299,7 +302,7 @@ impl Default for ReaderConfig {
 }
 
 impl ReaderConfig {
-    /// Begins where an earlier reader was, by its [`positions`](crate::Reader::positions).
+    /// Resumes from the [`positions`](crate::Reader::positions) of an earlier reader.
     pub fn resume_from(mut self, positions: BTreeMap<u32, Offset>) -> Self {
         self.from = Start::Positions(positions);
         self

@@ -1,4 +1,4 @@
-//! What can go wrong for a caller of the library: one variant a cause, with the values that explain it.
+//! The library's errors: one variant per cause, with the relevant values.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,71 +6,71 @@ use std::time::Duration;
 use lockgate_wire::batch::BatchError;
 use lockgate_wire::{Error, ErrorKind, HostPort, Offset};
 
-/// Why an operation of the library failed.
+/// The error type of this library.
 ///
-/// [`kind`](Self::kind) is a stable name for programs; [`outcome_unknown`](Self::outcome_unknown) tells whether what was
-/// asked for may have been applied all the same. Everything else was **not** applied.
+/// [`kind`](Self::kind) returns a stable name for programs. [`outcome_unknown`](Self::outcome_unknown) reports whether
+/// the request may have been applied despite the error; in every other case it was **not** applied.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ClientError {
-    /// There is no such topic or partition. Create it; not retried.
+    /// The topic or partition does not exist. Not retried; create it first.
     NotFound(Error),
-    /// No answer in time, and nothing was applied. Wait, or raise the timeout.
+    /// The request timed out and was not applied. Retry later, or raise the timeout.
     Unavailable {
         /// How long the library tried.
         after: Duration,
-        /// What the last attempt met.
+        /// The failure of the last attempt.
         last: String,
     },
-    /// It may or may not have been applied: resend only if doing it twice is harmless.
+    /// The request may or may not have been applied; resend it only if applying it twice is harmless.
     OutcomeUnknown {
-        /// What happened to the answer.
+        /// Why no response was received.
         last: String,
     },
-    /// The offset is not within what is retained and committed. Choose another start.
+    /// The offset is outside the retained, committed range. Choose another start position.
     OffsetOutOfRange {
         /// The partition.
         partition: u32,
         /// The first offset that can be read.
         earliest: Offset,
-        /// The offset after the last that can be read.
+        /// The offset after the last readable record.
         high_watermark: Offset,
     },
-    /// The broker refused the request, and would refuse it again.
+    /// The broker rejected the request and would reject it again.
     Refused(Error),
     /// No broker could be reached.
     Connect {
         /// Every address that was tried, and why it failed.
         attempts: Vec<ConnectAttempt>,
     },
-    /// An argument is out of its bounds; nothing was sent.
+    /// An argument is invalid; nothing was sent.
     InvalidArgument(String),
-    /// The record does not fit into the topic's largest batch; nothing was sent.
+    /// The record exceeds the topic's maximum batch size; nothing was sent.
     RecordTooLarge {
-        /// What a batch of this record alone takes.
+        /// The size of a batch that contains only this record.
         bytes: usize,
         /// The topic's `max_batch_bytes`.
         limit: usize,
     },
-    /// `try_send` found the producer's buffer full, or too much waits to be written to the connection.
+    /// `try_send` found the producer's buffer full, or the connection's write queue is full.
     BufferFull {
-        /// The buffer's bound.
+        /// The buffer's capacity.
         buffer_bytes: usize,
     },
-    /// Too many calls wait for their answers at once.
+    /// Too many calls are in flight.
     TooManyCalls {
-        /// The bound.
+        /// The maximum number of in-flight calls.
         limit: usize,
     },
-    /// A delivered batch is damaged. The partition is read no further by this reader.
+    /// A delivered batch is corrupt. This reader stops reading the partition.
     Corrupt {
         /// The partition.
         partition: u32,
-        /// The first offset that was not handed out.
+        /// The first offset that was not returned.
         offset: Offset,
         /// What is wrong with the batch.
         error: BatchError,
     },
-    /// The broker's answer is not what the protocol says.
+    /// The broker's response violates the protocol.
     Protocol(String),
     /// The client, producer or reader was closed.
     Closed,
@@ -79,14 +79,15 @@ pub enum ClientError {
 /// One failed attempt to reach a broker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectAttempt {
-    /// Where.
+    /// The address that was tried.
     pub address: HostPort,
     /// Why it failed.
     pub reason: String,
 }
 
 impl ClientError {
-    /// A stable name of the cause: the broker's kind where the broker spoke, else this library's.
+    /// Returns a stable name for the cause: the broker's error kind if the broker returned the error, otherwise one
+    /// defined by this library.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::NotFound(error) | Self::Refused(error) => error.kind.name(),
@@ -104,7 +105,7 @@ impl ClientError {
         }
     }
 
-    /// Whether what was asked for may have been applied although this error came back.
+    /// Returns whether the request may have been applied despite this error.
     pub fn outcome_unknown(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { .. })
     }

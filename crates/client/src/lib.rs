@@ -1,8 +1,8 @@
-//! The Rust client of Lockgate: one [`Client`], which finds the cluster from any of its addresses and keeps itself
-//! connected; from it [`Producer`]s, [`Reader`]s, [`Cursors`] and [`Admin`].
+//! The Rust client for Lockgate. A [`Client`] discovers the cluster from any of its addresses and reconnects
+//! automatically. It creates [`Producer`]s, [`Reader`]s, [`Cursors`] and [`Admin`] handles.
 //!
-//! The library's decisions – connecting, retries, batching and numbering, positions and credit – are the pure state
-//! machine in [`core`]; everything else is a thin shell of tasks around it.
+//! Connection management, retries, batching, sequence numbers, positions and flow control are implemented by the
+//! sans-I/O state machine in [`core`]; the rest of the crate is a thin layer of tokio tasks around it.
 
 mod config;
 pub mod core;

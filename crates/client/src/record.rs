@@ -1,4 +1,4 @@
-//! Records as callers give and get them.
+//! Records to publish and records received.
 
 use bytes::Bytes;
 use lockgate_wire::batch;
@@ -9,29 +9,30 @@ pub use lockgate_wire::batch::RecordHeader;
 /// A record to be published.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Record {
-    /// Chooses the partition: records of one key keep their order. Without a key batches are spread over the partitions.
+    /// Determines the partition, so records with the same key stay in order. Batches of records without a key are
+    /// spread across partitions.
     pub key: Option<Bytes>,
-    /// The content; null is not empty.
+    /// The value; null is distinct from empty.
     pub value: Option<Bytes>,
     /// Named values, in order; names may repeat.
     pub headers: Vec<RecordHeader>,
-    /// Milliseconds since 1970; `None` is the time of the send.
+    /// Unix time in milliseconds; `None` means the time of the send.
     pub timestamp_ms: Option<i64>,
 }
 
 impl Record {
-    /// A record with this content.
+    /// Creates a record with this value.
     pub fn new(value: impl Into<Bytes>) -> Self {
         Self { value: Some(value.into()), ..Self::default() }
     }
 
-    /// The same with a key.
+    /// Sets the key.
     pub fn with_key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// The same with one more header.
+    /// Appends a header.
     pub fn with_header(mut self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         self.headers.push(RecordHeader { name: name.into(), value: Some(value.into()) });
         self
@@ -43,34 +44,36 @@ impl Record {
     }
 }
 
-/// A record that was read. Its bytes share memory with what came with it, up to some 100 KiB: copy what you keep for long.
+/// A received record. Its bytes share a buffer of up to about 100 KiB with other records, so copy any data that you
+/// keep for long.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReceivedRecord {
     /// Its partition.
     pub partition: u32,
-    /// Its place in the partition.
+    /// Its offset in the partition.
     pub offset: Offset,
-    /// Milliseconds since 1970: the producer's time, or the append time of topics that are set so; -1 is none.
+    /// Unix time in milliseconds: the producer's timestamp, or the append time if the topic is configured for it; -1
+    /// means none.
     pub timestamp_ms: i64,
-    /// When the leader appended it, milliseconds since 1970.
+    /// When the leader appended it, as Unix time in milliseconds.
     pub append_time_ms: i64,
     /// Its key.
     pub key: Option<Bytes>,
-    /// Its content; null is not empty.
+    /// Its value; null is distinct from empty.
     pub value: Option<Bytes>,
     /// Its headers, in order.
     pub headers: Vec<RecordHeader>,
 }
 
-/// Where a record went.
+/// The location of a published record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt {
     /// Its partition.
     pub partition: u32,
-    /// Its offset; `None` with [`Ack::None`](crate::Ack::None), where nobody answers. For a whole batch: of its first record.
+    /// Its offset, or the first record's offset for a whole batch; `None` with [`Ack::None`](crate::Ack::None).
     pub offset: Option<Offset>,
-    /// When the leader appended it, milliseconds since 1970; `None` as above.
+    /// When the leader appended it, as Unix time in milliseconds; `None` with [`Ack::None`](crate::Ack::None).
     pub append_time_ms: Option<i64>,
-    /// The batch had been appended by an earlier attempt; this is that attempt's answer.
+    /// An earlier attempt had already appended the batch; this is that attempt's result.
     pub duplicate: bool,
 }

@@ -15,11 +15,11 @@ use super::retry::Rng;
 use super::topology::Place;
 use crate::config::ClientConfig;
 
-/// Most connections of a client. What would need one more goes home, and is sent on from there if need be.
+/// Maximum connections per client. Beyond it, requests use the control connection and follow redirects if necessary.
 pub const MAX_CONNECTIONS: usize = 256;
-/// Most addresses that are kept of those that brokers told; the newest stay.
+/// Maximum number of advertised addresses to remember; the newest are kept.
 pub const MAX_LEARNED_ENDPOINTS: usize = 1_000;
-/// A connection that nobody needs is closed after this long, up to twice.
+/// An idle connection is closed after one to two times this period.
 pub const IDLE_CONNECTION_MS: u64 = 60_000;
 
 /// See the module.

@@ -21,17 +21,17 @@ use super::{Output, milliseconds};
 use crate::config::require;
 use crate::error::ClientError;
 
-/// Most calls that may wait for answers at once.
+/// Maximum number of in-flight calls.
 pub const MAX_CALLS: usize = 100_000;
 
-/// Whether a call may be sent again when its outcome is unknown.
+/// Whether a call may be retried when its outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resend {
-    /// It changes nothing that counts.
+    /// The call has no significant side effects.
     Safe,
-    /// It changes something, and twice is the same as once.
+    /// The call is idempotent.
     Repeatable,
-    /// Only the caller can know.
+    /// Only the caller can decide whether a retry is safe.
     Never,
 }
 

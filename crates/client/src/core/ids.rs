@@ -9,11 +9,11 @@ macro_rules! key {
 }
 
 key!(
-    /// One attempt at a connection, from its dial to its end.
+    /// One connection attempt, from dial to close.
     LinkId
 );
 key!(
-    /// A call that waits for its answer. It is the request id of all its attempts.
+    /// An in-flight call. All its attempts use this as their request id.
     CallId
 );
 key!(
@@ -21,11 +21,11 @@ key!(
     ProducerKey
 );
 key!(
-    /// A batch of a producer: what its records' deliveries wait for.
+    /// A producer's batch, which its records' deliveries wait for.
     BatchId
 );
 key!(
-    /// A flush that waits.
+    /// A pending flush.
     FlushId
 );
 key!(

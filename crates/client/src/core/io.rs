@@ -8,7 +8,7 @@ use super::ids::{BatchId, CallId, FlushId, LinkId, ProducerKey, ReaderKey};
 use crate::error::ClientError;
 use crate::record::Receipt;
 
-/// One fact from the world.
+/// An input event for the core.
 #[derive(Debug)]
 pub enum Input {
     /// The transport of a [`Output::Dial`] is open.
@@ -16,26 +16,26 @@ pub enum Input {
         /// The dial's link.
         link: LinkId,
     },
-    /// A [`Output::Dial`] came to nothing.
+    /// A [`Output::Dial`] failed.
     DialFailed {
         /// The dial's link.
         link: LinkId,
         /// Why, for people.
         reason: String,
     },
-    /// A whole frame came in.
+    /// A complete frame was received.
     Received {
         /// On this link.
         link: LinkId,
         /// The frame.
         frame: Frame,
     },
-    /// Bytes of a frame that is not whole yet came in: a sign of life.
+    /// Part of a frame was received, which counts as liveness.
     BytesReceived {
         /// On this link.
         link: LinkId,
     },
-    /// A link broke, by the network, by the peer, or because its bytes are no frames.
+    /// A link was closed by a network error, by the peer, or because of an invalid frame.
     Disconnected {
         /// The link.
         link: LinkId,
@@ -53,7 +53,7 @@ pub enum Input {
     Tick,
 }
 
-/// One thing to be done in the world, or to be told to the application.
+/// An action for the driver, or an event for the application.
 #[derive(Debug)]
 pub enum Output {
     /// Resolve this address and open a transport to it.
@@ -63,37 +63,37 @@ pub enum Output {
         /// Where to.
         address: HostPort,
     },
-    /// Send a frame, behind everything that was sent on this link before.
+    /// Send a frame, after all frames previously sent on this link.
     Send {
         /// The link.
         link: LinkId,
         /// The frame.
         frame: OutFrame,
     },
-    /// Close the link, after what was sent before, if that can be written at once. Nothing of it is listened to any more.
+    /// Close the link after its pending frames, if they can be written immediately. Further input from it is ignored.
     Close {
         /// The link.
         link: LinkId,
     },
-    /// The first connection is there, or all seeds were tried once in vain. Once in a core's life.
+    /// The first connection was established, or every seed failed once. Emitted once per core.
     Connected(Result<(), ClientError>),
-    /// A connection is there. Readers and producers go on by themselves, whatever became of the session.
+    /// A connection was established. Readers and producers resume automatically, whatever the session outcome.
     SessionOpened(HelloOutcome),
-    /// A call came to its end.
+    /// A call completed.
     CallDone {
         /// The call.
         call: CallId,
         /// The answer, of the call's operation; its body is not decoded yet.
         result: Result<Frame, ClientError>,
     },
-    /// All records of a batch have their answer.
+    /// All records of a batch were acknowledged or failed.
     BatchDone {
         /// The batch, as in the records' tickets.
         batch: BatchId,
         /// Of the batch's first record.
         result: Result<Receipt, ClientError>,
     },
-    /// A batch that is to be answered was sent, for the first time or again. There is nothing to do: it is for traces.
+    /// A batch that expects an acknowledgement was sent or resent. For tracing only.
     BatchSent {
         /// Its producer.
         producer: ProducerKey,
@@ -106,36 +106,36 @@ pub enum Output {
         /// On this link.
         link: LinkId,
     },
-    /// A producer that refused a record for want of space has some again.
+    /// A producer that rejected a record because its buffer was full has capacity again.
     BufferFreed {
         /// The producer.
         producer: ProducerKey,
     },
-    /// The topic has more partitions, and the records of a batch that was not appended are in other batches now.
+    /// After a partition expansion, the records of a batch that was not appended moved to other batches.
     BatchMoved {
         /// The batch. Nothing more is said of it.
         batch: BatchId,
         /// Where its records are answered, in their order.
         to: Vec<Ticket>,
     },
-    /// Everything that was sent before the flush has its answer.
+    /// All records sent before the flush were acknowledged or failed.
     Flushed {
         /// The flush.
         flush: FlushId,
     },
-    /// A reader covers all its partitions, or could not be opened and is gone.
+    /// A reader subscribed to all its partitions, or failed to open and was removed.
     ReaderOpened {
         /// The reader.
         reader: ReaderKey,
         /// Why it was not.
         result: Result<(), ClientError>,
     },
-    /// There is something to take from a reader whose queue was found empty.
+    /// A reader whose queue was empty has an item again.
     ReaderReady {
         /// The reader.
         reader: ReaderKey,
     },
-    /// A reader's subscription to a partition changed. There is nothing to do: it is for traces.
+    /// A reader's subscription to a partition changed state. For tracing only.
     Subscription {
         /// The reader.
         reader: ReaderKey,
@@ -146,44 +146,44 @@ pub enum Output {
     },
 }
 
-/// How a reader's subscription to a partition is.
+/// The state of a reader's subscription to a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SubscriptionState {
-    /// A broker delivers it.
+    /// A broker is delivering the partition.
     Active {
         /// On this link.
         link: LinkId,
     },
-    /// Nobody does. It is asked for again, unless its end follows.
+    /// No broker is delivering the partition. The client resubscribes unless the subscription ends next.
     Lost {
         /// Why, for people.
         reason: String,
     },
-    /// The partition is read no further.
+    /// The subscription has ended.
     Ended,
 }
 
-/// A topic as producers and readers need it.
+/// Topic metadata for producers and readers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topic {
     /// Full name.
     pub name: String,
     /// Its id.
     pub id: TopicId,
-    /// The cluster that it is of, in which alone the id means it; empty if that is not known.
+    /// The id of the cluster within which the topic id is valid; empty if unknown.
     pub cluster: Bytes,
-    /// How many partitions it has, 1 or more.
+    /// The number of partitions, at least 1.
     pub partitions: u32,
-    /// The version of the partitioning that this count belongs to.
+    /// The partitioning version of this partition count.
     pub partitioning_version: u32,
-    /// The largest batch it takes.
+    /// The maximum batch size.
     pub max_batch_bytes: u32,
-    /// For each time that it was given partitions, oldest first: where each partition that there was goes on under the new
+    /// Per partition expansion, oldest first: the offset at which each existing partition switches to the new
     /// partitioning.
     pub fences: Vec<Vec<Offset>>,
 }
 
-/// Most partitions of a topic.
+/// Maximum partitions per topic.
 pub const MAX_PARTITIONS: u32 = 1024;
 
 impl Topic {
@@ -213,13 +213,13 @@ impl Topic {
     }
 }
 
-/// Where a record that was taken will be answered.
+/// Identifies a buffered record's eventual result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ticket {
     /// Its partition.
     pub partition: u32,
-    /// Its batch; all its records are answered at once by [`Output::BatchDone`].
+    /// Its batch; [`Output::BatchDone`] completes all of the batch's records at once.
     pub batch: BatchId,
-    /// Its place in the batch: its offset is the batch's plus this.
+    /// Its index in the batch; its offset is the batch's base offset plus this.
     pub index: u32,
 }

@@ -17,15 +17,15 @@ use super::{Output, milliseconds};
 use crate::config::{ClientConfig, Credentials};
 use crate::error::ConnectAttempt;
 
-/// Bytes that may wait to be written before producers hold their batches back.
+/// Unwritten bytes on a connection at which producers hold back their batches.
 pub const MAX_UNWRITTEN_BYTES: usize = 4 * 1024 * 1024;
-/// Heartbeats when the broker names none, and the bounds of what it may name.
+/// The heartbeat interval if the broker specifies none.
 pub const HEARTBEAT_DEFAULT_MS: u64 = 5_000;
-/// No heartbeat is sent more often.
+/// The minimum heartbeat interval.
 pub const HEARTBEAT_MIN_MS: u64 = 100;
-/// No heartbeat is sent less often.
+/// The maximum heartbeat interval.
 pub const HEARTBEAT_MAX_MS: u64 = 60_000;
-/// A peer that was silent for so many heartbeats is gone.
+/// Missed heartbeats after which a peer is considered dead.
 pub const MISSED_HEARTBEATS: u64 = 3;
 /// An address gets at least this long to answer, however many share the connect timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);

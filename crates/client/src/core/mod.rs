@@ -1,10 +1,10 @@
-//! The client's decisions, pure: facts and times go in, outputs come out. The tokio shell and the simulator drive the
-//! same code.
+//! The client's sans-I/O state machine: events and time go in, outputs come out. The tokio shell and the simulator
+//! drive the same code.
 //!
-//! Owns the connections' state, who leads, retries, batching and numbering, positions and credit. No I/O, no clock, no randomness:
-//! the time comes with every input, the seed once. After every input and every application call the driver takes the
-//! outputs with [`Core::next_output`] and carries them out in order, and it calls [`Input::Tick`] no later than
-//! [`Core::next_deadline`].
+//! It owns connection state, leader tracking, retries, batching, sequence numbers, positions and credit. It has no I/O,
+//! clock or randomness: every input carries the time, and the seed is given once. After every input and application
+//! call, the driver drains [`Core::next_output`] and executes the outputs in order. It must also send [`Input::Tick`]
+//! no later than [`Core::next_deadline`].
 //!
 //! ```text
 //! Input:  Connected, DialFailed, Received(frame), Disconnected, Written(bytes), Tick
@@ -63,7 +63,7 @@ fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
 }
 
-/// One client's decisions. Lives wherever its driver puts it; not shared.
+/// The state machine of one client. Owned by its driver; not shared.
 #[derive(Debug)]
 pub struct Core {
     context: Context,
@@ -80,7 +80,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// A client that will dial at its first [`Input::Tick`]. `seed` makes its jitter and its choices.
+    /// Creates a client that dials at its first [`Input::Tick`]. `seed` determines its jitter and random choices.
     pub fn new(config: &ClientConfig, now: Now, seed: u64) -> Result<Self, ClientError> {
         config.check()?;
         Ok(Self {
@@ -95,12 +95,12 @@ impl Core {
         })
     }
 
-    /// The next thing to carry out.
+    /// Returns the next output to execute.
     pub fn next_output(&mut self) -> Option<Output> {
         self.context.outputs.pop_front()
     }
 
-    /// When the next [`Input::Tick`] is due at the latest.
+    /// Returns the deadline for the next [`Input::Tick`].
     pub fn next_deadline(&self) -> Option<MonoTime> {
         [self.context.brokers.deadline(), self.context.timers.next()].into_iter().flatten().min()
     }
@@ -110,22 +110,22 @@ impl Core {
         self.context.brokers.is_any_up()
     }
 
-    /// Every address that is a candidate for the next connection: the configured ones, then those that brokers told.
+    /// Returns the candidate addresses for the next connection: the configured ones, then those advertised by brokers.
     pub fn endpoints(&self) -> &[HostPort] {
         self.context.brokers.endpoints()
     }
 
-    /// The cluster that answers; empty while that is not known.
+    /// Returns the id of the connected cluster; empty while unknown.
     pub fn cluster(&self) -> &Bytes {
         self.context.topology.cluster()
     }
 
-    /// Only brokers of this cluster are meant, from the first one that answers on.
+    /// Accepts only brokers of this cluster, starting with the first connection.
     pub fn look_for(&mut self, cluster: &Bytes) {
         self.context.topology.is_of(cluster);
     }
 
-    /// Refuses a topic of another cluster than the one that answers: what has its id there is another one.
+    /// Rejects a topic from a cluster other than the connected one, where its id would denote a different topic.
     pub fn check_topic(&self, topic: &Topic) -> Result<(), ClientError> {
         let is_here = topic.cluster.is_empty() || topic.cluster == *self.cluster();
         if is_here { Ok(()) } else { Err(ClientError::of_another_cluster()) }
@@ -136,7 +136,8 @@ impl Core {
         Stats { calls_open: self.calls.len() as u64, ..self.context.stats }
     }
 
-    /// Starts a call. Its end is an [`Output::CallDone`]. Fails at once when there are too many, or after a close.
+    /// Starts a call, which completes with [`Output::CallDone`]. Fails immediately if too many are in flight or after a
+    /// close.
     pub fn call<B: Body>(
         &mut self,
         now: Now,
@@ -149,21 +150,22 @@ impl Core {
         self.calls.start(&mut self.context, message, payload, timeout, resend, Purpose::Application)
     }
 
-    /// Nobody waits for a call any more. It is not sent again; if a broker has it, it may still be applied.
+    /// Abandons a call. It is not retried, but a broker that has received it may still apply it.
     pub fn abandon_call(&mut self, now: Now, call: CallId) {
         self.context.now = now;
         self.calls.abandon(&mut self.context, call);
     }
 
-    /// Asks a broker where the others are, and who leads the topics that are in use. The answer is taken in before the call ends.
+    /// Requests the broker addresses and the leaders of the topics in use. The response is applied before the call
+    /// completes.
     pub fn refresh_topology(&mut self, now: Now, timeout: Duration) -> Result<CallId, ClientError> {
         let topics = self.context.topology.names();
         self.call(now, &proto::Topology { topics }, None, timeout, Resend::Safe)
     }
 
-    /// Sends a message that is not answered. Fails when there is no connection now, and with
-    /// [`ClientError::BufferFull`] while too much waits to be written, or the way to the partition's leader is being opened;
-    /// [`Input::Written`] and [`Output::SessionOpened`] make room.
+    /// Sends a one-way message. Fails if there is no connection, and with [`ClientError::BufferFull`] while the write
+    /// queue is full or the connection to the partition's leader is being opened; retry after [`Input::Written`] or
+    /// [`Output::SessionOpened`].
     pub fn tell<B: Body>(&mut self, now: Now, message: &B, payload: Option<Bytes>) -> Result<(), ClientError> {
         self.check_open(now)?;
         call::check_size(message, payload.as_ref())?;
@@ -197,9 +199,10 @@ impl Core {
         Ok(key)
     }
 
-    /// Takes a record, for this partition or for the one that its key or the spread says. Its timestamp is the caller's.
+    /// Buffers a record for this partition, or for the one chosen by its key or by rotation. The caller sets the
+    /// timestamp.
     ///
-    /// With [`ClientError::BufferFull`] it was not taken; [`Output::BufferFreed`] tells when to try again.
+    /// On [`ClientError::BufferFull`] the record was not buffered; retry after [`Output::BufferFreed`].
     pub fn send(
         &mut self,
         now: Now,
@@ -212,14 +215,14 @@ impl Core {
         producer.send(&mut self.context, &mut self.calls, partition, record)
     }
 
-    /// Sends what is gathered; [`Output::Flushed`] tells when everything sent so far has its answer.
+    /// Sends all buffered records; [`Output::Flushed`] follows once they have all completed.
     pub fn flush(&mut self, now: Now, producer: ProducerKey) -> Result<FlushId, ClientError> {
         self.check_open(now)?;
         let producer = self.producers.get_mut(&producer).ok_or(ClientError::Closed)?;
         Ok(producer.flush(&mut self.context, &mut self.calls))
     }
 
-    /// A flush after which the producer takes nothing more. The producer stays until
+    /// Flushes the producer and stops accepting records. The producer exists until
     /// [`remove_producer`](Self::remove_producer).
     pub fn close_producer(&mut self, now: Now, producer: ProducerKey) -> Result<FlushId, ClientError> {
         self.check_open(now)?;
@@ -227,7 +230,7 @@ impl Core {
         Ok(producer.close(&mut self.context, &mut self.calls))
     }
 
-    /// What the producer confirmed so far.
+    /// Returns the outcomes of the producer's records so far.
     pub fn producer_report(&self, producer: ProducerKey) -> Option<CloseReport> {
         self.producers.get(&producer).map(Producer::report)
     }
@@ -237,7 +240,7 @@ impl Core {
         self.producers.get(&producer).map(Producer::topic)
     }
 
-    /// The application is done with a producer. What it took is still sent, and the producer goes when all has its answer.
+    /// Releases a producer. Its buffered records are still sent, and it is removed once they have all completed.
     pub fn remove_producer(&mut self, now: Now, producer: ProducerKey) {
         self.context.now = now;
         if let Some(state) = self.producers.get_mut(&producer) {
@@ -246,8 +249,8 @@ impl Core {
         self.drop_if_done(producer);
     }
 
-    /// Opens a reader of partitions that [are not read](Self::is_read); [`Output::ReaderOpened`] tells when it covers them,
-    /// within `timeout`, or why not.
+    /// Opens a reader of partitions that are [not already being read](Self::is_read). [`Output::ReaderOpened`] reports
+    /// success or failure within `timeout`.
     pub fn open_reader(
         &mut self,
         now: Now,
@@ -271,29 +274,29 @@ impl Core {
         self.readers.get(&reader).map(Reader::topic)
     }
 
-    /// Whether a reader of this client has one of these partitions, all of them if none are named. A session reads each once:
-    /// a second reader would take it from the first.
+    /// Returns whether a reader of this client reads any of these partitions (any of the topic's if none are given). A
+    /// session has one subscription per partition, so a second reader would supersede the first.
     pub fn is_read(&self, topic: TopicId, partitions: Option<&[u32]>) -> bool {
         self.readers.values().any(|reader| reader.topic().id == topic && reader.has_one_of(partitions))
     }
 
-    /// The next thing that a reader has. A chunk's bytes count as consumed by this.
+    /// Takes a reader's next item. A chunk's bytes then count as consumed.
     pub fn take(&mut self, now: Now, reader: ReaderKey) -> Take {
         self.context.now = now;
         self.readers.get_mut(&reader).map_or(Take::Finished, |reader| reader.take(&mut self.context))
     }
 
-    /// For a reader with a filter that has nothing to take: up to where nothing that fits is left, by partition.
+    /// For a filtered reader with an empty queue: per partition, the offset before which no matching record remains.
     pub fn passed(&self, reader: ReaderKey) -> impl Iterator<Item = (u32, Offset)> + '_ {
         self.readers.get(&reader).into_iter().flat_map(Reader::passed)
     }
 
-    /// Where each partition of an open reader began.
+    /// Returns the start offset of each partition of an open reader.
     pub fn start_positions(&self, reader: ReaderKey) -> BTreeMap<u32, Offset> {
         self.readers.get(&reader).map(Reader::positions).unwrap_or_default()
     }
 
-    /// Reads a partition no further, because a batch of it is damaged.
+    /// Stops reading a partition because one of its batches is corrupt.
     pub fn abandon_partition(&mut self, now: Now, reader: ReaderKey, partition: u32) {
         self.context.now = now;
         if let Some(reader) = self.readers.get_mut(&reader) {
@@ -301,7 +304,7 @@ impl Core {
         }
     }
 
-    /// The application is done with a reader.
+    /// Releases a reader.
     pub fn remove_reader(&mut self, now: Now, reader: ReaderKey) {
         self.context.now = now;
         if let Some(mut reader) = self.readers.remove(&reader) {
@@ -309,8 +312,8 @@ impl Core {
         }
     }
 
-    /// Ends everything: what is not answered fails, as closed or as unknown, and the connection is closed in order. Producers still
-    /// have their reports, and readers say that they did not come to their ends.
+    /// Closes the client: in-flight operations fail as closed or with an unknown outcome, and the connection is closed
+    /// gracefully. Producer reports remain available, and readers report their unfinished partitions.
     pub fn close(&mut self, now: Now) {
         self.context.now = now;
         self.closed = true;

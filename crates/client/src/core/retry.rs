@@ -2,18 +2,18 @@
 
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
-/// The first pause's ceiling.
+/// The upper bound of the first retry backoff.
 pub const PAUSE_CEILING_FIRST_MS: u64 = 50;
-/// No pause's ceiling is above this.
+/// The upper bound of any retry backoff.
 pub const PAUSE_CEILING_MAX_MS: u64 = 2_000;
 /// The ceiling while all that is missing is a leader, as elections are soon over…
 pub const PAUSE_CEILING_LEADER_MS: u64 = 200;
 /// …for so many pauses in a row, some ten seconds. While a network is split it takes minutes, and all clients on the side without a
 /// majority would send everything again ten times a second. Who waits is told of another leader, and asks it at once.
 const PAUSES_FOR_LEADER: u32 = 100;
-/// The longest `retry_after` of a broker that is heeded.
+/// The longest `retry_after` from a broker that is honoured.
 pub const RETRY_AFTER_MAX_MS: u64 = 60_000;
-/// An attempt that was sent may be answered for this long, however short the deadline.
+/// The minimum time that a sent attempt waits for its response, regardless of the deadline.
 pub const ATTEMPT_MIN_MS: u64 = 1_000;
 
 const _: () = assert!(PAUSE_CEILING_FIRST_MS <= PAUSE_CEILING_LEADER_MS);

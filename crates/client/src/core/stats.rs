@@ -1,43 +1,43 @@
-//! Counters of one client, since it was made. They only grow, but for the gauges at the end.
+//! A client's counters since its creation. All are monotonic except the gauges at the end.
 
 use lockgate_wire::proto::HelloOutcome;
 
-/// What a client did so far.
+/// A client's counters and gauges.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stats {
-    /// Connections that came as far as the broker's Hello.
+    /// Connections that completed the Hello handshake.
     pub connections: u64,
     /// Established connections that were lost.
     pub disconnections: u64,
-    /// Connections on which the session went on.
+    /// Connections that resumed their session.
     pub sessions_resumed: u64,
-    /// Connections to a broker that had restarted, and still knew the session.
+    /// Connections that resumed their session on a restarted broker.
     pub sessions_resumed_after_restart: u64,
-    /// Connections that began a new session, because the broker did not know the one before any more.
+    /// Connections that started a new session because the broker no longer knew the previous one.
     pub sessions_not_resumed: u64,
-    /// Requests that were sent, attempts again included.
+    /// Requests sent, including retries.
     pub requests: u64,
-    /// Requests and batches that were sent again.
+    /// Requests and batches retried.
     pub retries: u64,
-    /// Requests that a broker sent on to another one, which leads the partition.
+    /// Requests redirected to the partition's leader.
     pub redirects: u64,
     /// Records whose batch was acknowledged (or, with ack none, handed to the connection).
     pub records_acknowledged: u64,
     /// Bytes of these batches.
     pub bytes_acknowledged: u64,
-    /// Records that failed, known not to be applied.
+    /// Records that failed and were definitely not applied.
     pub records_refused: u64,
-    /// Records whose outcome stayed unknown.
+    /// Records whose outcome is unknown.
     pub records_unknown: u64,
     /// Bytes of batches that were delivered to readers.
     pub bytes_delivered: u64,
-    /// Subscriptions that were lost and asked for again.
+    /// Subscriptions that were lost and requested again.
     pub subscriptions_lost: u64,
-    /// Answers that nobody waited for any more.
+    /// Responses that arrived after their caller stopped waiting.
     pub late_answers: u64,
-    /// Now: calls that wait for answers.
+    /// Gauge: calls in flight.
     pub calls_open: u64,
-    /// Now: bytes of records that wait for answers, over all producers.
+    /// Gauge: bytes of unacknowledged records across all producers.
     pub bytes_buffered: u64,
 }
 

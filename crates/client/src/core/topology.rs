@@ -13,11 +13,11 @@ use lockgate_wire::{HostPort, MonoTime, PartitionId, TopicId, proto};
 use super::ids::Way;
 use super::io::MAX_PARTITIONS;
 
-/// Most times that an attempt follows a broker's word to another one.
+/// Maximum redirects that one attempt follows.
 pub const MAX_HOPS: usize = 3;
-/// Topics whose leaders are remembered. What is for another one is asked for at home, and sent on from there.
+/// Maximum topics whose leaders are cached. Requests for other topics use the control connection and follow redirects.
 pub const MAX_KNOWN_TOPICS: usize = 10_000;
-/// Topics that a broker is asked about at once, the newest ones: as many as it tells of.
+/// Maximum topics in one topology request, newest first; equal to the number that a broker reports on.
 pub const MAX_ASKED_TOPICS: usize = 1_000;
 
 /// Where a leader is, or who speaks for it.

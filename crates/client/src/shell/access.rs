@@ -1,4 +1,4 @@
-//! Users, API keys and what they may do.
+//! Users, API keys and their permissions.
 
 use lockgate_wire::op::Body;
 use lockgate_wire::proto::{self, PrincipalKind};
@@ -10,13 +10,14 @@ use crate::error::ClientError;
 /// Users or keys of one page of a listing.
 const PAGE: u32 = 1_000;
 
-/// Administration of access. Made by [`Client::access`]; cheap to make. Grants are written `publish:topic:orders*`.
+/// Manages users, API keys and permissions. Created cheaply by [`Client::access`]. Grants have the form
+/// `publish:topic:orders*`.
 ///
-/// Changes are not sent again by themselves once an attempt was not answered: they end as
-/// [`ClientError::OutcomeUnknown`] then. Cancel safety: a change whose future is dropped may still be applied.
+/// A change whose attempt gets no response is not retried; it fails with [`ClientError::OutcomeUnknown`]. Cancel
+/// safety: a change whose future is dropped may still be applied.
 ///
 /// # Errors
-/// All: [`ClientError::Refused`] with the kind `unauthenticated`, `forbidden`, `invalid_request`, `invalid_name`,
+/// All methods: [`ClientError::Refused`] with the kind `unauthenticated`, `forbidden`, `invalid_request`, `invalid_name`,
 /// `principal_exists` or `last_manager`; [`ClientError::NotFound`], [`ClientError::Unavailable`].
 #[derive(Clone)]
 pub struct Access {
@@ -28,31 +29,31 @@ impl Access {
         Self { client }
     }
 
-    /// Makes a user.
+    /// Creates a user.
     pub async fn create_user(&self, name: &str, password: &str, grants: Vec<String>) -> Result<(), ClientError> {
         let create = proto::CreateUser { name: name.into(), password: password.into(), grants };
         self.change::<_, proto::CreateUserOk>(create).await.map(drop)
     }
 
-    /// Gives a user another password. Who uses the old one has to authenticate again.
+    /// Changes a user's password. Sessions that used the old one must authenticate again.
     pub async fn set_password(&self, user: &str, password: &str) -> Result<(), ClientError> {
         let set = proto::SetPassword { user: user.into(), password: password.into() };
         self.change::<_, proto::SetPasswordOk>(set).await.map(drop)
     }
 
-    /// Makes an API key and gives it. Nobody can read it again.
+    /// Creates an API key and returns it. The key cannot be retrieved again.
     pub async fn create_api_key(&self, name: &str, grants: Vec<String>) -> Result<String, ClientError> {
         let create = proto::CreateApiKey { name: name.into(), grants };
         Ok(self.change::<_, proto::CreateApiKeyOk>(create).await?.api_key)
     }
 
-    /// Removes a user or an API key. What it has open ends.
+    /// Deletes a user or an API key and revokes access for its open sessions.
     pub async fn delete(&self, kind: PrincipalKind, name: &str) -> Result<(), ClientError> {
         let delete = proto::DeletePrincipal { kind: kind as i32, name: name.into() };
         self.change::<_, proto::DeletePrincipalOk>(delete).await.map(drop)
     }
 
-    /// Gives and takes permissions.
+    /// Grants and revokes permissions.
     pub async fn change_grants(
         &self,
         kind: PrincipalKind,
@@ -64,7 +65,7 @@ impl Access {
         self.change::<_, proto::ChangeGrantsOk>(change).await.map(drop)
     }
 
-    /// All users, or all API keys, in the order of their names.
+    /// Lists all users or all API keys, ordered by name.
     pub async fn list(&self, kind: PrincipalKind) -> Result<Vec<proto::Principal>, ClientError> {
         let mut principals: Vec<proto::Principal> = Vec::new();
         loop {

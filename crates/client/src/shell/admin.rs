@@ -1,4 +1,4 @@
-//! What administrators do to topics and to the settings of nodes, and what they see of a cluster.
+//! Administration of topics, runtime settings and nodes.
 
 use std::collections::BTreeMap;
 
@@ -11,27 +11,27 @@ use crate::error::ClientError;
 /// Topics, or replicas, of one page of a listing.
 const PAGE: u32 = 1_000;
 
-/// Administration of topics and settings, and a look at the cluster. Made by [`Client::admin`]; cheap to make.
+/// Manages topics, runtime settings and nodes. Created cheaply by [`Client::admin`].
 ///
-/// Changes are not sent again by themselves once an attempt was not answered: they end as
-/// [`ClientError::OutcomeUnknown`] then. Cancel safety: a change whose future is dropped may still be applied.
+/// A change whose attempt gets no response is not retried; it fails with [`ClientError::OutcomeUnknown`]. Cancel
+/// safety: a change whose future is dropped may still be applied.
 #[derive(Clone)]
 pub struct Admin {
     client: Client,
 }
 
-/// A topic to be made.
+/// The specification of a new topic.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct TopicSpec {
     /// `topic`, `namespace/topic` or `tenant/namespace/topic`.
     pub name: String,
-    /// What it is. Default: a stream.
+    /// The topic kind. Default: a stream.
     pub kind: proto::TopicKind,
-    /// How many partitions, 1 to 1024; 0 is 1.
+    /// Number of partitions, 1 to 1024; 0 means 1.
     pub partitions: u32,
-    /// How many replicas, 1 to 7; 0 is 3 or as many brokers as live.
+    /// Number of replicas, 1 to 7; 0 means 3, or the number of brokers if lower.
     pub replication_factor: u32,
-    /// Settings by name; those that are not named have their defaults.
+    /// Settings by name; unlisted settings use their defaults.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -40,7 +40,7 @@ impl Admin {
         Self { client }
     }
 
-    /// Makes a topic; gives its id.
+    /// Creates a topic and returns its id.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the kind `topic_exists`, `invalid_name`, `invalid_setting` or `not_supported`;
@@ -57,7 +57,7 @@ impl Admin {
         Ok(TopicId(ok.topic_id))
     }
 
-    /// Removes a topic and its data.
+    /// Deletes a topic and its data.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].
@@ -67,7 +67,7 @@ impl Admin {
         Ok(())
     }
 
-    /// A topic's settings and partitions, as the broker tells them.
+    /// Returns a topic's settings and partitions.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
@@ -75,7 +75,7 @@ impl Admin {
         self.client.call(&proto::DescribeTopic { name: name.to_owned() }, Resend::Safe).await
     }
 
-    /// All topics, in the order of their names.
+    /// Lists all topics, ordered by name.
     ///
     /// # Errors
     /// [`ClientError::Unavailable`].
@@ -93,8 +93,8 @@ impl Admin {
         }
     }
 
-    /// Changes settings of a topic; an empty value is back to the default. With `if_version` only if the topic still is
-    /// of that version. Gives the new version.
+    /// Changes a topic's settings and returns its new version. An empty value restores the default. With `if_version`,
+    /// the change applies only if the topic still has that version.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the kind `invalid_setting` or `version_mismatch`; [`ClientError::NotFound`],
@@ -110,7 +110,7 @@ impl Admin {
         Ok(ok.version)
     }
 
-    /// The settings that may change while nodes run, as they hold on the node that answers.
+    /// Returns the runtime settings in effect on the responding node.
     ///
     /// # Errors
     /// [`ClientError::Unavailable`].
@@ -118,8 +118,9 @@ impl Admin {
         self.client.call(&proto::ListSettings {}, Resend::Safe).await
     }
 
-    /// Changes such settings on all nodes, at once; with an empty value a setting is the node's own again. With `if_version`
-    /// only if the settings still have that version. Gives the new version.
+    /// Changes runtime settings on all nodes, effective immediately, and returns the new version. An empty value
+    /// reverts to each node's own configuration. With `if_version`, the change applies only if the settings still have
+    /// that version.
     ///
     /// # Errors
     /// [`ClientError::Refused`] with the kind `invalid_setting` or `version_mismatch`; [`ClientError::Unavailable`],
@@ -134,7 +135,7 @@ impl Admin {
         Ok(ok.version)
     }
 
-    /// The nodes of the cluster, as the one that answers sees them.
+    /// Lists the cluster's nodes as seen by the responding node.
     ///
     /// # Errors
     /// [`ClientError::Unavailable`].
@@ -142,8 +143,8 @@ impl Admin {
         self.client.call(&proto::ListNodes {}, Resend::Safe).await
     }
 
-    /// Says that what a node had is gone for good: the others make up for it, and it may come with another disk. Refused while
-    /// something exists on that node alone, or another one still takes in what it lacks.
+    /// Declares a node's data permanently lost. Its replicas are rebuilt from other nodes, and it may rejoin with a new
+    /// disk. Rejected while some data exists only on that node, or while another node is still catching up.
     ///
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].
@@ -152,8 +153,8 @@ impl Admin {
         Ok(())
     }
 
-    /// The partitions of which a node has a replica, by topic and number. Only those of topics with which the caller may do
-    /// something.
+    /// Lists a node's partition replicas, ordered by topic and partition. Includes only topics on which the caller has
+    /// a permission.
     ///
     /// # Errors
     /// [`ClientError::Unavailable`].
@@ -172,11 +173,12 @@ impl Admin {
         }
     }
 
-    /// Gives a topic more partitions, so that it has this many. Done when they take publishes; gives the version of the
-    /// partitioning that begins. Producers and readers of this library go over by themselves, and keep the order of keys.
+    /// Increases a topic's partition count to the given total. Returns the new partitioning version once the new
+    /// partitions accept publishes. This library's producers and readers switch over automatically and preserve per-key
+    /// order.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the kind `invalid_request` when the topic has as many or it is too many;
+    /// [`ClientError::Refused`] with the kind `invalid_request` if the count does not increase or exceeds the limit;
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].
     pub async fn add_partitions(&self, name: &str, partitions: u32) -> Result<u32, ClientError> {
         let add = proto::AddPartitions { name: name.to_owned(), partitions };
@@ -184,12 +186,12 @@ impl Admin {
         Ok(ok.partitioning_version)
     }
 
-    /// Deletes the records of a partition below an offset, for good; without one, everything that is there now. Gives where
-    /// the partition begins afterwards.
+    /// Permanently deletes a partition's records below an offset, or all current records if none is given. Returns the
+    /// partition's new earliest offset.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the kind `offset_out_of_range` beyond the partition's end; [`ClientError::NotFound`],
-    /// [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].
+    /// [`ClientError::Refused`] with the kind `offset_out_of_range` beyond the partition's end;
+    /// [`ClientError::NotFound`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].
     pub async fn purge(&self, topic: &Topic, partition: u32, before: Option<Offset>) -> Result<Offset, ClientError> {
         let (topic_id, before) = (self.client.id_of(topic)?, before.map(|offset| offset.0));
         let purge = proto::Purge { topic_id, partition, before };

@@ -22,15 +22,16 @@ use crate::core::{CallId, Core, Input, MAX_BATCH_BYTES, Resend, Stats, Topic};
 use crate::error::ClientError;
 use crate::record::Receipt;
 
-/// The way into a cluster, which heals by itself: a connection to each broker that leads something that is used here, begun when it
-/// is needed. Cheap to clone; all clones and all handles made from it share these connections, which are closed when the last of them
-/// is gone. Only a second [`Reader`] of a partition has connections of its own.
+/// A handle to a cluster. It connects on demand to each broker that leads a partition in use, and reconnects
+/// automatically. Cloning is cheap: all clones and the handles created from them share the connections, which close
+/// when the last one is dropped. Only a second [`Reader`] of the same partition opens its own connections.
 ///
-/// It works on the tokio runtime that it was connected on, and ends with it: everything says [`ClientError::Closed`] then, on other
-/// runtimes too. On a current-thread runtime nothing is sent or received while nobody runs that.
+/// The client runs on the tokio runtime on which it was connected. Once that runtime shuts down, every operation
+/// returns [`ClientError::Closed`], on other runtimes too. On a current-thread runtime, I/O progresses only while the
+/// runtime is being driven.
 ///
-/// Every call is retried for up to `call_timeout`, as far as that cannot apply anything twice. Cancel safety: when a call's future is
-/// dropped, the call is not sent any more; if a broker has it by then, a change may still be applied.
+/// Every call is retried for up to `call_timeout`, unless a retry could apply it twice. Cancel safety: dropping a
+/// call's future stops further attempts, but a change that a broker has already received may still be applied.
 #[derive(Clone)]
 pub struct Client {
     pub(super) inner: Arc<Inner>,
@@ -53,36 +54,37 @@ impl Drop for Inner {
 /// The result of a [`Client::fetch`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct Fetched {
-    /// Record batches one after the other, for [`lockgate_wire::batch::split`]. The first may begin below the asked offset.
+    /// Concatenated record batches, for [`lockgate_wire::batch::split`]. The first may start below the requested
+    /// offset.
     pub batches: Bytes,
     /// The offset after the last record of `batches`.
     pub next_offset: Offset,
-    /// The first offset that is retained.
+    /// The earliest retained offset.
     pub earliest: Offset,
-    /// The offset after the last that can be read.
+    /// The offset after the last readable record.
     pub high_watermark: Offset,
-    /// When the leader appended each batch, milliseconds since 1970.
+    /// When the leader appended each batch, as Unix time in milliseconds.
     pub append_time_ms: Vec<i64>,
 }
 
 /// The result of a [`Client::list_offsets`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Offsets {
-    /// The first offset that is retained.
+    /// The earliest retained offset.
     pub earliest: Offset,
-    /// The offset after the last that can be read.
+    /// The offset after the last readable record.
     pub high_watermark: Offset,
-    /// With a time asked for: the offset and timestamp of the first record with it or a later one.
+    /// If a time was requested: the offset and timestamp of the first record at or after it.
     pub at: Option<(Offset, i64)>,
 }
 
 impl Client {
-    /// Connects to the first seed that answers. Needs a tokio runtime with I/O and time.
+    /// Connects to the first seed that responds. Requires a tokio runtime with I/O and time enabled.
     ///
     /// # Errors
-    /// [`ClientError::Connect`] within `connect_timeout`, naming every address and why it failed;
-    /// [`ClientError::Refused`] when the credentials are wrong;
-    /// [`ClientError::InvalidArgument`] for a configuration out of bounds, and for files of TLS that cannot be used.
+    /// [`ClientError::Connect`] within `connect_timeout`, listing every address and why it failed;
+    /// [`ClientError::Refused`] if the credentials are invalid; [`ClientError::InvalidArgument`] for an invalid
+    /// configuration or unusable TLS files.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
         Self::connect_to(&Bytes::new(), config).await
     }
@@ -123,32 +125,32 @@ impl Client {
         Ok(client)
     }
 
-    /// Every address that is a candidate for the next connection: the configured seeds, then those that brokers told.
+    /// Returns the candidate addresses for the next connection: the configured seeds, then those advertised by brokers.
     pub fn endpoints(&self) -> Vec<HostPort> {
         self.inner.shared.look(|state| state.core.endpoints().to_vec())
     }
 
-    /// Whether there is a connection to any broker now.
+    /// Returns whether the client is currently connected to any broker.
     pub fn is_connected(&self) -> bool {
         self.inner.shared.look(|state| state.core.is_connected())
     }
 
-    /// The counters so far. A reader that has a connection of its own does not count here.
+    /// Returns the client's counters. Readers with their own connections are not included.
     pub fn stats(&self) -> Stats {
         self.inner.shared.look(|state| state.core.stats())
     }
 
-    /// Creating, changing, describing and deleting topics.
+    /// Returns a handle for managing topics, settings and nodes.
     pub fn admin(&self) -> Admin {
         Admin::new(self.clone())
     }
 
-    /// Users, API keys and what they may do.
+    /// Returns a handle for managing users, API keys and permissions.
     pub fn access(&self) -> Access {
         Access::new(self.clone())
     }
 
-    /// The named positions of a topic's readers. Asks for the topic.
+    /// Looks up a topic and returns a handle for its cursors.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
@@ -156,7 +158,7 @@ impl Client {
         Ok(Cursors::new(self.clone(), self.topology(topic).await?))
     }
 
-    /// The topic's id, partitions and bounds, as the cluster knows them now.
+    /// Returns the topic's current id, partition count and limits.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
@@ -183,8 +185,8 @@ impl Client {
         self.inner.shared.look(|state| state.core.check_topic(topic)).map(|()| topic.id.0)
     }
 
-    /// Asks the cluster where its brokers are, and who leads the topics that are used here. That is known without it, too: from every
-    /// new connection, from what brokers tell when it changes, and from brokers that send a request on.
+    /// Refreshes the broker addresses and the leaders of the topics in use. The client also learns these automatically
+    /// from new connections, topology pushes and redirects.
     ///
     /// # Errors
     /// [`ClientError::Unavailable`].
@@ -193,7 +195,8 @@ impl Client {
         self.answer(|state, now| state.core.refresh_topology(now, timeout)).await.map(drop)
     }
 
-    /// The first and last offsets of a partition, and the offset of a time (milliseconds since 1970) if one is given.
+    /// Returns a partition's first and last offsets and, if given a time (Unix time in milliseconds), the offset for
+    /// it.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
@@ -209,8 +212,9 @@ impl Client {
         Ok(Offsets { earliest: Offset(ok.earliest_offset), high_watermark: Offset(ok.high_watermark), at })
     }
 
-    /// One read of a partition from `offset` on: batches of up to `max_bytes` together (0: 1 MiB; one batch is always
-    /// given), after waiting up to `max_wait` (at most 30 s) for the first. For following a partition use a [`Reader`].
+    /// Reads a partition once, starting at `offset`. Returns up to `max_bytes` of batches (0 means 1 MiB; at least one
+    /// batch regardless of size), waiting up to `max_wait` (at most 30 s) for the first. Use a [`Reader`] to follow a
+    /// partition.
     ///
     /// # Errors
     /// [`ClientError::OffsetOutOfRange`], [`ClientError::NotFound`], [`ClientError::Unavailable`].
@@ -246,8 +250,8 @@ impl Client {
         Producer::open(self.clone(), topic, config)
     }
 
-    /// Opens a reader of a topic. It covers every partition asked for, or this fails naming those that could not be
-    /// reached within `call_timeout`.
+    /// Opens a reader for a topic. Fails, naming the partitions concerned, unless every requested partition is reached
+    /// within `call_timeout`.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::OffsetOutOfRange`], [`ClientError::Unavailable`],
@@ -257,12 +261,12 @@ impl Client {
         Reader::open(self, topic, &config, self.inner.config.call_timeout).await
     }
 
-    /// Publishes one encoded batch as it is, without copying it. Sent again only while the broker says that nothing was
-    /// applied; numbering is the caller's affair. The receipt is the first record's.
+    /// Publishes one encoded batch as is, without copying it. The batch is retried only when the broker reports that it
+    /// was not applied, and the caller is responsible for sequence numbers. Returns the first record's receipt.
     ///
     /// # Errors
-    /// [`ClientError::OutcomeUnknown`] when an attempt was not answered; [`ClientError::RecordTooLarge`] above what a frame
-    /// takes; else as [`Producer::send`].
+    /// [`ClientError::OutcomeUnknown`] if an attempt got no response; [`ClientError::RecordTooLarge`] if the batch
+    /// exceeds the frame limit; otherwise as [`Producer::send`].
     pub async fn publish_batch(
         &self,
         topic: &Topic,
@@ -296,7 +300,8 @@ impl Client {
         })
     }
 
-    /// Ends the client for all its clones and handles: what is not answered fails, the connections are closed in order.
+    /// Closes the client for all clones and handles: in-flight operations fail, and the connections are closed
+    /// gracefully.
     pub fn close(&self) {
         let beside = self.inner.shared.with(|state, now| {
             state.close(now);
@@ -305,8 +310,8 @@ impl Client {
         beside.iter().flatten().filter_map(Weak::upgrade).for_each(|inner| Self { inner }.close());
     }
 
-    /// Closes the client like [`close`](Self::close), and waits until its connections have ended: a second at most. For
-    /// programs that end then. Over TCP the kernel still sends what was written, over QUIC nobody does.
+    /// Closes the client like [`close`](Self::close) and waits up to a second for its connections to close. Call this
+    /// before exiting: the kernel still sends written TCP data after the process exits, but unsent QUIC data is lost.
     pub async fn end(&self) {
         self.close();
         let shared = &self.inner.shared;

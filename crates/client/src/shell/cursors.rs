@@ -1,4 +1,4 @@
-//! Named positions, kept by the broker with each partition.
+//! Cursors: named positions that the broker stores with each partition.
 
 use lockgate_wire::{Offset, proto};
 
@@ -9,10 +9,10 @@ use crate::error::ClientError;
 /// Cursors of one page of a listing.
 const PAGE: u32 = 1_000;
 
-/// The cursors of one topic. Made by [`Client::cursors`].
+/// The cursors of one topic. Created by [`Client::cursors`].
 ///
-/// A commit without `force` is sent again until it is answered, as twice is the same as once. Other changes are not, once
-/// an attempt was not answered. Cancel safety: a change whose future is dropped may still be applied.
+/// A commit without `force` is idempotent and is retried until it gets a response. Other changes are not retried after
+/// an attempt gets no response. Cancel safety: a change whose future is dropped may still be applied.
 #[derive(Clone)]
 pub struct Cursors {
     client: Client,
@@ -24,12 +24,12 @@ impl Cursors {
         Self { client, topic }
     }
 
-    /// The topic they belong to.
+    /// Returns the cursors' topic.
     pub fn topic(&self) -> &Topic {
         &self.topic
     }
 
-    /// Where a cursor is in a partition; `None` where it was never set.
+    /// Returns a cursor's position in a partition, or `None` if it is not set.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
@@ -40,12 +40,12 @@ impl Cursors {
         Ok(ok.offset.map(Offset))
     }
 
-    /// Sets a cursor to the first offset that is still to be read. Durable once this returns. It moves backwards only
-    /// with `force`.
+    /// Sets a cursor to the next offset to read. The commit is durable once this returns. Moving backwards requires
+    /// `force`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the kind `invalid_name`, or `cursor_backwards`: somebody else commits it too, and is
-    /// further on. [`ClientError::NotFound`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].
+    /// [`ClientError::Refused`] with the kind `invalid_name`, or `cursor_backwards` if another reader has committed a
+    /// later offset; [`ClientError::NotFound`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].
     pub async fn commit(&self, name: &str, partition: u32, offset: Offset, force: bool) -> Result<(), ClientError> {
         let commit = proto::CommitCursor {
             topic_id: self.client.id_of(&self.topic)?,
@@ -60,7 +60,7 @@ impl Cursors {
         Ok(())
     }
 
-    /// All cursors of a partition, in the order of their names.
+    /// Lists a partition's cursors, ordered by name.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
@@ -79,7 +79,7 @@ impl Cursors {
         }
     }
 
-    /// Removes a cursor from a partition; tells whether it was there.
+    /// Deletes a cursor from a partition and returns whether it existed.
     ///
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`].

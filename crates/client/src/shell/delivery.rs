@@ -44,10 +44,10 @@ impl Completion {
     }
 }
 
-/// Resolves to a record's [`Receipt`] once its batch is answered.
+/// Resolves to a record's [`Receipt`] once its batch is acknowledged.
 ///
-/// Dropping it changes nothing for the record. Cancel-safe: it can be polled again, by another task too, until it
-/// resolved.
+/// Dropping it does not affect the record. Cancel-safe: it can be polled again, even by another task, until it
+/// resolves.
 #[must_use = "a record is not acknowledged before its delivery resolves; flush and close wait for all of them"]
 pub struct Delivery {
     completion: Arc<Completion>,

@@ -14,10 +14,11 @@ use crate::core::{CloseReport, FlushId, ProducerKey, Ticket, Topic};
 use crate::error::ClientError;
 use crate::record::Record;
 
-/// Publishes records to one topic. Made by [`Client::producer`]; share it behind an `Arc` to send from several tasks.
+/// Publishes records to one topic. Created by [`Client::producer`]; share it in an `Arc` to send from several tasks.
 ///
-/// Records of one partition are appended in the order in which their `send`s returned. Dropping the producer leaves what
-/// it took to be sent as long as the client lives; [`close`](Self::close) waits for that and tells what became of it.
+/// Records of one partition are appended in the order in which their `send`s returned. If the producer is dropped,
+/// buffered records are still sent while the client lives; [`close`](Self::close) waits for them and reports the
+/// outcome.
 pub struct Producer {
     client: Client,
     topic: Topic,
@@ -39,42 +40,43 @@ impl Producer {
         Ok(Self { client, topic, key, turn: Mutex::new(()), waiting: AtomicUsize::new(0), freed })
     }
 
-    /// The topic it publishes to.
+    /// Returns the producer's topic.
     pub fn topic(&self) -> &Topic {
         &self.topic
     }
 
-    /// Takes a record for the partition of its key, or without a key for the partition whose turn it is. Waits while the
-    /// buffer is full, however long that is; [`try_send`](Self::try_send) does not. The delivery resolves when the record's batch
-    /// is answered.
+    /// Buffers a record for its key's partition or, without a key, for the next partition in turn. Waits indefinitely
+    /// while the buffer is full; [`try_send`](Self::try_send) does not wait. The delivery resolves when the record's
+    /// batch is acknowledged or fails.
     ///
-    /// Cancel safety: when the future is dropped before it resolved, the record was not taken.
+    /// Cancel safety: if the future is dropped before it resolves, the record was not buffered.
     ///
     /// # Errors
-    /// At once: [`ClientError::RecordTooLarge`], [`ClientError::Closed`]. By the delivery: [`ClientError::Unavailable`],
-    /// [`ClientError::OutcomeUnknown`], [`ClientError::NotFound`], [`ClientError::Refused`], [`ClientError::Closed`].
+    /// Immediately: [`ClientError::RecordTooLarge`], [`ClientError::Closed`]. From the delivery:
+    /// [`ClientError::Unavailable`], [`ClientError::OutcomeUnknown`], [`ClientError::NotFound`],
+    /// [`ClientError::Refused`], [`ClientError::Closed`].
     pub async fn send(&self, record: Record) -> Result<Delivery, ClientError> {
         self.wait_and_send(None, record).await
     }
 
-    /// The same for a partition of the caller's choice.
+    /// Like [`send`](Self::send), but to the given partition.
     ///
     /// # Errors
-    /// [`ClientError::InvalidArgument`] when there is no such partition; else as [`send`](Self::send).
+    /// [`ClientError::InvalidArgument`] if the partition does not exist; otherwise as [`send`](Self::send).
     pub async fn send_to(&self, partition: u32, record: Record) -> Result<Delivery, ClientError> {
         self.wait_and_send(Some(partition), record).await
     }
 
-    /// The same without waiting.
+    /// Buffers a record without waiting.
     ///
     /// # Errors
-    /// [`ClientError::BufferFull`] when there is no room; else as [`send`](Self::send).
+    /// [`ClientError::BufferFull`] if the buffer is full; otherwise as [`send`](Self::send).
     pub fn try_send(&self, partition: Option<u32>, record: Record) -> Result<Delivery, ClientError> {
         self.try_send_wire(partition, &record.into_wire(|| self.client.inner.shared.now().wall))
     }
 
-    /// Sends what is gathered, and waits until everything sent before has its answer, good or bad; the deliveries and
-    /// [`report`](Self::report) tell which. Cancel-safe.
+    /// Sends all buffered records and waits until each has been acknowledged or has failed; the deliveries and
+    /// [`report`](Self::report) give the outcomes. Cancel-safe.
     ///
     /// # Errors
     /// [`ClientError::Closed`].
@@ -82,16 +84,16 @@ impl Producer {
         self.wait_for(|state, now| state.core.flush(now, self.key)).await
     }
 
-    /// What was confirmed so far and what was not, also of a client that was closed.
+    /// Returns the outcomes of the records so far. Also works after the client is closed.
     pub fn report(&self) -> CloseReport {
         self.client.inner.shared.look(|state| state.core.producer_report(self.key)).unwrap_or_default()
     }
 
-    /// Takes no more records, waits for all answers and tells what became of the records: some may have failed. If the future
-    /// is dropped, what was taken is still sent as long as the client lives.
+    /// Stops accepting records, waits for all outstanding ones and reports their outcomes; some may have failed. If the
+    /// future is dropped, buffered records are still sent while the client lives.
     ///
     /// # Errors
-    /// [`ClientError::Closed`] when the client was closed before.
+    /// [`ClientError::Closed`] if the client was already closed.
     pub async fn close(self) -> Result<CloseReport, ClientError> {
         self.wait_for(|state, now| state.core.close_producer(now, self.key)).await?;
         Ok(self.report())

@@ -16,39 +16,39 @@ use crate::record::ReceivedRecord;
 
 type Opened = oneshot::Receiver<Result<(), ClientError>>;
 
-/// One thing that a reader gives.
+/// An item returned by a reader.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Item {
-    /// A record. Records of one partition come in the order of their offsets, each once.
+    /// A record. Each partition's records are returned once, in offset order.
     Record(ReceivedRecord),
-    /// Everything that was committed in the partition has been given; more may follow unless the reader stops at the end.
-    /// Once a partition.
+    /// All committed records of the partition have been returned; more may follow unless the reader stops at the end.
+    /// Emitted once per partition.
     EndOfPartition {
         /// The partition.
         partition: u32,
         /// The offset after the last record.
         offset: Offset,
     },
-    /// The partition gives nothing for now. The reader goes on by itself, after the last record it took in.
+    /// The partition is temporarily unavailable. The reader resumes automatically after the last record it received.
     PartitionLost {
         /// The partition.
         partition: u32,
-        /// Why, for people.
+        /// A human-readable reason.
         error: String,
     },
-    /// The partition gives records again.
+    /// The partition is available again.
     PartitionRecovered {
         /// The partition.
         partition: u32,
     },
 }
 
-/// Reads partitions of a topic, each in order. Made by [`Client::reader`].
+/// Reads partitions of a topic, each in order. Created by [`Client::reader`].
 ///
-/// Each reader gets all records of its partitions, however many there are, of one client or of several.
+/// Every reader receives all records of its partitions, independently of other readers in the same or other clients.
 ///
-/// Connections may come and go: nothing is skipped and nothing is given twice. A reader that is not asked for more stops
-/// the flow when `credit_bytes` are delivered.
+/// Reconnects neither skip nor repeat records. If the caller stops reading, backpressure stops delivery once
+/// `credit_bytes` are buffered.
 pub struct Reader {
     client: Client,
     topic: Topic,
@@ -102,35 +102,35 @@ impl Reader {
         Ok(key.map(|key| (Self { client, topic: topic.clone(), key, ready, unpacker, failed: None }, opened)))
     }
 
-    /// The topic it reads.
+    /// Returns the reader's topic.
     pub fn topic(&self) -> &Topic {
         &self.topic
     }
 
-    /// The named positions of the topic that it reads: never of another one that has its name by now.
+    /// Returns the cursors of the reader's topic, never those of a topic recreated under the same name.
     pub fn cursors(&self) -> Cursors {
         Cursors::new(self.client.clone(), self.topic.clone())
     }
 
-    /// For each partition the offset after the last record that was given: what to commit, and what
-    /// [`ReaderConfig::resume_from`] takes. With a filter it moves on over what does not fit, whenever [`next`](Self::next) finds
-    /// nothing to give.
+    /// Returns, per partition, the offset after the last record returned: the value to commit or to pass to
+    /// [`ReaderConfig::resume_from`]. With a filter, it also advances past non-matching records whenever
+    /// [`next`](Self::next) has nothing to return.
     pub fn positions(&self) -> &BTreeMap<u32, Offset> {
         self.unpacker.positions()
     }
 
-    /// The partition that the last error was about.
+    /// Returns the partition that caused the last error.
     pub fn failed_partition(&self) -> Option<u32> {
         self.failed
     }
 
-    /// The next item; waits for one. `None` when every partition came to its end. Cancel-safe: nothing is lost when the
-    /// future is dropped.
+    /// Waits for the next item. Returns `None` once every partition has ended. Cancel-safe: dropping the future loses
+    /// nothing.
     ///
     /// # Errors
-    /// Each ends the one partition that it is about: [`ClientError::OffsetOutOfRange`] when retention passed the reader,
-    /// [`ClientError::NotFound`], [`ClientError::Corrupt`], [`ClientError::Refused`]. The other partitions go on. When the client is
-    /// closed, each that did not come to its end says [`ClientError::Closed`], after what was delivered before.
+    /// An error ends only the partition concerned: [`ClientError::OffsetOutOfRange`] if retention overtook the reader,
+    /// [`ClientError::NotFound`], [`ClientError::Corrupt`], [`ClientError::Refused`]. When the client is closed, each
+    /// unfinished partition returns [`ClientError::Closed`] after its buffered records.
     pub async fn next(&mut self) -> Option<Result<Item, ClientError>> {
         loop {
             if let Some(record) = self.unpacker.next() {
@@ -144,8 +144,8 @@ impl Reader {
         }
     }
 
-    /// All records of the next batch at once (never mixed with other partitions), or one other item. Otherwise as
-    /// [`next`](Self::next), with which it can be mixed.
+    /// Returns all records of the next batch, which belong to one partition, or one other item. Otherwise like
+    /// [`next`](Self::next); calls to both can be mixed.
     ///
     /// # Errors
     /// As [`next`](Self::next).

@@ -23,19 +23,19 @@ use super::{Output, Ticket, Topic};
 use crate::config::ProducerConfig;
 use crate::error::ClientError;
 
-/// What a record costs of the buffer beside its own bytes.
+/// Buffer space charged per record in addition to its own bytes.
 pub const RECORD_OVERHEAD_BYTES: usize = 64;
-/// Room in a frame beside its batch.
+/// Space reserved in a frame in addition to its batch.
 pub const FRAME_OVERHEAD_BYTES: usize = 64 * 1024;
-/// No batch is larger, whatever the topic says: it must fit into a frame.
+/// The maximum batch size regardless of the topic's setting, because a batch must fit in a frame.
 pub const MAX_BATCH_BYTES: usize = HARD_MAX_FRAME_BYTES as usize - FRAME_OVERHEAD_BYTES;
 
-/// What a producer confirmed and what it did not, in records.
+/// The outcomes of a producer's records, as record counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CloseReport {
     /// Acknowledged (with ack none: handed to the connection).
     pub acknowledged: u64,
-    /// Failed, and known not to be applied.
+    /// Failed, and definitely not applied.
     pub refused: u64,
     /// May or may not have been applied.
     pub unconfirmed: u64,

@@ -1,4 +1,4 @@
-//! What a reader takes in, and how a batch becomes records.
+//! Items in a reader's queue, and decoding of batches into records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,31 +11,31 @@ use lockgate_wire::filter::Filter;
 use crate::error::ClientError;
 use crate::record::ReceivedRecord;
 
-/// One thing out of a reader's queue.
+/// An item from a reader's queue.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Taken {
     /// A batch of records. Its bytes count as consumed.
     Chunk(Chunk),
-    /// Everything that was committed when this was found out was handed out. Once a partition.
+    /// All records committed when the end was detected have been returned. Emitted once per partition.
     EndOfPartition {
         /// The partition.
         partition: u32,
         /// The offset after the last record.
         offset: Offset,
     },
-    /// The partition delivers nothing for now; it is asked for again by itself.
+    /// The partition is temporarily unavailable; the client resubscribes automatically.
     Lost {
         /// The partition.
         partition: u32,
         /// Why.
         reason: String,
     },
-    /// The partition delivers again, from where it was.
+    /// The partition resumed from its previous position.
     Recovered {
         /// The partition.
         partition: u32,
     },
-    /// The partition is read no further.
+    /// Reading the partition has failed permanently.
     Failed {
         /// The partition.
         partition: u32,
@@ -45,7 +45,7 @@ pub enum Taken {
 }
 
 impl Taken {
-    /// The partition that it is about.
+    /// Returns the item's partition.
     pub fn partition(&self) -> u32 {
         match self {
             Self::Chunk(chunk) => chunk.partition,
@@ -57,27 +57,27 @@ impl Taken {
     }
 }
 
-/// A delivered batch, and which of its records are wanted.
+/// A delivered batch and the selection of its records to return.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Chunk {
     /// The partition.
     pub partition: u32,
     /// The encoded batch.
     pub batch: Bytes,
-    /// The first offset that is wanted.
+    /// The first offset to return.
     pub from: Offset,
-    /// The first offset that is not wanted any more.
+    /// The exclusive end of the offsets to return.
     pub until: Option<Offset>,
     /// When the leader appended it.
     pub append_time_ms: i64,
-    /// It is partitioned under this version of the topic, or an older one.
+    /// The batch was partitioned under this partitioning version or an older one.
     pub partitioning_version: u32,
-    /// Only records that fit are wanted.
+    /// If set, only matching records are returned.
     pub filter: Option<Arc<Filter>>,
 }
 
-/// Takes batches apart, record by record, and knows the positions after the records that it gave. Pure, and outside of
-/// the core, so that decoding holds nobody up.
+/// Decodes batches into records and tracks the position after each record returned. It is pure and runs outside the
+/// core, so decoding does not block other work.
 #[derive(Debug)]
 pub struct Unpacker {
     chunk: Option<Chunk>,
@@ -86,23 +86,23 @@ pub struct Unpacker {
 }
 
 impl Unpacker {
-    /// Begins at these positions, one a partition.
+    /// Creates an unpacker at these positions, one per partition.
     pub fn new(positions: BTreeMap<u32, Offset>) -> Self {
         Self { chunk: None, records: Vec::new().into_iter(), positions }
     }
 
-    /// Nothing that was wanted is left before this offset.
+    /// Marks that no matching record remains before this offset.
     pub fn pass(&mut self, partition: u32, offset: Offset) {
         let position = self.positions.entry(partition).or_insert(offset);
         *position = offset.max(*position);
     }
 
-    /// The offset after the last record given, or after what a filter left out behind it, for every partition.
+    /// Returns, per partition, the offset after the last record returned, or after the filtered records that follow it.
     pub fn positions(&self) -> &BTreeMap<u32, Offset> {
         &self.positions
     }
 
-    /// Decodes the next chunk. The one before was given to the end.
+    /// Decodes the next chunk. The previous chunk must have been fully consumed.
     pub fn load(&mut self, chunk: Chunk) -> Result<(), ClientError> {
         let decoded = decode(chunk.batch.clone(), MAX_DECOMPRESSED_BYTES);
         let DecodedBatch { records, .. } =

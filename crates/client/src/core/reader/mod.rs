@@ -86,14 +86,14 @@ struct Opening {
     from: Start,
 }
 
-/// What taking from a reader gives.
+/// The result of taking from a reader.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Take {
-    /// The next thing.
+    /// The next item.
     Item(Taken),
-    /// Nothing now; `ReaderReady` tells when there is.
+    /// No item is available; `ReaderReady` signals the next one.
     Empty,
-    /// Nothing any more.
+    /// The reader has finished.
     Finished,
 }
 
