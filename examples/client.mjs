@@ -1,18 +1,22 @@
-// Publishes a record and reads it back over a WebSocket, without any package: the same in Node and in a web page.
+// A minimal client: publishes one record to partition 0 over a WebSocket and reads it back. It needs no packages, and
+// all but the last block also runs in a browser.
 //
 //     lockgate topic create orders
 //     node examples/client.mjs ws://127.0.0.1:7400 orders "10 apples"
 //
 // Node 22 or later; Node 20 needs --experimental-websocket. A page's origin must be in the broker's `websocket.origins`.
-// The protocol is told in docs/protocol.md, the messages are in crates/wire/proto/lockgate.proto.
+// Any broker of a cluster will do: the client follows redirects to the partition's leader. It does not authenticate.
+// See docs/protocol.md and crates/wire/proto/lockgate.proto.
 
 const [HELLO, TOPOLOGY, PUBLISH, FETCH] = [1, 16, 32, 55];
 const ERROR = 3;
+const [RETRY, REDIRECT] = [1n, 2n];
+const [MAX_ATTEMPTS, RETRY_DELAY_MS] = [50, 100];
 const text = new TextDecoder();
 
 const concat = (...parts) => new Uint8Array(parts.flatMap((part) => [...part]));
 
-/** A number as protobuf writes it. */
+/** Encodes a protobuf varint. */
 function varint(number) {
   const bytes = [];
   for (let rest = BigInt(number); ; rest >>= 7n) {
@@ -21,7 +25,7 @@ function varint(number) {
   }
 }
 
-/** The number at a place, and the place behind it. */
+/** Decodes the varint at `at`; returns its value and the next position. */
 function readVarint(data, at) {
   let [number, shift] = [0n, 0n];
   for (; ; at++, shift += 7n) {
@@ -30,7 +34,7 @@ function readVarint(data, at) {
   }
 }
 
-/** A protobuf message of [field, number or text]. */
+/** Encodes a protobuf message from [field number, integer or string] pairs. */
 function message(...fields) {
   return concat(...fields.map(([field, value]) => {
     if (typeof value !== "string") return concat(varint(field << 3), varint(value));
@@ -39,7 +43,7 @@ function message(...fields) {
   }));
 }
 
-/** A message's fields; of repeated ones the last. */
+/** Decodes a protobuf message. A repeated field keeps its last value. */
 function fields(data) {
   const found = {};
   for (let at = 0; at < data.length; ) {
@@ -52,7 +56,16 @@ function fields(data) {
   return found;
 }
 
-/** Connects and says Hello; gives a function that asks and waits for the answer. */
+/** The protocol's `Error` message. */
+class BrokerError extends Error {
+  constructor(error) {
+    super(text.decode(error[4]));
+    this.advice = error[3];
+    this.leaderAddress = text.decode(error[10]);
+  }
+}
+
+/** Connects to one broker. `call` sends a request and resolves to the response's fields and payload. */
 async function connect(url) {
   const socket = new WebSocket(url);
   socket.binaryType = "arraybuffer";
@@ -64,7 +77,7 @@ async function connect(url) {
     const size = frame.getUint16(16, true) | (frame.getUint8(18) << 16);
     const body = fields(new Uint8Array(data, 19, size));
     const { resolve, reject } = waiting.get(Number(frame.getBigUint64(8, true))) ?? {};
-    if (frame.getUint8(4) === ERROR) reject?.(new Error(text.decode(body[4])));
+    if (frame.getUint8(4) === ERROR) reject?.(new BrokerError(body));
     else resolve?.([body, new Uint8Array(data, 19 + size)]);
   };
   await new Promise((resolve, reject) => {
@@ -84,6 +97,27 @@ async function connect(url) {
   return { call, close: () => socket.close() };
 }
 
+/** Like `connect`, but follows redirects and retries. Both mean "not applied", so resending creates no duplicate. */
+async function client(url) {
+  let connection = await connect(url);
+  async function call(...request) {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await connection.call(...request);
+      } catch (error) {
+        if (attempt === MAX_ATTEMPTS || ![RETRY, REDIRECT].includes(error.advice)) throw error;
+        if (error.advice === REDIRECT && error.leaderAddress) {
+          connection.close();
+          connection = await connect(`${new URL(url).protocol}//${error.leaderAddress}`);
+        } else {
+          await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
+        }
+      }
+    }
+  }
+  return { call, close: () => connection.close() };
+}
+
 function crc32c(data) {
   let crc = -1;
   for (const byte of data) {
@@ -93,7 +127,7 @@ function crc32c(data) {
   return ~crc >>> 0;
 }
 
-/** A record batch of one record without a key. Its varints are zigzag: n is written as 2n. */
+/** Encodes a batch of one record without a key. Batch varints are zigzag-encoded: n is written as 2n. */
 function batch(value) {
   const record = concat([0, 0, 0, 1], varint(2 * value.length), value, [0]);
   const records = concat(varint(2 * record.length), record);
@@ -111,7 +145,7 @@ function batch(value) {
   return concat(new Uint8Array(head.buffer), records);
 }
 
-/** The value of the first record of a batch that is not compressed. */
+/** Returns the value of the first record of an uncompressed batch. */
 function firstValue(data) {
   let [, at] = readVarint(data, 61);
   let key, size;
@@ -124,10 +158,10 @@ function firstValue(data) {
 }
 
 const [url, topic, value] = process.argv.slice(2);
-const { call, close } = await connect(url);
+const { call, close } = await client(url);
 const [topology] = await call(TOPOLOGY, message([1, topic]));
 const described = fields(topology[3]);
-if (described[2]) throw new Error(text.decode(fields(described[2])[4]));
+if (described[2]) throw new BrokerError(fields(described[2]));
 const [topicId, version] = [described[3], described[5]];
 const [published] = await call(PUBLISH, message([1, topicId], [4, version]), batch(new TextEncoder().encode(value)));
 const offset = published[2] ?? 0n;

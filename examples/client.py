@@ -1,23 +1,29 @@
 #!/usr/bin/env python3
-"""Publishes a record and reads it back, with nothing but Python's standard library: what a client has to do, in short.
+"""A minimal client: publishes one record to partition 0 and reads it back. Standard library only.
 
     lockgate topic create orders
     python3 examples/client.py 127.0.0.1:7400 orders "10 apples"
 
-The protocol is told in docs/protocol.md, the messages are in crates/wire/proto/lockgate.proto.
+Any broker of a cluster will do: the client follows redirects to the partition's leader. It supports neither TLS nor
+authentication. See docs/protocol.md and crates/wire/proto/lockgate.proto.
 """
 
 import socket
 import struct
 import sys
 import time
+from typing import Any
 
 HELLO, TOPOLOGY, PUBLISH, FETCH = 1, 16, 32, 55
 REQUEST, ERROR = 0, 3
+RETRY, REDIRECT = 1, 2
+MAX_ATTEMPTS, RETRY_DELAY_SECONDS = 50, 0.1
+
+Fields = dict[int, Any]
 
 
-def varint(number):
-    """A number as protobuf writes it."""
+def varint(number: int) -> bytes:
+    """Encodes a protobuf varint."""
     encoded = bytearray()
     while number > 0x7F:
         encoded.append(number & 0x7F | 0x80)
@@ -25,7 +31,8 @@ def varint(number):
     return bytes(encoded + bytes([number]))
 
 
-def read_varint(data, at):
+def read_varint(data: bytes, at: int) -> tuple[int, int]:
+    """Decodes the varint at `at`; returns its value and the next position."""
     number = shift = 0
     while True:
         byte = data[at]
@@ -35,8 +42,8 @@ def read_varint(data, at):
             return number, at
 
 
-def message(fields):
-    """A protobuf message of numbers and texts, by field."""
+def message(fields: dict[int, int | str]) -> bytes:
+    """Encodes a protobuf message of integers and strings, keyed by field number."""
     encoded = b""
     for field, value in fields.items():
         if isinstance(value, int):
@@ -47,27 +54,41 @@ def message(fields):
     return encoded
 
 
-def fields(data):
-    """A message's fields; of repeated ones the last."""
-    found, at = {}, 0
+def fields(data: bytes) -> Fields:
+    """Decodes a protobuf message. A repeated field keeps its last value."""
+    found: Fields = {}
+    at = 0
     while at < len(data):
         key, at = read_varint(data, at)
         value, at = read_varint(data, at)
         if key & 7 == 2:
-            value, at = data[at : at + value], at + value
-        found[key >> 3] = value
+            found[key >> 3], at = data[at : at + value], at + value
+        else:
+            found[key >> 3] = value
     return found
 
 
+class BrokerError(Exception):
+    """The protocol's `Error` message."""
+
+    def __init__(self, error: Fields) -> None:
+        super().__init__(error[4].decode())
+        self.advice: int = error.get(3, 0)
+        self.leader_address: str = error.get(10, b"").decode()
+
+
 class Connection:
-    def __init__(self, address):
+    """A connection to one broker."""
+
+    def __init__(self, address: str) -> None:
         host, port = address.rsplit(":", 1)
-        self.stream = socket.create_connection((host, int(port)), timeout=10).makefile("rwb")
+        with socket.create_connection((host.strip("[]"), int(port)), timeout=10) as connected:
+            self.stream = connected.makefile("rwb")  # keeps the socket open
         self.last_id = 0
         self.call(HELLO, message({1: "client.py"}))
 
-    def call(self, op, body, payload=b""):
-        """Asks, and waits for the answer: its fields and its payload."""
+    def call(self, op: int, body: bytes, payload: bytes = b"") -> tuple[Fields, bytes]:
+        """Sends a request and returns the response's fields and payload."""
         self.last_id += 1
         length = 15 + len(body) + len(payload)
         head = struct.pack("<IBBHQ", length, REQUEST, 0, op, self.last_id) + len(body).to_bytes(3, "little")
@@ -77,14 +98,35 @@ class Connection:
             length, kind, _, _, request_id = struct.unpack("<IBBHQ", self.stream.read(16))
             rest = self.stream.read(length - 12)
             size = int.from_bytes(rest[:3], "little")
-            body, payload = fields(rest[3 : 3 + size]), rest[3 + size :]
+            response = fields(rest[3 : 3 + size])
             if kind == ERROR:
-                sys.exit(f"refused: {body[4].decode()}")
+                raise BrokerError(response)
             if request_id == self.last_id:
-                return body, payload
+                return response, rest[3 + size :]
 
 
-def crc32c(data):
+class Client:
+    """Follows redirects and retries. Both kinds of advice mean "not applied", so resending creates no duplicate."""
+
+    def __init__(self, address: str) -> None:
+        self.connection = Connection(address)
+
+    def call(self, op: int, body: bytes, payload: bytes = b"") -> tuple[Fields, bytes]:
+        for _ in range(MAX_ATTEMPTS - 1):
+            try:
+                return self.connection.call(op, body, payload)
+            except BrokerError as error:
+                if error.advice == REDIRECT and error.leader_address:
+                    self.connection.stream.close()
+                    self.connection = Connection(error.leader_address)
+                elif error.advice in (RETRY, REDIRECT):
+                    time.sleep(RETRY_DELAY_SECONDS)
+                else:
+                    raise
+        return self.connection.call(op, body, payload)
+
+
+def crc32c(data: bytes) -> int:
     crc = 0xFFFFFFFF
     for byte in data:
         crc ^= byte
@@ -93,16 +135,16 @@ def crc32c(data):
     return crc ^ 0xFFFFFFFF
 
 
-def batch(value):
-    """A record batch of one record without a key. Its varints are zigzag: n is written as 2n."""
+def batch(value: bytes) -> bytes:
+    """Encodes a batch of one record without a key. Batch varints are zigzag-encoded: n is written as 2n."""
     record = b"\0\0\0\1" + varint(2 * len(value)) + value + b"\0"
     now = int(time.time() * 1000)
     checked = struct.pack(">hiqqqhii", 0, 0, now, now, -1, -1, -1, 1) + varint(2 * len(record)) + record
     return struct.pack(">qiibI", 0, 9 + len(checked), 0, 2, crc32c(checked)) + checked
 
 
-def first_value(data):
-    """The value of the first record of a batch that is not compressed."""
+def first_value(data: bytes) -> bytes:
+    """Returns the value of the first record of an uncompressed batch."""
     _, at = read_varint(data, 61)
     at += 1  # attributes
     for _ in range(2):  # time and offset
@@ -113,18 +155,22 @@ def first_value(data):
     return data[at : at + size // 2]
 
 
-def main():
+def main() -> None:
     _, address, topic, text = sys.argv
-    connection = Connection(address)
-    topology, _ = connection.call(TOPOLOGY, message({1: topic}))
+    client = Client(address)
+    topology, _ = client.call(TOPOLOGY, message({1: topic}))
     described = fields(topology[3])
     if 2 in described:
-        sys.exit(f"refused: {fields(described[2])[4].decode()}")
+        raise BrokerError(fields(described[2]))
     topic_id, version = described[3], described[5]
-    published, _ = connection.call(PUBLISH, message({1: topic_id, 2: 0, 4: version}), batch(text.encode()))
+    published, _ = client.call(PUBLISH, message({1: topic_id, 2: 0, 4: version}), batch(text.encode()))
     offset = published.get(2, 0)
-    _, payload = connection.call(FETCH, message({1: topic_id, 2: 0, 3: offset}))
+    _, payload = client.call(FETCH, message({1: topic_id, 2: 0, 3: offset}))
     print(f"{offset}: {first_value(payload).decode()}")
 
 
-main()
+if __name__ == "__main__":
+    try:
+        main()
+    except (BrokerError, OSError) as failure:
+        sys.exit(f"error: {failure}")
