@@ -1,0 +1,39 @@
+# shellcheck shell=bash
+# Functions shared by ./test, .ci/ and scripts/. Source this file from the repository root.
+
+# Prints Cargo's target directory, which the environment or a Cargo configuration file can relocate.
+target_directory() {
+    cargo metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'
+}
+
+# Installs the Debian packages of missing programs. Each argument is PROGRAM:PACKAGE[,PACKAGE...].
+require_programs() {
+    local entry packages missing=() as_root=()
+    for entry; do
+        IFS=, read -ra packages <<<"${entry#*:}"
+        command -v "${entry%%:*}" >/dev/null || missing+=("${packages[@]}")
+    done
+    ((${#missing[@]})) || return 0
+    ((EUID == 0)) || as_root=(sudo)
+    if ! command -v apt-get >/dev/null || ! command -v "${as_root[0]:-apt-get}" >/dev/null; then
+        echo "warning: cannot install ${missing[*]} without apt-get and root; tests that need them will fail" >&2
+        return 0
+    fi
+    "${as_root[@]}" apt-get update -q
+    "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends "${missing[@]}"
+}
+
+# Makes `cargo NAME` available: from conda-forge if micromamba is installed, otherwise built from source.
+# Usage: require_cargo_tool NAME SOURCE_VERSION CONDA_VERSION_CONSTRAINT
+require_cargo_tool() {
+    local name=$1 source_version=$2 conda_constraint=$3
+    local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/lockgate/cargo-$name
+    PATH=$PATH:$prefix/bin
+    cargo "$name" --version >/dev/null 2>&1 && return
+    if command -v micromamba >/dev/null; then
+        micromamba create -qy -p "$prefix" -c conda-forge "cargo-$name$conda_constraint" &&
+            cargo "$name" --version >/dev/null 2>&1 && return
+        echo "cargo-$name is not available from conda-forge; building it from source" >&2
+    fi
+    cargo install --locked --version "$source_version" "cargo-$name"
+}
