@@ -36,7 +36,8 @@ use crate::args::Global;
 use crate::command_line::{Cli, Command};
 use crate::failure::Failure;
 
-/// With thousands of partitions a shard mostly waits for memory. This one keeps what is used together close, in huge pages (decision 0054).
+/// With thousands of partitions a shard mostly waits for memory. This one keeps what is used together close, in huge pages
+/// (docs/internals/architecture.md).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

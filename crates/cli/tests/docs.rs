@@ -64,8 +64,8 @@ fn the_configuration_page_has_the_settings_of_topics() {
 }
 
 #[test]
-fn the_operations_page_has_every_metric() {
-    holds("docs/operations.md", "metrics", &documentation());
+fn the_metrics_page_has_every_metric() {
+    holds("docs/metrics.md", "metrics", &documentation());
 }
 
 #[test]
@@ -96,10 +96,10 @@ fn every_case_from_the_field_is_held_by_tests_that_exist() {
 }
 
 #[test]
-fn every_message_of_the_operations_page_is_held_by_tests_that_use_its_words() {
-    let page = fs::read_to_string(root().join("docs/operations.md")).unwrap();
+fn every_message_of_the_troubleshooting_page_is_held_by_tests_that_use_its_words() {
+    let page = fs::read_to_string(root().join("docs/troubleshooting.md")).unwrap();
     let mut told: Vec<String> = Vec::new();
-    for heading in ["What a start may say", "While it runs"] {
+    for heading in ["Startup messages", "Runtime messages"] {
         let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
         let spans = section.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " "));
         // What is shorter is a name or an option.
@@ -112,7 +112,7 @@ fn every_message_of_the_operations_page_is_held_by_tests_that_use_its_words() {
         .filter_map(|(what, names)| Some((what.strip_prefix('`')?.strip_suffix('`')?.to_owned(), names)));
     let held: BTreeMap<String, Vec<String>> = held.collect();
     let named: Vec<String> = held.keys().cloned().collect();
-    assert_eq!(told, named, "messages of the operations page, and those of crates/cli/tests/README.md");
+    assert_eq!(told, named, "messages of docs/troubleshooting.md, and those of crates/cli/tests/README.md");
 
     let sources: Vec<String> = sources().iter().map(|text| spoken(text)).collect();
     let mut wrong = String::new();
@@ -263,7 +263,7 @@ fn anchors(page: &Path) -> impl Iterator<Item = String> {
 /// All pages of the repository that people read.
 fn pages() -> Vec<PathBuf> {
     let mut pages: Vec<PathBuf> = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root().join(name)).into();
-    for folder in ["docs", "docs/decisions"] {
+    for folder in ["docs", "docs/internals"] {
         let entries = fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().path());
         pages.extend(entries.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
     }

@@ -219,7 +219,7 @@ fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
 }
 
 /// *ring*, which builds in seconds with nothing but a C compiler. What it lacks is a key exchange against quantum computers:
-/// docs/decisions/0017 says when to change.
+/// docs/internals/architecture.md names the alternative.
 #[expect(deprecated, reason = "for that lack")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())

@@ -71,7 +71,7 @@ const FOUND: [(u64, &str); 19] = [
     (181950849891, "a copy's mark went while the log's start was ahead of the journal, which a start took for damage"),
 ];
 
-/// Seeds in which a partition is left without a majority that could go on (`docs/decisions/0034`).
+/// Seeds in which a partition is left without a majority that could go on (`docs/internals/testing.md`).
 const WITHOUT_MAJORITY: [u64; 7] =
     [167847263384, 181950846786, 181950849394, 181950849805, 181950853438, 181950854232, 181950863631];
 

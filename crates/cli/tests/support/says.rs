@@ -1,4 +1,4 @@
-//! Messages as the operations page writes them, looked for in what a broker said: `…` and capital letters stand for what
+//! Messages as docs/troubleshooting.md writes them, looked for in what a broker said: `…` and capital letters stand for what
 //! differs, and ` …` at the end for more or nothing. A test that uses the page's words holds the page and the broker together.
 
 /// A part of a message.

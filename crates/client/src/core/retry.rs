@@ -6,9 +6,9 @@ use lockgate_wire::{Error, ErrorKind, MonoTime};
 pub const PAUSE_CEILING_FIRST_MS: u64 = 50;
 /// The upper bound of any retry backoff.
 pub const PAUSE_CEILING_MAX_MS: u64 = 2_000;
-/// The ceiling while all that is missing is a leader, as elections are soon over…
+/// The upper bound of the backoff while only a leader is missing, because elections finish quickly.
 pub const PAUSE_CEILING_LEADER_MS: u64 = 200;
-/// …for so many pauses in a row, some ten seconds. While a network is split it takes minutes, and all clients on the side without a
+/// That bound holds for so many pauses in a row, some ten seconds. While a network is split it takes minutes, and all clients on the side without a
 /// majority would send everything again ten times a second. Who waits is told of another leader, and asks it at once.
 const PAUSES_FOR_LEADER: u32 = 100;
 /// The longest `retry_after` from a broker that is honoured.

@@ -123,7 +123,7 @@ pub(super) fn in_words(error: &Error) -> String {
 }
 
 /// *ring*, as in the broker.
-#[expect(deprecated, reason = "it lacks a key exchange against quantum computers: docs/decisions/0017")]
+#[expect(deprecated, reason = "it lacks post-quantum key exchange; see docs/internals/architecture.md")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
