@@ -9,6 +9,7 @@ mod support;
 mod bad_input;
 mod bench;
 mod cluster;
+mod compat;
 mod docs;
 mod failover;
 mod house;

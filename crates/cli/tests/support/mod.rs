@@ -1,5 +1,6 @@
 //! What tests of the real binary share: a scratch directory, brokers that are ended by their pid, waits on conditions.
 
+pub(crate) mod bootstrap;
 pub(crate) mod certificates;
 pub(crate) mod mount;
 pub(crate) mod names;
@@ -7,6 +8,7 @@ pub(crate) mod not_run;
 pub(crate) mod raw;
 pub(crate) mod says;
 pub(crate) mod traffic;
+pub(crate) mod workload;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -107,7 +109,8 @@ impl Scratch {
         command
     }
 
-    fn program(&self, program: &str) -> Command {
+    /// Any program in this directory, with no broker in its environment.
+    pub(crate) fn program(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         command.current_dir(self.path()).env_remove("LOCKGATE_SERVER").stdin(Stdio::null());
         command
@@ -128,8 +131,18 @@ pub(crate) fn begin(scratch: &Scratch, settings: &[(&str, &str)]) -> Starting {
 
 /// The same, started by another command, which becomes the broker: `prlimit` and its like.
 pub(crate) fn begin_under(scratch: &Scratch, wrapper: &[&str], settings: &[(&str, &str)]) -> Starting {
+    launch(scratch, &[wrapper, &[LOCKGATE]].concat(), settings)
+}
+
+/// Like [`begin`], with the whole command line before `server` given, so that the binary can be another build.
+pub(crate) fn launch(scratch: &Scratch, launcher: &[&str], settings: &[(&str, &str)]) -> Starting {
     let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    Starting::spawn(scratch, "0", wrapper.iter().map(|word| (*word).to_owned()).collect(), settings)
+    Starting::spawn(scratch, "0", launcher.iter().map(|word| (*word).to_owned()).collect(), settings)
+}
+
+/// The absolute path of the last release's binary, if `LOCKGATE_RELEASED_BINARY` names one.
+pub(crate) fn released_binary() -> Option<String> {
+    std::env::var("LOCKGATE_RELEASED_BINARY").ok().filter(|path| !path.is_empty())
 }
 
 /// A broker's process; killed when dropped.
@@ -140,7 +153,8 @@ pub(crate) struct Broker {
     /// Where probes and metrics are.
     pub(crate) admin: String,
     log: PathBuf,
-    wrapper: Vec<String>,
+    /// The command line before the `server` subcommand: the binary, after an optional wrapper.
+    launcher: Vec<String>,
     settings: Vec<(String, String)>,
     /// The line that said it was ready.
     pub(crate) ready: String,
@@ -155,7 +169,13 @@ impl Broker {
     /// Starts it again without waiting.
     pub(crate) fn begin_again(&self, scratch: &Scratch) -> Starting {
         let (_, port) = self.client.rsplit_once(':').unwrap();
-        Starting::spawn(scratch, port, self.wrapper.clone(), self.settings.clone())
+        Starting::spawn(scratch, port, self.launcher.clone(), self.settings.clone())
+    }
+
+    /// Starts another build of the binary on the same data and address, without waiting.
+    pub(crate) fn begin_again_with_binary(&self, scratch: &Scratch, binary: &str) -> Starting {
+        let (_, port) = self.client.rsplit_once(':').unwrap();
+        Starting::spawn(scratch, port, vec![binary.to_owned()], self.settings.clone())
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -228,17 +248,17 @@ impl Drop for Broker {
 pub(crate) struct Starting(Option<Broker>);
 
 impl Starting {
-    fn spawn(scratch: &Scratch, port: &str, wrapper: Vec<String>, settings: Vec<(String, String)>) -> Self {
+    fn spawn(scratch: &Scratch, port: &str, launcher: Vec<String>, settings: Vec<(String, String)>) -> Self {
         let log = scratch.file("broker.log");
         let log_file = File::options().create(true).append(true).open(&log).unwrap();
         let (listen, admin) = (format!("{}:{port}", scratch.host), format!("{}:0", scratch.host));
         let words = ["server", "--data-dir", "data", "--listen", &listen, "--admin", &admin].map(str::to_owned);
-        let words = [&wrapper[..], &[LOCKGATE.to_owned()], &words].concat();
+        let words = [&launcher[..], &words].concat();
         let mut command = scratch.program(&words[0]);
         command.args(&words[1..]).envs([SMALL_JOURNAL, NO_PRE_DRAIN]).envs(settings.iter().cloned());
         let child = command.stdout(Stdio::piped()).stderr(log_file).spawn().unwrap();
         let (client, admin, ready) = (listen, String::new(), String::new());
-        Self(Some(Broker { child, client, admin, log, wrapper, settings, ready }))
+        Self(Some(Broker { child, client, admin, log, launcher, settings, ready }))
     }
 
     pub(crate) fn pid(&self) -> Pid {
