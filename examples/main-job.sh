@@ -4,14 +4,19 @@
 # Builds Lockgate, starts a server in a temporary directory, produces a text file of a million lines into a topic of
 # three partitions, kills the server with -9 several times meanwhile and starts it again, reads everything back and
 # compares. Needs this repository, a Rust toolchain and a C compiler. Leaves nothing behind.
+# LOCKGATE_BINARY runs an existing binary instead of building one.
 set -euo pipefail
+lockgate=${LOCKGATE_BINARY:+$(realpath -e "$LOCKGATE_BINARY")}
 cd "$(dirname "$0")/.."
+source scripts/lib.sh
 
 readonly lines=1000000 partitions=3 kills=5
 
-echo "building (minutes, the first time)"
-cargo build --quiet --release -p lockgate
-lockgate=$PWD/target/release/lockgate
+if [[ -z $lockgate ]]; then
+    echo "building (minutes, the first time)"
+    cargo build --quiet --release
+    lockgate=$(target_directory)/release/lockgate
+fi
 work=$(mktemp -d)
 server=''
 
