@@ -26,6 +26,8 @@ pub enum Outcome {
     ClusterInitialised,
     /// Everybody knows how the node is reached.
     NodeRegistered,
+    /// The features are enabled.
+    FeaturesFinalized,
     /// The topic is there.
     TopicCreated {
         /// Its id.
@@ -90,7 +92,7 @@ impl Catalog {
             _ if !self.view.is_initialised() => {
                 Err(Error::new(ErrorKind::InvalidRequest, "the cluster is not initialised yet; nothing can be changed"))
             }
-            Command::RegisterNode { node, disk, incarnation, start, listeners, zone, time } => {
+            Command::RegisterNode { node, disk, incarnation, start, listeners, zone, is_private, time } => {
                 let said = NodeView {
                     registered: *time,
                     disk: *disk,
@@ -98,9 +100,14 @@ impl Catalog {
                     start: *start,
                     listeners: listeners.clone(),
                     zone: zone.clone(),
+                    is_private: *is_private,
                     ..NodeView::default()
                 };
                 self.register_node(*node, said)
+            }
+            Command::FinalizeFeatures { features, .. } => {
+                self.view.features |= features;
+                Ok(Outcome::FeaturesFinalized)
             }
             Command::CreateTopic { .. } => self.create_topic(command),
             Command::AlterTopic { name, set, if_version, .. } => self.alter_topic(name, set, *if_version),

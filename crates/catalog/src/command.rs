@@ -39,6 +39,15 @@ pub enum Command {
         listeners: BTreeMap<String, Vec<String>>,
         /// What fails with it, as its operator names that; empty: nothing.
         zone: String,
+        /// Whether clients reach it only through a public broker. Requires [`FORWARDING`](crate::features::FORWARDING).
+        is_private: bool,
+        /// When it was decided.
+        time: WallMs,
+    },
+    /// Enables features for good. Proposed only when every node supports them.
+    FinalizeFeatures {
+        /// The [feature](crate::features) bits.
+        features: u64,
         /// When it was decided.
         time: WallMs,
     },
@@ -195,6 +204,7 @@ impl Command {
         match self {
             Self::InitCluster { time, .. }
             | Self::RegisterNode { time, .. }
+            | Self::FinalizeFeatures { time, .. }
             | Self::CreateTopic { time, .. }
             | Self::AlterTopic { time, .. }
             | Self::DeleteTopic { time, .. }

@@ -11,6 +11,7 @@ mod apply;
 mod catalog;
 mod command;
 mod error;
+pub mod features;
 mod id_ranges;
 mod ids;
 pub mod limits;

@@ -79,12 +79,13 @@ pub fn delete_topic(name: &str, time: WallMs) -> Result<Command, Error> {
 /// has it.
 pub fn changes_nothing(view: &ClusterView, command: &Command) -> bool {
     match command {
-        Command::RegisterNode { node, disk, incarnation, start, listeners, zone, time: _ } => {
+        Command::RegisterNode { node, disk, incarnation, start, listeners, zone, is_private, time: _ } => {
             view.nodes.get(node).is_some_and(|known| {
                 (known.disk, known.incarnation, known.start) == (*disk, *incarnation, *start)
-                    && (&known.listeners, &known.zone) == (listeners, zone)
+                    && (&known.listeners, &known.zone, known.is_private) == (listeners, zone, *is_private)
             })
         }
+        Command::FinalizeFeatures { features, .. } => view.has_features(*features),
         // Another replica has taken its place and is joining, or it is the turn of somebody else's.
         Command::ReplaceReplica { partition: CATALOG, replica, .. } => {
             let (node, _) = catalog_replica_parts(*replica);

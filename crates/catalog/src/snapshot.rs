@@ -47,6 +47,7 @@ impl Catalog {
             access_is_required: view.access.is_required,
             settings: view.settings.values.clone(),
             settings_version: view.settings.version,
+            features: view.features,
         };
         stored.encode_to_vec().into()
     }
@@ -67,7 +68,7 @@ impl Catalog {
         let newest = stored.version;
         let ids = stored.ids()?;
         let mut view = ClusterView::default();
-        view.version = stored.version;
+        (view.version, view.features) = (stored.version, stored.features);
         view.cluster_id = stored.cluster_id()?;
         view.settings = Arc::new(ClusterSettings { version: settings_version, values: stored.settings.clone() });
         let nodes = stored.nodes.iter().map(|(&node, stored)| Ok((NodeId(node), stored.restore(newest)?)));
@@ -178,6 +179,8 @@ struct StoredCatalog {
     settings: BTreeMap<String, String>,
     #[prost(uint64, tag = "21")]
     settings_version: u64,
+    #[prost(uint64, tag = "22")]
+    features: u64,
 }
 
 impl StoredCatalog {
@@ -219,15 +222,18 @@ struct StoredNode {
     zone: String,
     #[prost(fixed64, tag = "8")]
     start: u64,
+    #[prost(bool, tag = "9")]
+    is_private: bool,
 }
 
 impl From<&NodeView> for StoredNode {
     fn from(node: &NodeView) -> Self {
         let disk = if node.disk == Uid::default() { Vec::new() } else { node.disk.0.to_vec() };
         let listeners = store_listeners(&node.listeners);
-        let NodeView { registered, incarnation, start, catalog_since, is_joining, .. } = *node;
+        let NodeView { registered, incarnation, start, catalog_since, is_joining, is_private, .. } = *node;
         let (registered, catalog_since) = (registered.0, catalog_since.0);
-        Self { registered, disk, incarnation, listeners, catalog_since, is_joining, zone: node.zone.clone(), start }
+        let zone = node.zone.clone();
+        Self { registered, disk, incarnation, listeners, catalog_since, is_joining, zone, start, is_private }
     }
 }
 
@@ -240,6 +246,7 @@ impl StoredNode {
             catalog_since: LogIndex(self.catalog_since),
             is_joining: self.is_joining,
             zone: self.zone.clone(),
+            is_private: self.is_private,
             registered: WallMs(self.registered),
             disk: if self.disk.is_empty() { Uid::default() } else { uid(&self.disk)? },
             incarnation: self.incarnation,

@@ -30,6 +30,8 @@ pub struct ClusterView {
     pub version: u64,
     /// The cluster's identity; all zeros before the cluster is initialised.
     pub cluster_id: Uid,
+    /// The finalized [features](crate::features).
+    pub features: u64,
     /// Every node of the cluster.
     pub nodes: Arc<BTreeMap<NodeId, NodeView>>,
     /// Who there is, and what each may do.
@@ -75,6 +77,8 @@ pub struct NodeView {
     pub listeners: BTreeMap<String, Vec<String>>,
     /// What fails with it, as its operator names that: replicas go to different ones. Empty: nothing does.
     pub zone: String,
+    /// Whether clients reach it only through a public broker. Its listeners of client scope then have no addresses.
+    pub is_private: bool,
     /// The command that gave its replica of the catalog another id; 0 if that is the one with which it began.
     pub catalog_since: LogIndex,
     /// Whether that one takes in what the others have, and does not vote yet. One node at a time.
@@ -170,6 +174,11 @@ impl ClusterView {
     /// Whether the cluster has its identity and its first node. Until then nothing else can be created.
     pub fn is_initialised(&self) -> bool {
         !self.nodes.is_empty()
+    }
+
+    /// Whether all of these [features](crate::features) are finalized.
+    pub fn has_features(&self, features: u64) -> bool {
+        self.features & features == features
     }
 
     /// The replica of the catalog on a node that has one.

@@ -39,6 +39,12 @@ pub(crate) struct ServerArgs {
     /// Addresses advertised to clients, separated by commas, if different from the listen address
     #[arg(long, value_name = "H:P")]
     advertise: Option<String>,
+    /// Whether clients can reach this broker: public (default), or private, behind the public brokers
+    #[arg(long, value_name = "public|private")]
+    visibility: Option<String>,
+    /// Address that other nodes dial; must equal this node's entry in --join
+    #[arg(long, value_name = "H:P")]
+    peer_advertise: Option<String>,
     /// Exit immediately when standard input closes; for brokers started by another command
     #[arg(long, hide = true)]
     end_with_stdin: bool,
@@ -58,6 +64,8 @@ pub(crate) fn run(args: ServerArgs) -> Result<(), Failure> {
         ("cluster.secret_file", args.cluster_secret_file),
         ("peer.listen", args.peer_listen),
         ("broker.advertise", args.advertise),
+        ("broker.visibility", args.visibility),
+        ("broker.peer_advertise", args.peer_advertise),
     ];
     let flags = flags.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let sources = Sources::gather(args.config.as_deref(), flags).map_err(|error| Failure::Config(vec![error]))?;

@@ -1,6 +1,6 @@
 //! What a shard is told once, when it starts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use hmac::{Hmac, KeyInit, Mac};
@@ -69,21 +69,32 @@ pub struct PeerSettings {
     pub zone: String,
     /// How its build goes with others.
     pub features: Features,
+    /// Which clients may learn its addresses.
+    pub exposure: Exposure,
 }
 
-/// Feature bits between nodes. Whatever a build says to others, or writes where they read it, and builds before it cannot understand has a
-/// bit. One release knows it, and only a later one uses it: so nodes can be restarted one after the other from release to release.
+/// A node's visibility, and the scopes of its listeners.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Exposure {
+    /// Only clients of internal listeners are given its addresses, and it never forwards.
+    pub is_private: bool,
+    /// The names of the listeners with `scope = internal`.
+    pub internal_listeners: BTreeSet<String>,
+}
+
+/// The [feature](lockgate_catalog::features) bits of a build.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Features {
-    /// What it understands.
+    /// What it supports.
     pub known: u64,
-    /// What it may say and write. A node that does not know all of that is not spoken to.
+    /// What it uses whether or not the catalog has finalized it. It connects only to nodes that support these and the
+    /// finalized ones.
     pub used: u64,
 }
 
 impl Features {
-    /// This build's. All builds so far understand each other.
-    pub const OWN: Self = Self { known: 0, used: 0 };
+    /// This build's.
+    pub const OWN: Self = Self { known: lockgate_catalog::features::SUPPORTED, used: 0 };
 }
 
 /// What all nodes of a cluster know and nobody else.
@@ -157,6 +168,29 @@ const SHARDS_DIRECTORY: &str = "shards";
 pub(crate) const PARTITIONS_DIRECTORY: &str = "partitions";
 
 impl NodeConfig {
+    pub(crate) fn is_private(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.exposure.is_private)
+    }
+
+    pub(crate) fn is_internal(&self, listener: &str) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.exposure.internal_listeners.contains(listener))
+    }
+
+    /// Whether this node's addresses are withheld from the listener's clients.
+    pub(crate) fn hides(&self, listener: &str) -> bool {
+        self.is_private() && !self.is_internal(listener)
+    }
+
+    /// The addresses of this node that other nodes may give to the listener's clients.
+    pub(crate) fn advertised(&self, listener: &str) -> &[String] {
+        let addresses = self.peers.as_ref().and_then(|peers| peers.listeners.get(listener));
+        addresses.filter(|_| !self.hides(listener)).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn finalizes_features(&self) -> bool {
+        !self.limits.hold_features
+    }
+
     /// Whether other nodes have the catalog too.
     pub(crate) fn shares_catalog(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.nodes.len() > 1)

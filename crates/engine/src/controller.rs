@@ -19,22 +19,20 @@ use lockgate_catalog::{Catalog, Command, Outcome};
 use lockgate_consensus::{Base, Entry, EntryKind};
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{
-    Error, ErrorKind, GroupId, LogIndex, MonoTime, NodeId, OutFrame, ReplicaId, ShardId, Term, TopicId, proto,
-};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, NodeId, ReplicaId, ShardId, Term, TopicId, proto};
 
 pub(crate) use self::checkpoints::catalog_of;
 use self::growth::Growths;
 use self::remote::Ask;
 pub(crate) use self::remote::OF_NODE;
 use self::waiting::{Waiting, gives, lets_in, shuts_out, withdraws};
+use crate::api::ControllerRequest;
+use crate::api::Origin;
 use crate::background::Background;
 use crate::config::NodeConfig;
 use crate::core::{Core, FileOwner};
 use crate::limits::{CHECKPOINT_ENTRIES, PRODUCER_ID_BLOCK};
-use crate::mesh::Origin;
 use crate::output::Level;
-use crate::request::ControllerRequest;
 use crate::settings;
 
 /// Where the controller lives.
@@ -279,7 +277,7 @@ impl Controller {
                 if self.may_be_behind(core) {
                     return core.refuse(origin, &remote::no_controller());
                 }
-                let told = OutFrame::response(origin.request_id, &proto::AskControllerOk::default());
+                let told = Ok(proto::AskControllerOk::default().into());
                 return self.wait(core, origin, told, true);
             }
             // The node that let him ask is behind. Others may have been told since that he may not do this any more.
@@ -310,7 +308,7 @@ impl Controller {
             ControllerRequest::ReplaceNode(node) => Ok(Command::ReplaceNode { node, time }),
             // Its own catalog may have no room for what this one has.
             ControllerRequest::OfNode(command) if plan::changes_nothing(&view, &command) => {
-                return core.answer(origin, &proto::AskControllerOk::default());
+                return core.answer(origin, proto::AskControllerOk::default());
             }
             ControllerRequest::OfNode(command) => Ok(command),
             ControllerRequest::ChangeAccess { command: Command::ChangeGrants { revoke, .. }, .. }
@@ -379,7 +377,7 @@ impl Controller {
         while let Some(origin) = self.producers.front().copied() {
             let Some(id) = self.producer_ids.next() else { break };
             self.producers.pop_front();
-            core.answer(origin, &proto::InitProducerOk { producer_id: id, producer_epoch: 0 });
+            core.answer(origin, proto::InitProducerOk { producer_id: id, producer_epoch: 0 });
         }
         let allocating = self.proposed.iter().any(|(_, purpose)| matches!(purpose, Wanted::ProducerIds));
         if self.producers.is_empty() || allocating {
@@ -445,7 +443,7 @@ impl Controller {
             }
             (Some(Wanted::ApiKey(origin, key)), Ok(_)) => {
                 let told = proto::CreateApiKeyOk { api_key: key.reveal().into() };
-                self.wait(core, origin, OutFrame::response(origin.request_id, &told), false);
+                self.wait(core, origin, Ok(told.into()), false);
             }
             (Some(Wanted::ProducerIds), Ok(Outcome::ProducerIds { first, count })) => {
                 // 0 is refused in a batch. A block begins with it where the clock was never set.
@@ -466,21 +464,20 @@ impl Controller {
     }
 
     fn answer_when_taken(&mut self, core: &mut Core, origin: Origin, outcome: Outcome, command: &Command) {
-        let id = origin.request_id;
-        let frame = match (outcome, command) {
-            (Outcome::TopicCreated { topic }, _) => OutFrame::response(id, &self.created(topic)),
-            (Outcome::TopicAltered { version }, _) => OutFrame::response(id, &proto::AlterTopicOk { version }),
-            (Outcome::TopicDeleted { .. }, _) => OutFrame::response(id, &proto::DeleteTopicOk {}),
-            (Outcome::SettingsChanged { version }, _) => OutFrame::response(id, &proto::ChangeSettingsOk { version }),
+        let told = match (outcome, command) {
+            (Outcome::TopicCreated { topic }, _) => Ok(self.created(topic).into()),
+            (Outcome::TopicAltered { version }, _) => Ok(proto::AlterTopicOk { version }.into()),
+            (Outcome::TopicDeleted { .. }, _) => Ok(proto::DeleteTopicOk {}.into()),
+            (Outcome::SettingsChanged { version }, _) => Ok(proto::ChangeSettingsOk { version }.into()),
             // Only that it was made counts.
-            (Outcome::NodeRegistered | Outcome::ReplicaReplaced, _) => {
-                OutFrame::response(id, &proto::AskControllerOk::default())
+            (Outcome::NodeRegistered | Outcome::FeaturesFinalized | Outcome::ReplicaReplaced, _) => {
+                Ok(proto::AskControllerOk::default().into())
             }
-            (Outcome::NodeReplaced, _) => OutFrame::response(id, &proto::ReplaceNodeOk {}),
-            (_, Command::CreatePrincipal { .. }) => OutFrame::response(id, &proto::CreateUserOk {}),
-            (_, Command::SetPassword { .. }) => OutFrame::response(id, &proto::SetPasswordOk {}),
-            (_, Command::DeletePrincipal { .. }) => OutFrame::response(id, &proto::DeletePrincipalOk {}),
-            (Outcome::AccessChanged, _) => OutFrame::response(id, &proto::ChangeGrantsOk {}),
+            (Outcome::NodeReplaced, _) => Ok(proto::ReplaceNodeOk {}.into()),
+            (_, Command::CreatePrincipal { .. }) => Ok(proto::CreateUserOk {}.into()),
+            (_, Command::SetPassword { .. }) => Ok(proto::SetPasswordOk {}.into()),
+            (_, Command::DeletePrincipal { .. }) => Ok(proto::DeletePrincipalOk {}.into()),
+            (Outcome::AccessChanged, _) => Ok(proto::ChangeGrantsOk {}.into()),
             (
                 Outcome::ClusterInitialised
                 | Outcome::ProducerIds { .. }
@@ -491,7 +488,7 @@ impl Controller {
                 unreachable!("nobody waits here for {command:?}")
             }
         };
-        self.wait(core, origin, frame, withdraws(command));
+        self.wait(core, origin, told, withdraws(command));
     }
 
     fn created(&self, topic: TopicId) -> proto::CreateTopicOk {

@@ -6,22 +6,19 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use lockgate_consensus::Host;
+use lockgate_consensus::{Event, Host};
 use lockgate_storage::disk::{DiskError, FileOp};
-use lockgate_storage::journal::{JournalKind, Journals, Purpose};
+use lockgate_storage::journal::{JournalKind, Journals, Poison, Purpose};
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{
-    ConnectionId, Error, ErrorKind, MonoTime, NodeId, Now, OutFrame, PartitionId, ShardId, SubscriptionId,
-};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, OutFrame, PartitionId, ShardId};
 
+use crate::api::mesh::{MeshFrame, Message};
+use crate::api::{Closed, Origin, Outcome, ReaderId, Reply, Response, SessionKey, SessionRef};
 use crate::config::NodeConfig;
 use crate::inspection::Inspection;
 use crate::limits::{BOUND_TOLD_EVERY_MS, CATCH_UP_BYTES_MIN, CATCH_UP_READS, READ_AHEAD_BYTES};
-use crate::mesh::Origin;
 use crate::metrics::ShardMetrics;
 use crate::output::{About, FileToken, Lane, Level, Output};
-use crate::session::closed;
-use crate::session::reconcile::close_reason;
 use crate::turns::Turns;
 
 /// The shared means of one shard.
@@ -37,6 +34,8 @@ pub(crate) struct Core {
     /// Read before the input that is being handled.
     pub(crate) now: Now,
     pub(crate) host: Host,
+    /// Events of the Raft groups that are not handled yet.
+    pub(crate) events: Vec<Event>,
     pub(crate) journals: Journals,
     /// Since when a write of the (synced, buffered) journal is in flight, if one is.
     pub(crate) writing: [Option<MonoTime>; 2],
@@ -81,26 +80,13 @@ pub(crate) enum FileOwner {
     /// The background work of a partition.
     Background(PartitionId),
     /// A read for a reader of a partition.
-    Read(PartitionId, crate::partition::ReaderId),
+    Read(PartitionId, ReaderId),
     /// The shard's scrub.
     Scrub,
     /// The background work of the catalog.
     Catalog,
     /// A deleted partition's directory.
     Deletion,
-}
-
-/// What a part has to say to a connection.
-#[derive(Debug)]
-pub(crate) enum Reply {
-    /// The answer to a request; none is sent if none was wanted.
-    Answer { origin: Origin, frame: Option<OutFrame> },
-    /// A request of another shard waits for data or its turn.
-    Waits { shard: ShardId },
-    /// A delivery in a subscription's slot.
-    Deliver { shard: ShardId, connection: ConnectionId, subscription: SubscriptionId, frame: OutFrame },
-    /// A subscription ended.
-    Ended { shard: ShardId, connection: ConnectionId, subscription: SubscriptionId, frame: OutFrame },
 }
 
 impl Core {
@@ -113,6 +99,7 @@ impl Core {
             shard,
             now,
             host,
+            events: Vec::new(),
             journals,
             writing: [None; 2],
             last_round: now.mono,
@@ -140,35 +127,29 @@ impl Core {
         share.clamp(CATCH_UP_BYTES_MIN, READ_AHEAD_BYTES)
     }
 
-    /// Answers a request with its message.
-    pub(crate) fn answer<B: lockgate_wire::op::Body>(&mut self, origin: Origin, body: &B) {
-        let frame = (origin.request_id != 0).then(|| OutFrame::response(origin.request_id, body));
-        self.replies.push_back(Reply::Answer { origin, frame });
+    pub(crate) fn session(&self, key: SessionKey) -> SessionRef {
+        SessionRef { shard: self.shard, key }
     }
 
-    /// Answers a request with its message and a payload.
-    pub(crate) fn answer_with<B: lockgate_wire::op::Body>(
-        &mut self,
-        origin: Origin,
-        body: &B,
-        payload: Vec<bytes::Bytes>,
-    ) {
-        let kind = lockgate_wire::FrameKind::Response;
-        let frame = (origin.request_id != 0).then(|| OutFrame::new(kind, origin.request_id, body, payload));
-        self.replies.push_back(Reply::Answer { origin, frame });
+    /// Completes a request successfully.
+    pub(crate) fn answer(&mut self, origin: Origin, response: impl Into<Response>) {
+        self.reply(origin, Ok(response.into()));
     }
 
-    /// Refuses a request.
+    /// Rejects a request.
     pub(crate) fn refuse(&mut self, origin: Origin, error: &Error) {
         self.count_refusal(origin, error);
-        // No subscription ends in silence, not even one that wanted no answer.
-        if let Some(subscription) = origin.subscription.filter(|_| origin.request_id == 0) {
-            let (shard, connection) = (origin.shard, origin.connection);
-            let frame = closed(subscription, close_reason(error), error);
-            self.replies.push_back(Reply::Ended { shard, connection, subscription, frame });
+        self.reply(origin, Err(error.clone()));
+    }
+
+    /// Completes a request without counting it.
+    pub(crate) fn reply(&mut self, origin: Origin, outcome: Outcome) {
+        // No subscription ends silently, not even one that wanted no response.
+        if let (0, Some(subscription), Err(error)) = (origin.request_id, origin.subscription, &outcome) {
+            self.replies
+                .push_back(Reply::Closed { session: origin.session(), closed: Closed::by(subscription, error) });
         }
-        let frame = (origin.request_id != 0).then(|| OutFrame::error(origin.op, origin.request_id, error));
-        self.replies.push_back(Reply::Answer { origin, frame });
+        self.replies.push_back(Reply::Response { origin, outcome: (origin.request_id != 0).then_some(outcome) });
     }
 
     /// For who gives the refusal out later.
@@ -179,14 +160,47 @@ impl Core {
 
     /// Ends a request that wants no answer: only its charge goes back.
     pub(crate) fn done(&mut self, origin: Origin) {
-        self.replies.push_back(Reply::Answer { origin, frame: None });
+        self.replies.push_back(Reply::Response { origin, outcome: None });
     }
 
     /// A request waits for data or its turn. What it held of the mesh is for others until it is answered.
     pub(crate) fn waits(&mut self, origin: &mut Origin) {
         if origin.shard != self.shard && !std::mem::replace(&mut origin.has_waited, true) {
-            self.replies.push_back(Reply::Waits { shard: origin.shard });
+            self.replies.push_back(Reply::Waiting { shard: origin.shard });
         }
+    }
+
+    pub(crate) fn send_mesh(&mut self, to: ShardId, message: Message) {
+        self.metrics.mesh_frames += 1;
+        self.out.push(Output::Mesh { to, frame: MeshFrame(message) });
+    }
+
+    /// Sends a message to every other shard.
+    pub(crate) fn broadcast(&mut self, message: impl Fn() -> Message) {
+        let own = self.shard;
+        (0..self.node.shards).map(ShardId).filter(|to| *to != own).for_each(|to| self.send_mesh(to, message()));
+    }
+
+    /// Lets the Raft groups append what is new, and collects their events.
+    pub(crate) fn advance_groups(&mut self) {
+        let was_poisoned = self.host.is_poisoned();
+        self.host.advance(&mut self.journals, &mut self.events);
+        self.proposed_bytes = [0; 2];
+        if self.host.is_poisoned() && !was_poisoned && self.poison().is_none() {
+            self.bug("a journal rejected a record that was proposed within its size limit");
+        }
+    }
+
+    /// Why a journal has failed, if one has.
+    pub(crate) fn poison(&self) -> Option<&Poison> {
+        self.journals.synced.poison().or(self.journals.buffered.poison())
+    }
+
+    /// Reports a bug that the shard survives: counted, logged, and fatal in tests.
+    pub(crate) fn bug(&mut self, what: &str) {
+        debug_assert!(false, "{what}");
+        self.metrics.refused(ErrorKind::Internal, false);
+        self.log(Level::Error, format!("internal error, please report it: {what}"));
     }
 
     /// Starts a file operation.

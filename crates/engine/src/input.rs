@@ -7,10 +7,10 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::frame::FrameError;
-use lockgate_wire::{ConnectionId, Frame, NodeId, ShardId};
+use lockgate_wire::{ConnectionId, Frame, ShardId};
 
-use crate::mesh::MeshFrame;
-use crate::output::FileToken;
+use crate::api::mesh::MeshFrame;
+use crate::output::{FileToken, PeerLink};
 use crate::secrets::{SecretResult, SecretToken};
 
 /// One fact from the world.
@@ -34,13 +34,13 @@ pub enum Input {
         connection: ConnectionId,
         /// `host:port` of the other side.
         peer: Arc<str>,
-        /// The node for which this shard [asked](crate::Output::Dial); `None`: the other side opened it.
-        dialled: Option<NodeId>,
+        /// The link for which this shard [asked](crate::Output::Dial); `None`: the other side opened it.
+        dialled: Option<PeerLink>,
     },
     /// A connection that this shard asked for did not come about.
     DialFailed {
-        /// The node.
-        node: NodeId,
+        /// The link.
+        link: PeerLink,
         /// What happened, in words.
         why: String,
     },
@@ -120,4 +120,20 @@ pub enum Input {
     /// Stop in order: refuse what is new, finish what was taken, write down what makes the next start short, then say
     /// [`Stopped`](crate::Output::Stopped).
     Stop,
+}
+
+impl Input {
+    /// The open connection that it is about, if any.
+    pub(crate) fn connection(&self) -> Option<ConnectionId> {
+        match self {
+            Self::FrameReceived { connection, .. }
+            | Self::BytesReceived { connection }
+            | Self::FrameStalled { connection }
+            | Self::PeerEnded { connection }
+            | Self::BadBytes { connection, .. }
+            | Self::Written { connection, .. }
+            | Self::ConnectionClosed { connection } => Some(*connection),
+            _ => None,
+        }
+    }
 }

@@ -5,8 +5,8 @@
 
 use lockgate_wire::{MonoTime, PartitionId};
 
+use crate::api::ReaderId;
 use crate::limits::{INSPECT_AGAIN_MS, INSPECTED_BYTES};
-use crate::partition::ReaderId;
 
 /// A reader of a partition. A round looks after them in this order.
 type Place = (PartitionId, ReaderId);

@@ -4,40 +4,44 @@
 //! here reads a clock, a file, a socket or a random number, so the same inputs always give the same outputs: in
 //! production they come from a server, in the simulator from a seed.
 
+mod api;
 mod background;
+mod cluster;
 mod config;
 mod controller;
 mod core;
+mod frontend;
+mod gateway;
 mod input;
 mod inspection;
 mod latencies;
-mod leaders;
 pub mod limits;
-mod mesh;
+mod metadata;
 mod metrics;
 mod moving;
 mod offline;
 mod output;
 mod partition;
-mod peers;
 mod recovery;
 mod refusals;
 mod repair;
-mod request;
-mod route;
+mod replica;
+mod routing;
 mod secrets;
 mod session;
 pub mod settings;
 mod shard;
+mod store;
 mod turns;
 
+pub use api::mesh::MeshFrame;
 pub use config::{
-    AccessSettings, ClusterSecret, Features, JournalSettings, METADATA_DIRECTORY, NodeConfig, PeerSettings,
+    AccessSettings, ClusterSecret, Exposure, Features, JournalSettings, METADATA_DIRECTORY, NodeConfig, PeerSettings,
     ScrubSettings,
 };
 pub use input::Input;
 pub use latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
-pub use limits::Limits;
+pub use limits::{Limits, RoutingLimits};
 /// Users, API keys and grants.
 pub use lockgate_catalog::access;
 /// The longest name of a node's zone.
@@ -48,13 +52,12 @@ pub use lockgate_catalog::settings as topic_settings;
 pub use lockgate_catalog::view::ClusterView;
 /// How far a replica is.
 pub use lockgate_consensus::GroupStatus;
-pub use mesh::MeshFrame;
-pub use metrics::ShardMetrics;
+pub use metrics::{ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, ShardMetrics};
 pub use moving::{FollowError, MoveError, Moved, follow_shard_count};
-pub use output::{About, EventKind, FileToken, Lane, Level, Output, Standing};
+pub use output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};
 pub use recovery::{RecoveredShard, RecoveryError, RecoveryReport, recover};
 pub use repair::{Cut, Kept, Repair, RepairError, Repairs, Scope, Subject, catalog_view, repair};
-pub use route::shard_of;
+pub use routing::placement::shard_of;
 pub use secrets::{Password, SecretJob, SecretResult, SecretToken};
 pub use session::ConnectionUse;
 pub use session::token::ResumeKey;

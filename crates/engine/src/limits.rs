@@ -58,6 +58,45 @@ pub struct Limits {
     pub fetch_wait_ms: u32,
     /// How long a stop waits for what was taken.
     pub drain_ms: u64,
+    /// How requests are forwarded.
+    pub routing: RoutingLimits,
+    /// Features are not finalized, so that an upgrade can still be rolled back.
+    pub hold_features: bool,
+}
+
+/// The `routing.*` settings of a broker. Each shard enforces an equal share of the counts and bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RoutingLimits {
+    /// Topologies name a gateway for every partition, and public brokers never redirect.
+    pub force_gateway: bool,
+    /// Upstream sessions. A request that needs one more is rejected with `overloaded`.
+    pub max_upstream_sessions: u32,
+    /// The same for one owner.
+    pub max_upstream_sessions_per_owner: u32,
+    /// Bytes of forwarded requests without a response. A publish beyond it waits for one heartbeat interval, and is then
+    /// rejected with `overloaded`.
+    pub max_inflight_forward_bytes: u64,
+    /// How long an owner may take to respond, beyond a fetch's own wait. Then the outcome is unknown, and the upstream
+    /// session is closed.
+    pub forward_timeout_ms: u64,
+    /// How long a request waits for its upstream session to open.
+    pub upstream_connect_timeout_ms: u64,
+    /// An upstream session without requests or subscriptions, and a forward link without sessions, is closed after this.
+    pub upstream_idle_close_ms: u64,
+}
+
+impl Default for RoutingLimits {
+    fn default() -> Self {
+        Self {
+            force_gateway: false,
+            max_upstream_sessions: 16_384,
+            max_upstream_sessions_per_owner: 8_192,
+            max_inflight_forward_bytes: 256 << 20,
+            forward_timeout_ms: 30_000,
+            upstream_connect_timeout_ms: 5_000,
+            upstream_idle_close_ms: 30_000,
+        }
+    }
 }
 
 impl Default for Limits {
@@ -87,6 +126,8 @@ impl Default for Limits {
             delivery_bytes: 1 << 20,
             fetch_wait_ms: 30_000,
             drain_ms: 10_000,
+            routing: RoutingLimits::default(),
+            hold_features: false,
         }
     }
 }
@@ -339,3 +380,21 @@ pub const DELIVER_BELOW_BYTES: usize = 1 << 20;
 pub const CLOSE_FLUSH_MS: u32 = 5_000;
 /// At a stop they have what is left of the drain, and at least this.
 pub const LAST_FRAMES_MS: u64 = 500;
+/// Partitions that a shard's impairments name individually.
+pub const NAMED_MAX: usize = 8;
+/// The version of the forwarding protocol.
+pub const FORWARD_VERSION: u32 = 1;
+/// Clients choose subscription ids below this, and gateways from here on.
+pub const FIRST_FORWARDED_SUBSCRIPTION: u64 = 1 << 48;
+/// Bytes of requests that one upstream session may have in flight. One request may exceed it.
+pub const FORWARD_SEND_WINDOW_BYTES: usize = 8 << 20;
+/// Bytes that a gateway has not passed on to a client, above which the owner sends that client no further deliveries.
+pub const FORWARD_RECEIVE_WINDOW_BYTES: usize = 4 << 20;
+/// A gateway returns byte credit in batches of this size, and the remainder every [`SWEEP_EVERY_MS`].
+pub const FORWARD_CREDIT_BATCH_BYTES: usize = 32 << 10;
+/// After a connect timeout, requests for that owner fail at once for this long.
+pub const FORWARD_FAIL_FAST_MS: u64 = 1_000;
+/// Forwarded sessions on one shard of an owner. One more is rejected with `overloaded`.
+pub const TUNNELS_MAX: usize = 1 << 20;
+/// How long no public broker may be reachable before that is reported.
+pub const NO_GATEWAY_WARNING_AFTER_MS: u64 = 3_000;

@@ -17,7 +17,7 @@ use crate::config::{NodeConfig, is_journals_directory, partition_directory};
 use crate::controller::METADATA_SHARD;
 use crate::offline::{OfflineJournal, WriteError};
 use crate::recovery::{RecoveredFiles, RecoveredPartition, RecoveryError, Tag, recover};
-use crate::route::shard_of;
+use crate::routing::shard_of;
 
 impl From<WriteError> for MoveError {
     fn from(error: WriteError) -> Self {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use lockgate_catalog::view::ClusterView;
 use lockgate_storage::disk::{DiskError, FileOp, Path};
 use lockgate_storage::journal::JournalWrite;
+use lockgate_wire::proto::LinkClass;
 use lockgate_wire::{ConnectionId, HostPort, NodeId, OutFrame, PartitionId, ShardId};
 
+use crate::api::mesh::MeshFrame;
 use crate::config::NodeConfig;
-use crate::mesh::MeshFrame;
 use crate::secrets::{SecretJob, SecretToken};
 
 /// Ties a [`FileDone`](crate::Input::FileDone) to its operation; never reused while the process lives.
@@ -64,6 +65,8 @@ pub enum EventKind {
     GrowthHeldUp,
     /// The catalog's settings changed.
     SettingsChanged,
+    /// No public broker is reachable.
+    NoPublicBroker,
 }
 
 /// How this node stands with another one.
@@ -117,6 +120,15 @@ impl About {
     }
 }
 
+/// A connection that a shard keeps to another node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct PeerLink {
+    /// The node.
+    pub node: NodeId,
+    /// What the connection carries.
+    pub class: LinkClass,
+}
+
 /// One thing to be done.
 #[derive(Debug)]
 pub enum Output {
@@ -143,8 +155,8 @@ pub enum Output {
     /// [`PeerOpened`](crate::Input::PeerOpened) or [`DialFailed`](crate::Input::DialFailed), within
     /// [`DIAL_MS`](crate::limits::DIAL_MS).
     Dial {
-        /// The node.
-        node: NodeId,
+        /// The link.
+        link: PeerLink,
         /// Where it listens for other nodes.
         address: HostPort,
         /// The shard that is to have the connection. If the node has no such shard, it goes to one that it has.
@@ -182,6 +194,8 @@ pub enum Output {
     View(Arc<ClusterView>),
     /// All replicas that this shard has are open and serve (once, or after a failed one was said in a log line).
     Ready,
+    /// The node's configuration cannot work in this cluster: end the process with this reason.
+    StartRefused(String),
     /// The stop is complete: this shard wants nothing more of anybody. Others may still want something of it, and are refused: go
     /// on giving it inputs until all shards of the node have stopped, at most until [`drained_by`](crate::Shard::drained_by).
     Stopped,

@@ -31,7 +31,7 @@ use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::partition::loss::Found;
 use crate::partition::state::State;
 use crate::refusals::UNLESS_OTHERS_HAVE_IT;
-use crate::route::shard_of;
+use crate::routing::shard_of;
 
 /// What a shard starts with.
 pub struct RecoveredShard {

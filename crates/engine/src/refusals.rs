@@ -8,7 +8,7 @@ use lockgate_wire::{GroupId, PartitionId, ShardId};
 
 use crate::config::NodeConfig;
 use crate::recovery::RecoveredShard;
-use crate::route::shard_of;
+use crate::routing::shard_of;
 
 /// What is said first of what to do about a partition that lost something: nobody shall delete a topic that other nodes have whole.
 pub(crate) const UNLESS_OTHERS_HAVE_IT: &str =

@@ -41,7 +41,7 @@ bodies! {
     Auth, AuthOk, CreateUser, CreateUserOk, SetPassword, SetPasswordOk, CreateApiKey, CreateApiKeyOk, DeletePrincipal,
     DeletePrincipalOk, ListPrincipals, ListPrincipalsOk, ChangeGrants, ChangeGrantsOk,
     PeerHello, PeerHelloOk, PeerProof, PeerProofOk, Replicate, AskController, AskControllerOk, Led, DescribePartition,
-    DescribePartitionOk, Fenced, Lagging, CopyLog, CopyLogOk,
+    DescribePartitionOk, Fenced, Lagging, CopyLog, CopyLogOk, Forward, ForwardedSession, ForwardedSessionOk,
 }
 
 pub(crate) fn run(bytes: &[u8]) {

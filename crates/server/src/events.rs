@@ -130,6 +130,7 @@ fn name(kind: EventKind) -> &'static str {
         EventKind::HasLeaders => "has_leaders",
         EventKind::GrowthHeldUp => "growth_held_up",
         EventKind::SettingsChanged => "settings_changed",
+        EventKind::NoPublicBroker => "no_public_broker",
     }
 }
 

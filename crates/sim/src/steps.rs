@@ -1,6 +1,6 @@
 //! What shards are given and give, as steps of the trace.
 
-use lockgate_engine::{Input, Level, Output};
+use lockgate_engine::{Input, Level, Output, PeerLink};
 
 use crate::telling;
 use crate::time::Time;
@@ -21,7 +21,7 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, who: Who, input: &Input) 
         Input::PeerOpened { connection, peer, .. } => {
             trace.step(at, who, "< peer", &[connection.0], format_args!("c{connection} with {peer}"));
         }
-        Input::DialFailed { node, why } => {
+        Input::DialFailed { link: PeerLink { node, .. }, why } => {
             trace.step(at, who, "< no peer", &[u64::from(node.0)], format_args!("node {node}: {why}"));
         }
         Input::ConnectionClosed { connection } => {
@@ -100,7 +100,10 @@ pub(crate) fn trace_output(trace: &mut Trace, at: Time, who: Who, output: &Outpu
             let text = format_args!("f{} {lane:?}: {}", token.0, telling::Operation(op));
             trace.step(at, who, "> file", &[token.0], text);
         }
-        Output::Dial { node, .. } => trace.step(at, who, "> dial", &[u64::from(node.0)], format_args!("node {node}")),
+        Output::StartRefused(reason) => trace.step(at, who, "> start refused", &[], format_args!("{reason}")),
+        Output::Dial { link: PeerLink { node, .. }, .. } => {
+            trace.step(at, who, "> dial", &[u64::from(node.0)], format_args!("node {node}"))
+        }
         Output::Mesh { to, frame } => {
             trace.step(at, who, "> mesh", &[u64::from(to.0)], format_args!("to shard {to}: {frame:?}"));
         }

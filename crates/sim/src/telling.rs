@@ -100,7 +100,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ListSettings ListSettingsOk, ChangeSettings ChangeSettingsOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         PartitionsAdded, AddPartitions AddPartitionsOk, Purge PurgeOk, PeerHello PeerHelloOk, PeerProof PeerProofOk, Replicate,
-        AskController AskControllerOk, Led, DescribePartition DescribePartitionOk, Fenced, Lagging, CopyLog CopyLogOk
+        AskController AskControllerOk, Led, DescribePartition DescribePartitionOk, Fenced, Lagging, CopyLog CopyLogOk, Forward, ForwardedSession ForwardedSessionOk
     )
 }
 

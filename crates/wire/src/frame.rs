@@ -127,7 +127,18 @@ impl Frame {
         if buffer.len() < total {
             return Ok(None);
         }
-        let mut bytes = buffer.split_to(total).freeze();
+        Self::parse(buffer.split_to(total).freeze()).map(Some)
+    }
+
+    /// Decodes a frame that is nested in another frame's payload, without copying. `bytes` must be exactly one frame.
+    pub fn nested(bytes: Bytes) -> Result<Frame, FrameError> {
+        if announced(&bytes, HARD_MAX_FRAME_BYTES)? != Some(bytes.len()) {
+            return Err(FrameError::Malformed("the nested frame's length differs from its envelope's"));
+        }
+        Self::parse(bytes)
+    }
+
+    fn parse(mut bytes: Bytes) -> Result<Frame, FrameError> {
         bytes.advance(4);
         let kind = match bytes.get_u8() {
             0 => FrameKind::Request,
@@ -144,7 +155,7 @@ impl Frame {
             return Err(FrameError::Malformed("the body is longer than the frame"));
         }
         let body = bytes.split_to(body_len);
-        Ok(Some(Frame { kind, flags, op, request_id, body, payload: bytes }))
+        Ok(Frame { kind, flags, op, request_id, body, payload: bytes })
     }
 
     /// How many bytes `buffer` lacks for its first frame; at least 1 unless the frame is whole.
@@ -270,6 +281,11 @@ impl OutFrame {
         let mut head = head(kind, op, request_id, (body_len, payload_len));
         body.encode_raw(&mut head);
         Self { head: head.freeze(), payload }
+    }
+
+    /// The frame's bytes as the payload of another frame.
+    pub fn into_pieces(self) -> Vec<Bytes> {
+        std::iter::once(self.head).chain(self.payload).collect()
     }
 
     /// What the frame is.

@@ -129,6 +129,10 @@ ops! {
     Lagging = 231,
     /// Requests a chunk of a snapshot transfer from the leader.
     CopyLog = 232,
+    /// Carries one frame of a forwarded session between a gateway and an owner.
+    Forward = 233,
+    /// Opens a forwarded session on an owner.
+    ForwardedSession = 234,
 }
 
 /// Ties a message to its operation, so that a body can only be sent under the number it belongs to.
@@ -207,6 +211,8 @@ bodies! {
     Fenced: Fenced;
     Lagging: Lagging;
     CopyLog: CopyLog, CopyLogOk;
+    Forward: Forward;
+    ForwardedSession: ForwardedSession, ForwardedSessionOk;
 }
 
 #[cfg(test)]

@@ -433,7 +433,16 @@ fn an_alteration_is_checked_before_it_is_logged() {
 fn register(node: u32, disk: u8) -> Command {
     let (disk, listeners) = (Uid([disk; 16]), BTreeMap::new());
     let zone = format!("zone-{node}");
-    Command::RegisterNode { node: NodeId(node), disk, incarnation: 1, start: 7, listeners, zone, time: WallMs(9) }
+    Command::RegisterNode {
+        node: NodeId(node),
+        disk,
+        incarnation: 1,
+        start: 7,
+        listeners,
+        zone,
+        is_private: false,
+        time: WallMs(9),
+    }
 }
 
 /// Three nodes, and a topic `a` with one partition on these.

@@ -19,10 +19,12 @@ impl Command {
             Self::InitCluster { cluster_id, node, .. } => {
                 Change::InitCluster(InitCluster { cluster_id: cluster_id.0.to_vec(), node: node.0 })
             }
-            Self::RegisterNode { node, disk, incarnation, start, listeners, zone, .. } => {
+            Self::RegisterNode { node, disk, incarnation, start, listeners, zone, is_private, .. } => {
                 let (disk, listeners) = (disk.0.to_vec(), store_listeners(&listeners));
-                Change::RegisterNode(RegisterNode { node: node.0, disk, incarnation, listeners, zone, start })
+                let node = node.0;
+                Change::RegisterNode(RegisterNode { node, disk, incarnation, listeners, zone, start, is_private })
             }
+            Self::FinalizeFeatures { features, .. } => Change::FinalizeFeatures(FinalizeFeatures { features }),
             Self::CreateTopic { name, kind, partitions, replication_factor, settings, placement, .. } => {
                 let placement = placement.into_iter().map(Nodes::from).collect();
                 let kind = kind as i32;
@@ -72,10 +74,11 @@ impl Command {
             Change::InitCluster(InitCluster { cluster_id, node }) => {
                 Self::InitCluster { cluster_id: uid(&cluster_id)?, node: NodeId(node), time }
             }
-            Change::RegisterNode(RegisterNode { node, disk, incarnation, listeners, zone, start }) => {
+            Change::RegisterNode(RegisterNode { node, disk, incarnation, listeners, zone, start, is_private }) => {
                 let (node, disk, listeners) = (NodeId(node), uid(&disk)?, restore_listeners(listeners));
-                Self::RegisterNode { node, disk, incarnation, start, listeners, zone, time }
+                Self::RegisterNode { node, disk, incarnation, start, listeners, zone, is_private, time }
             }
+            Change::FinalizeFeatures(FinalizeFeatures { features }) => Self::FinalizeFeatures { features, time },
             Change::CreateTopic(CreateTopic { name, kind, partitions, replication_factor, settings, placement }) => {
                 let placement = placement.into_iter().map(Vec::from).collect();
                 let kind = topic_kind(kind)?;
@@ -140,7 +143,7 @@ pub(crate) fn topic_kind(number: i32) -> Result<TopicKind, CatalogError> {
 struct StoredCommand {
     #[prost(int64, tag = "1")]
     time: i64,
-    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 16, 17, 18, 19, 25, 26, 30")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 16, 17, 18, 19, 25, 26, 30")]
     change: Option<Change>,
 }
 
@@ -164,6 +167,8 @@ enum Change {
     ReplicaJoined(ReplicaOf),
     #[prost(message, tag = "10")]
     ReplaceNode(ReplaceNode),
+    #[prost(message, tag = "11")]
+    FinalizeFeatures(FinalizeFeatures),
     #[prost(message, tag = "16")]
     CreatePrincipal(CreatePrincipal),
     #[prost(message, tag = "17")]
@@ -202,6 +207,14 @@ struct RegisterNode {
     zone: String,
     #[prost(fixed64, tag = "6")]
     start: u64,
+    #[prost(bool, tag = "7")]
+    is_private: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct FinalizeFeatures {
+    #[prost(uint64, tag = "1")]
+    features: u64,
 }
 
 /// Where the clients of a listener reach a node.

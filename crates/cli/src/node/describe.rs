@@ -23,7 +23,7 @@ pub(crate) async fn run(args: &Describe, admin: &Admin, global: &Global) -> Resu
     let answers = listed.answered_by == node.node_id;
     output::print(
         global,
-        || view::describe_text(node, answers, &replicas),
+        || view::describe_text(node, answers, listed.nodes.len() > 1, &replicas),
         || view::describe_json(node, answers, &replicas),
     )
 }

@@ -26,8 +26,17 @@ pub(super) fn list_json(listed: &ListNodesOk) -> Value {
     listed.nodes.iter().map(|node| Value::from(node_json(node, listed.answered_by == node.node_id))).collect()
 }
 
-pub(super) fn describe_text(node: &NodeSummary, answers: bool, replicas: &[ReplicaSummary]) -> String {
-    let peers = if node.peer_address.is_empty() { "none (standalone)" } else { &node.peer_address };
+pub(super) fn describe_text(
+    node: &NodeSummary,
+    answers: bool,
+    is_cluster: bool,
+    replicas: &[ReplicaSummary],
+) -> String {
+    let peers = match node.peer_address.as_str() {
+        "" if is_cluster => "hidden from clients outside the private network",
+        "" => "none (standalone)",
+        address => address,
+    };
     let mut text = format!(
         "node {}: {}\nclients: {}\nother nodes: {peers}\nzone: {}\nincarnation {}, version {}\nleads {} of its {}",
         node.node_id,
@@ -78,6 +87,7 @@ fn node_json(node: &NodeSummary, answers: bool) -> Map<String, Value> {
         ("answers", json!(answers)),
         ("reached", json!(node.is_reached)),
         ("unreached", json!(unreached)),
+        ("visibility", json!(if node.is_private { "private" } else { "public" })),
         ("listeners", listeners.collect()),
         ("peer_address", json!(Some(&node.peer_address).filter(|address| !address.is_empty()))),
         ("zone", json!(Some(&node.zone).filter(|zone| !zone.is_empty()))),
@@ -99,7 +109,13 @@ fn clients(node: &NodeSummary, answers: bool) -> String {
     if node.listeners.is_empty() {
         return if answers { "the address you connected to" } else { "unknown" }.into();
     }
-    node.listeners.iter().map(listener).collect::<Vec<_>>().join(" ")
+    let listeners = node.listeners.iter().filter(|listener| !node.is_private || !listener.endpoints.is_empty());
+    node.is_private
+        .then(|| "private".to_owned())
+        .into_iter()
+        .chain(listeners.map(listener))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn start(node: &NodeSummary) -> String {
@@ -156,7 +172,7 @@ mod tests {
     fn partitions_that_are_not_shown_are_told_of() {
         let node = NodeSummary { node_id: 1, is_reached: true, leads: 2, holds: 3, ..NodeSummary::default() };
         let replica = ReplicaSummary { topic: "default/default/orders".into(), leader_node: 1, ..Default::default() };
-        let text = describe_text(&node, true, &[replica]);
+        let text = describe_text(&node, true, false, &[replica]);
         assert!(
             text.contains("leads 2 of its 3 partitions; 2 in topics that you have no permission to see\n"),
             "{text}"

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use lockgate_catalog::{ClusterView, Command, TopicView};
-use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, OutFrame, PartitionId, TopicId, proto};
+use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, TopicId, proto};
 
 use super::{Controller, Wanted};
+use crate::api::Fence;
+use crate::api::Origin;
 use crate::core::Core;
 use crate::limits::{GROWTH_WAIT_MS, RETRY_FILE_MS};
-use crate::mesh::Origin;
 use crate::output::{About, EventKind, Level};
-use crate::partition::Fence;
 
 /// Old partitions that are named one by one.
 const NAMED_MAX: usize = 8;
@@ -159,7 +159,7 @@ impl Controller {
                 }
                 Some(topic @ TopicView { partitioning_version, .. }) if topic.growing().is_none() => {
                     let body = proto::AddPartitionsOk { partitioning_version: *partitioning_version };
-                    self.wait(core, origin, OutFrame::response(origin.request_id, &body), false);
+                    self.wait(core, origin, Ok(body.into()), false);
                 }
                 Some(_) if stopping || deadline <= now => core.refuse(origin, &not_over()),
                 Some(_) => self.growths.waiting.push((id, origin, deadline)),

@@ -11,23 +11,21 @@ use lockgate_catalog::{Catalog, Command, plan};
 use lockgate_consensus::{Base, Host, LEASE_MS};
 use lockgate_storage::disk::FileOp;
 use lockgate_wire::replication::{Envelope, Message};
-use lockgate_wire::{
-    Error, ErrorKind, Frame, FrameKind, LogIndex, MonoTime, NodeId, Offset, Op, OutFrame, ReplicaId, Term, proto,
-};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, NodeId, Offset, Op, OutFrame, ReplicaId, Term, proto};
 
 use super::checkpoints::note;
 use super::waiting::{Waiting, patience_ms, withdraws};
 use super::{Controller, Done, METADATA_GROUP, Wanted};
+use crate::api::ControllerRequest;
+use crate::api::NO_LEADER_ADVICE;
+use crate::api::{Origin, Outcome};
+use crate::cluster::Peers;
 use crate::config::{METADATA_DIRECTORY, copying_file};
-use crate::core::{Core, Reply};
-use crate::leaders::IF_NOBODY_LEADS;
+use crate::core::Core;
 use crate::limits::{
     CATALOG_BYTES_MAX, CONTROLLER_ASK_MS, CONTROLLER_ASKS, LEAVE_AGAIN_MS, PASS_ON_AGAIN_MS, UNHEARD_MS, VIEW_WAIT_MS,
 };
-use crate::mesh::Origin;
 use crate::output::Level;
-use crate::peers::Peers;
-use crate::request::ControllerRequest;
 
 /// The request id under which a node says something of itself. It waits for no answer but a refusal.
 pub(crate) const OF_NODE: u64 = 1;
@@ -83,47 +81,45 @@ impl Controller {
         self.last_ask += 1;
         let id = self.last_ask;
         let ask = proto::AskController { op: op.into(), body, access_version: origin.access_version };
-        if !peers.tell(core, leader, OutFrame::request(id, &ask)) {
+        if !peers.send(core, leader, OutFrame::request(id, &ask)) {
             return core.refuse(origin, &no_controller());
         }
         let (made, withdraws) = match request {
             ControllerRequest::ChangeAccess { made, command } => (made, withdraws(&command)),
-            _ => (None, origin.is_look),
+            _ => (None, origin.is_refresh),
         };
         let deadline = core.now.mono.plus_ms(patience_ms(origin, CONTROLLER_ASK_MS));
         self.asks.insert(id, Ask { leader, origin, made, withdraws, deadline });
     }
 
     /// The leader answered.
-    pub(crate) fn answered(&mut self, core: &mut Core, id: u64, answer: Result<(u64, Frame), Error>) {
+    pub(crate) fn answered(&mut self, core: &mut Core, id: u64, answer: Result<(u64, Outcome), Error>) {
         let refusal = match &answer {
-            Err(error) => Some(error.clone()),
-            Ok((_, frame)) if frame.kind == FrameKind::Error => frame.message().ok().map(Error::from_proto),
+            Err(error) | Ok((_, Err(error))) => Some(error.clone()),
             Ok(_) => None,
         };
         if let Some(refusal) = refusal.as_ref().filter(|_| id == OF_NODE) {
             tell_refusal(core, refusal);
         }
         let Some(Ask { origin, made, withdraws, .. }) = self.asks.remove(&id) else { return };
-        let (version, frame) = match answer {
+        let (version, outcome) = match answer {
             Err(error) => return core.refuse(origin, &error),
             Ok(answer) => answer,
         };
         // A refusal takes nothing from anybody.
         let withdraws = withdraws && refusal.is_none();
-        let frame = match made.filter(|_| refusal.is_none()) {
-            Some(key) => OutFrame::response(origin.request_id, &proto::CreateApiKeyOk { api_key: key.reveal().into() }),
-            None => frame.readdressed(origin.request_id),
+        let outcome = match made.filter(|_| refusal.is_none()) {
+            Some(key) => Ok(proto::CreateApiKeyOk { api_key: key.reveal().into() }.into()),
+            None => outcome,
         };
         if let Some(refusal) = refusal {
             core.count_refusal(origin, &refusal);
         }
-        let frame = (origin.request_id != 0).then_some(frame);
         if version <= self.taken_everywhere() {
-            return core.replies.push_back(Reply::Answer { origin, frame });
+            return core.reply(origin, outcome);
         }
         let deadline = core.now.mono.plus_ms(patience_ms(origin, VIEW_WAIT_MS));
-        self.waiting.push(Waiting { version, origin, frame, deadline, withdraws });
+        self.waiting.push(Waiting { version, origin, outcome, deadline, withdraws });
     }
 
     /// A node cannot be reached any more.
@@ -207,7 +203,7 @@ impl Controller {
     pub(crate) fn lacks_word_of_node(&self) -> bool {
         self.proposed.iter().any(|(_, wanted)| match wanted {
             Wanted::OfNode => true,
-            Wanted::Request(origin) => origin.is_node && origin.request_id == OF_NODE,
+            Wanted::Request(origin) => origin.is_peer() && origin.request_id == OF_NODE,
             _ => false,
         })
     }
@@ -362,6 +358,6 @@ pub(super) fn tell_refusal(core: &mut Core, error: &Error) {
 }
 
 pub(super) fn no_controller() -> Error {
-    let message = format!("no leader of the catalog can be reached from this broker; {IF_NOBODY_LEADS}");
+    let message = format!("no leader of the catalog can be reached from this broker; {NO_LEADER_ADVICE}");
     Error::new(ErrorKind::LeaderUnknown, message)
 }

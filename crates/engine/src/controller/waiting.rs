@@ -1,18 +1,18 @@
 //! Answers that wait until every shard of this node goes by the catalog that they tell of.
 
 use lockgate_catalog::Command;
-use lockgate_wire::{Error, ErrorKind, MonoTime, OutFrame};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::Controller;
-use crate::core::{Core, Reply};
+use crate::api::{Origin, Outcome};
+use crate::core::Core;
 use crate::limits::{LOOK_MS, VIEW_WAIT_MS, VIEW_WAITERS};
-use crate::mesh::Origin;
 
 /// An answer or a refusal that waits for all shards to take a view.
 pub(super) struct Waiting {
     pub(super) version: u64,
     pub(super) origin: Origin,
-    pub(super) frame: Option<OutFrame>,
+    pub(super) outcome: Outcome,
     pub(super) deadline: MonoTime,
     /// It took something from somebody, or somebody asked for the newest: that is not said before it is so everywhere.
     pub(super) withdraws: bool,
@@ -20,13 +20,13 @@ pub(super) struct Waiting {
 
 impl Waiting {
     pub(super) fn answer(self, core: &mut Core, everywhere: u64) {
-        let Self { version, origin, frame, withdraws, .. } = self;
+        let Self { version, origin, outcome, withdraws, .. } = self;
         if withdraws && version > everywhere {
             let message =
                 "the change is made, and a part of this broker does not go by it yet; ask again until it is answered";
             return core.refuse(origin, &Error::new(ErrorKind::OutcomeUnknown, message));
         }
-        core.replies.push_back(Reply::Answer { origin, frame });
+        core.reply(origin, outcome);
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) fn lets_in(command: &Command) -> bool {
 
 /// Who only asks for the newest gives up earlier.
 pub(super) fn patience_ms(origin: Origin, of_others: u64) -> u64 {
-    if origin.is_look { LOOK_MS } else { of_others }
+    if origin.is_refresh { LOOK_MS } else { of_others }
 }
 
 impl Controller {
@@ -84,13 +84,12 @@ impl Controller {
             return core.refuse(origin, &Error::new(ErrorKind::Overloaded, message).with_limit(VIEW_WAITERS as u64));
         }
         core.count_refusal(origin, error);
-        self.wait(core, origin, OutFrame::error(origin.op, origin.request_id, error), false);
+        self.wait(core, origin, Err(error.clone()), false);
     }
 
-    pub(super) fn wait(&mut self, core: &Core, origin: Origin, frame: OutFrame, withdraws: bool) {
+    pub(super) fn wait(&mut self, core: &Core, origin: Origin, outcome: Outcome, withdraws: bool) {
         let deadline = core.now.mono.plus_ms(patience_ms(origin, VIEW_WAIT_MS));
-        let frame = (origin.request_id != 0).then_some(frame);
         let version = self.catalog.version();
-        self.waiting.push(Waiting { version, origin, frame, deadline, withdraws });
+        self.waiting.push(Waiting { version, origin, outcome, deadline, withdraws });
     }
 }

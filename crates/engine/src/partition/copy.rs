@@ -21,12 +21,12 @@ use lockgate_wire::{
 };
 
 use super::{Partition, Phase, State};
+use crate::api::{CopyRequest, Origin, Response};
 use crate::config::{copying_file, partition_directory};
 use crate::core::Core;
 use crate::limits::{
     BOUND_TOLD_EVERY_MS, COPY_PIECE_MS, COPY_STALL_MS, COPY_UNFLUSHED_BYTES, LAGGING_TOLD_EVERY_MS, PIECE_BYTES_MAX,
 };
-use crate::mesh::Origin;
 use crate::output::{About, Level};
 
 /// What a partition has to do with copies.
@@ -75,16 +75,6 @@ enum Step {
     Settling(Base),
     /// The leader was told that it is.
     Settled(Base),
-}
-
-/// What another replica asks for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct CopyRequest {
-    pub(crate) replica: ReplicaId,
-    /// Where its log ends.
-    pub(crate) from: Offset,
-    /// It has everything up to here durably, and needs no more.
-    pub(crate) settled: Option<Base>,
 }
 
 /// A piece of the leader's log, to be given to who asked.
@@ -244,7 +234,7 @@ impl Partition {
             };
             let chunks = chunks.into_iter().flatten();
             let payload: Vec<Bytes> = batches.into_iter().map(|batch| batch.batch).chain(chunks).collect();
-            core.answer_with(origin, &body, payload);
+            core.answer(origin, Response::CopyLog(body, payload));
         }
     }
 

@@ -6,20 +6,13 @@
 //! In a cluster this log may be led where nobody has heard of the growth yet. So a fence that is in it counts by itself.
 
 use lockgate_storage::journal::Purpose;
-use lockgate_wire::{Error, ErrorKind, MonoTime, Offset};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::entry::{self, Change};
 use super::{Partition, Phase};
+use crate::api::Fence;
 use crate::core::Core;
 use crate::limits::FENCE_TOLD_EVERY_MS;
-
-/// Where a partitioning version begins in a log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Fence {
-    /// 0: there is none.
-    pub(crate) version: u32,
-    pub(crate) offset: Offset,
-}
 
 /// How far the newest fence is.
 #[derive(Default)]

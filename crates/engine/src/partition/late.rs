@@ -9,10 +9,10 @@ use lockgate_storage::journal::Sequence;
 use lockgate_wire::proto::PurgeOk;
 use lockgate_wire::{Error, ErrorKind, Offset};
 
-use super::fence::Fence;
 use super::{Partition, Phase};
+use crate::api::Fence;
+use crate::api::Origin;
 use crate::core::Core;
-use crate::mesh::Origin;
 
 /// Applied changes, in order, with what of the buffered journal has to be on the device before.
 #[derive(Default)]
@@ -82,7 +82,7 @@ impl Partition {
                     let purged = self.log.purge(before);
                     if let Some(origin) = origin {
                         core.metrics.purged_records += purged;
-                        core.answer(origin, &PurgeOk { earliest_offset: self.log.start().0 });
+                        core.answer(origin, PurgeOk { earliest_offset: self.log.start().0 });
                     }
                 }
             }

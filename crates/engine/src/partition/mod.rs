@@ -42,7 +42,6 @@ use self::copy::Copying;
 use self::cursors::Position;
 use self::entry::{Change, Content, External, Stamp};
 use self::external::Sizes;
-pub(crate) use self::fence::Fence;
 use self::fence::Fencing;
 use self::late::Late;
 use self::log::Log;
@@ -50,14 +49,13 @@ use self::loss::{Found, PossibleLoss};
 use self::pipeline::Pipeline;
 use self::producers::Remembered;
 use self::quiet::Looks;
-pub(crate) use self::readers::ReaderId;
 use self::readers::Readers;
 use self::scrub::Damaged;
 use self::state::State;
 use self::upkeep::Upkeep;
+use crate::api::NO_LEADER_ADVICE;
+use crate::api::Origin;
 use crate::core::Core;
-use crate::leaders::IF_NOBODY_LEADS;
-use crate::mesh::Origin;
 use crate::output::{About, EventKind, Level};
 
 /// What a replica can do at the moment.
@@ -251,7 +249,7 @@ impl Partition {
             Phase::Serving(_) | Phase::Following => Error::new(
                 ErrorKind::LeaderUnknown,
                 format!(
-                    "partition {} is not led here, and has no leader that this broker knows; {IF_NOBODY_LEADS}",
+                    "partition {} is not led here, and has no leader that this broker knows; {NO_LEADER_ADVICE}",
                     self.id
                 ),
             ),
@@ -431,7 +429,7 @@ impl Partition {
                 let result = self.state.cursors.commit(&commit.name, position, commit.force, end);
                 if let Some(origin) = waiting {
                     match result {
-                        Ok(()) => core.answer(origin, &proto::CommitCursorOk {}),
+                        Ok(()) => core.answer(origin, proto::CommitCursorOk {}),
                         Err(error) => core.refuse(origin, &error),
                     }
                 }
@@ -439,7 +437,7 @@ impl Partition {
             Change::DeleteCursor(delete) => {
                 let existed = self.state.cursors.delete(&delete.name);
                 if let Some(origin) = waiting {
-                    core.answer(origin, &proto::DeleteCursorOk { existed });
+                    core.answer(origin, proto::DeleteCursorOk { existed });
                 }
             }
             Change::ExpireProducers(before_ms) => self.state.producers.expire(WallMs(before_ms)),

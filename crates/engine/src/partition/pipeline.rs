@@ -17,9 +17,9 @@ use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, Term, WallMs};
 use super::clock::AppendClock;
 use super::entry::{self, STAMP_BYTES, Stamp};
 use super::producers::Serial;
+use crate::api::Origin;
 use crate::core::{Core, journal_slot};
 use crate::limits::{COPY_BELOW_BYTES, SHARED_ENTRY_BYTES};
-use crate::mesh::Origin;
 
 /// A publish as it came through the door.
 pub(crate) struct Publish {
@@ -294,5 +294,5 @@ pub(crate) fn answer_remembered(
     let leader_epoch = term.0 as u32;
     let body =
         PublishOk { partition, base_offset: base_offset.0, append_time_ms: append_time.0, leader_epoch, duplicate };
-    core.answer(origin, &body);
+    core.answer(origin, body);
 }

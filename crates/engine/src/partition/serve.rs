@@ -7,23 +7,21 @@ use lockgate_consensus::{LEASE_MS, ProposeError};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::proto;
-use lockgate_wire::{ConnectionId, Error, ErrorKind, Offset, ShardId, SubscriptionId};
+use lockgate_wire::{Error, ErrorKind, Offset, ShardId, SubscriptionId};
 
 use super::entry::{self, Change, CommitCursor, DeleteCursor};
 use super::pipeline::{Publish, answer_remembered};
 use super::producers::Check;
 use super::readers::{Goal, Search, Subscribe, out_of_range};
-use super::{Partition, Phase, ReaderId};
-use crate::core::{Core, Reply};
+use super::{Partition, Phase};
+use crate::api::mesh::AccessChanges;
+use crate::api::{Closed, Origin, PartitionRequest, ReaderId, Reply, Resubscribe, SessionRef, Start};
+use crate::core::Core;
 use crate::limits::{
     LEAD_UNFLUSHED_MS, LEAD_WITHOUT_ROOM_MS, LEAVE_AGAIN_MS, PROPOSE_EARLY_BYTES, RELIEF_EVERY_MS, RELIEF_MS,
     SHARED_ENTRY_BYTES,
 };
-use crate::mesh::{AccessChanges, Origin};
 use crate::output::FileToken;
-use crate::request::{PartitionRequest, Start};
-use crate::session::closed;
-use crate::session::reconcile::{GoOn, close_reason};
 
 impl Partition {
     /// Handles a request. Reads need no leader that takes publishes, but one that has applied its first entry.
@@ -41,7 +39,7 @@ impl Partition {
         if !can_serve {
             return core.refuse(origin, &self.refusal());
         }
-        let reader = |subscription| ReaderId::Subscription(origin.shard, origin.connection, subscription);
+        let reader = |subscription| ReaderId::Subscription(origin.session(), subscription);
         match request {
             PartitionRequest::Publish { ack, partitioning_version, header, batch, .. } => {
                 self.publish(core, partitioning_version, Publish { origin, ack, header, batch });
@@ -54,8 +52,8 @@ impl Partition {
                 core.done(origin);
             }
             PartitionRequest::Unsubscribe { subscription } => {
-                self.readers.unsubscribe(core, origin.shard, origin.connection, subscription);
-                core.answer(origin, &proto::UnsubscribeOk {});
+                self.readers.unsubscribe(core, origin.session(), subscription);
+                core.answer(origin, proto::UnsubscribeOk {});
             }
             PartitionRequest::Fetch { offset, max_bytes, max_wait_ms } => {
                 self.readers.fetch(origin, offset, max_bytes, core.now.mono.plus_ms(max_wait_ms.into()));
@@ -69,7 +67,7 @@ impl Partition {
             }
             PartitionRequest::GetCursor { name } => {
                 let offset = self.state.cursors.get(&name).map(|position| position.offset.0);
-                core.answer(origin, &proto::GetCursorOk { offset });
+                core.answer(origin, proto::GetCursorOk { offset });
             }
             PartitionRequest::Purge { before } => {
                 let before = before.unwrap_or(self.log.end());
@@ -248,18 +246,17 @@ impl Partition {
     }
 
     /// A subscription of a resumed session goes on where its client says.
-    pub(crate) fn go_on(&mut self, core: &mut Core, (shard, connection): (ShardId, ConnectionId), go_on: GoOn) {
-        let GoOn { subscription, next, credit, filter, .. } = go_on;
+    pub(crate) fn resubscribe(&mut self, core: &mut Core, session: SessionRef, request: Resubscribe) {
+        let Resubscribe { subscription, next, credit, filter, .. } = request;
         let error = match self.phase {
             _ if !self.may_be_read(core) => self.refusal(),
             _ if next >= self.log.start() && next <= self.log.end() => {
-                let id = ReaderId::Subscription(shard, connection, subscription);
+                let id = ReaderId::Subscription(session, subscription);
                 return self.readers.begin(id, next, (credit, filter));
             }
             _ => out_of_range(self.id, &self.log, next),
         };
-        let frame = closed(subscription, close_reason(&error), &error);
-        core.replies.push_back(Reply::Ended { shard, connection, subscription, frame });
+        core.replies.push_back(Reply::Closed { session, closed: Closed::by(subscription, &error) });
     }
 
     fn list_offsets(&mut self, core: &mut Core, origin: Origin, time: Option<lockgate_wire::WallMs>) {
@@ -273,7 +270,7 @@ impl Partition {
             timestamp_ms: None,
             leader_epoch: self.term().0 as u32,
         };
-        core.answer(origin, &body);
+        core.answer(origin, body);
     }
 
     fn commit_cursor(&mut self, core: &mut Core, origin: Origin, name: String, offset: Offset, force: bool) {
@@ -324,33 +321,27 @@ impl Partition {
             })
             .collect();
         let more = items.next().is_some();
-        core.answer(origin, &proto::ListCursorsOk { cursors, more });
+        core.answer(origin, proto::ListCursorsOk { cursors, more });
     }
 
     /// The connection took the last delivery of a subscription.
-    pub(crate) fn delivery_taken(&mut self, shard: ShardId, connection: ConnectionId, subscription: SubscriptionId) {
-        self.readers.slot_free(ReaderId::Subscription(shard, connection, subscription));
+    pub(crate) fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId) {
+        self.readers.slot_free(ReaderId::Subscription(session, subscription));
     }
 
     /// Connections are gone: what they have here ends. Publishes that were taken go on.
-    pub(crate) fn connections_gone(&mut self, core: &mut Core, gone: &BTreeSet<(ShardId, ConnectionId)>) {
-        self.readers.connections_gone(core, gone);
+    pub(crate) fn sessions_detached(&mut self, core: &mut Core, gone: &BTreeSet<SessionRef>) {
+        self.readers.sessions_detached(core, gone);
     }
 
     /// A subscription is over, and its connection knows.
-    pub(crate) fn unsubscribe(
-        &mut self,
-        core: &mut Core,
-        shard: ShardId,
-        connection: ConnectionId,
-        subscription: SubscriptionId,
-    ) {
-        self.readers.unsubscribe(core, shard, connection, subscription);
+    pub(crate) fn unsubscribe(&mut self, core: &mut Core, session: SessionRef, subscription: SubscriptionId) {
+        self.readers.unsubscribe(core, session, subscription);
     }
 
     /// Fetches of these connections wait no longer: they are answered with what there is.
-    pub(crate) fn answer_fetches_of(&mut self, core: &Core, shard: ShardId, connections: &AccessChanges) {
-        let is_theirs = |origin: &Origin| origin.shard == shard && connections.contains_key(&origin.connection);
+    pub(crate) fn answer_fetches_of(&mut self, core: &Core, shard: ShardId, sessions: &AccessChanges) {
+        let is_theirs = |origin: &Origin| origin.shard == shard && sessions.contains_key(&origin.key());
         self.readers.stop_waiting(core.now.mono, is_theirs);
     }
 

@@ -6,9 +6,9 @@ use lockgate_wire::{LogIndex, Offset, ProducerId, Term, WallMs};
 use prost::Message;
 
 use super::cursors::{Cursors, Position};
-use super::fence::Fence;
 use super::loss::PossibleLoss;
 use super::producers::{Applied, Producers, Remembered};
+use crate::api::Fence;
 use lockgate_storage::checkpoint::{CheckpointHeader, MAX_CHUNK_BYTES};
 
 /// Producers, cursors, and the entry up to which they were made.

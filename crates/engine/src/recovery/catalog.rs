@@ -11,9 +11,9 @@ use lockgate_wire::{LogIndex, PartitionId, ReplicaId, Term};
 
 use super::files::is_being_copied;
 use super::{RecoveryError, RecoveryReport, load};
+use crate::cluster::Presumed;
 use crate::config::{METADATA_DIRECTORY, NodeConfig, copying_file};
 use crate::controller::{catalog_of, metadata_replica};
-use crate::peers::Presumed;
 
 pub(crate) struct RecoveredMetadata {
     pub(crate) group: RecoveredGroup,

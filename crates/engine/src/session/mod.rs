@@ -1,291 +1,299 @@
-//! The client connections of a shard: what they may send, what they are owed, when they are given up.
+//! The sessions attached to a shard: their identity, credit, subscriptions and life cycle.
 //!
-//! A session lives with its newest connection here; [`registry`] has those that wait for one. It decides nothing about
-//! partitions: it charges a request, hands it on, and gives the charge back with the answer.
+//! A session knows nothing about its transport, which is a client connection or a gateway's forward link. It leaves
+//! typed messages in an outbox; the frontend encodes them and reports how many bytes are still unsent.
 
-mod connection;
-pub(crate) mod decode;
-mod ending;
-mod hello;
-pub(crate) mod reconcile;
-pub(crate) mod registry;
-pub(crate) mod speaker;
+pub(crate) mod admission;
+mod authentication;
+mod credit;
+mod handshake;
+pub(crate) mod identity;
+mod interests;
+mod reconcile;
+mod registry;
+mod state;
 mod subscriptions;
 pub(crate) mod token;
-mod waits;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
 
-use lockgate_catalog::access::Access;
-use lockgate_wire::op::Body;
-use lockgate_wire::{ConnectionId, Error, ErrorKind, FrameKind, MonoTime, OutFrame, proto};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, Op, proto};
 
-pub(crate) use self::connection::{Connection, Phase, WayIn};
-pub(crate) use self::subscriptions::closed;
-use self::subscriptions::fitting;
-use self::waits::has_room;
+pub(crate) use self::authentication::{Authenticator, is_authentication_required};
+pub(crate) use self::credit::Bound;
+use self::credit::Totals;
+pub(crate) use self::interests::TopologyQueue;
+pub(crate) use self::reconcile::{Continued, reconcile};
+use self::registry::Registry;
+pub(crate) use self::state::{Client, Listener, Phase, Session};
+pub(crate) use self::subscriptions::Delivered;
+use crate::api::{Origin, Outcome, Push, Response, SessionKey};
 use crate::core::Core;
-use crate::limits::{AWAY_MS, SWEEP_EVERY_MS};
-use crate::mesh::Origin;
-use crate::output::Output;
+use crate::limits::CLOSE_FLUSH_MS;
+use crate::metrics::ShardMetrics;
 
-/// All connections of a shard.
-pub(crate) struct Sessions {
-    connections: BTreeMap<ConnectionId, Connection>,
-    /// Those that are not read at the moment.
-    paused: BTreeSet<ConnectionId>,
-    /// Those that are to be told of other leaders, each once, in the order of their turns.
-    untold: VecDeque<ConnectionId>,
-    next_sweep: MonoTime,
-    /// When the log may say again where publishers wait.
-    next_word: MonoTime,
-    /// Whether the shard stops: requests for new work are refused from then on, what was taken is answered.
-    pub(crate) is_stopping: bool,
+/// A message for a session's transport.
+pub(crate) enum Outgoing {
+    /// With request id 0 and an error: the reason why the transport is closed.
+    Response {
+        op: u16,
+        request_id: u64,
+        outcome: Outcome,
+    },
+    Push(Push),
+    /// Closes the transport once everything before is sent, or after `flush_ms`.
+    Close {
+        flush_ms: u32,
+    },
 }
 
-/// What one connection uses of what is bounded, for whoever checks the bounds.
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Sessions {
+    attached: BTreeMap<SessionKey, Session>,
+    registry: Registry,
+    outbox: VecDeque<(SessionKey, Outgoing)>,
+    totals: Totals,
+    /// During a graceful shutdown, new work is rejected and accepted work is completed.
+    pub(crate) is_draining: bool,
+}
+
+/// One session's use of bounded resources, for checking the bounds.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionUse {
-    /// Which.
+    /// Its connection. A forwarded session has an id that no connection has.
     pub connection: ConnectionId,
-    /// Requests that wait for their answer.
+    /// Whether a gateway forwards it.
+    pub is_forwarded: bool,
+    /// Requests in flight.
     pub unanswered_requests: u32,
     /// Bytes charged for them.
     pub charged_bytes: u64,
-    /// Bytes in frames not yet handed to the kernel.
+    /// Bytes that its transport has not passed on yet.
     pub outgoing_bytes: u64,
     /// Its subscriptions.
     pub subscriptions: u64,
 }
 
 impl Sessions {
-    pub(crate) fn new() -> Self {
-        Self {
-            connections: BTreeMap::new(),
-            paused: BTreeSet::new(),
-            untold: VecDeque::new(),
-            next_sweep: MonoTime::default(),
-            next_word: MonoTime::default(),
-            is_stopping: false,
+    pub(crate) fn get(&self, key: SessionKey) -> Option<&Session> {
+        self.attached.get(&key)
+    }
+
+    pub(crate) fn get_mut(&mut self, key: SessionKey) -> Option<&mut Session> {
+        self.attached.get_mut(&key)
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (SessionKey, &mut Session)> {
+        self.attached.iter_mut().map(|(key, session)| (*key, session))
+    }
+
+    pub(crate) fn attach(&mut self, key: SessionKey, session: Session) {
+        self.attached.insert(key, session);
+    }
+
+    /// Removes a session whose transport is gone. Unless it was closed, it stays resumable for the reconnect grace.
+    pub(crate) fn detach(&mut self, core: &mut Core, key: SessionKey) -> Option<Session> {
+        let mut session = self.attached.remove(&key)?;
+        if let Some((serial, subscriptions)) = session.release() {
+            // Unauthenticated clients must not take dormant memory from others.
+            let kept = Some(subscriptions).filter(|known| session.was_authenticated || !known.is_empty());
+            self.release(core, serial, key, kept);
+        }
+        Some(session)
+    }
+
+    /// The next message for a transport.
+    pub(crate) fn next_outgoing(&mut self) -> Option<(SessionKey, Outgoing)> {
+        self.outbox.pop_front()
+    }
+
+    fn send(&mut self, key: SessionKey, message: Outgoing) {
+        if self.attached.get(&key).is_some_and(|session| session.phase != Phase::Closed) {
+            self.outbox.push_back((key, message));
         }
     }
 
-    /// Where the clients of a connection's listener reach this node.
-    pub(crate) fn endpoints(&self, id: ConnectionId) -> Vec<String> {
-        self.connections.get(&id).map_or(Vec::new(), |connection| connection.endpoints.to_vec())
+    pub(crate) fn push(&mut self, key: SessionKey, push: Push) {
+        self.send(key, Outgoing::Push(push));
     }
 
-    pub(crate) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
-        self.connections.get_mut(&id)
+    /// Rejects a request that carries no charge.
+    pub(crate) fn reject_uncharged(&mut self, key: SessionKey, op: u16, request_id: u64, error: Error) {
+        self.send(key, Outgoing::Response { op, request_id, outcome: Err(error) });
     }
 
-    /// Whether every request is answered. What waits to be sent has the time that closes have: a stop waits for no client
-    /// that takes nothing.
-    pub(crate) fn are_settled(&self) -> bool {
-        self.connections.values().all(|connection| connection.unanswered == 0)
-    }
-
-    /// See [`crate::Shard::may_read`].
-    pub(crate) fn may_read(&mut self, core: &Core, id: ConnectionId) -> bool {
-        let Some(connection) = self.connections.get_mut(&id) else { return false };
-        if has_room(connection, core) {
-            connection.waits_since = None;
-            return true;
+    /// Charges a session for a request until [`Self::complete`].
+    pub(crate) fn charge(&mut self, origin: Origin) {
+        if let Some(session) = self.attached.get_mut(&origin.key()) {
+            session.credit.charge(origin);
         }
-        // Whoever was told no is told when it may.
-        connection.is_paused = true;
-        connection.waits_since.get_or_insert(core.now.mono);
-        self.paused.insert(id);
-        false
+        self.totals.charge(origin);
     }
 
-    pub(crate) fn frame_limit(&self, core: &Core, id: ConnectionId) -> u32 {
-        match self.connections.get(&id) {
-            Some(connection) if connection.was_let_in => core.node.limits.max_frame_bytes,
-            _ => core.node.limits.max_frame_bytes_before_hello,
+    /// Completes a request successfully.
+    pub(crate) fn respond(&mut self, core: &mut Core, origin: Origin, response: impl Into<Response>) {
+        self.complete(core, origin, (origin.request_id != 0).then(|| Ok(response.into())));
+    }
+
+    /// Releases a request's charge and sends its outcome, if there is one.
+    pub(crate) fn complete(&mut self, core: &mut Core, origin: Origin, outcome: Option<Outcome>) {
+        self.totals.release(origin);
+        let key = origin.key();
+        let Some(session) = self.attached.get_mut(&key) else { return };
+        session.credit.release(origin);
+        if let Some(subscription) = origin.subscription {
+            session.subscriptions.settle(subscription);
         }
-    }
-
-    pub(crate) fn opened(&mut self, core: &mut Core, id: ConnectionId, peer: Arc<str>, way_in: WayIn) {
-        let limits = core.node.limits.clone();
-        core.metrics.connections_opened += 1;
-        self.connections.insert(id, Connection::new(peer, way_in, core.now.mono, &limits));
-        if self.connections.len() > limits.connections_per_shard as usize {
-            let max = limits.connections_per_shard;
-            let message = format!(
-                "the shard has {max} connections, the most it may have (limits.connections_per_shard); try again later"
-            );
-            self.close_with(core, id, &Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
+        // A gateway needs every request completed, including those that a client gets no response to.
+        let is_acknowledged = key.is_forwarded() && origin.op == Op::Credit.number() && !origin.is_refresh;
+        let outcome = outcome.or_else(|| is_acknowledged.then(|| Ok(proto::Credit::default().into())));
+        if let Some(outcome) = outcome {
+            let outcome = subscriptions::fit_fetch(core, origin, outcome, session.max_frame_bytes);
+            match (&outcome, origin.timed, origin.subscription) {
+                (Ok(_), Some((ack, since)), _) => core.metrics.publish_answered(ack, since, core.now.mono),
+                (Err(_), _, Some(subscription)) => drop(session.subscriptions.remove(subscription)),
+                _ => {}
+            }
+            if session.phase != Phase::Closed {
+                self.outbox
+                    .push_back((key, Outgoing::Response { op: origin.op, request_id: origin.request_id, outcome }));
+            }
         }
-    }
-
-    /// Part of a frame came in.
-    pub(crate) fn progressed(&mut self, core: &Core, id: ConnectionId) {
-        if let Some(connection) = self.connections.get_mut(&id) {
-            connection.received(core.now.mono);
-        }
-    }
-
-    /// The connection is gone. Gives whether it was known.
-    pub(crate) fn gone(&mut self, core: &mut Core, id: ConnectionId) -> bool {
-        self.paused.remove(&id);
-        self.untold.retain(|untold| *untold != id);
-        let Some(connection) = self.connections.remove(&id) else { return false };
-        core.metrics.outgoing_bytes -= connection.outgoing_bytes as u64;
-        core.metrics.connections_lost += u64::from(connection.phase != Phase::Closed);
-        true
-    }
-
-    /// Sends a frame. To a connection that is gone or closed: nothing.
-    pub(crate) fn send(&mut self, core: &mut Core, id: ConnectionId, frame: OutFrame) {
-        if let Some(connection) = self.connections.get_mut(&id)
-            && connection.phase != Phase::Closed
+        if let Phase::Closing(request_id) = session.phase
+            && session.credit.requests == 0
         {
-            connection.sent(core.now.mono, frame.size());
-            core.metrics.outgoing_bytes += frame.size() as u64;
-            core.out.push(Output::Send { connection: id, frame });
+            self.finish_close(core, key, request_id);
         }
     }
 
-    /// Answers a request of this shard's connection.
-    pub(crate) fn respond<B: Body>(&mut self, core: &mut Core, origin: Origin, body: &B) {
-        let frame = (origin.request_id != 0).then(|| OutFrame::response(origin.request_id, body));
-        self.answered(core, origin, frame);
+    /// Ends a session for good, with no reconnect grace.
+    pub(crate) fn terminate(&mut self, core: &mut Core, key: SessionKey) {
+        if let Some((serial, _)) = self.attached.get_mut(&key).and_then(Session::release) {
+            self.release(core, serial, key, None);
+        }
     }
 
-    /// Gives a request's charge back and sends its answer, if one is wanted.
-    pub(crate) fn answered(&mut self, core: &mut Core, origin: Origin, frame: Option<OutFrame>) {
-        if origin.publish {
-            core.metrics.publish_in_flight_bytes -= u64::from(origin.charge);
+    /// Handles Close: no more requests are accepted, and earlier ones are completed first.
+    pub(crate) fn close(&mut self, core: &mut Core, origin: Origin) {
+        self.terminate(core, origin.key());
+        if let Some(session) = self.attached.get_mut(&origin.key()) {
+            session.phase = Phase::Closing(origin.request_id);
         }
-        core.metrics.charged_bytes -= u64::from(origin.charge);
-        core.metrics.unanswered_requests -= 1;
-        let Some(connection) = self.connections.get_mut(&origin.connection) else { return };
-        connection.unanswered -= 1;
-        connection.charged -= u64::from(origin.charge);
-        if let Some(at) = connection.unsettled.iter().position(|id| Some(*id) == origin.subscription) {
-            connection.unsettled.swap_remove(at);
+        self.complete(core, origin, None);
+    }
+
+    /// The client has half-closed its connection: like a Close without a response.
+    pub(crate) fn half_close(&mut self, core: &mut Core, key: SessionKey) {
+        let Some(session) = self.attached.get_mut(&key) else { return };
+        if matches!(session.phase, Phase::Handshake | Phase::Resuming | Phase::Open) {
+            session.phase = Phase::Closing(0);
+            if session.credit.requests == 0 {
+                self.finish_close(core, key, 0);
+            }
         }
-        let closing = match connection.phase {
-            Phase::Closing(request) if connection.unanswered == 0 => Some(request),
-            _ => None,
+    }
+
+    fn finish_close(&mut self, core: &mut Core, key: SessionKey, request_id: u64) {
+        if request_id != 0 {
+            let outcome = Ok(proto::CloseOk {}.into());
+            self.send(key, Outgoing::Response { op: Op::Close.number(), request_id, outcome });
+        }
+        core.metrics.connections_left += self.close_transport(key, CLOSE_FLUSH_MS);
+    }
+
+    /// Sends the reason and closes the session's transport.
+    pub(crate) fn abort(&mut self, core: &mut Core, key: SessionKey, error: &Error) {
+        core.metrics.refused(error.kind, false);
+        self.reject_uncharged(key, Op::Close.number(), 0, error.clone());
+        let closed = self.close_transport(key, CLOSE_FLUSH_MS);
+        // Timeouts have their own counters.
+        if error.kind != ErrorKind::ConnectionLost {
+            core.metrics.connections_at_fault += closed;
+        }
+    }
+
+    /// Returns the number of client connections that this closes: 0 or 1.
+    fn close_transport(&mut self, key: SessionKey, flush_ms: u32) -> u64 {
+        let Some(session) = self.attached.get_mut(&key).filter(|session| session.phase != Phase::Closed) else {
+            return 0;
         };
-        let frame = frame.map(|frame| fitting(core, origin, frame, connection.takes_bytes));
-        if let Some(frame) = frame {
-            let refused = frame.kind() == FrameKind::Error;
-            if let Some((ack, taken)) = origin.timed.filter(|_| !refused) {
-                core.metrics.publish_answered(ack, taken, core.now.mono);
+        session.phase = Phase::Closed;
+        self.outbox.push_back((key, Outgoing::Close { flush_ms }));
+        u64::from(!key.is_forwarded())
+    }
+
+    /// Starts the drain: every client learns the deadline, and deliveries stop. A subscription whose response is
+    /// still pending ends later, with its transport.
+    pub(crate) fn drain(&mut self, core: &Core) {
+        self.is_draining = true;
+        let deadline_ms = u32::try_from(core.node.limits.drain_ms).unwrap_or(u32::MAX);
+        let notice = proto::GoingAway { deadline_ms, reason: "the broker stops".into() };
+        for key in self.attached.keys().copied().collect::<Vec<_>>() {
+            // A gateway's clients are not affected by the owner's shutdown.
+            if !key.is_forwarded() {
+                self.push(key, Push::GoingAway(notice.clone()));
             }
-            if let Some(subscription) = origin.subscription.filter(|_| refused) {
-                self.unsubscribe(core, origin.connection, subscription);
-            }
-            self.send(core, origin.connection, frame);
-        }
-        if let Some(request) = closing {
-            self.finish_close(core, origin.connection, request);
+            self.end_subscriptions_for_shutdown(key, false);
         }
     }
 
-    /// Charges a connection for a request that is handed on.
-    pub(crate) fn charge(&mut self, core: &mut Core, id: ConnectionId, charge: u32, publish: bool) {
-        let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.unanswered += 1;
-        connection.charged += u64::from(charge);
-        connection.publishes |= publish;
-        core.metrics.charged_bytes += u64::from(charge);
-        core.metrics.unanswered_requests += 1;
-        if publish {
-            core.metrics.publish_in_flight_bytes += u64::from(charge);
+    /// Ends every subscription and closes every transport.
+    pub(crate) fn close_all(&mut self, core: &mut Core, flush_ms: u32) {
+        for key in self.attached.keys().copied().collect::<Vec<_>>() {
+            self.end_subscriptions_for_shutdown(key, true);
+            core.metrics.connections_shut_down += self.close_transport(key, flush_ms);
         }
     }
 
-    /// Brings who speaks up to date. Gives the connections that may do other things than before.
-    pub(crate) fn refresh_speakers(&mut self, core: &Core, access: &Access, is_needed: bool) -> Vec<ConnectionId> {
-        let now = core.now.mono;
-        let changed = self
-            .connections
-            .iter_mut()
-            .filter_map(|(id, connection)| connection.speaker.refresh(access, is_needed, now).then_some(*id));
-        changed.collect()
+    /// Whether no attached session has a request in flight. A shutdown does not wait for slow readers.
+    pub(crate) fn are_settled(&self) -> bool {
+        self.attached.values().all(|session| session.credit.requests == 0)
     }
 
-    /// Lets connections go on that have room again.
-    pub(crate) fn resume(&mut self, core: &mut Core) {
-        if self.paused.is_empty() {
-            return;
-        }
-        let has_room =
-            |id: &ConnectionId| self.connections.get(id).is_some_and(|connection| has_room(connection, core));
-        let ready: Vec<ConnectionId> = self.paused.iter().copied().filter(has_room).collect();
-        for id in ready {
-            self.paused.remove(&id);
-            if let Some(connection) = self.connections.get_mut(&id) {
-                connection.is_paused = false;
-                connection.received(core.now.mono);
-                core.out.push(Output::ResumeReading { connection: id });
-            }
-        }
+    /// Requests in flight, including those of detached sessions.
+    pub(crate) fn requests_in_flight(&self) -> u64 {
+        self.totals.requests
     }
 
-    /// Sends heartbeats, gives up the silent and says who waits, when it is time.
-    pub(crate) fn sweep(&mut self, core: &mut Core) {
-        if self.next_sweep > core.now.mono {
-            return;
-        }
-        let now = core.now.mono;
-        let was_away = now.ms_since(self.next_sweep) >= AWAY_MS;
-        self.next_sweep = now.plus_ms(SWEEP_EVERY_MS);
-        let limits = core.node.limits.clone();
-        let mut beats = Vec::new();
-        let mut silent = Vec::new();
-        for (id, connection) in &mut self.connections {
-            if was_away {
-                connection.excuse(now);
-            }
-            match connection.silence(now, &limits) {
-                Some(silence) => silent.push((*id, silence)),
-                None if connection.wants_heartbeat(now) => beats.push(*id),
-                None => {}
-            }
-        }
-        for id in beats {
-            self.send(core, id, OutFrame::push(&proto::Ping {}));
-        }
-        for (id, silence) in silent {
-            self.give_up(core, id, silence);
-        }
-        self.tell_of_waits(core);
+    /// Whether the session's next request may be accepted.
+    pub(crate) fn admits(&self, core: &Core, key: SessionKey) -> bool {
+        self.get(key).is_some_and(|session| session.is_listening(core) && self.bound(core, key, session).is_none())
     }
 
-    /// Gives up a connection if it is time, before it is read again.
-    pub(crate) fn look_at(&mut self, core: &mut Core, id: ConnectionId) {
-        let (now, limits) = (core.now.mono, core.node.limits.clone());
-        let connection = self.connections.get_mut(&id);
-        if let Some(silence) = connection.and_then(|connection| connection.silence(now, &limits)) {
-            self.give_up(core, id, silence);
+    /// The bound at which the session has to wait, if any.
+    pub(crate) fn bound(&self, core: &Core, key: SessionKey, session: &Session) -> Option<Bound> {
+        let limits = &core.node.limits;
+        if !session.parked.is_empty() {
+            return Some(Bound::MeshRequests(limits.mesh_requests));
         }
+        session.credit.bound(limits).or_else(|| self.totals.bound(limits, key).filter(|_| session.credit.publishes))
     }
 
-    /// When the next sweep is due; no connections, no sweeps.
-    pub(crate) fn deadline(&self) -> Option<MonoTime> {
-        (!self.connections.is_empty()).then_some(self.next_sweep)
-    }
-
-    /// What each connection uses of what is bounded.
     pub(crate) fn uses(&self) -> impl Iterator<Item = ConnectionUse> + '_ {
-        self.connections.iter().map(|(id, connection)| ConnectionUse {
-            connection: *id,
-            unanswered_requests: connection.unanswered,
-            charged_bytes: connection.charged,
-            outgoing_bytes: connection.outgoing_bytes as u64,
-            subscriptions: connection.subscriptions.len() as u64,
+        self.attached.iter().map(|(key, session)| ConnectionUse {
+            connection: key.connection(),
+            is_forwarded: key.is_forwarded(),
+            unanswered_requests: session.credit.requests,
+            charged_bytes: session.credit.charged_bytes,
+            outgoing_bytes: session.credit.unsent_bytes as u64,
+            subscriptions: session.subscriptions.len() as u64,
         })
     }
 
-    /// Sets the gauges.
-    pub(crate) fn gauge(&self, core: &mut Core) {
-        core.metrics.connections = self.connections.len() as u64;
-        core.metrics.connections_paused = self.paused.len() as u64;
+    /// Ends dormant sessions whose grace has expired.
+    pub(crate) fn tick(&mut self, core: &mut Core) {
+        self.registry.expire(core);
+    }
+
+    pub(crate) fn deadline(&self) -> Option<lockgate_wire::MonoTime> {
+        self.registry.deadline()
+    }
+
+    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
+        self.registry.gauge(metrics);
+        self.totals.gauge(metrics);
+        metrics.subscriptions = self.attached.values().map(|session| session.subscriptions.len() as u64).sum();
+        metrics.outgoing_bytes = self.attached.values().map(|session| session.credit.unsent_bytes as u64).sum();
     }
 }

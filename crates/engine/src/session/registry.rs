@@ -1,41 +1,35 @@
-//! Where the sessions are that began on this shard: with a connection of the node, or dormant.
+//! The sessions that this shard created: attached to a transport somewhere on the node, or dormant.
 //!
-//! A session's state is with its newest connection. When that breaks the state comes back here, and rests until a client
-//! shows its token or the grace is over. A client that comes back while its old connection still counts as alive gets the
-//! state from there, over here: whatever happens at once, this is the one place that says whose the session is.
+//! When a transport breaks, the session's state returns here until a client presents its token or the grace expires.
+//! If the old transport still counts as alive, the state is recalled from it. However these race, the registry alone
+//! decides which transport has the session.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use lockgate_wire::{ConnectionId, MonoTime, PartitionId, ShardId, SubscriptionId};
+use lockgate_wire::MonoTime;
 use rustc_hash::FxHashMap;
 
-use super::token::Serial;
+use crate::api::{Origin, Serial, SessionKey, SessionRef, Subscriptions};
 use crate::core::Core;
 use crate::limits::{DORMANT_SESSION_BYTES, DORMANT_SUBSCRIPTION_BYTES};
-use crate::mesh::Origin;
+use crate::metrics::ShardMetrics;
 
-/// What a session remembers of its subscriptions. Where each was is for its client to say.
-pub(crate) type Subscriptions = BTreeMap<SubscriptionId, PartitionId>;
-
-/// A connection of the node.
-type Seat = (ShardId, ConnectionId);
-
-/// All sessions that began on this shard.
+/// See the module.
 #[derive(Default)]
-pub(crate) struct Registry {
+pub(super) struct Registry {
     /// Looked up, never iterated.
     places: FxHashMap<Serial, Place>,
     /// Dormant sessions by the end of their grace.
-    ends: BTreeSet<(MonoTime, Serial)>,
+    expiries: BTreeSet<(MonoTime, Serial)>,
     dormant_bytes: u64,
-    begun: u64,
+    created: u64,
 }
 
 enum Place {
-    With(Seat),
-    /// Called back from a connection for a newer one, whose Hello waits.
-    Called {
-        from: Seat,
+    Attached(SessionRef),
+    /// Being recalled from one transport for a newer one, whose handshake waits.
+    Recalled {
+        from: SessionRef,
         to: Origin,
     },
     Dormant {
@@ -44,118 +38,108 @@ enum Place {
     },
 }
 
-/// What a client is told that wants to go on with a session.
-pub(crate) enum Resume {
-    /// It has it.
-    Given(Subscriptions),
-    /// It waits until this connection has let go, in place of the other one that may have waited.
-    Called { from: Seat, instead_of: Option<Origin> },
-    /// There is no such session any more.
+/// The result of claiming a session.
+pub(super) enum Claimed {
+    Granted(Subscriptions),
+    /// The claim waits until this transport has released the session.
+    Recall(SessionRef),
+    /// A recall is in progress, and the claim takes the place of this older one.
+    Displaces(Origin),
     NotFound,
 }
 
 impl Registry {
-    /// A session begins with a connection of this shard.
-    pub(crate) fn begin(&mut self, core: &Core, connection: ConnectionId) -> Serial {
-        let session = Serial::new(self.begun, core.shard, core.node.shards);
-        self.begun += 1;
-        self.places.insert(session, Place::With((core.shard, connection)));
-        session
+    pub(super) fn create(&mut self, core: &Core, key: SessionKey) -> Serial {
+        let serial = Serial::new(self.created, core.shard, core.node.shards);
+        self.created += 1;
+        self.places.insert(serial, Place::Attached(SessionRef { shard: core.shard, key }));
+        serial
     }
 
-    /// A Hello wants the session.
-    pub(crate) fn resume(&mut self, session: Serial, by: Origin) -> Resume {
-        let Some(place) = self.places.get_mut(&session) else { return Resume::NotFound };
-        let (from, instead_of) = match place {
+    pub(super) fn claim(&mut self, serial: Serial, by: Origin) -> Claimed {
+        let Some(place) = self.places.get_mut(&serial) else { return Claimed::NotFound };
+        match place {
             Place::Dormant { until, subscriptions } => {
-                self.ends.remove(&(*until, session));
+                self.expiries.remove(&(*until, serial));
                 self.dormant_bytes -= bytes(subscriptions);
                 let subscriptions = std::mem::take(subscriptions);
-                *place = Place::With(seat(by));
-                return Resume::Given(subscriptions);
+                *place = Place::Attached(by.session());
+                Claimed::Granted(subscriptions)
             }
-            Place::With(from) => (*from, None),
-            Place::Called { from, to } => (*from, Some(*to)),
-        };
-        *place = Place::Called { from, to: by };
-        Resume::Called { from, instead_of }
+            &mut Place::Attached(from) => {
+                *place = Place::Recalled { from, to: by };
+                Claimed::Recall(from)
+            }
+            Place::Recalled { to, .. } => Claimed::Displaces(std::mem::replace(to, by)),
+        }
     }
 
-    /// A connection lets go of the session, with what is left of it; with nothing, the session ended in order. Gives the
-    /// Hello that waited for it.
-    pub(crate) fn released(
+    /// A transport releases the session; without subscriptions, the session was closed. Returns the claim that waited.
+    pub(super) fn released(
         &mut self,
         core: &mut Core,
-        session: Serial,
-        by: Seat,
+        serial: Serial,
+        by: SessionRef,
         subscriptions: Option<Subscriptions>,
     ) -> Option<(Origin, Option<Subscriptions>)> {
-        let waits = match self.places.get_mut(&session)? {
-            Place::With(seat) if *seat == by => None,
-            Place::Called { from, to } if *from == by => Some(*to),
-            // An older connection that dies later leaves the session alone.
+        let waiting = match self.places.get_mut(&serial)? {
+            Place::Attached(holder) if *holder == by => None,
+            Place::Recalled { from, to } if *from == by => Some(*to),
+            // An older transport that dies later does not affect the session.
             _ => return None,
         };
-        match (waits, subscriptions) {
+        match (waiting, subscriptions) {
             (Some(to), Some(subscriptions)) => {
-                self.places.insert(session, Place::With(seat(to)));
+                self.places.insert(serial, Place::Attached(to.session()));
                 return Some((to, Some(subscriptions)));
             }
-            (None, Some(subscriptions)) => self.rest(core, session, subscriptions),
+            (None, Some(subscriptions)) => self.make_dormant(core, serial, subscriptions),
             (_, None) => {
-                self.places.remove(&session);
+                self.places.remove(&serial);
                 core.metrics.sessions_closed += 1;
             }
         }
-        waits.map(|to| (to, None))
+        waiting.map(|to| (to, None))
     }
 
-    /// Its connection broke: it becomes dormant.
-    fn rest(&mut self, core: &mut Core, session: Serial, subscriptions: Subscriptions) {
+    fn make_dormant(&mut self, core: &mut Core, serial: Serial, subscriptions: Subscriptions) {
         let until = core.now.mono.plus_ms(core.node.limits.reconnect_grace_ms);
         self.dormant_bytes += bytes(&subscriptions);
-        self.places.insert(session, Place::Dormant { until, subscriptions });
-        self.ends.insert((until, session));
-        while self.dormant_bytes > core.node.limits.dormant_bytes_per_shard && self.end_first() {
+        self.places.insert(serial, Place::Dormant { until, subscriptions });
+        self.expiries.insert((until, serial));
+        while self.dormant_bytes > core.node.limits.dormant_bytes_per_shard && self.remove_oldest() {
             core.metrics.sessions_evicted += 1;
         }
-        self.end_late(core);
+        self.expire(core);
     }
 
-    /// Ends the sessions whose grace is over.
-    pub(crate) fn end_late(&mut self, core: &mut Core) {
-        while self.deadline().is_some_and(|until| until <= core.now.mono) && self.end_first() {
+    pub(super) fn expire(&mut self, core: &mut Core) {
+        while self.deadline().is_some_and(|until| until <= core.now.mono) && self.remove_oldest() {
             core.metrics.sessions_lost += 1;
         }
     }
 
-    /// Ends the dormant session whose grace is over first. False: there is none.
-    fn end_first(&mut self) -> bool {
-        let Some((_, session)) = self.ends.pop_first() else { return false };
-        if let Some(Place::Dormant { subscriptions, .. }) = self.places.remove(&session) {
+    /// Removes the dormant session that expires first. Returns whether there was one.
+    fn remove_oldest(&mut self) -> bool {
+        let Some((_, serial)) = self.expiries.pop_first() else { return false };
+        if let Some(Place::Dormant { subscriptions, .. }) = self.places.remove(&serial) {
             self.dormant_bytes -= bytes(&subscriptions);
         }
         true
     }
 
-    /// When the next grace is over.
-    pub(crate) fn deadline(&self) -> Option<MonoTime> {
-        self.ends.first().map(|(until, _)| *until)
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.expiries.first().map(|(until, _)| *until)
     }
 
-    /// Sets the gauges.
-    pub(crate) fn gauge(&self, core: &mut Core) {
-        core.metrics.sessions_dormant = self.ends.len() as u64;
-        core.metrics.sessions_dormant_bytes = self.dormant_bytes;
-        core.metrics.sessions = self.places.len() as u64 - core.metrics.sessions_dormant;
+    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
+        metrics.sessions_dormant = self.expiries.len() as u64;
+        metrics.sessions_dormant_bytes = self.dormant_bytes;
+        metrics.sessions = self.places.len() as u64 - metrics.sessions_dormant;
     }
 }
 
-fn seat(hello: Origin) -> Seat {
-    (hello.shard, hello.connection)
-}
-
-/// What a dormant session counts.
+/// The memory that a dormant session is charged.
 fn bytes(subscriptions: &Subscriptions) -> u64 {
     DORMANT_SESSION_BYTES + subscriptions.len() as u64 * DORMANT_SUBSCRIPTION_BYTES
 }

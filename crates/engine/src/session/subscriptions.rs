@@ -1,307 +1,234 @@
-//! The subscriptions of connections: begun, delivered to, ended.
+//! A session's subscriptions: registration, deliveries and their ends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, VecDeque};
 
 use lockgate_catalog::access::Action;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::HEADER_BYTES;
-use lockgate_wire::proto::{self, CloseReason};
-use lockgate_wire::{ConnectionId, Error, ErrorKind, FrameKind, Op, OutFrame, PartitionId, SubscriptionId, TopicId};
-use prost::Message as _;
+use lockgate_wire::proto::CloseReason;
+use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId, TopicId};
 
-use super::reconcile::GoOn;
-use super::{Connection, Phase, Sessions};
+use super::{Outgoing, Phase, Sessions};
+use crate::api::{Closed, Delivery, Origin, Outcome, Push, Response, SessionKey, Subscriptions};
 use crate::core::Core;
-use crate::limits::{DELIVER_BELOW_BYTES, TOPICS_FOLLOWED};
-use crate::mesh::Origin;
+use crate::limits::{DELIVER_BELOW_BYTES, FORWARD_RECEIVE_WINDOW_BYTES};
 
-/// A subscription whose slot is free again.
-type Taken = (PartitionId, SubscriptionId);
+/// The subscriptions of one session. It has at most one per partition.
+#[derive(Default)]
+pub(crate) struct SubscriptionTable {
+    by_id: Subscriptions,
+    by_partition: BTreeMap<PartitionId, SubscriptionId>,
+    /// Ids whose start or end the partition has not confirmed, once per pending confirmation. They cannot be reused
+    /// yet: messages about the old subscription may still arrive.
+    unsettled: Vec<SubscriptionId>,
+    /// Subscriptions whose slot stays occupied until the session has less to send.
+    held: VecDeque<SubscriptionId>,
+}
+
+impl SubscriptionTable {
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Whether it has no subscription, not even one that is starting or ending.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.by_id.is_empty() && self.unsettled.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (SubscriptionId, PartitionId)> {
+        self.by_id.iter().map(|(subscription, partition)| (*subscription, *partition))
+    }
+
+    pub(crate) fn partition(&self, subscription: SubscriptionId) -> Result<PartitionId, Error> {
+        self.by_id.get(&subscription).copied().ok_or_else(|| {
+            let message = format!("the session has no subscription {subscription}; it may have ended");
+            Error::new(ErrorKind::SubscriptionNotFound, message)
+        })
+    }
+
+    pub(crate) fn reads(&self, topic: TopicId) -> bool {
+        let partitions = PartitionId { topic, partition: 0 }..=PartitionId { topic, partition: u32::MAX };
+        self.by_partition.range(partitions).next().is_some()
+    }
+
+    pub(crate) fn insert(&mut self, subscription: SubscriptionId, partition: PartitionId) {
+        self.by_id.insert(subscription, partition);
+        self.by_partition.insert(partition, subscription);
+    }
+
+    /// Returns whether it existed.
+    pub(crate) fn remove(&mut self, subscription: SubscriptionId) -> bool {
+        self.held.retain(|held| *held != subscription);
+        let Some(partition) = self.by_id.remove(&subscription) else { return false };
+        if self.by_partition.get(&partition) == Some(&subscription) {
+            self.by_partition.remove(&partition);
+        }
+        true
+    }
+
+    /// Reserves the id until a request about it completes.
+    pub(crate) fn unsettle(&mut self, subscription: SubscriptionId) {
+        self.unsettled.push(subscription);
+    }
+
+    pub(super) fn settle(&mut self, subscription: SubscriptionId) {
+        if let Some(at) = self.unsettled.iter().position(|id| *id == subscription) {
+            self.unsettled.swap_remove(at);
+        }
+    }
+}
+
+/// What the partition has to be told after a delivery.
+pub(crate) enum Delivered {
+    /// Nothing for now.
+    Held,
+    /// The subscription's slot is free.
+    Taken(PartitionId),
+    /// The subscription has ended, because the delivery is too large for the client.
+    TooLarge(PartitionId),
+}
+
+/// The unsent bytes above which a session gets no further deliveries.
+fn window(key: SessionKey) -> usize {
+    if key.is_forwarded() { FORWARD_RECEIVE_WINDOW_BYTES } else { DELIVER_BELOW_BYTES }
+}
 
 impl Sessions {
-    /// Sends a delivery. Gives the subscription if its slot is free again at once; otherwise it is once the connection
-    /// has less to send.
-    pub(crate) fn deliver(
-        &mut self,
-        core: &mut Core,
-        id: ConnectionId,
-        subscription: SubscriptionId,
-        frame: OutFrame,
-    ) -> Option<Taken> {
-        let connection = self.connections.get_mut(&id).filter(|connection| connection.phase != Phase::Closed)?;
-        let partition = *connection.subscriptions.get(&subscription)?;
-        self.send(core, id, frame);
-        let connection = self.connections.get_mut(&id)?;
-        if connection.outgoing_bytes < DELIVER_BELOW_BYTES {
-            return Some((partition, subscription));
+    pub(crate) fn deliver(&mut self, key: SessionKey, delivery: Delivery) -> Delivered {
+        let subscription = delivery.subscription();
+        let Some(session) = self.attached.get_mut(&key).filter(|session| session.phase != Phase::Closed) else {
+            return Delivered::Held;
+        };
+        let Some(&partition) = session.subscriptions.by_id.get(&subscription) else { return Delivered::Held };
+        let bytes = frame_bytes(&delivery.body, delivery.payload_bytes());
+        if bytes > session.max_frame_bytes as usize {
+            session.subscriptions.unsettle(subscription);
+            let error = too_large(bytes, session.max_frame_bytes, delivery.body.next_offset);
+            self.end_subscription(key, Closed::new(subscription, CloseReason::Error, &error));
+            return Delivered::TooLarge(partition);
         }
-        connection.held.push_back(subscription);
-        None
+        self.outbox.push_back((key, Outgoing::Push(Push::Deliver(delivery))));
+        if session.credit.unsent_bytes + bytes < window(key) {
+            return Delivered::Taken(partition);
+        }
+        session.subscriptions.held.push_back(subscription);
+        Delivered::Held
     }
 
-    /// Ends a subscription whose next batch is [too large](too_large) for its client. Gives the partition, which has to hear of it.
-    pub(crate) fn end_at_too_large(
-        &mut self,
-        core: &mut Core,
-        id: ConnectionId,
-        subscription: SubscriptionId,
-        frame: &OutFrame,
-    ) -> Option<PartitionId> {
-        let connection = self.connections.get_mut(&id)?;
-        let (bytes, most) = (frame.size(), connection.takes_bytes);
-        let partition = *connection.subscriptions.get(&subscription).filter(|_| bytes > most as usize)?;
-        connection.unsettled.push(subscription);
-        let next = proto::Deliver::decode(&frame.head[HEADER_BYTES..]).map_or(0, |deliver| deliver.next_offset);
-        let error = too_large(bytes, most, next);
-        self.ended(core, id, subscription, closed(subscription, CloseReason::Error, &error));
-        Some(partition)
-    }
-
-    /// The kernel took bytes. Gives the subscriptions whose slots are free by that.
-    pub(crate) fn written(&mut self, core: &mut Core, id: ConnectionId, bytes: usize) -> Vec<Taken> {
-        let Some(connection) = self.connections.get_mut(&id) else { return Vec::new() };
-        let before = connection.outgoing_bytes;
-        connection.written(core.now.mono, bytes);
-        core.metrics.outgoing_bytes -= (before - connection.outgoing_bytes) as u64;
-        if connection.outgoing_bytes >= DELIVER_BELOW_BYTES {
+    /// The transport has passed on bytes. Returns the subscriptions whose slots this frees.
+    pub(crate) fn sent(&mut self, key: SessionKey, bytes: usize) -> Vec<(PartitionId, SubscriptionId)> {
+        let Some(session) = self.attached.get_mut(&key) else { return Vec::new() };
+        session.credit.unsent_bytes = session.credit.unsent_bytes.saturating_sub(bytes);
+        if session.credit.unsent_bytes >= window(key) {
             return Vec::new();
         }
-        let held = std::mem::take(&mut connection.held);
-        held.into_iter()
-            .filter_map(|subscription| connection.subscriptions.get(&subscription).map(|p| (*p, subscription)))
-            .collect()
+        let SubscriptionTable { held, by_id, .. } = &mut session.subscriptions;
+        held.drain(..).filter_map(|subscription| Some((*by_id.get(&subscription)?, subscription))).collect()
     }
 
-    /// A subscription ended at its partition.
-    pub(crate) fn ended(&mut self, core: &mut Core, id: ConnectionId, subscription: SubscriptionId, frame: OutFrame) {
-        if self.connections.get_mut(&id).is_some_and(|connection| connection.forget(subscription)) {
-            core.metrics.subscriptions -= 1;
-            self.send(core, id, frame);
+    /// Ends a subscription and tells the client why.
+    pub(crate) fn end_subscription(&mut self, key: SessionKey, closed: Closed) {
+        if self.attached.get_mut(&key).is_some_and(|session| session.subscriptions.remove(closed.subscription)) {
+            self.push(key, Push::Closed(closed));
         }
     }
 
-    /// Registers a subscription of a connection. Gives the one that it replaces.
+    /// Registers a subscription. Returns the one that it supersedes.
     pub(crate) fn subscribe(
         &mut self,
-        core: &mut Core,
-        id: ConnectionId,
+        core: &Core,
+        key: SessionKey,
         subscription: SubscriptionId,
         partition: PartitionId,
     ) -> Result<Option<SubscriptionId>, Error> {
         let max = core.node.limits.subscriptions_per_session;
-        let Some(connection) = self.connections.get_mut(&id) else { return Ok(None) };
-        if connection.subscriptions.contains_key(&subscription) || connection.unsettled.contains(&subscription) {
+        let Some(session) = self.attached.get_mut(&key) else { return Ok(None) };
+        let table = &mut session.subscriptions;
+        if table.by_id.contains_key(&subscription) || table.unsettled.contains(&subscription) {
             let message = format!("subscription id {subscription} is in use in this session; choose another");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        let superseded = connection.by_partition.get(&partition).copied();
-        if superseded.is_none() && connection.subscriptions.len() >= max as usize {
+        let superseded = table.by_partition.get(&partition).copied();
+        if superseded.is_none() && table.len() >= max as usize {
             let message = format!(
                 "the session has {max} subscriptions, the most it may have; raise limits.subscriptions_per_session, or read with \
                  several clients"
             );
             return Err(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
+        table.insert(subscription, partition);
+        table.unsettle(subscription);
+        table.unsettled.extend(superseded);
+        // A client that subscribes without reconciling starts afresh.
+        session.remembered.clear();
         if let Some(old) = superseded {
-            let error = Error::new(
-                ErrorKind::SubscriptionNotFound,
-                format!("subscription {subscription} of the same session replaced it"),
-            );
-            let body = closed(old, CloseReason::Superseded, &error);
-            self.ended(core, id, old, body);
+            let message = format!("subscription {subscription} of the same session replaced it");
+            let error = Error::new(ErrorKind::SubscriptionNotFound, message);
+            self.end_subscription(key, Closed::new(old, CloseReason::Superseded, &error));
         }
-        let Some(connection) = self.connections.get_mut(&id) else { return Ok(None) };
-        // Who subscribes and did not reconcile begins anew.
-        connection.remembered.clear();
-        connection.unsettled.push(subscription);
-        connection.unsettled.extend(superseded);
-        connection.subscriptions.insert(subscription, partition);
-        connection.by_partition.insert(partition, subscription);
-        core.metrics.subscriptions += 1;
         Ok(superseded)
     }
 
-    /// Takes a subscription back that a resumed session goes on with.
-    pub(crate) fn keep(&mut self, core: &mut Core, id: ConnectionId, go_on: &GoOn) {
-        let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.subscriptions.insert(go_on.subscription, go_on.partition);
-        connection.by_partition.insert(go_on.partition, go_on.subscription);
-        core.metrics.subscriptions += 1;
-    }
-
-    /// Connections with a subscription to some partition of the topic.
-    pub(crate) fn readers_of(&self, topic: TopicId) -> Vec<ConnectionId> {
-        let of_topic = PartitionId { topic, partition: 0 }..=PartitionId { topic, partition: u32::MAX };
-        let reads = |connection: &Connection| connection.by_partition.range(of_topic.clone()).next().is_some();
-        self.connections.iter().filter(|(_, connection)| reads(connection)).map(|(id, _)| *id).collect()
-    }
-
-    /// The connection is about to ask for so many topics. Where it follows as many as it may, those that are no more make room: it may stay
-    /// for a year.
-    pub(crate) fn make_room_to_follow(&mut self, id: ConnectionId, more: usize, view: &ClusterView) {
-        if let Some(connection) = self.connections.get_mut(&id)
-            && connection.asked_for.len() + more > TOPICS_FOLLOWED
-        {
-            connection.asked_for.retain(|topic| view.topic(*topic).is_some());
-        }
-    }
-
-    /// The connection is told from now on when partitions of this topic have other leaders.
-    pub(crate) fn follows(&mut self, id: ConnectionId, topic: TopicId) {
-        if let Some(connection) = self.connections.get_mut(&id)
-            && connection.asked_for.len() < TOPICS_FOLLOWED
-        {
-            connection.asked_for.insert(topic);
-        }
-    }
-
-    /// Partitions of these topics have other leaders: whoever follows one is to be told.
-    pub(crate) fn note_new_leaders(&mut self, topics: &BTreeSet<TopicId>) {
-        for (id, connection) in &mut self.connections {
-            let has_turn = !connection.untold.is_empty();
-            connection.untold.extend(connection.asked_for.intersection(topics));
-            if !has_turn && !connection.untold.is_empty() {
-                self.untold.push_back(*id);
-            }
-        }
-    }
-
-    /// Whose turn it is to be told, and of which topics.
-    pub(crate) fn next_untold(&mut self) -> Option<(ConnectionId, BTreeSet<TopicId>)> {
-        let at = self.place_of_next_untold()?;
-        let id = self.untold.remove(at)?;
-        Some((id, std::mem::take(&mut self.connections.get_mut(&id)?.untold)))
-    }
-
-    /// Whether it is somebody's turn.
-    pub(crate) fn has_untold(&self) -> bool {
-        self.place_of_next_untold().is_some()
-    }
-
-    /// Who has much to take already is told once, when there is less.
-    fn place_of_next_untold(&self) -> Option<usize> {
-        let takes_more = |id: &ConnectionId| {
-            self.connections.get(id).is_some_and(|connection| connection.outgoing_bytes < DELIVER_BELOW_BYTES)
-        };
-        self.untold.iter().position(takes_more)
-    }
-
-    /// Whether the connection was not told of this partitioning of a topic. It counts as told afterwards.
-    pub(crate) fn is_news(&mut self, id: ConnectionId, topic: TopicId, version: u32) -> bool {
-        let Some(connection) = self.connections.get_mut(&id) else { return false };
-        connection.partitionings.insert(topic, version).is_none_or(|known| known < version)
-    }
-
-    /// Ends a subscription of a connection, by its wish or because it was refused. Gives its partition.
-    pub(crate) fn unsubscribe(
-        &mut self,
-        core: &mut Core,
-        id: ConnectionId,
-        subscription: SubscriptionId,
-    ) -> Option<PartitionId> {
-        let connection = self.connections.get_mut(&id)?;
-        let partition = connection.subscriptions.get(&subscription).copied()?;
-        connection.forget(subscription);
-        core.metrics.subscriptions -= 1;
-        Some(partition)
-    }
-
-    /// Ends the subscriptions that a connection may not have any more. Their ids are not used again: what their partitions
-    /// have sent may still be on its way.
+    /// Ends the subscriptions that a session is no longer permitted to have. Their ids stay reserved, because
+    /// deliveries may still be in flight.
     pub(crate) fn end_unauthorized(
         &mut self,
-        core: &mut Core,
-        id: ConnectionId,
+        key: SessionKey,
         view: &ClusterView,
     ) -> Vec<(PartitionId, SubscriptionId)> {
-        let Some(connection) = self.connections.get_mut(&id) else { return Vec::new() };
-        let speaker = &mut connection.speaker;
-        // Of a topic that is gone its partition tells.
-        let ended = connection.subscriptions.iter().filter(|(_, partition)| {
-            view.topic(partition.topic).is_some() && speaker.topic(view, partition.topic.0, Action::Subscribe).is_err()
+        let Some(session) = self.attached.get_mut(&key) else { return Vec::new() };
+        let identity = &mut session.identity;
+        // The partition reports a deleted topic itself.
+        let ended = session.subscriptions.iter().filter(|(_, partition)| {
+            view.topic(partition.topic).is_some() && identity.topic(view, partition.topic.0, Action::Subscribe).is_err()
         });
-        let ended: Vec<_> = ended.map(|(subscription, partition)| (*partition, *subscription)).collect();
-        connection.unsettled.extend(ended.iter().map(|(_, subscription)| *subscription));
-        let error = match speaker.unknown_since() {
+        let ended: Vec<_> = ended.map(|(subscription, partition)| (partition, subscription)).collect();
+        ended.iter().for_each(|(_, subscription)| session.subscriptions.unsettle(*subscription));
+        let error = match identity.unauthenticated_since() {
             None => Error::new(ErrorKind::Forbidden, "the permission to subscribe to this topic was withdrawn"),
-            Some(_) => speaker.needed(),
+            Some(_) => identity.authentication_error(),
         };
         for (_, subscription) in &ended {
-            self.ended(core, id, *subscription, closed(*subscription, CloseReason::Unauthorized, &error));
+            self.end_subscription(key, Closed::new(*subscription, CloseReason::Unauthorized, &error));
         }
         ended
     }
 
-    pub(super) fn end_subscriptions(
-        &mut self,
-        core: &mut Core,
-        id: ConnectionId,
-        which: impl Fn(&Connection, SubscriptionId) -> bool,
-    ) {
-        let Some(connection) = self.connections.get(&id) else { return };
+    pub(super) fn end_subscriptions_for_shutdown(&mut self, key: SessionKey, including_unsettled: bool) {
+        let Some(table) = self.attached.get(&key).map(|session| &session.subscriptions) else { return };
         let error = Error::new(ErrorKind::ShuttingDown, "the broker stops");
-        let ids = connection.subscriptions.keys().copied();
-        let ending: Vec<SubscriptionId> = ids.filter(|subscription| which(connection, *subscription)).collect();
-        for subscription in ending {
-            self.ended(core, id, subscription, closed(subscription, CloseReason::Shutdown, &error));
+        let ending = table.by_id.keys().filter(|id| including_unsettled || !table.unsettled.contains(id));
+        for subscription in ending.copied().collect::<Vec<_>>() {
+            self.end_subscription(key, Closed::new(subscription, CloseReason::Shutdown, &error));
         }
     }
 }
 
-/// The refusal of a batch that makes a larger frame than its client takes: that would break the connection, and the next one. It was taken when
-/// `limits.frame_bytes` was higher.
-fn too_large(bytes: usize, most: u32, next: u64) -> Error {
+fn frame_bytes(body: &impl prost::Message, payload_bytes: usize) -> usize {
+    HEADER_BYTES + body.encoded_len() + payload_bytes
+}
+
+/// The error for a batch that was accepted under a higher `limits.frame_bytes` than the client supports. Sending it
+/// would break this connection and every later one.
+fn too_large(bytes: usize, max: u32, next: u64) -> Error {
     let message = format!(
-        "the next batch, which ends before offset {next}, needs a frame of {bytes} bytes, and this client takes {most}: raise its \
+        "the next batch, which ends before offset {next}, needs a frame of {bytes} bytes, and this client takes {max}: raise its \
          max_frame_bytes, or read on from {next}"
     );
-    let mut error = Error::new(ErrorKind::FrameTooLarge, message).with_limit(most.into());
+    let mut error = Error::new(ErrorKind::FrameTooLarge, message).with_limit(max.into());
     error.details.earliest_offset = Some(next);
     error
 }
 
-/// The answer to a request, or the refusal of a fetch whose batch is [too large](too_large) for its client.
-pub(super) fn fitting(core: &mut Core, origin: Origin, frame: OutFrame, most: u32) -> OutFrame {
-    if frame.size() <= most as usize || origin.op != Op::Fetch.number() {
-        return frame;
+/// Replaces a fetch response that is [too large](too_large) for the client with an error.
+pub(super) fn fit_fetch(core: &mut Core, origin: Origin, outcome: Outcome, max: u32) -> Outcome {
+    if let Ok(Response::Fetch(body, payload)) = &outcome {
+        let bytes = frame_bytes(body, payload.iter().map(|piece| piece.len()).sum());
+        if bytes > max as usize {
+            let error = too_large(bytes, max, body.next_offset);
+            core.count_refusal(origin, &error);
+            return Err(error);
+        }
     }
-    let next = proto::FetchOk::decode(&frame.head[HEADER_BYTES..]).map_or(0, |fetched| fetched.next_offset);
-    let error = too_large(frame.size(), most, next);
-    core.count_refusal(origin, &error);
-    OutFrame::error(origin.op, origin.request_id, &error)
-}
-
-/// The push that says why a subscription ended.
-pub(crate) fn closed(subscription: SubscriptionId, reason: CloseReason, error: &Error) -> OutFrame {
-    let body = proto::SubscriptionClosed {
-        subscription_id: subscription.0,
-        reason: reason as i32,
-        error: Some(error.to_proto()),
-    };
-    OutFrame::new(FrameKind::Push, 0, &body, Vec::new())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use lockgate_wire::MonoTime;
-
-    use super::*;
-    use crate::limits::Limits;
-
-    #[test]
-    fn topics_that_are_no_more_make_room_for_others_that_a_connection_follows() {
-        let (mut sessions, id) = (Sessions::new(), ConnectionId(1));
-        let connection = Connection::new("test".into(), (Arc::default(), "".into()), MonoTime(0), &Limits::default());
-        sessions.connections.insert(id, connection);
-        (1..=TOPICS_FOLLOWED as u64).for_each(|topic| sessions.follows(id, TopicId(topic)));
-        let new = TopicId(TOPICS_FOLLOWED as u64 + 1);
-        sessions.follows(id, new);
-        assert!(!sessions.connections[&id].asked_for.contains(&new), "so many and no more");
-        // In this view none of them is left.
-        sessions.make_room_to_follow(id, 1, &ClusterView::default());
-        sessions.follows(id, new);
-        assert!(sessions.connections[&id].asked_for.contains(&new));
-    }
+    outcome
 }

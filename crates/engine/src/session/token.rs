@@ -3,17 +3,14 @@
 use std::fmt;
 
 use hmac::{Hmac, KeyInit, Mac};
-use lockgate_wire::{NodeId, SessionId, ShardId, proto};
+use lockgate_wire::{NodeId, proto};
 use sha2::Sha256;
+
+use crate::api::Serial;
 
 /// What signs a node's resume tokens. Whoever has it can go on with any session, so it shows itself to nobody.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ResumeKey([u8; ResumeKey::BYTES]);
-
-/// A session of one life of its node, by its place in the order in which sessions began. Never given twice, unlike its
-/// [`SessionId`], which has room for the lower half only.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) struct Serial(u64);
 
 /// What a resume identity says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,30 +72,10 @@ impl fmt::Debug for ResumeKey {
     }
 }
 
-impl Serial {
-    /// The session that begins on this shard after so many others.
-    pub(crate) fn new(begun: u64, shard: ShardId, shards: u16) -> Self {
-        Self(begun * u64::from(shards) + u64::from(shard.0))
-    }
-
-    /// The shard where it began, which knows where it is.
-    pub(crate) fn origin(self, shards: u16) -> ShardId {
-        ShardId((self.0 % u64::from(shards)) as u16)
-    }
-
-    pub(crate) fn id(self, node: NodeId) -> SessionId {
-        SessionId(u64::from(node.0) << 32 | self.0 & u64::from(u32::MAX))
-    }
-}
-
-impl fmt::Display for Serial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use lockgate_wire::ShardId;
+
     use super::*;
 
     const NODE: NodeId = NodeId(3);

@@ -59,6 +59,22 @@ const fn duration(min_ms: u64, max_ms: u64) -> Plain {
 
 /// All of them, in the order of their names.
 pub const SETTINGS: &[RuntimeSetting] = &[
+    RuntimeSetting {
+        name: "broker.force_gateway",
+        kind: Plain::Choice(&["off", "on"]),
+        default: "off",
+        help: "Gives clients a gateway for every partition, and makes public brokers forward instead of redirecting.",
+        get: |node| PlainValue::Word(if node.limits.routing.force_gateway { "on" } else { "off" }),
+        set: |node, value| node.limits.routing.force_gateway = value == PlainValue::Word("on"),
+    },
+    RuntimeSetting {
+        name: "cluster.finalize_features",
+        kind: Plain::Choice(&["auto", "manual"]),
+        default: "auto",
+        help: "auto enables new cluster features, permanently, once every node supports them; manual postpones that, so an upgrade can be rolled back.",
+        get: |node| PlainValue::Word(if node.limits.hold_features { "manual" } else { "auto" }),
+        set: |node, value| node.limits.hold_features = value == PlainValue::Word("manual"),
+    },
     number!(
         "limits.cursors_per_partition",
         // A replica that lags is given all cursors and producers of a partition in one frame.
@@ -101,6 +117,48 @@ pub const SETTINGS: &[RuntimeSetting] = &[
             }
         },
     },
+    number!(
+        "routing.forward_timeout_ms",
+        Plain::Count { min: 100, max: 600_000 },
+        "30000",
+        limits.routing.forward_timeout_ms: u64,
+        "How long an owner may take to respond to a forwarded request; then the client gets 504 and the upstream session is closed."
+    ),
+    number!(
+        "routing.max_inflight_forward_bytes",
+        Plain::Bytes { min: 64 << 10, max: 64 << 30, multiple_of: 1 },
+        "256MiB",
+        limits.routing.max_inflight_forward_bytes: u64,
+        "Bytes of forwarded requests without a response; a further publish waits for one heartbeat interval, then gets 503."
+    ),
+    number!(
+        "routing.max_upstream_sessions",
+        count(1 << 20),
+        "16384",
+        limits.routing.max_upstream_sessions: u32,
+        "Upstream sessions of a broker, one per client and owner; a request that needs another gets 503."
+    ),
+    number!(
+        "routing.max_upstream_sessions_per_owner",
+        count(1 << 20),
+        "8192",
+        limits.routing.max_upstream_sessions_per_owner: u32,
+        "Upstream sessions of a broker on one owner; a request that needs another gets 503."
+    ),
+    number!(
+        "routing.upstream_connect_timeout_ms",
+        Plain::Count { min: 100, max: 600_000 },
+        "5000",
+        limits.routing.upstream_connect_timeout_ms: u64,
+        "How long a request waits for its upstream session; then it gets 503, and requests for that owner fail at once for a second."
+    ),
+    number!(
+        "routing.upstream_idle_close_ms",
+        Plain::Count { min: 100, max: 86_400_000 },
+        "30000",
+        limits.routing.upstream_idle_close_ms: u64,
+        "An upstream session without requests or subscriptions is closed after this long."
+    ),
     number!(
         "scrub.bytes_per_second",
         Plain::Bytes { min: 0, max: 1 << 30, multiple_of: 1 },

@@ -1,439 +1,503 @@
-//! Frames from clients and from other shards, to whom they are for.
+//! The path of a request: frontend, admission, routing, then a replica, the gateway or the controller. And the path of
+//! its reply back to the session.
 
-use lockgate_wire::proto;
-use lockgate_wire::{
-    ConnectionId, Error, ErrorKind, Frame, FrameKind, Op, OutFrame, PartitionId, ShardId, SubscriptionId,
-};
+use lockgate_wire::proto::{self, Ack, start_position::At};
+use lockgate_wire::{Error, ErrorKind, Frame, Op, PartitionId, SubscriptionId, TopicId};
 
 use super::Shard;
+use crate::api::mesh::{AccessChanges, Message};
+use crate::api::{
+    Closed, ControllerRequest, Delivery, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request,
+    SessionKey,
+};
 use crate::controller::METADATA_SHARD;
-use crate::mesh::{Message, Origin};
-use crate::request::{ControllerRequest, PartitionRequest};
-use crate::route::shard_of;
-use crate::session::decode::{self, Door, Request};
-use crate::session::speaker::Speaker;
-use crate::session::{Connection, Phase};
+use crate::frontend;
+use crate::metadata::in_doubt;
+use crate::metadata::queries::Queries;
+use crate::routing::{Route, shard_of};
+use crate::secrets::{SecretResult, SecretToken};
+use crate::session::admission::{Admission, Admitted};
+use crate::session::{Continued, Delivered, Phase, is_authentication_required, reconcile};
 
 impl Shard {
-    /// A frame of a client.
-    pub(super) fn frame(&mut self, connection: ConnectionId, frame: Frame) {
-        let now = self.core.now;
-        let Some(state) = self.sessions.get_mut(connection) else { return };
-        state.received(now.mono);
-        let greeting = match state.phase {
-            Phase::Greeting => true,
-            Phase::Open => false,
-            Phase::Resuming | Phase::Closing(_) | Phase::Closed => return,
-        };
-        if frame.kind != FrameKind::Request {
-            let error =
-                Error::new(ErrorKind::BadFrame, "clients send requests only; the frame's kind says something else");
-            return self.sessions.close_with(&mut self.core, connection, &error);
+    pub(super) fn frame(&mut self, key: SessionKey, frame: Frame) {
+        if let Some(incoming) = frontend::accept(&mut self.core, &mut self.sessions, key, frame) {
+            self.request(key, incoming);
         }
-        if greeting != (frame.op() == Some(Op::Hello)) {
-            let text = if greeting { "the first frame of a connection is Hello" } else { "Hello comes once, first" };
-            return self.sessions.close_with(&mut self.core, connection, &Error::new(ErrorKind::HelloRequired, text));
-        }
-        let is_let_in = state.speaker.unknown_since().is_none();
-        let request = if is_let_in || matches!(frame.op(), Some(Op::Hello | Op::Auth | Op::Ping | Op::Close)) {
-            let (view, node, speaker) = (&*self.view, &*self.core.node, &mut state.speaker);
-            decode::request(&frame, &mut Door { view, node, speaker, time: now.wall })
-        } else {
-            self.core.metrics.access_missing += 1;
-            Err(state.speaker.needed())
-        };
-        if let Some(topic) = request.as_ref().ok().and_then(Request::is_behind) {
-            self.tell_of_partitions(connection, topic);
-        }
-        self.take(connection, &frame, request);
     }
 
-    /// Charges the connection and hands the request on.
-    fn take(&mut self, connection: ConnectionId, frame: &Frame, request: Result<Request, Error>) {
-        let charge = match &request {
-            Ok(request) => decode::charge(frame, request),
-            Err(error) if self.has_to_look(error) => u32::try_from(frame.size()).unwrap_or(u32::MAX),
+    /// Accepts the queued frames of forwarded sessions that admit requests again.
+    pub(super) fn drain_tunnels(&mut self) {
+        for key in self.frontend.tunnels.backlog() {
+            while let Some(frame) = self.frontend.tunnels.next_frame(&self.core, &self.sessions, key) {
+                self.frame(key, frame);
+                self.settle();
+            }
+        }
+    }
+
+    fn admission(&mut self, key: SessionKey) -> Option<Admission<'_>> {
+        let (view, node, time) = (&*self.view, &*self.core.node, self.core.now.wall);
+        let identity = &mut self.sessions.get_mut(key)?.identity;
+        Some(Admission { view, node, identity, is_forwarded: key.is_forwarded(), time })
+    }
+
+    /// Admits a request, charges its session, and dispatches it.
+    fn request(&mut self, key: SessionKey, incoming: Incoming) {
+        let Some(mut admission) = self.admission(key) else { return };
+        let is_exempt = matches!(Op::from_number(incoming.op), Some(Op::Hello | Op::Auth | Op::Ping | Op::Close));
+        let admitted = if admission.identity.unauthenticated_since().is_some() && !is_exempt {
+            let error = admission.identity.authentication_error();
+            self.core.metrics.access_missing += 1;
+            Err(error)
+        } else {
+            incoming.request.as_ref().map_err(Error::clone).and_then(|request| Ok((request, admission.admit(request)?)))
+        };
+        let origin = self.origin(key, &incoming, admitted.as_ref().map(|(_, admitted)| admitted));
+        self.sessions.charge(origin);
+        let Err(error) = admitted.and_then(|(request, admitted)| self.dispatch(origin, request, admitted)) else {
+            return;
+        };
+        if self.refresh.is_needed(&self.core, &error) {
+            return self.refresh_for(origin, incoming);
+        }
+        // It never reached a partition, and the subscription id may be another subscription's.
+        let error = self.refresh.qualify(&self.core, error);
+        self.core.refuse(Origin { subscription: None, ..origin }, &error);
+    }
+
+    fn origin(&self, key: SessionKey, incoming: &Incoming, admitted: Result<&Admitted<'_>, &Error>) -> Origin {
+        let mut origin = Origin::new(self.core.shard, ReplyTo::Session(key), incoming.request_id, incoming.op);
+        (origin.publish, origin.access_version) = (incoming.op == Op::Publish.number(), self.view.access.version);
+        origin.charge = match admitted {
+            Ok(admitted) => incoming.bytes.saturating_add(admitted.response_bytes()),
+            Err(error) if self.refresh.is_needed(&self.core, error) => incoming.bytes,
             Err(_) => 0,
         };
-        let publish = frame.op() == Some(Op::Publish);
-        let ack = match &request {
-            Ok(Request::Partition(_, PartitionRequest::Publish { ack, .. })) => Some(*ack),
-            _ => None,
-        };
-        let subscription = match &request {
-            Ok(Request::Partition(_, PartitionRequest::Subscribe { subscription, .. }))
-            | Ok(Request::Unsubscribe { subscription }) => Some(*subscription),
-            _ => None,
-        };
-        let request_id = if ack == Some(proto::Ack::None) { 0 } else { frame.request_id };
-        let timed = ack.map(|ack| (ack, self.core.now.mono));
-        let (shard, op) = (self.core.shard, frame.op);
-        let origin = Origin {
-            shard,
-            connection,
-            is_node: false,
-            is_look: false,
-            request_id,
-            op,
-            charge,
-            publish,
-            timed,
-            subscription,
-            has_waited: false,
-            access_version: self.view.access.version,
-        };
-        self.sessions.charge(&mut self.core, connection, charge, publish);
-        let result = request.and_then(|request| {
-            if self.sessions.is_stopping && is_new_work(&request) {
-                let message = "the broker stops; it takes no new work, connect to another one or try again soon";
-                return Err(Error::new(ErrorKind::ShuttingDown, message));
+        match admitted {
+            Ok(&Admitted::Partition(_, PartitionRequest::Publish { ack, .. })) => {
+                origin.timed = Some((ack, self.core.now.mono));
+                // A gateway needs the response for its flow control.
+                if ack == Ack::None && !key.is_forwarded() {
+                    origin.request_id = 0;
+                }
             }
-            self.dispatch(origin, request)
-        });
-        if let Err(error) = result {
-            if self.has_to_look(&error) {
-                return self.look(origin, frame);
-            }
-            let error = self.as_far_as_known(error);
-            // What was refused here never went to a partition: the id may be another one's.
-            let origin = Origin { subscription: None, ..origin };
-            self.core.refuse(origin, &error);
+            Ok(
+                &Admitted::Partition(_, PartitionRequest::Subscribe { subscription, .. })
+                | &Admitted::Unsubscribe { subscription },
+            ) => origin.subscription = Some(subscription),
+            _ => {}
         }
+        origin
     }
 
-    fn dispatch(&mut self, origin: Origin, request: Request) -> Result<(), Error> {
+    fn dispatch(&mut self, origin: Origin, request: &Request, admitted: Admitted<'_>) -> Result<(), Error> {
+        if self.sessions.is_draining && admitted.is_new_work() {
+            let message = "the broker stops; it takes no new work, connect to another one or try again soon";
+            return Err(Error::new(ErrorKind::ShuttingDown, message));
+        }
+        let (core, view, sessions, key) = (&mut self.core, &*self.view, &mut self.sessions, origin.key());
+        match admitted {
+            Admitted::Partition(partition, admitted) => {
+                return self.partition_request(origin, partition, request, admitted);
+            }
+            Admitted::Hello(hello) => sessions.hello(core, view, origin, hello),
+            Admitted::Reconcile(listed) => return self.reconcile(origin, listed),
+            Admitted::Secret(request) => {
+                return self.authenticator.request(core, (sessions, &view.access), origin, request);
+            }
+            Admitted::Ping => sessions.respond(core, origin, proto::PingOk {}),
+            Admitted::Close => sessions.close(core, origin),
+            Admitted::Controller(request) => self.controller_request(origin, request),
+            Admitted::Describe { name } => {
+                return self.router.describe(core, (view, &self.replicas, self.peers.as_mut()), origin, &name);
+            }
+            Admitted::Topology(topics) => {
+                let Some(session) = sessions.get_mut(key) else { return Ok(()) };
+                let mut topology = self.router.topology(core, view, session, topics)?;
+                self.refresh.check_topology(core, &mut topology)?;
+                sessions.respond(core, origin, topology);
+            }
+            Admitted::Query(query) => {
+                let Some(session) = sessions.get(key) else { return Ok(()) };
+                let (leaders, peers) = (&self.router.leaders, self.peers.as_ref());
+                let queries =
+                    Queries { core, view, leaders, peers, identity: &session.identity, listener: &session.listener };
+                let response = queries.run(&query);
+                sessions.respond(core, origin, response);
+            }
+            Admitted::Credit { subscription, bytes } => {
+                let Some(session) = sessions.get(key) else { return Ok(()) };
+                let partition = session.subscriptions.partition(subscription)?;
+                if self.gateway.relays(key, partition, subscription) {
+                    self.gateway.credit(key, partition, subscription, bytes);
+                    core.done(origin);
+                } else {
+                    self.serve(origin, partition, PartitionRequest::Credit { subscription, bytes });
+                }
+            }
+            Admitted::Unsubscribe { subscription } => {
+                let Some(session) = sessions.get_mut(key) else { return Ok(()) };
+                let partition = session.subscriptions.partition(subscription)?;
+                session.subscriptions.remove(subscription);
+                session.subscriptions.unsettle(subscription);
+                self.unsubscribe(origin, partition, subscription);
+            }
+        }
+        Ok(())
+    }
+
+    fn partition_request(
+        &mut self,
+        origin: Origin,
+        partition: PartitionId,
+        request: &Request,
+        admitted: PartitionRequest,
+    ) -> Result<(), Error> {
         match request {
-            Request::Hello(hello) => self.hello(origin, &hello),
-            Request::Reconcile(asked) => self.reconcile(origin, &asked)?,
-            Request::Secret(request) => self.secret_request(origin, request)?,
-            Request::ListPrincipals { kind, after, limit } => {
-                let body = self.list_principals(kind, &after, limit);
-                self.sessions.respond(&mut self.core, origin, &body);
+            Request::Publish(body, _) => {
+                self.check_partitioning(origin.key(), partition.topic, body.partitioning_version)
             }
-            Request::Ping => self.sessions.respond(&mut self.core, origin, &proto::PingOk {}),
-            Request::Close => {
-                let state = self.sessions.get_mut(origin.connection);
-                if let Some((session, _)) = state.and_then(Connection::release) {
-                    self.session_ended(session, origin.connection, None);
-                }
-                self.sessions.close(&mut self.core, origin);
+            // Version 0 accepts any.
+            Request::Subscribe(body) if body.partitioning_version > 0 => {
+                self.check_partitioning(origin.key(), partition.topic, body.partitioning_version);
             }
-            Request::Topology(topics) => {
-                let mut body = self.topology(origin.connection, &topics)?;
-                self.look_for_topics(&mut body)?;
-                self.sessions.respond(&mut self.core, origin, &body);
-            }
-            Request::ListTopics { after, limit } => {
-                let body = self.list_topics(origin.connection, &after, limit);
-                self.sessions.respond(&mut self.core, origin, &body);
-            }
-            Request::Describe { name } => self.describe(origin, &name)?,
-            Request::ListSettings => {
-                let body = crate::settings::list(&self.core.own, &self.view.settings);
-                self.sessions.respond(&mut self.core, origin, &body);
-            }
-            Request::ListNodes => {
-                let body = self.list_nodes(origin.connection);
-                self.sessions.respond(&mut self.core, origin, &body);
-            }
-            Request::ListReplicas { node, after, limit } => {
-                let body = self.list_replicas(origin.connection, node, after, limit);
-                self.sessions.respond(&mut self.core, origin, &body);
-            }
-            Request::Controller(request) => self.ask_controller(origin, request),
-            Request::Partition(partition, request) => {
-                if let PartitionRequest::Subscribe { subscription, .. } = &request {
-                    self.register(origin, *subscription, partition)?;
-                }
-                self.ask_partition(origin, partition, request);
-            }
-            Request::Credit { subscription, bytes } => {
-                let partition = self.subscribed(origin.connection, subscription)?;
-                self.ask_partition(origin, partition, PartitionRequest::Credit { subscription, bytes });
-            }
-            Request::Unsubscribe { subscription } => self.unsubscribe(origin, subscription)?,
+            _ => {}
         }
-        Ok(())
-    }
-
-    fn hello(&mut self, origin: Origin, hello: &proto::Hello) {
-        // A Hello that is refused ends the connection: there is nothing to go on with.
-        if let Err(error) = self.sessions.greet(&self.core, origin, hello) {
-            self.core.refuse(origin, &error);
-            self.pass_on_replies();
-            return self.sessions.close_with(&mut self.core, origin.connection, &error);
-        }
-        if !self.needs_authentication()
-            && let Some(connection) = self.sessions.get_mut(origin.connection)
+        if let PartitionRequest::Subscribe { subscription, .. } = admitted
+            && let Some(superseded) = self.sessions.subscribe(&self.core, origin.key(), subscription, partition)?
         {
-            connection.let_in(Speaker::anybody());
+            self.unsubscribe_silently(origin.key(), partition, superseded);
         }
-        self.find_session(origin, hello.resume.as_ref());
-    }
-
-    fn unsubscribe(&mut self, origin: Origin, subscription: SubscriptionId) -> Result<(), Error> {
-        self.subscribed(origin.connection, subscription)?;
-        if let Some(partition) = self.sessions.unsubscribe(&mut self.core, origin.connection, subscription) {
-            if let Some(connection) = self.sessions.get_mut(origin.connection) {
-                connection.unsettled.push(subscription);
-            }
-            self.ask_partition(origin, partition, PartitionRequest::Unsubscribe { subscription });
+        match self.route(origin.key(), partition) {
+            Ok(Destination::Replica) => self.serve(origin, partition, admitted),
+            Ok(Destination::Gateway) => self.gateway.submit(&self.core, origin, partition, request.clone()),
+            Err(error) => self.core.refuse(origin, &error),
         }
         Ok(())
     }
 
-    fn subscribed(&mut self, connection: ConnectionId, subscription: SubscriptionId) -> Result<PartitionId, Error> {
-        let partition = self.sessions.get_mut(connection).and_then(|c| c.subscriptions.get(&subscription).copied());
-        partition.ok_or_else(|| {
-            Error::new(
-                ErrorKind::SubscriptionNotFound,
-                format!("the session has no subscription {subscription}; it may have ended"),
-            )
-        })
-    }
-
-    fn register(&mut self, origin: Origin, subscription: SubscriptionId, partition: PartitionId) -> Result<(), Error> {
-        let superseded = self.sessions.subscribe(&mut self.core, origin.connection, subscription, partition)?;
-        if let Some(old) = superseded {
-            let request = PartitionRequest::Unsubscribe { subscription: old };
-            let silent =
-                Origin { request_id: 0, charge: 0, publish: false, timed: None, subscription: Some(old), ..origin };
-            self.sessions.charge(&mut self.core, origin.connection, 0, false);
-            self.ask_partition(silent, partition, request);
-        }
-        Ok(())
-    }
-
-    pub(super) fn ask_controller(&mut self, origin: Origin, request: ControllerRequest) {
-        match &mut self.controller {
-            Some(_) => self.at_controller(origin, request),
-            None => self.request_mesh(METADATA_SHARD, Message::Controller { origin, request }, origin.connection),
+    /// Sends the topic's partitions to a client that uses an older partitioning.
+    fn check_partitioning(&mut self, key: SessionKey, topic: TopicId, version: u32) {
+        if self.view.topic(topic).is_some_and(|topic| version < topic.partitioning_version) {
+            self.router.push_partitions(&self.view, &mut self.sessions, key, topic);
         }
     }
 
-    fn ask_partition(&mut self, origin: Origin, partition: PartitionId, request: PartitionRequest) {
-        let is_of_reader = matches!(request, PartitionRequest::Credit { .. } | PartitionRequest::Unsubscribe { .. });
-        if !is_of_reader && let Some(error) = self.leader_elsewhere(origin.connection, partition) {
-            return self.core.refuse(origin, &error);
+    fn route(&mut self, key: SessionKey, partition: PartitionId) -> Result<Destination, Error> {
+        let Some(session) = self.peers.as_ref().and_then(|_| self.sessions.get(key)) else {
+            return Ok(Destination::Replica);
+        };
+        if self.gateway.is_busy(key, partition) {
+            return Ok(Destination::Gateway);
         }
+        match self.router.route(&self.view, partition, (key, &session.listener.name)) {
+            Route::Local => Ok(Destination::Replica),
+            Route::Gateway(_) => Ok(Destination::Gateway),
+            Route::ForwardingDisabled(owner) => Err(self.router.forwarding_disabled(&mut self.core, partition, owner)),
+            Route::Reject(error) => Err(error),
+        }
+    }
+
+    /// Hands a request to this node's replica, on whichever shard it is.
+    fn serve(&mut self, origin: Origin, partition: PartitionId, request: PartitionRequest) {
         let shard = shard_of(partition, self.core.node.shards);
         if shard == self.core.shard {
-            self.at_partition(origin, partition, request);
-        } else {
-            self.request_mesh(shard, Message::Partition { origin, partition, request }, origin.connection);
+            return self.replicas.handle(&mut self.core, &self.view, origin, partition, request);
         }
+        let message = Message::Partition { origin, partition, request };
+        self.router.mesh.request(&mut self.core, &mut self.sessions, origin.key(), shard, message);
     }
 
-    pub(super) fn at_partition(&mut self, origin: Origin, id: PartitionId, request: PartitionRequest) {
-        let Some(partition) = self.partitions.get_mut(&id) else {
-            let error = self.not_here(id);
-            return self.core.refuse(origin, &error);
-        };
-        let is_publish = matches!(request, PartitionRequest::Publish { .. });
-        partition.handle(&mut self.core, origin, request);
-        let round = match is_publish {
-            // Most come during a write. With many partitions each would be asked in this round, to propose nothing.
-            true if partition.waits_for_journal(&self.core) => &mut self.until_written,
-            true => &mut self.publishing,
-            false => &mut self.dirty,
-        };
-        round.insert(id);
-    }
-
-    /// Whether a request to another shard need not wait.
-    pub(super) fn has_slot(&self, to: ShardId) -> bool {
-        let slot = usize::from(to.0);
-        self.slots[slot] < self.core.node.limits.mesh_requests && self.parked[slot].is_empty()
-    }
-
-    /// Sends a request to another shard if there is a slot; else it waits with its connection, which is not read.
-    fn request_mesh(&mut self, to: ShardId, message: Message, connection: ConnectionId) {
-        let slot = usize::from(to.0);
-        if self.has_slot(to) {
-            self.slots[slot] += 1;
-            return self.send_mesh(to, message);
-        }
-        match self.sessions.get_mut(connection) {
-            Some(state) if state.parked.is_none() => {
-                state.parked = Some((to, message));
-                self.parked[slot].push_back(connection);
-            }
-            // The second frame of a superseding subscription: one beyond the bound, once per connection.
-            _ => {
-                self.slots[slot] += 1;
-                self.send_mesh(to, message);
+    /// Runs the gateway, and serves the requests whose partitions have moved here while they waited.
+    pub(super) fn forward(&mut self) {
+        for (origin, request) in self.with_gateway(|gateway, cx| gateway.run(cx)) {
+            match self.admission(origin.key()).map(|mut admission| admission.admit(&request)) {
+                Some(Ok(Admitted::Partition(partition, request))) => self.serve(origin, partition, request),
+                Some(Err(error)) => self.core.refuse(origin, &error),
+                _ => self.core.done(origin),
             }
         }
     }
 
-    /// A slot is free: the connection that has waited longest goes on.
-    fn free_slot(&mut self, shard: ShardId) {
-        let slot = usize::from(shard.0);
-        self.slots[slot] -= 1;
-        while self.slots[slot] < self.core.node.limits.mesh_requests
-            && let Some(connection) = self.parked[slot].pop_front()
-        {
-            if let Some((to, message)) = self.sessions.get_mut(connection).and_then(|state| state.parked.take()) {
-                self.slots[slot] += 1;
-                self.send_mesh(to, message);
+    fn unsubscribe(&mut self, origin: Origin, partition: PartitionId, subscription: SubscriptionId) {
+        if !self.gateway.relays(origin.key(), partition, subscription) {
+            return self.serve(origin, partition, PartitionRequest::Unsubscribe { subscription });
+        }
+        self.with_gateway(|gateway, cx| gateway.unsubscribe(cx, origin.key(), partition, subscription));
+        self.core.answer(origin, proto::UnsubscribeOk {});
+    }
+
+    /// Ends a subscription that its session has already removed.
+    fn unsubscribe_silently(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) {
+        let origin = Origin::internal(self.core.session(key), Op::Unsubscribe, subscription);
+        self.sessions.charge(origin);
+        self.unsubscribe(origin, partition, subscription);
+    }
+
+    fn reconcile(&mut self, origin: Origin, listed: &proto::Reconcile) -> Result<(), Error> {
+        let key = origin.key();
+        let Some(session) = self.sessions.get(key) else { return Ok(()) };
+        if !session.subscriptions.is_unused() {
+            let message = "Reconcile comes once on a connection, before its first Subscribe";
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        let remembered = session.remembered.clone();
+        let Some(mut admission) = self.admission(key) else { return Ok(()) };
+        let (mut response, continued) = reconcile(listed, remembered, &mut admission)?;
+        self.refresh.check_reconcile(&self.core, &mut response)?;
+        // Only now: after an error, the client may correct its list.
+        if let Some(session) = self.sessions.get_mut(key) {
+            session.remembered.clear();
+            continued.iter().for_each(|(one, _)| session.subscriptions.insert(one.subscription, one.partition));
+        }
+        for (one, entry) in continued.iter().filter(|(_, entry)| entry.partitioning_version > 0) {
+            self.check_partitioning(key, one.partition.topic, entry.partitioning_version);
+        }
+        self.sessions.respond(&mut self.core, origin, response);
+        continued.into_iter().for_each(|one| self.resubscribe(key, one));
+        Ok(())
+    }
+
+    fn resubscribe(&mut self, key: SessionKey, (resubscribe, entry): Continued<'_>) {
+        let (session, partition, subscription) =
+            (self.core.session(key), resubscribe.partition, resubscribe.subscription);
+        let shard = shard_of(partition, self.core.node.shards);
+        match self.route(key, partition) {
+            Ok(Destination::Replica) if shard == session.shard => {
+                self.replicas.resubscribe(&mut self.core, &self.view, session, resubscribe);
             }
+            Ok(Destination::Replica) => self.core.send_mesh(shard, Message::Resubscribe { key, resubscribe }),
+            Ok(Destination::Gateway) => {
+                let request = Request::Subscribe(proto::Subscribe {
+                    subscription_id: subscription.0,
+                    topic_id: entry.topic_id,
+                    partition: entry.partition,
+                    start: Some(proto::StartPosition { at: Some(At::Offset(entry.next_offset)) }),
+                    credit_bytes: entry.credit_bytes,
+                    partitioning_version: 0,
+                    filter: entry.filter.clone(),
+                });
+                let origin = Origin::internal(session, Op::Subscribe, subscription);
+                self.sessions.charge(origin);
+                self.sessions.get_mut(key).into_iter().for_each(|session| session.subscriptions.unsettle(subscription));
+                self.gateway.submit(&self.core, origin, partition, request);
+            }
+            Err(error) => self.sessions.end_subscription(key, Closed::by(subscription, &error)),
         }
     }
 
-    /// A frame of another shard.
-    pub(super) fn mesh(&mut self, from: ShardId, message: Message) {
-        match message {
-            Message::Partition { origin, partition, request } => {
-                if shard_of(partition, self.core.node.shards) != self.core.shard {
-                    self.core.metrics.mesh_misrouted += 1;
-                    self.bug("a frame of the mesh is for a partition of another shard");
+    pub(super) fn controller_request(&mut self, origin: Origin, request: ControllerRequest) {
+        if self.metadata.is_some() {
+            return self.with_metadata(|metadata, cx| metadata.request(cx, origin, request));
+        }
+        let message = Message::Controller { origin, request };
+        self.router.mesh.request(&mut self.core, &mut self.sessions, origin.key(), METADATA_SHARD, message);
+    }
+
+    fn can_reach_controller(&self) -> bool {
+        self.metadata.is_some() || self.router.mesh.has_slot(&self.core, METADATA_SHARD)
+    }
+
+    // ── replies ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    /// Routes pending replies, sends what sessions have queued, and detaches sessions whose tunnels have ended.
+    pub(super) fn settle(&mut self) {
+        loop {
+            self.frontend.flush(&mut self.core, &mut self.sessions);
+            if let Some(reply) = self.core.replies.pop_front() {
+                match reply.shard() {
+                    shard if shard == self.core.shard => self.reply(reply),
+                    shard => self.core.send_mesh(shard, Message::Reply(reply)),
                 }
-                self.at_partition(origin, partition, request);
+            } else if let Some(key) = self.frontend.tunnels.next_ended() {
+                self.detach(key);
+            } else {
+                return;
             }
-            Message::Controller { origin, request } => self.ask_controller(origin, request),
-            Message::Answer { origin, frame } if origin.is_node => {
-                self.answer_asker(origin, frame);
-            }
-            Message::Answer { origin, frame } => {
-                if !origin.has_waited {
-                    self.free_slot(from);
-                }
-                self.answered(origin, frame);
-            }
-            Message::Waits => self.free_slot(from),
-            Message::Deliver { connection, subscription, frame } => self.deliver(connection, subscription, frame),
-            Message::DeliveryTaken { partition, connection, subscription } => {
-                self.with_partition(partition, |partition, _| partition.delivery_taken(from, connection, subscription));
-            }
-            Message::SubscriptionEnded { connection, subscription, frame } => {
-                self.sessions.ended(&mut self.core, connection, subscription, frame);
-            }
-            Message::ConnectionGone { connection } => {
-                self.gone.insert((from, connection));
-            }
-            Message::SessionWanted { session, by } => self.session_wanted(session, by),
-            Message::SessionGiven { session, to, subscriptions } => self.session_given(session, to, subscriptions),
-            Message::SessionCalled { session, connection } => self.session_called(session, connection),
-            Message::SessionReleased { session, connection, subscriptions } => {
-                self.session_released(session, (from, connection), subscriptions);
-            }
-            Message::GoOn { connection, go_on } => self.go_on(from, connection, go_on),
-            Message::AccessChanged(changes) => self.access_changed_at(from, &changes),
-            Message::ViewTaken { version } => {
-                if let Some(controller) = &mut self.controller {
-                    controller.view_taken(usize::from(from.0), version);
-                }
-            }
-            Message::OfNode(command) => self.tell_controller(&command),
-            Message::Fenced { partition, fence } => self.tell_controller_of_fence(partition, fence),
-            Message::Replicas { from, envelopes } => self.replicas(from, envelopes),
-            Message::Lagging { from, partition, replica } => {
-                self.with_partition(partition, |partition, core| partition.lags(core, from, replica));
-            }
-            Message::LeaderIs { partition, term, node } => self.leader_is(partition, term, node, false),
-            Message::DescribeFor { by, request_id, partition } => {
-                let description = self.describe_partition(partition);
-                self.send_mesh(from, Message::DescribedFor { by, request_id, description });
-            }
-            Message::DescribedFor { by, request_id, description } => {
-                let description = Some(description);
-                self.answer_peer(by, OutFrame::response(request_id, &proto::DescribePartitionOk { description }));
-            }
-            Message::Describe { gather, partition } => {
-                let description = self.describe_partition(partition);
-                self.send_mesh(from, Message::Described { gather, description });
-            }
-            Message::Described { gather, description } => self.described(gather, description),
         }
     }
 
-    pub(super) fn deliver(&mut self, connection: ConnectionId, subscription: SubscriptionId, frame: OutFrame) {
-        if let Some(partition) = self.sessions.end_at_too_large(&mut self.core, connection, subscription, &frame) {
-            let origin = Origin {
-                shard: self.core.shard,
-                connection,
-                is_node: false,
-                is_look: false,
-                request_id: 0,
-                op: Op::Unsubscribe.number(),
-                charge: 0,
-                publish: false,
-                timed: None,
-                subscription: Some(subscription),
-                has_waited: false,
-                access_version: 0,
-            };
-            self.sessions.charge(&mut self.core, connection, 0, false);
-            return self.ask_partition(origin, partition, PartitionRequest::Unsubscribe { subscription });
-        }
-        if let Some((partition, subscription)) = self.sessions.deliver(&mut self.core, connection, subscription, frame)
-        {
-            self.delivery_taken(partition, connection, subscription);
+    /// Handles a reply for a session or a peer of this shard.
+    pub(super) fn reply(&mut self, reply: Reply) {
+        match reply {
+            Reply::Response { origin, outcome } => match (origin.reply_to, outcome) {
+                (ReplyTo::Peer(link), Some(outcome)) => self.respond_to_peer(link, origin, outcome),
+                (ReplyTo::Peer(_), None) => {}
+                (ReplyTo::Session(_), outcome) if origin.is_refresh => self.refreshed(origin, outcome.as_ref()),
+                (ReplyTo::Session(_), outcome) => self.sessions.complete(&mut self.core, origin, outcome),
+            },
+            Reply::Deliver { session, delivery } => self.deliver(session.key, delivery),
+            Reply::Closed { session, closed } => self.sessions.end_subscription(session.key, closed),
+            Reply::Waiting { .. } => {}
         }
     }
 
-    /// A subscription's slot is free: its partition may deliver the next.
-    pub(super) fn delivery_taken(
-        &mut self,
-        partition: PartitionId,
-        connection: ConnectionId,
-        subscription: SubscriptionId,
-    ) {
-        let (here, shard) = (self.core.shard, shard_of(partition, self.core.node.shards));
-        if shard == here {
-            self.with_partition(partition, |partition, _| partition.delivery_taken(here, connection, subscription));
-        } else {
-            self.send_mesh(shard, Message::DeliveryTaken { partition, connection, subscription });
+    fn deliver(&mut self, key: SessionKey, delivery: Delivery) {
+        let subscription = delivery.subscription();
+        match self.sessions.deliver(key, delivery) {
+            Delivered::Held => {}
+            Delivered::Taken(partition) => self.delivery_taken(key, partition, subscription),
+            Delivered::TooLarge(partition) => self.unsubscribe_silently(key, partition, subscription),
         }
     }
 
-    pub(super) fn connection_gone(&mut self, connection: ConnectionId) {
-        let Some(state) = self.sessions.get_mut(connection) else { return };
-        let (released, was_let_in) = (state.release(), state.was_let_in);
-        self.core.metrics.subscriptions -= state.subscriptions.len() as u64;
-        if let Some((to, message)) = state.parked.take() {
-            self.parked[usize::from(to.0)].retain(|parked| *parked != connection);
-            if let Message::Partition { origin, .. } | Message::Controller { origin, .. } = message {
-                self.sessions.answered(&mut self.core, origin, None);
-            }
+    /// A session's transport has passed on bytes.
+    pub(super) fn sent(&mut self, key: SessionKey, bytes: usize) {
+        for (partition, subscription) in self.sessions.sent(key, bytes) {
+            self.delivery_taken(key, partition, subscription);
         }
-        self.sessions.gone(&mut self.core, connection);
-        // No partition has heard of who was never let in. All of them are asked for the others.
-        if was_let_in {
-            let here = self.core.shard;
-            self.gone.insert((here, connection));
-            for shard in (0..self.core.node.shards).map(ShardId).filter(|shard| *shard != here) {
-                self.send_mesh(shard, Message::ConnectionGone { connection });
-            }
-        }
-        if let Some((session, subscriptions)) = released {
-            // Who never said who speaks leaves nothing to come back to, and takes no room from others' sessions.
-            let subscriptions = Some(subscriptions).filter(|known| was_let_in || !known.is_empty());
-            self.session_ended(session, connection, subscriptions);
-        }
+        self.gateway.client_drained(key);
     }
 
-    /// Ends what connections that are gone have at partitions. At once for all that went since the last round: thousands may break together,
-    /// and every partition is asked.
-    pub(super) fn forget_gone(&mut self) {
-        let gone = std::mem::take(&mut self.gone);
-        if gone.is_empty() {
+    /// Frees a subscription's slot. A relayed subscription has none here: byte credit paces its owner.
+    fn delivery_taken(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) {
+        if self.gateway.relays(key, partition, subscription) {
             return;
         }
-        self.core.metrics.partitions_looked_after += self.partitions.len() as u64;
-        self.partitions.for_each(|partition| partition.connections_gone(&mut self.core, &gone));
+        match (shard_of(partition, self.core.node.shards), self.core.session(key)) {
+            (shard, session) if shard == session.shard => {
+                self.replicas.with(partition, |partition| partition.delivery_taken(session, subscription));
+            }
+            (shard, _) => self.core.send_mesh(shard, Message::DeliveryTaken { partition, key, subscription }),
+        }
+    }
+
+    /// A session's transport is gone.
+    pub(super) fn detach(&mut self, key: SessionKey) {
+        let is_closed = self.sessions.get(key).is_some_and(|session| session.serial.is_none());
+        let Some(mut session) = self.sessions.detach(&mut self.core, key) else { return };
+        for origin in self.router.mesh.cancel(&mut self.core, key, &mut session, false) {
+            self.sessions.complete(&mut self.core, origin, None);
+        }
+        self.router.updates.remove(key);
+        self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, is_closed));
+        // No partition knows a session that never authenticated.
+        if session.was_authenticated {
+            self.replicas.session_detached(self.core.session(key));
+            self.core.broadcast(|| Message::Detached { key });
+        }
+    }
+
+    // ── metadata refresh ─────────────────────────────────────────────────────────────────────────────────────────
+
+    /// Retries a request after a refresh. The refresh carries its charge, and later requests wait behind it.
+    fn refresh_for(&mut self, origin: Origin, incoming: Incoming) {
+        let Some(session) = self.sessions.get_mut(origin.key()) else { return self.core.done(origin) };
+        if session.refreshing.is_some() {
+            let error = Error::new(ErrorKind::Recovering, "this connection waits for the newest already; try again");
+            return self.core.refuse(origin, &error);
+        }
+        session.refreshing = Some(Box::new(incoming));
+        let origin = Origin { is_refresh: true, request_id: 1, timed: None, subscription: None, ..origin };
+        self.controller_request(origin, ControllerRequest::Newest);
+    }
+
+    fn refreshed(&mut self, origin: Origin, outcome: Option<&Outcome>) {
+        let (key, succeeded) = (origin.key(), outcome.is_some_and(Result::is_ok));
+        self.refresh.completed(self.core.now.mono, succeeded);
+        // A refresh for failed logins has no charge.
+        if origin.op == Op::Auth.number() {
+            if succeeded {
+                self.authenticator.refreshed(
+                    &mut self.core,
+                    (&mut self.sessions, &self.view.access),
+                    origin.request_id,
+                );
+            }
+            return;
+        }
+        match self.sessions.get_mut(key).and_then(|session| Some((session.refreshing.take()?, session.phase))) {
+            Some((incoming, Phase::Open)) => {
+                self.refresh.retrying = Some(succeeded);
+                self.request(key, *incoming);
+                self.refresh.retrying = None;
+            }
+            // It is closing, and waits for its responses.
+            Some((incoming, _)) => {
+                let error = Error::new(ErrorKind::Recovering, "the connection closes; ask again on another one");
+                self.sessions.reject_uncharged(key, incoming.op, incoming.request_id, error);
+            }
+            None => {}
+        }
+        self.sessions.complete(&mut self.core, origin, None);
+    }
+
+    // ── authentication and access ────────────────────────────────────────────────────────────────────────────────
+
+    pub(super) fn secret_done(&mut self, token: SecretToken, result: SecretResult) {
+        let done = self.authenticator.job_done(&mut self.core, (&mut self.sessions, &self.view.access), token, result);
+        let Some((origin, request)) = done else { return };
+        // It must not wait: the permission that was just checked could be revoked meanwhile.
+        if !self.can_reach_controller() {
+            let message = "too many requests are on their way to the catalog; nothing was changed, try again soon";
+            return self.core.refuse(origin, &Error::new(ErrorKind::Overloaded, message));
+        }
+        self.controller_request_now(origin, request);
+    }
+
+    pub(super) fn refresh_for_logins(&mut self) {
+        if self.can_reach_controller()
+            && !self.refresh.is_in_doubt(&self.core)
+            && let Some(origin) = self.authenticator.next_refresh(self.core.now.mono)
+        {
+            self.controller_request_now(origin, ControllerRequest::Newest);
+        }
+    }
+
+    /// Bypasses the session's parked requests. The caller has checked that there is a slot.
+    fn controller_request_now(&mut self, origin: Origin, request: ControllerRequest) {
+        match self.metadata {
+            Some(_) => self.controller_request(origin, request),
+            None => self.router.mesh.send(&mut self.core, METADATA_SHARD, Message::Controller { origin, request }),
+        }
+    }
+
+    pub(super) fn reject_failed_logins(&mut self) {
+        while let Some((origin, error, is_certain)) =
+            self.authenticator.next_rejection(&mut self.core, &mut self.sessions)
+        {
+            self.core.refuse(origin, &if is_certain { error } else { in_doubt(&error) });
+            // A client whose time is up gets no further guess.
+            self.settle();
+            self.frontend.connections.check_timeouts(&mut self.core, &mut self.sessions, origin.key());
+        }
+    }
+
+    /// The view has other users, keys or grants. Sessions lose what they are no longer permitted, and requests that
+    /// were authorized under the old rules and have not left yet are rejected.
+    pub(super) fn apply_access(&mut self) {
+        let (is_required, now) = (is_authentication_required(&self.core, &self.view), self.core.now.mono);
+        let sessions = self.sessions.iter_mut();
+        let changed = sessions
+            .filter_map(|(key, session)| session.identity.refresh(&self.view.access, is_required, now).then_some(key));
+        let message = "what this connection may do changed while the request waited; ask again";
+        let (error, mut changes) = (Error::new(ErrorKind::Overloaded, message), AccessChanges::new());
+        for key in changed.collect::<Vec<_>>() {
+            let ended = self.sessions.end_unauthorized(key, &self.view);
+            let Some(session) = self.sessions.get_mut(key) else { continue };
+            for origin in self.router.mesh.cancel(&mut self.core, key, session, true) {
+                self.core.refuse(origin, &error);
+            }
+            self.with_gateway(|gateway, cx| {
+                gateway.cancel(cx, key, &error);
+                ended
+                    .iter()
+                    .for_each(|&(partition, subscription)| gateway.unsubscribe(cx, key, partition, subscription));
+            });
+            changes.insert(key, ended);
+        }
+        // Once for all: thousands of sessions may share a key, and every partition is asked.
+        if !changes.is_empty() {
+            self.core.broadcast(|| Message::AccessChanged(changes.clone()));
+            let shard = self.core.shard;
+            self.replicas.access_changed(&mut self.core, shard, &changes);
+        }
     }
 }
 
-/// What a stopping broker refuses. Ends and questions are still answered, and cursors committed: a reader that was told
-/// of the stop leaves its place.
-fn is_new_work(request: &Request) -> bool {
-    match request {
-        Request::Hello(_) | Request::Reconcile(_) | Request::Controller(_) | Request::Secret(_) => true,
-        Request::Partition(_, request) => matches!(
-            request,
-            PartitionRequest::Publish { .. } | PartitionRequest::Subscribe { .. } | PartitionRequest::Fetch { .. }
-        ),
-        _ => false,
-    }
+/// The component that gets a request for a partition.
+enum Destination {
+    Replica,
+    Gateway,
 }

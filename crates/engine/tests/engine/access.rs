@@ -477,7 +477,7 @@ fn what_is_revoked_is_taken_however_it_was_granted_or_the_grant_that_remains_is_
     };
     let (error, kept) = grants("subscribe:topic:orders");
     let error = error.unwrap_err();
-    assert!(error.message.contains("by subscribe:topic:default/default/*; revoke that"), "{error}");
+    assert!(error.message.contains("through subscribe:topic:default/default/*; revoke that"), "{error}");
     assert_eq!((error.kind, kept.len()), (ErrorKind::InvalidRequest, 3));
     let all_topics = texts(&["subscribe:topic:default/default/*"]);
     assert_eq!(grants("publish:topic:orders*"), (Ok(()), all_topics.clone()), "both lie within it");

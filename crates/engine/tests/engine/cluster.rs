@@ -315,7 +315,8 @@ fn late_word_of_an_attempt_to_connect_ends_no_connection_that_there_is() {
     let mut cluster = Cluster::new(3, 1);
     let reached = |cluster: &mut Cluster| cluster.node(0).metrics(0).peers_reached;
     cluster.until(|cluster| reached(cluster) == 2);
-    cluster.node(0).input(0, Input::DialFailed { node: NodeId(2), why: "nobody is there".into() });
+    let link = lockgate_engine::PeerLink { node: NodeId(2), class: proto::LinkClass::Replication };
+    cluster.node(0).input(0, Input::DialFailed { link, why: "nobody is there".into() });
     assert_eq!(reached(&mut cluster), 2);
 }
 

@@ -187,7 +187,7 @@ fn a_node_of_another_cluster_is_refused() {
 fn a_node_that_uses_what_the_others_do_not_know_is_refused() {
     let (rig, _) = without_third();
     is_refused(rig, "node 3 has version", |_, config| {
-        config.peers.as_mut().unwrap().features = Features { known: 1, used: 1 };
+        config.peers.as_mut().unwrap().features = Features { known: u64::MAX, used: 1 << 63 };
     });
 }
 

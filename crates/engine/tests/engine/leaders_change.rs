@@ -329,7 +329,7 @@ fn followed_by(clients: usize) -> (Cluster, Vec<ConnectionId>, BTreeSet<String>)
         let mut config = member(number, 3, 1);
         config.limits.max_frame_bytes = MAX_FRAME_BYTES;
         let peers = config.peers.as_mut().expect("it has others");
-        peers.listeners = [(String::new(), vec!["n".repeat(500); 16])].into();
+        peers.listeners = [(String::new(), vec![number.to_string().repeat(500); 16])].into();
         config
     });
     let mut cluster = Cluster::of(configs.collect());

@@ -232,7 +232,7 @@ fn a_catalog_that_may_have_lost_something_refuses_the_start() {
     for _ in 0..2 {
         let refusal = recover(&node.disk, &node.config, ShardId(0)).err().unwrap();
         assert!(matches!(refusal, RecoveryError::Journal(journal::RecoveryError::Damage(_))), "{refusal}");
-        assert!(refusal.to_string().contains("restore the data directory from a copy"), "{refusal}");
+        assert!(refusal.to_string().contains("restore the data directory from a backup"), "{refusal}");
     }
 }
 

@@ -13,6 +13,8 @@ use crate::tls::TlsFiles;
 const NODES: &str = "cluster.nodes";
 const SECRET_FILE: &str = "cluster.secret_file";
 const PEER_LISTEN: &str = "peer.listen";
+const VISIBILITY: &str = "broker.visibility";
+const PEER_ADVERTISE: &str = "broker.peer_advertise";
 const NODE_ID: &str = "node.id";
 /// The certificate by which nodes know each other, its key, and who has signed it.
 const TLS: [&str; 3] = ["peer.tls.cert_file", "peer.tls.key_file", "peer.tls.ca_file"];
@@ -30,6 +32,8 @@ pub struct ClusterConfig {
     pub tls: Option<TlsFiles>,
     /// What fails with this node; empty: nothing.
     pub zone: String,
+    /// Whether clients reach this node only through a public broker.
+    pub is_private: bool,
 }
 
 impl ClusterConfig {
@@ -37,6 +41,8 @@ impl ClusterConfig {
     pub(super) fn of(values: &Values, errors: &mut Vec<ConfigError>) -> Option<Self> {
         check_tls(values, errors);
         let (nodes, secret_file) = (nodes(values), values.file(SECRET_FILE));
+        check_visibility(values, &nodes, errors);
+        check_peer_advertise(values, &nodes, errors);
         let missing = match (nodes.is_empty(), secret_file) {
             (true, None) => return None,
             (false, Some(secret_file)) => {
@@ -47,6 +53,7 @@ impl ClusterConfig {
                     secret_file: secret_file.clone(),
                     tls: values.tls(TLS),
                     zone: values.name("node.zone"),
+                    is_private: is_private(values),
                 };
                 cluster.check(values, errors);
                 return Some(cluster);
@@ -133,6 +140,42 @@ fn check_tls(values: &Values, errors: &mut Vec<ConfigError>) {
         let (file, missing) = (file.display(), missing.join(" and "));
         errors.push(error(values, &given, format!("{file} enables TLS between nodes; set {missing} too")));
     }
+}
+
+fn is_private(values: &Values) -> bool {
+    values.word(VISIBILITY) == "private"
+}
+
+fn check_visibility(values: &Values, nodes: &BTreeMap<NodeId, HostPort>, errors: &mut Vec<ConfigError>) {
+    if is_private(values) && nodes.len() < 2 {
+        let problem = "a private broker needs a public one in the same cluster, and this node is standalone; list the \
+                       cluster's nodes in cluster.nodes, or set broker.visibility = public";
+        errors.push(error(values, &[VISIBILITY], problem.into()));
+    }
+}
+
+/// Other nodes dial the addresses in `cluster.nodes`, so a different advertised address would be ignored.
+fn check_peer_advertise(values: &Values, nodes: &BTreeMap<NodeId, HostPort>, errors: &mut Vec<ConfigError>) {
+    let Some(address) = values.list(PEER_ADVERTISE).first().and_then(|text| HostPort::parse(text).ok()) else { return };
+    let node = NodeId(values.number(NODE_ID) as u32);
+    let problem = if address.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
+        format!("{address} is a wildcard address, which other nodes cannot dial; use an address of this machine")
+    } else if is_loopback(&address.host) && nodes.values().any(|other| !is_loopback(&other.host)) {
+        format!(
+            "{address} is a loopback address, and cluster.nodes lists other machines; use an address that they can reach"
+        )
+    } else {
+        match nodes.get(&node) {
+            None if nodes.is_empty() => format!("{address} is for the other nodes of a cluster; set cluster.nodes too"),
+            Some(listed) if *listed != address => {
+                format!(
+                    "{address} differs from {listed}, the entry of node {node} in cluster.nodes; correct one of them, or node.id"
+                )
+            }
+            _ => return,
+        }
+    };
+    errors.push(error(values, &[PEER_ADVERTISE], problem));
 }
 
 /// The addresses by the numbers of their nodes.

@@ -26,6 +26,8 @@ pub struct ListenerConfig {
     pub tls: bool,
     /// Whether it takes QUIC too, at the same port of UDP.
     pub quic: bool,
+    /// Whether its clients may learn the addresses of private brokers.
+    pub is_internal: bool,
 }
 
 impl ListenerConfig {
@@ -125,7 +127,15 @@ impl Listeners {
                 let (place, setting) = (place.clone(), Some(format!("listener.{name}.quic")));
                 errors.push(ConfigError { place, setting, problem: QUIC_WITHOUT_CERTIFICATE.into() });
             }
-            finished.push(ListenerConfig { name: name.clone(), bind: *bind, advertise, tls, quic: quic.is_some() });
+            let is_internal = matches!(values.get("scope"), Some((Value::Choice("internal"), _)));
+            finished.push(ListenerConfig {
+                name: name.clone(),
+                bind: *bind,
+                advertise,
+                tls,
+                quic: quic.is_some(),
+                is_internal,
+            });
         }
         finished
     }

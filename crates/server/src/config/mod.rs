@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lockgate_engine::{AccessSettings, JournalSettings, Limits, NodeConfig, ResumeKey, ScrubSettings};
+use lockgate_engine::{AccessSettings, JournalSettings, Limits, NodeConfig, ResumeKey, RoutingLimits, ScrubSettings};
 use lockgate_wire::NodeId;
 
 pub use crate::admin::telemetry::Telemetry;
@@ -226,6 +226,7 @@ impl Config {
         let cluster = ClusterConfig::of(&values, &mut errors);
         let has_certificate = values.file("tls.cert_file").is_some();
         let mut listeners = vec![ListenerConfig {
+            is_internal: false,
             name: DEFAULT_LISTENER.into(),
             bind: values.address("listen"),
             advertise: values.list("broker.advertise"),
@@ -329,6 +330,16 @@ impl Config {
                 drain_ms: drain_timeout_ms,
                 // The times of ten thousand small batches take room in their frame too.
                 delivery_bytes: Limits::default().delivery_bytes.min(frame_bytes / 2),
+                routing: RoutingLimits {
+                    force_gateway: values.word("broker.force_gateway") == "on",
+                    max_upstream_sessions: values.number("routing.max_upstream_sessions") as u32,
+                    max_upstream_sessions_per_owner: values.number("routing.max_upstream_sessions_per_owner") as u32,
+                    max_inflight_forward_bytes: values.number("routing.max_inflight_forward_bytes"),
+                    forward_timeout_ms: values.number("routing.forward_timeout_ms"),
+                    upstream_connect_timeout_ms: values.number("routing.upstream_connect_timeout_ms"),
+                    upstream_idle_close_ms: values.number("routing.upstream_idle_close_ms"),
+                },
+                hold_features: values.word("cluster.finalize_features") == "manual",
                 ..Limits::default()
             },
             pre_drain_ms: values.number("shutdown.pre_drain"),

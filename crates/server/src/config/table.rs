@@ -142,8 +142,7 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
         "listener.<name>.scope",
         Kind::Plain(Plain::Choice(&["client", "internal"])),
         "client",
-        "Scope of the listener. Currently has no effect; once brokers can be private, only internal listeners will \
-         advertise their addresses.",
+        "Who uses this listener. A private broker withholds its addresses from clients, but not from internal listeners.",
     ),
     setting(
         "listener.<name>.tls",
@@ -208,6 +207,7 @@ pub const SETTINGS: &[Setting] = &[
             "File with the cluster secret, which authenticates nodes to each other; the same on every node.",
         ),
     ),
+    runtime("cluster.finalize_features"),
     with_flag(
         "--peer-listen",
         setting(
@@ -247,6 +247,31 @@ pub const SETTINGS: &[Setting] = &[
             "Addresses advertised to clients, if different from the listen address.",
         ),
     ),
+    with_flag(
+        "--visibility",
+        setting(
+            "broker.visibility",
+            Kind::Plain(Plain::Choice(&["public", "private"])),
+            "public",
+            "Whether clients can reach this broker. A private broker's partitions are served through the public brokers.",
+        ),
+    ),
+    with_flag(
+        "--peer-advertise",
+        setting(
+            "broker.peer_advertise",
+            Kind::Hosts { max: 1 },
+            "",
+            "The address that other nodes dial. Defaults to this node's entry in cluster.nodes, and must equal it.",
+        ),
+    ),
+    runtime("broker.force_gateway"),
+    runtime("routing.max_upstream_sessions"),
+    runtime("routing.max_upstream_sessions_per_owner"),
+    runtime("routing.max_inflight_forward_bytes"),
+    runtime("routing.forward_timeout_ms"),
+    runtime("routing.upstream_connect_timeout_ms"),
+    runtime("routing.upstream_idle_close_ms"),
     setting(
         "tls.cert_file",
         Kind::File,

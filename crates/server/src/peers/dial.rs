@@ -32,11 +32,11 @@ pub(super) async fn serve(mut wanted: mpsc::Receiver<(Dial, Instant)>, shared: &
 }
 
 /// Opens a connection, and tells the shard that wants it what came of that.
-async fn carry_out(Dial { node, address, shard, asking }: Dial, by: Instant, names: Arc<Names>, shared: Arc<Shared>) {
+async fn carry_out(Dial { link, address, shard, asking }: Dial, by: Instant, names: Arc<Names>, shared: Arc<Shared>) {
     let opened = timeout_at(by.into(), open(&address, shard, by, &names)).await;
     let opened =
-        opened.unwrap_or_else(|_| Err(too_slow())).and_then(|stream| shared.connection(stream, Some((node, &address))));
-    let message = opened.unwrap_or_else(|error| Message::NotDialled { node, why: format!("{address}: {error}") });
+        opened.unwrap_or_else(|_| Err(too_slow())).and_then(|stream| shared.connection(stream, Some((link, &address))));
+    let message = opened.unwrap_or_else(|error| Message::NotDialled { link, why: format!("{address}: {error}") });
     shared.tell(asking, message).await;
 }
 

@@ -17,8 +17,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use lockgate_engine::PeerLink;
 use lockgate_engine::limits::DIAL_MS;
-use lockgate_wire::{HostPort, NodeId, ShardId};
+use lockgate_wire::{HostPort, ShardId};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -36,8 +37,8 @@ const RETRY: Duration = Duration::from_millis(1);
 /// A connection that a shard wants.
 #[derive(Debug)]
 pub(crate) struct Dial {
-    /// To this node.
-    pub(crate) node: NodeId,
+    /// The node, and the connection's class.
+    pub(crate) link: PeerLink,
     /// Where it listens for others.
     pub(crate) address: HostPort,
     /// The shard there that is to have the connection.
@@ -82,11 +83,11 @@ struct Shared {
 
 impl Shared {
     /// What a shard is told of a connection that is open and has its preamble behind it.
-    fn connection(&self, stream: TcpStream, dialled: Option<(NodeId, &HostPort)>) -> io::Result<Message> {
+    fn connection(&self, stream: TcpStream, dialled: Option<(PeerLink, &HostPort)>) -> io::Result<Message> {
         stream.set_nodelay(true)?;
         let (connection, peer) = (self.status.next_connection(), stream.peer_addr()?.to_string().into());
         let listener = Arc::new(self.listener(dialled.map(|(_, address)| address))?);
-        let (stream, dialled) = (stream.into_std()?, dialled.map(|(node, _)| node));
+        let (stream, dialled) = (stream.into_std()?, dialled.map(|(link, _)| link));
         Ok(Message::Peer { connection, stream, listener, peer, dialled })
     }
 

@@ -4,13 +4,16 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use crossbeam_channel::Receiver;
-use lockgate_wire::ConnectionId;
+use lockgate_wire::proto::LinkClass;
+use lockgate_wire::{ConnectionId, NodeId};
 
 use super::arrivals::{PREAMBLE_MS, WAITING_MAX};
 use super::*;
 use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
 use crate::shard_loop::inbox::inbox;
+
+const LINK: PeerLink = PeerLink { node: NodeId(7), class: LinkClass::Forward };
 
 /// How long a test waits for what must come; a bound, never a pause.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -54,11 +57,11 @@ impl Node {
 
     fn dial(&self, asking: u16, address: &str, shard: u16) {
         let (address, shard, asking) = (HostPort::parse(address).unwrap(), ShardId(shard), ShardId(asking));
-        self.peers.dialler().dial(Dial { node: NodeId(7), address, shard, asking }).unwrap();
+        self.peers.dialler().dial(Dial { link: LINK, address, shard, asking }).unwrap();
     }
 
     /// The next connection that a shard is given.
-    fn connection(&self, shard: usize) -> (ConnectionId, TcpStream, Arc<str>, Option<NodeId>) {
+    fn connection(&self, shard: usize) -> (ConnectionId, TcpStream, Arc<str>, Option<PeerLink>) {
         match self.shards[shard].recv_timeout(PATIENCE).unwrap() {
             Message::Peer { connection, stream, peer, dialled, .. } => {
                 // As every driver does that waits in the kernel.
@@ -72,7 +75,7 @@ impl Node {
 
     fn why_not(&self, shard: usize) -> String {
         match self.shards[shard].recv_timeout(PATIENCE).unwrap() {
-            Message::NotDialled { node: NodeId(7), why } => why,
+            Message::NotDialled { link: LINK, why } => why,
             other => panic!("{other:?}"),
         }
     }
@@ -102,7 +105,7 @@ fn a_connection_comes_to_the_shard_that_was_named_with_nothing_read_but_its_prea
     for (asking, named, expected) in [(1, 2, 2), (0, 0, 0), (1, 7, 1), (0, u16::MAX, 0)] {
         one.dial(asking, &other.address.to_string(), named);
         let (id, mut ours, peer, dialled) = one.connection(asking.into());
-        assert_eq!((&*peer, dialled), (other.address.to_string().as_str(), Some(NodeId(7))));
+        assert_eq!((&*peer, dialled), (other.address.to_string().as_str(), Some(LINK)));
         ours.write_all(b"first").unwrap();
         let (other_id, mut theirs, peer, dialled) = other.connection(expected);
         assert_eq!((&*peer, dialled), (ours.local_addr().unwrap().to_string().as_str(), None));
@@ -197,7 +200,7 @@ fn a_shard_is_told_why_a_node_cannot_be_reached() {
     assert!(node.why_not(0).starts_with("no..name:7401: "));
     let by_name = format!("localhost:{}", node.address.port());
     node.dial(0, &by_name, 1);
-    assert_eq!(node.connection(0).3, Some(NodeId(7)));
+    assert_eq!(node.connection(0).3, Some(LINK));
     assert_eq!(node.connection(1).3, None);
     node.peers.stop();
 }
@@ -226,12 +229,8 @@ fn a_node_that_does_not_answer_is_given_up_in_time() {
 fn nobody_is_asked_for_more_connections_at_a_time_than_can_be_opened() {
     let (dials, _wanted) = mpsc::channel(DIALS_MAX);
     let dialler = Dialler { dials, recovered: Arc::default() };
-    let dial = || Dial {
-        node: NodeId(2),
-        address: HostPort::parse("127.0.0.1:1").unwrap(),
-        shard: ShardId(0),
-        asking: ShardId(0),
-    };
+    let dial =
+        || Dial { link: LINK, address: HostPort::parse("127.0.0.1:1").unwrap(), shard: ShardId(0), asking: ShardId(0) };
     assert!((0..DIALS_MAX).all(|_| dialler.dial(dial()).is_ok()));
     assert!(dialler.dial(dial()).unwrap_err().contains(&format!("{DIALS_MAX} peer connections")));
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crossbeam_channel::Sender;
-use lockgate_engine::{Features, PeerSettings, Standing};
+use lockgate_engine::{Exposure, Features, PeerSettings, Standing};
 use lockgate_wire::{HostPort, NodeId};
 
 use super::clients::{Door, bind};
@@ -27,12 +27,14 @@ pub(super) struct Gate {
     /// Where clients of each listener reach this node.
     listeners: BTreeMap<String, Vec<String>>,
     zone: String,
+    exposure: Exposure,
 }
 
 impl Gate {
     /// Takes the address, and reads the cluster's secret and the node's certificate. Nobody can connect. `None`: the node stands alone.
     pub(super) fn hold(config: &Config, door: &Door) -> Result<Option<Self>, ServerError> {
-        let Some(cluster @ ClusterConfig { peer_listen, nodes, secret_file, tls, zone }) = &config.cluster else {
+        let Some(cluster @ ClusterConfig { peer_listen, nodes, secret_file, tls, zone, is_private }) = &config.cluster
+        else {
             return Ok(None);
         };
         let key = ClusterKey::read(secret_file);
@@ -53,6 +55,17 @@ impl Gate {
             );
         }
         let ways = config.listeners.iter().zip(door.addresses()).map(|(listener, bound)| {
+            // The engine withholds these addresses.
+            if *is_private && !listener.is_internal {
+                if !listener.advertise.is_empty() {
+                    let setting = listener.advertise_setting();
+                    tracing::warn!(
+                        "{setting} has no effect, because broker.visibility = private; for clients on the private network, add a \
+                         listener with scope = internal"
+                    );
+                }
+                return (listener.name.clone(), Vec::new());
+            }
             let reached = reached_at(listener, bound, own).unwrap_or_else(|problem| {
                 tracing::warn!("{problem}");
                 Vec::new()
@@ -60,7 +73,10 @@ impl Gate {
             (listener.name.clone(), reached)
         });
         let (nodes, zone) = (nodes.clone(), zone.clone());
-        Ok(Some(Self { socket, key, tls, nodes, listeners: ways.collect(), zone }))
+        let internal =
+            config.listeners.iter().filter(|listener| listener.is_internal).map(|listener| listener.name.clone());
+        let exposure = Exposure { is_private: *is_private, internal_listeners: internal.collect() };
+        Ok(Some(Self { socket, key, tls, nodes, listeners: ways.collect(), zone, exposure }))
     }
 
     pub(super) fn cluster(&self) -> &ClusterKey {
@@ -80,7 +96,7 @@ impl Node {
     /// Starts what connects this node with others. Gives what shards are told of them, and by what they reach them.
     pub(super) fn meet_others(
         &mut self,
-        Gate { socket, key, tls, nodes, listeners, zone }: Gate,
+        Gate { socket, key, tls, nodes, listeners, zone, exposure }: Gate,
         events: &Sender<Event>,
     ) -> Result<(PeerSettings, Dialler), ServerError> {
         for (node, address) in nodes.iter().filter(|(node, _)| **node != self.data.identity.node) {
@@ -89,7 +105,7 @@ impl Node {
         }
         let (disk, starts) = (self.data.identity.disk, self.data.identity.starts.clone());
         let (secret, features) = (key.secret, Features::OWN);
-        let settings = PeerSettings { nodes, secret, disk, starts, listeners, zone, features };
+        let settings = PeerSettings { nodes, secret, disk, starts, listeners, zone, features, exposure };
         let told = events.clone();
         let on_failure = move |error| drop(told.send(Event::Failed(Failure::of("connections between nodes", error))));
         let peers = Peers::start(socket, tls, self.inboxes.clone(), self.status.clone(), on_failure);
@@ -127,7 +143,14 @@ mod tests {
         let reached = |name: &str, advertise: &[&str], bound: &str, own: &str| {
             let advertise = advertise.iter().map(|text| (*text).to_owned()).collect();
             let bound: SocketAddr = bound.parse().unwrap();
-            let listener = ListenerConfig { name: name.into(), bind: bound, advertise, tls: false, quic: false };
+            let listener = ListenerConfig {
+                name: name.into(),
+                bind: bound,
+                advertise,
+                tls: false,
+                quic: false,
+                is_internal: false,
+            };
             reached_at(&listener, bound, &HostPort::parse(own).unwrap())
         };
         assert_eq!(reached("default", &["a:1", "b:2"], "0.0.0.0:7400", "n1:7401").unwrap(), ["a:1", "b:2"]);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
-use lockgate_engine::{ClusterView, FileToken, MeshFrame, SecretResult, SecretToken};
+use lockgate_engine::{ClusterView, FileToken, MeshFrame, PeerLink, SecretResult, SecretToken};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
-use lockgate_wire::{ConnectionId, NodeId, ShardId};
+use lockgate_wire::{ConnectionId, ShardId};
 
 use crate::driver::{Bell, Signal, Wake};
 use crate::listen::Listener;
@@ -28,12 +28,12 @@ pub(crate) enum Message {
         stream: TcpStream,
         listener: Arc<Listener>,
         peer: Arc<str>,
-        /// The node, if this shard has asked for it.
-        dialled: Option<NodeId>,
+        /// The link, if this shard has dialled it.
+        dialled: Option<PeerLink>,
     },
     /// A connection that this shard has asked for did not come about.
     NotDialled {
-        node: NodeId,
+        link: PeerLink,
         why: String,
     },
     Mesh {

@@ -90,6 +90,8 @@ pub(crate) enum ShardError {
     Poll(io::Error),
     /// One of its helper threads panicked.
     HelperPanicked(String),
+    /// The node's configuration cannot work in its cluster.
+    StartRefused(String),
 }
 
 impl std::fmt::Display for ShardError {
@@ -98,6 +100,7 @@ impl std::fmt::Display for ShardError {
             Self::Recovery(error) => write!(f, "recovery failed: {error}"),
             Self::Spawn(error) => write!(f, "a helper thread could not be started: {error}"),
             Self::Poll(error) => write!(f, "waiting for input failed: {error}"),
+            Self::StartRefused(reason) => f.write_str(reason),
             Self::HelperPanicked(name) => write!(f, "the thread {name} panicked"),
         }
     }
@@ -333,7 +336,7 @@ impl<D: Driver> ShardLoop<D> {
                 Message::Peer { connection, stream, listener, peer, dialled } => {
                     self.take_peer(now, connection, (stream, listener), peer, dialled)
                 }
-                Message::NotDialled { node, why } => self.handle(now, Input::DialFailed { node, why }),
+                Message::NotDialled { link, why } => self.handle(now, Input::DialFailed { link, why }),
                 Message::Mesh { from, frame } => self.handle(now, Input::Mesh { from, frame }),
                 Message::View(view) => self.handle(now, Input::View(view)),
                 Message::JournalWritten { journal, result } => {
@@ -357,7 +360,7 @@ impl<D: Driver> ShardLoop<D> {
                 Output::Close { connection, flush_ms } => {
                     self.driver.close(connection, now, now.plus_ms(flush_ms.into()));
                 }
-                Output::Dial { node, address, shard } => self.dial(node, address, shard),
+                Output::Dial { link, address, shard } => self.dial(link, address, shard),
                 Output::Mesh { to, frame } => self.send(to, Message::Mesh { from: self.id, frame }),
                 Output::Journal(write) => self.write_journal(write),
                 Output::File { lane, token, op } => match lane {
@@ -379,6 +382,7 @@ impl<D: Driver> ShardLoop<D> {
                         on_ready();
                     }
                 }
+                Output::StartRefused(reason) => self.failure = Some(ShardError::StartRefused(reason)),
                 Output::Stopped => {
                     self.unstopped = None;
                     self.cut_off_before = Some(self.driver.cut_off());

@@ -7,9 +7,9 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use lockgate_engine::{Input, NodeConfig};
+use lockgate_engine::{Input, NodeConfig, PeerLink};
 use lockgate_wire::frame::FrameError;
-use lockgate_wire::{ConnectionId, HostPort, NodeId, Now, ShardId};
+use lockgate_wire::{ConnectionId, HostPort, Now, ShardId};
 
 use super::ShardLoop;
 use super::inbox::Message;
@@ -22,11 +22,13 @@ use crate::status::NodeStatus;
 /// Connections for which a shard has room beside those that other nodes may need. Whoever reaches the port can open some, and must not take
 /// the descriptors that files need.
 const STRANGERS_MAX: usize = 64;
+/// Each shard may dial a replication link and a forward link to each node.
+const LINK_CLASSES: usize = 2;
 
 /// Connections with other nodes up to which one of so many shards takes those that others open, in a cluster of so many nodes: each shard
 /// of another node opens one to this node, and there may be many more shards there than here.
 pub(crate) fn peers_max(nodes: usize, shards: u16) -> usize {
-    STRANGERS_MAX + (nodes - 1) * usize::from(MAX_SHARDS.div_ceil(shards))
+    STRANGERS_MAX + LINK_CLASSES * (nodes - 1) * (usize::from(MAX_SHARDS.div_ceil(shards)) + 1)
 }
 
 /// See the module.
@@ -81,7 +83,7 @@ impl<D: Driver> ShardLoop<D> {
         connection: ConnectionId,
         (stream, listener): (TcpStream, Arc<Listener>),
         peer: Arc<str>,
-        dialled: Option<NodeId>,
+        dialled: Option<PeerLink>,
     ) {
         let max = self.peers.max;
         let opened = match dialled {
@@ -95,16 +97,16 @@ impl<D: Driver> ShardLoop<D> {
                 self.peers.open.insert(connection, dialled.is_none().then(|| peer.clone()));
                 self.handle(now, Input::PeerOpened { connection, peer, dialled });
             }
-            (Err(error), Some(node)) => self.handle(now, Input::DialFailed { node, why: format!("{peer}: {error}") }),
+            (Err(error), Some(link)) => self.handle(now, Input::DialFailed { link, why: format!("{peer}: {error}") }),
             (Err(error), None) => self.peers.refuse(&self.status, &peer, &error),
         }
     }
 
     /// Has a connection to another node opened.
-    pub(super) fn dial(&mut self, node: NodeId, address: HostPort, shard: ShardId) {
+    pub(super) fn dial(&mut self, link: PeerLink, address: HostPort, shard: ShardId) {
         let dialler = self.peers.dialler.as_ref().expect("a node that stands alone has nobody to connect to");
-        if let Err(why) = dialler.dial(Dial { node, address, shard, asking: self.id }) {
-            self.send(self.id, Message::NotDialled { node, why });
+        if let Err(why) = dialler.dial(Dial { link, address, shard, asking: self.id }) {
+            self.send(self.id, Message::NotDialled { link, why });
         }
     }
 }
@@ -119,7 +121,10 @@ mod tests {
             // As arrivals are given to shards: the first one gets most.
             let from_one = (0..MAX_SHARDS).filter(|there| there.is_multiple_of(shards)).count();
             let (arrived, dialled) = ((nodes - 1) * from_one, nodes - 1);
-            assert!(arrived + dialled <= peers_max(nodes, shards), "{nodes} nodes, {shards} shards here");
+            assert!(
+                LINK_CLASSES * (arrived + dialled) <= peers_max(nodes, shards),
+                "{nodes} nodes, {shards} shards here"
+            );
         }
         assert_eq!(peers_max(1, 2), STRANGERS_MAX, "a node that is alone needs none");
     }

@@ -94,7 +94,7 @@ impl Cluster {
         let some = self.rng.below(self.machines.len() as u64) as usize;
         let wanted = self.board.posts.get(&(client as ClientNo)).copied().or(to);
         let node = wanted.map_or(some, |node| node.0 as usize - 1);
-        let link = self.attempt(Party::Client(client, line), node, 0);
+        let link = self.attempt(Party::Client(client, line), node, Default::default());
         self.clients[client].links.insert(line, link);
     }
 

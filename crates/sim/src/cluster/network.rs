@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use lockgate_engine::Input;
 use lockgate_engine::limits::DIAL_MS;
+use lockgate_engine::{Input, PeerLink};
+use lockgate_wire::proto::LinkClass;
 use lockgate_wire::{ConnectionId, NodeId};
 
 use super::{Cluster, Happening, Place};
@@ -85,11 +86,17 @@ pub(super) struct Link {
     node: usize,
     /// The shard that is wanted there.
     shard: usize,
+    /// What a shard has dialled it for.
+    pub(super) class: LinkClass,
     /// Whoever asked has heard what came of it.
     is_told: bool,
 }
 
 impl Link {
+    fn dialled(&self) -> PeerLink {
+        PeerLink { node: NodeId(self.node as u32 + 1), class: self.class }
+    }
+
     /// From which node to which one goes what is for this side, if both sides are nodes.
     fn way(&self, to: usize) -> Option<(usize, usize)> {
         let from = self.sides[1 - to].node()?;
@@ -110,14 +117,14 @@ pub(super) fn side_of(connection: ConnectionId) -> (LinkNo, usize) {
 
 impl Cluster {
     /// Somebody wants to be connected to a node.
-    pub(super) fn attempt(&mut self, by: Party, node: usize, shard: usize) -> LinkNo {
+    pub(super) fn attempt(&mut self, by: Party, node: usize, (shard, class): (usize, LinkClass)) -> LinkNo {
         let link = self.next_link;
         self.next_link += 1;
         let speed = self.plan.link.unwrap_or_else(|| LinkSpeed::draw(&mut self.rng));
         let at = self.now + speed.delay(&mut self.rng);
         self.links.insert(
             link,
-            Link { sides: [Side::new(Some(by), speed), Side::new(None, speed)], node, shard, is_told: false },
+            Link { sides: [Side::new(Some(by), speed), Side::new(None, speed)], node, shard, class, is_told: false },
         );
         self.queue.push(at, Happening::Reaches { link });
         link
@@ -181,6 +188,7 @@ impl Cluster {
     pub(super) fn reached(&mut self, number: LinkNo) {
         let Some(link) = self.links.get_mut(&number).filter(|link| !link.sides[0].is_gone) else { return };
         link.is_told = true;
+        let dialled = link.dialled();
         let (node, other, by) = (link.node, link.sides[1].party, link.sides[0].party);
         match (by, other) {
             (Some(Party::Client(client, line)), Some(Party::Shard(place))) => {
@@ -188,13 +196,13 @@ impl Cluster {
             }
             (Some(Party::Client(..)), _) => self.loses(number, 0),
             (Some(Party::Shard(place)), Some(_)) => {
-                let (connection, dialled) = (connection_of(number, 0), Some(NodeId(node as u32 + 1)));
+                let (connection, dialled) = (connection_of(number, 0), Some(dialled));
                 self.give(place, Input::PeerOpened { connection, peer: format!("n{}", node + 1).into(), dialled });
             }
             (Some(Party::Shard(place)), None) => {
                 self.links.remove(&number);
                 let why = "nobody is there".to_owned();
-                self.give(place, Input::DialFailed { node: NodeId(node as u32 + 1), why });
+                self.give(place, Input::DialFailed { link: dialled, why });
             }
             (None, _) => {}
         }
@@ -297,7 +305,7 @@ impl Cluster {
         }
         side.stream.die();
         let party = side.party;
-        let unheard = (at == 0 && !link.is_told).then_some(NodeId(link.node as u32 + 1));
+        let unheard = (at == 0 && !link.is_told).then_some(link.dialled());
         self.forget_if_gone(number);
         match party {
             Some(Party::Client(client, line)) => {
@@ -306,7 +314,7 @@ impl Cluster {
             }
             Some(Party::Shard(place)) => {
                 let input = match unheard {
-                    Some(node) => Input::DialFailed { node, why: "the connection broke at once".into() },
+                    Some(link) => Input::DialFailed { link, why: "the connection broke at once".into() },
                     None => Input::ConnectionClosed { connection: connection_of(number, at) },
                 };
                 self.give(place, input);

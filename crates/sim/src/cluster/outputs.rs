@@ -37,9 +37,10 @@ impl Cluster {
                     let (link, side) = side_of(connection);
                     self.close_soon(link, side, flush_ms);
                 }
-                Output::Dial { node, shard, .. } => {
-                    self.attempt(Party::Shard(place), node.0 as usize - 1, usize::from(shard.0));
+                Output::Dial { link, shard, .. } => {
+                    self.attempt(Party::Shard(place), link.node.0 as usize - 1, (usize::from(shard.0), link.class));
                 }
+                Output::StartRefused(reason) => self.report("a_sound_node_has_no_complaints", reason),
                 Output::Mesh { to, frame } => {
                     let input = Input::Mesh { from: ShardId(place.shard as u16), frame };
                     self.send_mesh(place, usize::from(to.0), input);

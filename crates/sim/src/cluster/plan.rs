@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_engine::{
-    AccessSettings, ClusterSecret, Features, JournalSettings, Limits, NodeConfig, PeerSettings, ResumeKey,
+    AccessSettings, ClusterSecret, Exposure, Features, JournalSettings, Limits, NodeConfig, PeerSettings, ResumeKey,
     ScrubSettings,
 };
 use lockgate_storage::journal::BLOCK_BYTES;
@@ -231,6 +231,7 @@ fn draw_node(seed: u64, id: u32, nodes: u32, rng: &mut Rng) -> NodeConfig {
             listeners: [(String::new(), vec![format!("n{id}:7400")])].into(),
             zone: String::new(),
             features: Features::OWN,
+            exposure: Exposure::default(),
         }),
         version: "sim".to_owned(),
         log_level: "info",

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_engine::limits::DELIVER_BELOW_BYTES;
+use lockgate_engine::limits::{DELIVER_BELOW_BYTES, FORWARD_RECEIVE_WINDOW_BYTES};
 use lockgate_engine::{ConnectionUse, NodeConfig, ShardMetrics};
 use lockgate_wire::ConnectionId;
 
@@ -61,7 +61,7 @@ pub fn check(metrics: &ShardMetrics, connections: &[ConnectionUse], gone: &mut G
         ("publish bytes in flight", metrics.publish_in_flight_bytes, publish_max),
         ("outgoing bytes", metrics.outgoing_bytes, sum(|c| c.outgoing_bytes)),
         ("mesh requests", metrics.mesh_requests, mesh_max),
-        ("parked requests", metrics.mesh_parked, metrics.connections),
+        ("parked requests", metrics.mesh_parked, connections.len() as u64),
         ("bytes of dormant sessions", metrics.sessions_dormant_bytes, limits.dormant_bytes_per_shard),
         ("internal errors", metrics.internal_errors, 0),
         ("misrouted mesh frames", metrics.mesh_misrouted, 0),
@@ -79,7 +79,11 @@ fn check_connection(connection: &ConnectionUse, node: &NodeConfig, requests_max:
     let limits = &node.limits;
     // Beyond what is held up above some size: a delivery of each subscription, and what was charged and is answered.
     let delivery = u64::from(limits.delivery_bytes).max(batch_max(node)) + NOTICE_BYTES;
-    let outgoing_max = DELIVER_BELOW_BYTES as u64 + (connection.subscriptions + 1) * delivery + charged_max;
+    let own = if connection.is_forwarded { FORWARD_RECEIVE_WINDOW_BYTES } else { DELIVER_BELOW_BYTES };
+    // As a gateway it also holds what each owner may send before it needs credit.
+    let owners = node.peers.as_ref().filter(|_| !connection.is_forwarded).map_or(0, |peers| peers.nodes.len() - 1);
+    let windows = own + owners * FORWARD_RECEIVE_WINDOW_BYTES;
+    let outgoing_max = windows as u64 + (connection.subscriptions + 1) * delivery + charged_max;
     within(&[
         ("subscriptions", connection.subscriptions, limits.subscriptions_per_session.into()),
         ("unanswered requests", connection.unanswered_requests.into(), requests_max),
@@ -105,6 +109,7 @@ pub fn check_drained(metrics: &ShardMetrics) -> Verdict {
         ("outgoing bytes", metrics.outgoing_bytes),
         ("mesh requests", metrics.mesh_requests),
         ("parked requests", metrics.mesh_parked),
+        ("forwarded bytes in flight", metrics.forward.in_flight_bytes),
         ("paused connections", metrics.connections_paused),
         ("dormant sessions", metrics.sessions_dormant),
         ("bytes of dormant sessions", metrics.sessions_dormant_bytes),
@@ -152,7 +157,14 @@ mod tests {
 
     fn uses(connection: u64, unanswered_requests: u32, charged_bytes: u64) -> ConnectionUse {
         let connection = ConnectionId(connection);
-        ConnectionUse { connection, unanswered_requests, charged_bytes, outgoing_bytes: 0, subscriptions: 0 }
+        ConnectionUse {
+            connection,
+            is_forwarded: false,
+            unanswered_requests,
+            charged_bytes,
+            outgoing_bytes: 0,
+            subscriptions: 0,
+        }
     }
 
     fn metrics(unanswered_requests: u64, charged_bytes: u64) -> ShardMetrics {

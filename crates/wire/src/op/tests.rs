@@ -107,6 +107,9 @@ fn decoders() -> impl IntoIterator<Item = (&'static str, Decoder)> {
         Lagging,
         CopyLog,
         CopyLogOk,
+        Forward,
+        ForwardedSession,
+        ForwardedSessionOk,
     ]
 }
 

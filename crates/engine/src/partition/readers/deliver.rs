@@ -4,17 +4,17 @@ use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::filter::FILTERED_BYTES_MAX;
 use lockgate_wire::proto::{self, CloseReason};
-use lockgate_wire::{Error, ErrorKind, FrameKind, Offset, OutFrame, PartitionId};
+use lockgate_wire::{Error, ErrorKind, Offset, PartitionId};
 
 use super::payload::payload;
 use super::scan::{Found, Scan};
-use super::{Copy, Fetch, Next, ReaderId, Subscription};
-use crate::core::{Core, FileOwner, Reply};
+use super::{Copy, Fetch, Next, Subscription};
+use crate::api::{Closed, Delivery, ReaderId, Reply, Response};
+use crate::core::{Core, FileOwner};
 use crate::limits::{COPY_BYTES, FILTER_AT_ONCE_BYTES};
 use crate::output::Lane;
 use crate::partition::copy::Piece;
 use crate::partition::log::Log;
-use crate::session::closed;
 
 pub(super) fn start_read(core: &mut Core, partition: PartitionId, id: ReaderId, scan: &mut Scan, op: FileOp) {
     core.metrics.cold_reads += 1;
@@ -43,7 +43,7 @@ pub(super) fn deliver(
     reader: &mut Subscription,
     partitioning_version: u32,
 ) -> Next {
-    let ReaderId::Subscription(shard, connection, subscription) = id else { return Next::Drop };
+    let ReaderId::Subscription(session, subscription) = id else { return Next::Drop };
     if !reader.slot_is_free {
         return Next::Keep;
     }
@@ -66,8 +66,8 @@ pub(super) fn deliver(
         }
         Found::OutOfRange => {
             let error = out_of_range(partition, log, reader.scan.next());
-            let frame = closed(subscription, CloseReason::Error, &error);
-            core.replies.push_back(Reply::Ended { shard, connection, subscription, frame });
+            let closed = Closed::new(subscription, CloseReason::Error, &error);
+            core.replies.push_back(Reply::Closed { session, closed });
             Next::Drop
         }
         Found::Batches => {
@@ -116,7 +116,7 @@ fn send(
     batches: &[StoredBatch],
     partitioning_version: u32,
 ) {
-    let ReaderId::Subscription(shard, connection, subscription) = id else { return };
+    let ReaderId::Subscription(session, subscription) = id else { return };
     if let Some(oldest) = batches.first().filter(|_| reader.has_caught_up) {
         let ms = u64::try_from(core.now.wall.0.saturating_sub(oldest.append_time.0)).unwrap_or(0);
         core.metrics.delivery.record_us(ms.saturating_add(1).saturating_mul(1_000));
@@ -131,8 +131,8 @@ fn send(
         append_time_ms: payload.append_times,
         partitioning_version,
     };
-    let frame = OutFrame::new(FrameKind::Push, 0, &body, payload.pieces);
-    core.replies.push_back(Reply::Deliver { shard, connection, subscription, frame });
+    let delivery = Delivery { body, payload: payload.pieces };
+    core.replies.push_back(Reply::Deliver { session, delivery });
 }
 
 pub(super) fn answer_fetch(
@@ -166,7 +166,7 @@ pub(super) fn answer_fetch(
         high_watermark: log.end().0,
         append_time_ms: payload.append_times,
     };
-    core.answer_with(fetch.origin, &body, payload.pieces);
+    core.answer(fetch.origin, Response::Fetch(body, payload.pieces));
     Next::Drop
 }
 

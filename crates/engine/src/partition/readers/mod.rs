@@ -19,9 +19,7 @@ use lockgate_storage::disk::DiskResult;
 use lockgate_storage::segment::{ScrubPlace, SegmentError};
 use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, CloseReason};
-use lockgate_wire::{
-    ConnectionId, Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, ShardId, SubscriptionId,
-};
+use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, SubscriptionId};
 
 pub(crate) use self::deliver::out_of_range;
 use self::deliver::{answer_fetch, deliver, read_piece, start_read};
@@ -30,19 +28,10 @@ use self::search::Searched;
 pub(crate) use self::search::{Goal, Search};
 use super::copy::Piece;
 use super::log::Log;
-use crate::core::{Core, Reply};
+use crate::api::{Closed, Origin, ReaderId, Reply, SessionRef};
+use crate::core::Core;
 use crate::limits::TOLD_READ_FAILURES;
-use crate::mesh::Origin;
 use crate::output::{About, EventKind, FileToken, Level};
-use crate::session::closed;
-
-/// Names a reader of a partition.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum ReaderId {
-    Subscription(ShardId, ConnectionId, SubscriptionId),
-    /// A fetch or a search; the number is the partition's own.
-    Once(u64),
-}
 
 /// Fetches and searches: found without going through subscriptions, of which there may be thousands.
 const ONCE: RangeFrom<ReaderId> = ReaderId::Once(0)..;
@@ -167,8 +156,8 @@ impl Readers {
             high_watermark: log.end().0,
             leader_epoch: epoch,
         };
-        core.answer(origin, &body);
-        let id = ReaderId::Subscription(origin.shard, origin.connection, subscription);
+        core.answer(origin, body);
+        let id = ReaderId::Subscription(origin.session(), subscription);
         self.begin(id, next, (credit, filter));
     }
 
@@ -235,14 +224,8 @@ impl Readers {
     }
 
     /// Ends a subscription without a word; one that still searches for its start is refused.
-    pub(crate) fn unsubscribe(
-        &mut self,
-        core: &mut Core,
-        shard: ShardId,
-        connection: ConnectionId,
-        subscription: SubscriptionId,
-    ) {
-        let id = ReaderId::Subscription(shard, connection, subscription);
+    pub(crate) fn unsubscribe(&mut self, core: &mut Core, session: SessionRef, subscription: SubscriptionId) {
+        let id = ReaderId::Subscription(session, subscription);
         if self.readers.remove(&id).is_some() {
             return;
         }
@@ -254,13 +237,11 @@ impl Readers {
         }
     }
 
-    /// Ends what connections that are gone have here. Their requests are over, so that what they held is given back.
-    pub(crate) fn connections_gone(&mut self, core: &mut Core, gone: &BTreeSet<(ShardId, ConnectionId)>) {
+    /// Ends the readers of detached sessions, and releases the charges of their requests.
+    pub(crate) fn sessions_detached(&mut self, core: &mut Core, gone: &BTreeSet<SessionRef>) {
         let is_theirs = |id: &ReaderId, reader: &mut Reader| match *id {
-            ReaderId::Subscription(shard, connection, _) => gone.contains(&(shard, connection)),
-            ReaderId::Once(_) => {
-                reader.origin().is_some_and(|origin| gone.contains(&(origin.shard, origin.connection)))
-            }
+            ReaderId::Subscription(session, _) => gone.contains(&session),
+            ReaderId::Once(_) => reader.origin().is_some_and(|origin| gone.contains(&origin.session())),
         };
         for (_, reader) in self.readers.extract_if(.., is_theirs) {
             if let Some(origin) = reader.origin() {
@@ -392,7 +373,7 @@ impl Readers {
                     timestamp_ms: found.map(|(_, timestamp)| timestamp),
                     leader_epoch: epoch,
                 };
-                core.answer(origin, &body);
+                core.answer(origin, body);
             }
         }
     }
@@ -412,8 +393,7 @@ impl Reader {
     /// The subscription of this name, if it still searches for its start.
     fn begins(&mut self, id: ReaderId) -> Option<&mut Subscribe> {
         let Self::Search(Search { goal: Goal::Subscribe(wish), .. }) = self else { return None };
-        let Origin { shard, connection, .. } = wish.origin;
-        (ReaderId::Subscription(shard, connection, wish.subscription) == id).then_some(wish)
+        (ReaderId::Subscription(wish.origin.session(), wish.subscription) == id).then_some(wish)
     }
 
     fn scan(&self) -> &Scan {
@@ -437,9 +417,9 @@ impl Reader {
 
 fn end(core: &mut Core, id: ReaderId, reader: &Reader, reason: CloseReason, error: &Error) {
     match (id, reader) {
-        (ReaderId::Subscription(shard, connection, subscription), _) => {
-            let frame = closed(subscription, reason, error);
-            core.replies.push_back(Reply::Ended { shard, connection, subscription, frame });
+        (ReaderId::Subscription(session, subscription), _) => {
+            let closed = Closed::new(subscription, reason, error);
+            core.replies.push_back(Reply::Closed { session, closed });
         }
         (_, Reader::Fetch(fetch)) => core.refuse(fetch.origin, error),
         (_, Reader::Search(search)) => core.refuse(search.goal.origin(), error),

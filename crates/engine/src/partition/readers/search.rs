@@ -7,9 +7,9 @@ use lockgate_wire::{Offset, WallMs};
 
 use super::Subscribe;
 use super::scan::{Found, Scan};
+use crate::api::Origin;
 use crate::inspection::Inspection;
 use crate::limits::{MAX_DECOMPRESSED_BYTES, READ_AHEAD_BYTES};
-use crate::mesh::Origin;
 use crate::partition::log::Log;
 
 /// What the search is for.

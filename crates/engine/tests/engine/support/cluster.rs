@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use lockgate_engine::{ClusterSecret, Features, Input, NodeConfig, PeerSettings, Shard};
+use lockgate_engine::{ClusterSecret, Exposure, Features, Input, NodeConfig, PeerLink, PeerSettings, Shard};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::op::Body;
 use lockgate_wire::replication::{self, Envelope};
@@ -19,7 +19,7 @@ pub const FIRST_PEER: u64 = 1 << 40;
 /// What a node wants of the network.
 #[derive(Debug)]
 pub enum Wish {
-    Dial { shard: usize, node: NodeId, to: ShardId },
+    Dial { shard: usize, link: PeerLink, to: ShardId },
     Send { connection: u64, bytes: Bytes },
     Close { connection: u64 },
 }
@@ -72,6 +72,7 @@ pub fn member(number: usize, nodes: usize, shards: u16) -> NodeConfig {
         listeners: [("".to_owned(), vec![format!("n{id}:7400")])].into(),
         zone: String::new(),
         features: Features::OWN,
+        exposure: Exposure::default(),
     });
     node
 }
@@ -139,10 +140,10 @@ impl Cluster {
             return late.push(wish);
         }
         match wish {
-            Wish::Dial { shard, node, to } => {
-                let other = node.0 as usize - 1;
+            Wish::Dial { shard, link, to } => {
+                let other = link.node.0 as usize - 1;
                 if self.cut.contains(&(number, other)) || self.closed == Some(other) || self.nodes[other].is_none() {
-                    let input = Input::DialFailed { node, why: "nobody is there".into() };
+                    let input = Input::DialFailed { link, why: "nobody is there".into() };
                     return self.node(number).input(shard, input);
                 }
                 let there = usize::from(to.0) % self.node(other).shards.len();
@@ -153,7 +154,7 @@ impl Cluster {
                 let opened =
                     |id, dialled| Input::PeerOpened { connection: ConnectionId(id), peer: "peer:1".into(), dialled };
                 self.node(other).input(there, opened(two, None));
-                self.node(number).input(shard, opened(one, Some(node)));
+                self.node(number).input(shard, opened(one, Some(link)));
             }
             Wish::Send { connection, bytes } => {
                 let Some((_, (other, shard, id))) = self.ends.get(&connection).copied() else { return };

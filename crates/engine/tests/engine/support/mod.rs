@@ -41,6 +41,8 @@ pub struct Node {
     silent: BTreeSet<u64>,
     pub closed: Vec<ConnectionId>,
     pub stopped: usize,
+    /// Why the node refused to start.
+    pub refusal: Option<String>,
     /// Shards that said that they are ready.
     pub ready: usize,
     /// What it wants of the network between nodes.
@@ -128,6 +130,7 @@ impl Node {
             silent: BTreeSet::new(),
             closed: Vec::new(),
             stopped: 0,
+            refusal: None,
             ready: 0,
             wishes: Vec::new(),
             next_connection: 0,
@@ -377,7 +380,8 @@ impl Node {
             Output::ResumeReading { connection } => self.read_socket(connection),
             Output::Ready => self.ready += 1,
             Output::Settings(_) => {}
-            Output::Dial { node, shard: to, .. } => self.wishes.push(Wish::Dial { shard, node, to }),
+            Output::Dial { link, shard: to, .. } => self.wishes.push(Wish::Dial { shard, link, to }),
+            Output::StartRefused(reason) => self.refusal = Some(reason),
             Output::Close { connection, .. } => {
                 self.closed.push(connection);
                 self.silent.insert(connection.0);

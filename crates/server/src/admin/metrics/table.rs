@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use lockgate_engine::{ForwardLimit, ForwardOp, ForwardOutcome};
 use lockgate_wire::proto::Ack;
 
 use super::{Metric, MetricKind, Read, ReadLatencies, Snapshot, Source};
@@ -346,6 +347,86 @@ pub const METRICS: &[Metric] = &[
         source: Source::OfSome(|s| s.status.certificates.nodes.as_ref().map(|certificate| certificate.expires_at())),
     },
     least("lockgate_peers", "Other nodes in the cluster.", |p| p.engine.peers),
+    gauge("lockgate_forward_sessions", "Upstream sessions that this broker has as a gateway.", |p| {
+        p.engine.forward.sessions
+    }),
+    Metric {
+        name: "lockgate_forward_session_events_total",
+        kind: MetricKind::Counter,
+        label: Some("event"),
+        help: "Upstream sessions opened, resumed after a lost link, and given up.",
+        source: Source::Labelled(&[
+            ("opened", |p| p.engine.forward.sessions_opened),
+            ("resumed", |p| p.engine.forward.sessions_resumed),
+            ("lost", |p| p.engine.forward.sessions_lost),
+        ]),
+    },
+    Metric {
+        name: "lockgate_forward_requests_total",
+        kind: MetricKind::Counter,
+        label: Some("outcome"),
+        help: "Forwarded requests by outcome; unavailable is 503 (not applied) and unknown is 504.",
+        source: Source::Labelled(&[
+            ("ok", |p| p.engine.forward.outcomes[ForwardOutcome::Ok as usize]),
+            ("rejected", |p| p.engine.forward.outcomes[ForwardOutcome::Rejected as usize]),
+            ("redirected", |p| p.engine.forward.outcomes[ForwardOutcome::Redirected as usize]),
+            ("unavailable", |p| p.engine.forward.outcomes[ForwardOutcome::Unavailable as usize]),
+            ("unknown", |p| p.engine.forward.outcomes[ForwardOutcome::Unknown as usize]),
+        ]),
+    },
+    Metric {
+        name: "lockgate_forward_operations_total",
+        kind: MetricKind::Counter,
+        label: Some("op"),
+        help: "Forwarded requests by operation.",
+        source: Source::Labelled(&[
+            ("publish", |p| p.engine.forward.operations[ForwardOp::Publish as usize]),
+            ("subscribe", |p| p.engine.forward.operations[ForwardOp::Subscribe as usize]),
+            ("fetch", |p| p.engine.forward.operations[ForwardOp::Fetch as usize]),
+            ("other", |p| p.engine.forward.operations[ForwardOp::Other as usize]),
+        ]),
+    },
+    counter("lockgate_forward_second_attempts_total", "Requests forwarded again after their owner had moved.", |p| {
+        p.engine.forward.second_attempts
+    }),
+    Metric {
+        name: "lockgate_forward_bytes_total",
+        kind: MetricKind::Counter,
+        label: Some("direction"),
+        help: "Bytes sent to and received from owners.",
+        source: Source::Labelled(&[
+            ("sent", |p| p.engine.forward.bytes_sent),
+            ("received", |p| p.engine.forward.bytes_received),
+        ]),
+    },
+    gauge("lockgate_forward_in_flight_bytes", "Bytes of forwarded requests without a response.", |p| {
+        p.engine.forward.in_flight_bytes
+    }),
+    Metric {
+        name: "lockgate_forward_rejections_total",
+        kind: MetricKind::Counter,
+        label: Some("limit"),
+        help: "Requests rejected at a routing limit.",
+        source: Source::Labelled(&[
+            ("max_upstream_sessions", |p| p.engine.forward.rejections[ForwardLimit::Sessions as usize]),
+            ("max_upstream_sessions_per_owner", |p| {
+                p.engine.forward.rejections[ForwardLimit::SessionsPerOwner as usize]
+            }),
+            ("max_inflight_forward_bytes", |p| p.engine.forward.rejections[ForwardLimit::InFlightBytes as usize]),
+        ]),
+    },
+    latencies(
+        "lockgate_forward_confirm_seconds",
+        None,
+        "Time from accepting a forwarded publish to the owner's confirmation.",
+        &[("", |_, p| p.engine.forward.confirm_latency)],
+    ),
+    gauge("lockgate_forwarded_sessions", "Sessions that gateways forward to this broker.", |p| {
+        p.engine.forward.owned_sessions
+    }),
+    gauge("lockgate_public_brokers", "Public brokers that are reachable and not draining, including this one.", |p| {
+        p.engine.forward.public_brokers
+    }),
     least("lockgate_peers_reached", "Other nodes reachable from every shard.", |p| p.engine.peers_reached),
     counter(
         "lockgate_peer_messages_lost_total",

@@ -1,0 +1,17 @@
+//! Cluster features: bits that gate new log entries and peer messages.
+//!
+//! A build may use a feature only after the catalog has finalized it. The catalog leader finalizes a feature once every
+//! node supports it, so a rolling upgrade never sends an older node something it cannot read. Finalizing is permanent.
+
+/// Request forwarding between brokers, and private brokers.
+pub const FORWARDING: u64 = 1;
+
+/// Every feature that this build supports.
+pub const SUPPORTED: u64 = FORWARDING;
+
+/// The names of these features, for logs.
+pub fn names(features: u64) -> String {
+    let known = [(FORWARDING, "forwarding")].into_iter().filter(|(bit, _)| features & bit != 0);
+    let unknown = Some(features & !SUPPORTED).filter(|bits| *bits != 0).map(|bits| format!("{bits:#x}"));
+    known.map(|(_, name)| name.to_owned()).chain(unknown).collect::<Vec<_>>().join(", ")
+}

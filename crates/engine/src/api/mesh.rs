@@ -1,0 +1,155 @@
+//! Messages between the shards of one node.
+//!
+//! The number in flight is bounded without dropping any: a request holds one of its sender's slots until it completes
+//! or waits for data, a subscription has at most one delivery in flight, and a transport attaches one session.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use lockgate_catalog::Command;
+use lockgate_wire::replication::Envelope;
+use lockgate_wire::{NodeId, PartitionId, ReplicaId, SubscriptionId, Term, proto};
+
+use super::{
+    ControllerRequest, Fence, Origin, PartitionRequest, Reply, Resubscribe, Serial, SessionKey, Subscriptions,
+};
+
+/// Sessions whose permissions changed, each with the subscriptions that it lost. Their fetches stop waiting.
+pub(crate) type AccessChanges = BTreeMap<SessionKey, Vec<(PartitionId, SubscriptionId)>>;
+
+/// A message between two shards. Opaque outside the engine.
+pub struct MeshFrame(pub(crate) Message);
+
+pub(crate) enum Message {
+    /// A request for a partition of the target. Completed by one [`Reply::Response`].
+    Partition {
+        origin: Origin,
+        partition: PartitionId,
+        request: PartitionRequest,
+    },
+    /// A request for the controller on shard 0. Completed likewise.
+    Controller {
+        origin: Origin,
+        request: ControllerRequest,
+    },
+    Reply(Reply),
+    /// The session took a delivery, so the subscription's slot is free.
+    DeliveryTaken {
+        partition: PartitionId,
+        key: SessionKey,
+        subscription: SubscriptionId,
+    },
+    /// The session lost its transport: its subscriptions and waiting fetches end.
+    Detached {
+        key: SessionKey,
+    },
+    Resume(Resume),
+    /// Answered by the subscription's deliveries or its end.
+    Resubscribe {
+        key: SessionKey,
+        resubscribe: Resubscribe,
+    },
+    AccessChanged(AccessChanges),
+    /// The sender has opened the replicas that this view version assigns to it.
+    ViewTaken {
+        version: u64,
+    },
+    /// A partition of the sender has its fence for a partition expansion.
+    Fenced {
+        partition: PartitionId,
+        fence: Fence,
+    },
+    /// A report about this node, for the controller.
+    OfNode(Command),
+    /// Raft messages from another node for replicas of the target.
+    Replicas {
+        from: NodeId,
+        envelopes: Vec<Envelope>,
+    },
+    /// A replica of the target needs a snapshot transfer.
+    Lagging {
+        from: NodeId,
+        partition: PartitionId,
+        replica: ReplicaId,
+    },
+    /// A partition, or the catalog, has this leader.
+    LeaderIs {
+        partition: PartitionId,
+        term: Term,
+        node: NodeId,
+    },
+    /// A peer requests the description of a partition of the target.
+    DescribeFor {
+        origin: Origin,
+        partition: PartitionId,
+    },
+    /// Requests the description of a partition of the target. Answered by `Described`.
+    Describe {
+        gather: u64,
+        partition: PartitionId,
+    },
+    Described {
+        gather: u64,
+        description: proto::PartitionDescription,
+    },
+}
+
+/// The steps that move a session to its newest transport. All pass through the registry of the session's home shard.
+#[derive(Debug)]
+pub(crate) enum Resume {
+    /// A handshake on the sender claims a session. Answered once by `Granted`.
+    Claim { serial: Serial, by: Origin },
+    /// The session's state; `None`: the session no longer exists.
+    Granted { serial: Serial, to: Origin, subscriptions: Option<Subscriptions> },
+    /// A newer transport has claimed the session: this one has to release it.
+    Recall { serial: Serial, key: SessionKey },
+    /// The transport has released the session; `None`: the session was closed.
+    Released { serial: Serial, key: SessionKey, subscriptions: Option<Subscriptions> },
+}
+
+/// One line without payloads or secrets.
+impl fmt::Debug for MeshFrame {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Message::Partition { origin, partition, .. } => write!(f, "{origin} for partition {partition}"),
+            Message::Controller { origin, .. } => write!(f, "{origin} for the controller"),
+            Message::Reply(Reply::Response { origin, outcome: Some(Err(error)) }) => {
+                write!(f, "response to {origin}: {}", error.kind.name())
+            }
+            Message::Reply(Reply::Response { origin, .. }) => write!(f, "response to {origin}"),
+            Message::Reply(Reply::Waiting { .. }) => f.write_str("a waiting request releases its slot"),
+            Message::Reply(Reply::Deliver { session, delivery }) => {
+                let (subscription, bytes) = (delivery.subscription(), delivery.payload_bytes());
+                write!(f, "delivery to {} subscription {subscription}, {bytes} bytes", session.key)
+            }
+            Message::Reply(Reply::Closed { session, closed }) => {
+                write!(f, "{} subscription {} ended", session.key, closed.subscription)
+            }
+            Message::DeliveryTaken { partition, key, subscription } => {
+                write!(f, "{key} subscription {subscription} took its delivery of partition {partition}")
+            }
+            Message::Detached { key } => write!(f, "{key} is detached"),
+            Message::Resume(step) => write!(f, "{step:?}"),
+            Message::Resubscribe { key, resubscribe: Resubscribe { subscription, partition, next, .. } } => {
+                write!(f, "{key} subscription {subscription} continues at {next} of partition {partition}")
+            }
+            Message::AccessChanged(changes) => {
+                let ended: usize = changes.values().map(Vec::len).sum();
+                write!(f, "permissions of {} sessions changed, {ended} subscriptions ended", changes.len())
+            }
+            Message::ViewTaken { version } => write!(f, "view {version} is applied"),
+            Message::Fenced { partition, fence } => {
+                write!(f, "partition {partition} has its fence for version {} at {}", fence.version, fence.offset)
+            }
+            Message::OfNode(command) => write!(f, "for the controller: {command:?}"),
+            Message::Replicas { from, envelopes } => write!(f, "{} Raft messages from node {from}", envelopes.len()),
+            Message::Lagging { from, partition, .. } => write!(f, "partition {partition} lags behind node {from}"),
+            Message::LeaderIs { partition, term, node } => {
+                write!(f, "partition {partition} is led by node {node} in term {term}")
+            }
+            Message::DescribeFor { origin, partition } => write!(f, "describe partition {partition} for {origin}"),
+            Message::Describe { gather, partition } => write!(f, "describe partition {partition} (gather {gather})"),
+            Message::Described { gather, .. } => write!(f, "description for gather {gather}"),
+        }
+    }
+}

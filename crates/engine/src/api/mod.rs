@@ -1,0 +1,24 @@
+//! The types that a shard's components exchange. None of them is an encoded frame: only a frontend encodes.
+//!
+//! A [`Request`] enters through a frontend. Admission turns it into a [`PartitionRequest`] or a [`ControllerRequest`],
+//! which travels with its [`Origin`]. The result comes back as a [`Reply`].
+
+mod admitted;
+pub(crate) mod mesh;
+mod origin;
+mod push;
+mod relayed;
+mod request;
+mod response;
+
+pub(crate) use self::admitted::{
+    ControllerRequest, CopyRequest, Fence, PartitionRequest, Resubscribe, SecretRequest, Start,
+};
+pub(crate) use self::origin::{Origin, ReaderId, ReplyTo, Serial, SessionKey, SessionRef, Subscriptions};
+pub(crate) use self::push::{Closed, Delivery, Push, close_reason};
+pub(crate) use self::request::{Incoming, Request, with_requests};
+pub(crate) use self::response::{Outcome, Reply, Response, with_responses};
+
+/// The remedy that errors suggest when a partition or the catalog has no leader.
+pub(crate) const NO_LEADER_ADVICE: &str =
+    "try again soon; if it lasts, a majority is missing or impaired, and `lockgate node list` says who is away";

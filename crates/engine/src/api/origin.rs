@@ -1,0 +1,173 @@
+//! Identifiers of sessions and readers, and the return address that travels with a request.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use lockgate_wire::proto::Ack;
+use lockgate_wire::{ConnectionId, MonoTime, NodeId, Op, PartitionId, SessionId, ShardId, SubscriptionId};
+
+/// A session while it is attached to one transport on one shard. Never reused: a resumed session gets a new key, so
+/// late replies for its previous transport are dropped.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) struct SessionKey(u64);
+
+impl SessionKey {
+    /// Marks keys of forwarded sessions. Connection ids count up from 1 and never reach it.
+    const FORWARDED: u64 = 1 << 63;
+    /// Matches no session.
+    const NONE: Self = Self(u64::MAX);
+
+    /// The session of a client connection.
+    pub(crate) fn direct(connection: ConnectionId) -> Self {
+        Self(connection.0)
+    }
+
+    /// The shard's forwarded session with this number.
+    pub(crate) fn forwarded(number: u64) -> Self {
+        Self(Self::FORWARDED | number)
+    }
+
+    pub(crate) fn is_forwarded(self) -> bool {
+        self.0 & Self::FORWARDED != 0
+    }
+
+    /// The connection of a direct session. For a forwarded session, an id that no connection has.
+    pub(crate) fn connection(self) -> ConnectionId {
+        ConnectionId(self.0)
+    }
+}
+
+impl fmt::Display for SessionKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.is_forwarded() { 'f' } else { 'c' }, self.0 & !Self::FORWARDED)
+    }
+}
+
+/// An attached session anywhere on this node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct SessionRef {
+    pub(crate) shard: ShardId,
+    pub(crate) key: SessionKey,
+}
+
+/// A session across resumes, within one incarnation of its node. Never reused, unlike its [`SessionId`], which holds
+/// only the lower half.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) struct Serial(pub(crate) u64);
+
+impl Serial {
+    /// The session that a shard creates after `created` others.
+    pub(crate) fn new(created: u64, shard: ShardId, shards: u16) -> Self {
+        Self(created * u64::from(shards) + u64::from(shard.0))
+    }
+
+    /// The shard that created it, whose registry tracks it.
+    pub(crate) fn origin(self, shards: u16) -> ShardId {
+        ShardId((self.0 % u64::from(shards)) as u16)
+    }
+
+    pub(crate) fn id(self, node: NodeId) -> SessionId {
+        SessionId(u64::from(node.0) << 32 | self.0 & u64::from(u32::MAX))
+    }
+}
+
+impl fmt::Display for Serial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A session's subscriptions. Positions are not kept: the client supplies them when it reconciles.
+pub(crate) type Subscriptions = BTreeMap<SubscriptionId, PartitionId>;
+
+/// A reader of a partition.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum ReaderId {
+    Subscription(SessionRef, SubscriptionId),
+    /// A fetch or a search, numbered by the partition.
+    Once(u64),
+}
+
+/// The recipient of a response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReplyTo {
+    Session(SessionKey),
+    /// Another node, on its replication link. Peers are not charged.
+    Peer(ConnectionId),
+}
+
+/// A request's return address and its charge. It stays with the request wherever the request waits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Origin {
+    /// The shard of the recipient.
+    pub(crate) shard: ShardId,
+    pub(crate) reply_to: ReplyTo,
+    /// The request is a metadata refresh on behalf of the recipient.
+    pub(crate) is_refresh: bool,
+    /// 0: no response is wanted, but the charge is still released.
+    pub(crate) request_id: u64,
+    pub(crate) op: u16,
+    /// Bytes charged to the session until the response.
+    pub(crate) charge: u32,
+    /// Whether the charge also counts toward the shard's publish memory.
+    pub(crate) publish: bool,
+    /// For a publish whose latency is measured: its level and arrival time.
+    pub(crate) timed: Option<(Ack, MonoTime)>,
+    /// The subscription that the request starts or ends.
+    pub(crate) subscription: Option<SubscriptionId>,
+    /// It is waiting for data and has released its mesh slot.
+    pub(crate) has_waited: bool,
+    /// The version of the access rules that authorized it; 0: none did.
+    pub(crate) access_version: u64,
+}
+
+impl Origin {
+    /// A request without a charge.
+    pub(crate) fn new(shard: ShardId, reply_to: ReplyTo, request_id: u64, op: u16) -> Self {
+        Self {
+            shard,
+            reply_to,
+            is_refresh: false,
+            request_id,
+            op,
+            charge: 0,
+            publish: false,
+            timed: None,
+            subscription: None,
+            has_waited: false,
+            access_version: 0,
+        }
+    }
+
+    /// A request that the broker makes for a session's subscription. It has no response.
+    pub(crate) fn internal(session: SessionRef, op: Op, subscription: SubscriptionId) -> Self {
+        let origin = Self::new(session.shard, ReplyTo::Session(session.key), 0, op.number());
+        Self { subscription: Some(subscription), ..origin }
+    }
+
+    /// The requesting session. For a peer, a key that matches no session.
+    pub(crate) fn key(&self) -> SessionKey {
+        match self.reply_to {
+            ReplyTo::Session(key) => key,
+            ReplyTo::Peer(_) => SessionKey::NONE,
+        }
+    }
+
+    pub(crate) fn session(&self) -> SessionRef {
+        SessionRef { shard: self.shard, key: self.key() }
+    }
+
+    pub(crate) fn is_peer(&self) -> bool {
+        matches!(self.reply_to, ReplyTo::Peer(_))
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.reply_to {
+            ReplyTo::Session(key) => write!(f, "{key}")?,
+            ReplyTo::Peer(connection) => write!(f, "peer c{connection}")?,
+        }
+        write!(f, " #{} {}", self.request_id, Op::from_number(self.op).map_or("unknown", Op::name))
+    }
+}

@@ -1,0 +1,59 @@
+//! Client requests as a frontend decodes them: well-formed, but neither validated nor authorized.
+
+use bytes::Bytes;
+use lockgate_wire::{Error, proto};
+
+/// Calls a macro with the requests that have no payload. Each name is both an operation and its message.
+macro_rules! with_requests {
+    ($callback:ident) => {
+        $callback! {
+            Hello, Auth, Ping, Reconcile, Close, Topology, InitProducer, Subscribe, Credit, Unsubscribe, CommitCursor,
+            GetCursor, ListOffsets, Fetch, ListCursors, DeleteCursor, CreateTopic, DeleteTopic, DescribeTopic,
+            ListTopics, AlterTopic, AddPartitions, Purge, CreateUser, SetPassword, CreateApiKey, DeletePrincipal,
+            ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode
+        }
+    };
+}
+pub(crate) use with_requests;
+
+macro_rules! request {
+    ($($name:ident),+) => {
+        /// A client request. A gateway forwards it in this form, so every partition request can be forwarded.
+        #[derive(Clone)]
+        pub(crate) enum Request {
+            /// The payload is one record batch.
+            Publish(proto::Publish, Bytes),
+            $($name(proto::$name)),+
+        }
+    };
+}
+with_requests!(request);
+
+impl Request {
+    /// Whether it changes nothing that outlives its session, so that a retry is always safe.
+    pub(crate) fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            Self::Subscribe(_) | Self::Fetch(_) | Self::ListOffsets(_) | Self::GetCursor(_) | Self::ListCursors(_)
+        )
+    }
+
+    /// How long the client asked the partition to wait for data.
+    pub(crate) fn long_poll_ms(&self) -> u32 {
+        match self {
+            Self::Fetch(fetch) => fetch.max_wait_ms,
+            _ => 0,
+        }
+    }
+}
+
+/// A request with its envelope.
+pub(crate) struct Incoming {
+    /// 0: the client wants no response.
+    pub(crate) request_id: u64,
+    pub(crate) op: u16,
+    /// The memory that holding the request costs.
+    pub(crate) bytes: u32,
+    /// An error: the request could not be decoded.
+    pub(crate) request: Result<Request, Error>,
+}

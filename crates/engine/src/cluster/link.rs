@@ -1,0 +1,380 @@
+//! A connection that this shard opens to another node, again and again: dialled, greeted, looked after.
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::proto::LinkClass;
+use lockgate_wire::{
+    ConnectionId, Error, ErrorKind, Frame, FrameKind, HostPort, MonoTime, NodeId, Op, OutFrame, proto,
+};
+use prost::Message;
+
+use super::handshake::Handshake;
+use super::link_log::LinkLog;
+use super::{PeerEvent, PeerStatus};
+use crate::controller::METADATA_SHARD;
+use crate::core::Core;
+use crate::frontend::native::{decode_response, open_envelope};
+use crate::limits::{
+    CLOCKS_APART_MS, DIAL_MS, PEER_PAUSE_MS, PEER_PAUSE_MS_MAX, PEER_PING_MS, PEER_SILENCE_MS, PEER_UNWRITTEN_BYTES,
+};
+use crate::output::{About, Level, Output, PeerLink, Standing};
+use crate::partition::copy::partition_of;
+
+/// See the module.
+pub(super) struct Link {
+    pub(super) node: NodeId,
+    class: LinkClass,
+    address: HostPort,
+    state: State,
+    pause_ms: u64,
+    /// While the node cannot be spoken to.
+    unreachable: Option<Unreachable>,
+    /// What the log has said of it.
+    told: LinkLog,
+    /// Who it last said that it is.
+    said: Option<proto::PeerIdentity>,
+}
+
+/// Since when a node cannot be spoken to, and what went wrong last.
+#[derive(Debug)]
+pub(crate) struct Unreachable {
+    pub(crate) since: MonoTime,
+    pub(crate) why: String,
+}
+
+enum State {
+    Waiting {
+        until: MonoTime,
+    },
+    /// An answer comes by then.
+    Dialling {
+        deadline: MonoTime,
+    },
+    /// The first words were said; these bytes.
+    Hello {
+        connection: ConnectionId,
+        hello: Vec<u8>,
+        deadline: MonoTime,
+    },
+    Proving {
+        connection: ConnectionId,
+        shards: u16,
+        deadline: MonoTime,
+    },
+    Up(Up),
+}
+
+struct Up {
+    connection: ConnectionId,
+    shards: u16,
+    unwritten_bytes: usize,
+    heard: MonoTime,
+    pinged: MonoTime,
+    /// The node has announced its shutdown.
+    is_draining: bool,
+}
+
+/// What a frame brought.
+pub(super) enum News {
+    Nothing,
+    /// The node can be spoken to.
+    Up,
+    Event(Box<PeerEvent>),
+}
+
+impl Link {
+    pub(super) fn new(PeerLink { node, class }: PeerLink, address: HostPort, now: MonoTime) -> Self {
+        let unreachable = Some(Unreachable { since: now, why: "it has not answered yet".into() });
+        let state = State::Waiting { until: now };
+        Self { node, class, address, state, pause_ms: PEER_PAUSE_MS, unreachable, told: LinkLog::default(), said: None }
+    }
+
+    fn id(&self) -> PeerLink {
+        PeerLink { node: self.node, class: self.class }
+    }
+
+    /// Only one link per node is logged: the replication link of shard 0.
+    fn is_logged(&self, core: &Core) -> bool {
+        core.shard == METADATA_SHARD && self.class == LinkClass::Replication
+    }
+
+    /// The event for the link's coming up or going down.
+    pub(super) fn event(&self, is_up: bool) -> PeerEvent {
+        match self.class {
+            LinkClass::Forward => PeerEvent::ForwardLink { owner: self.node, is_up },
+            LinkClass::Replication if is_up => PeerEvent::Up(self.node),
+            LinkClass::Replication => PeerEvent::Down(self.node),
+        }
+    }
+
+    /// Whether the link is up, and the node is not shutting down.
+    pub(super) fn is_serving(&self) -> bool {
+        matches!(&self.state, State::Up(up) if !up.is_draining)
+    }
+
+    pub(super) fn connection(&self) -> Option<ConnectionId> {
+        match &self.state {
+            State::Waiting { .. } | State::Dialling { .. } => None,
+            State::Hello { connection, .. } | State::Proving { connection, .. } => Some(*connection),
+            State::Up(up) => Some(up.connection),
+        }
+    }
+
+    /// Of a node that can be spoken to.
+    pub(super) fn shards(&self) -> Option<u16> {
+        match &self.state {
+            State::Up(up) => Some(up.shards),
+            _ => None,
+        }
+    }
+
+    /// How the node looks from here.
+    pub(super) fn status(&self) -> PeerStatus<'_> {
+        let version = self.said.as_ref().map_or("", |said| &said.version);
+        PeerStatus { version, unreachable: self.unreachable.as_ref() }
+    }
+
+    pub(super) fn said(&self) -> Option<&proto::PeerIdentity> {
+        self.said.as_ref()
+    }
+
+    pub(super) fn opened(&mut self, core: &mut Core, connection: ConnectionId, handshake: &mut Handshake) {
+        if !matches!(self.state, State::Dialling { .. }) {
+            // It was given up, and there may be another one by now.
+            return core.out.push(Output::Close { connection, flush_ms: 0 });
+        }
+        let hello = handshake.hello(core, self.id());
+        let deadline = core.now.mono.plus_ms(DIAL_MS);
+        core.out.push(Output::Send { connection, frame: OutFrame::request(1, &hello) });
+        self.state = State::Hello { connection, hello: hello.encode_to_vec(), deadline };
+    }
+
+    /// An attempt came to nothing. Word of one that was given up may come when there is another connection.
+    pub(super) fn not_dialled(&mut self, core: &mut Core, why: String) {
+        if matches!(self.state, State::Dialling { .. }) {
+            self.failed(core, why);
+        }
+    }
+
+    /// It broke, or did not come about: it is dialled again after a pause.
+    pub(super) fn failed(&mut self, core: &mut Core, why: String) {
+        self.lost(core, Standing::Away, why);
+    }
+
+    fn lost(&mut self, core: &mut Core, standing: Standing, why: String) {
+        let now = core.now.mono;
+        if self.unreachable.is_none() {
+            self.told.broke();
+        }
+        let since = self.unreachable.as_ref().map_or(now, |before| before.since);
+        let is_news = self.unreachable.as_ref().is_none_or(|before| before.why != why);
+        let (level, often) = self.told.away(now, standing, &why);
+        if self.is_logged(core) && (is_news || level != Level::Debug) {
+            let (node, address) = (self.node, &self.address);
+            // Nothing is promised where the secret differs: a start may end for that.
+            let again = if standing == Standing::Foreign { "" } else { "; it is tried again" };
+            let message = format!("no connection to node {node} at {address}: {why}{again}{often}");
+            core.tell(level, About::peer(node, standing), message);
+        }
+        self.unreachable = Some(Unreachable { since, why });
+        self.state = State::Waiting { until: now.plus_ms(self.pause_ms) };
+        self.pause_ms = (self.pause_ms * 2).min(PEER_PAUSE_MS_MAX);
+    }
+
+    /// The same, of a connection that is still there.
+    fn give_up(&mut self, core: &mut Core, why: String) {
+        self.end(core, Standing::Away, why);
+    }
+
+    /// The same, for what one of the two has said.
+    pub(super) fn refused(&mut self, core: &mut Core, error: Error) {
+        let standing = match error.kind {
+            ErrorKind::Unauthenticated => Standing::Foreign,
+            ErrorKind::Forbidden => Standing::Refused,
+            _ => Standing::Away,
+        };
+        self.end(core, standing, error.message);
+    }
+
+    fn end(&mut self, core: &mut Core, standing: Standing, why: String) {
+        if let Some(connection) = self.connection() {
+            core.out.push(Output::Close { connection, flush_ms: 0 });
+        }
+        self.lost(core, standing, why);
+    }
+
+    /// Whether what is sent now gets on its way.
+    pub(super) fn has_capacity(&self) -> bool {
+        matches!(&self.state, State::Up(up) if up.unwritten_bytes < PEER_UNWRITTEN_BYTES)
+    }
+
+    /// Sends a frame if the link is up, however much is unwritten.
+    pub(super) fn send(&mut self, core: &mut Core, frame: OutFrame) {
+        if let State::Up(up) = &mut self.state {
+            up.unwritten_bytes += frame.size();
+            core.out.push(Output::Send { connection: up.connection, frame });
+        }
+    }
+
+    pub(super) fn written(&mut self, bytes: usize) {
+        if let State::Up(up) = &mut self.state {
+            up.unwritten_bytes = up.unwritten_bytes.saturating_sub(bytes);
+        }
+    }
+
+    /// Something came, be it part of a frame.
+    pub(super) fn hears(&mut self, now: MonoTime) {
+        if let State::Up(up) = &mut self.state {
+            up.heard = now;
+        }
+    }
+
+    /// Whether the other side of the connection has said who it is; what is known of it before that is from an earlier one.
+    pub(super) fn has_greeted(&self) -> bool {
+        matches!(self.state, State::Proving { .. } | State::Up(_))
+    }
+
+    /// Takes a frame. An error says why the connection is of no use.
+    pub(super) fn frame(
+        &mut self,
+        core: &mut Core,
+        (view, handshake): (&ClusterView, &mut Handshake),
+        frame: Frame,
+    ) -> Result<News, Error> {
+        let now = core.now.mono;
+        match &mut self.state {
+            State::Waiting { .. } | State::Dialling { .. } => Ok(News::Nothing),
+            State::Hello { connection, hello, deadline } => {
+                let answer: proto::PeerHelloOk = expect(&frame, Op::PeerHello)?;
+                let said = proto::PeerIdentity::decode(answer.from.clone()).ok();
+                let proof = handshake.prove_back(hello, &answer)?;
+                let (_, shards) = handshake.check(view, said.as_ref(), Some(self.node))?;
+                let (connection, deadline) = (*connection, *deadline);
+                self.said = said;
+                core.out.push(Output::Send { connection, frame: OutFrame::request(2, &proof) });
+                self.state = State::Proving { connection, shards, deadline };
+                Ok(News::Nothing)
+            }
+            State::Proving { connection, shards, .. } => {
+                let proto::PeerProofOk {} = expect(&frame, Op::PeerProof)?;
+                let (connection, shards) = (*connection, *shards);
+                self.state = State::Up(Up {
+                    connection,
+                    shards,
+                    unwritten_bytes: 0,
+                    heard: now,
+                    pinged: now,
+                    is_draining: false,
+                });
+                (self.pause_ms, self.unreachable) = (PEER_PAUSE_MS, None);
+                if self.is_logged(core) {
+                    let message = format!("connected to node {} at {}", self.node, self.address);
+                    core.tell(self.told.connected(), About::peer(self.node, Standing::Connected), message);
+                    self.compare_clocks(core);
+                }
+                Ok(News::Up)
+            }
+            State::Up(up) => {
+                up.heard = now;
+                up.is_draining |= frame.op() == Some(Op::GoingAway);
+                heard(self.node, frame)
+            }
+        }
+    }
+
+    /// Leaves a line when the node's clock is far from this one's: nothing else shows it before records are gone too
+    /// early, or stay.
+    fn compare_clocks(&self, core: &mut Core) {
+        let (own, theirs) = (core.now.wall.0, self.said.as_ref().map_or(0, |said| said.wall_ms));
+        let apart_ms = theirs.abs_diff(own);
+        if theirs == 0 || apart_ms <= CLOCKS_APART_MS {
+            return;
+        }
+        let (node, apart_s) = (self.node, apart_ms / 1_000);
+        let side = if theirs > own { "ahead of" } else { "behind" };
+        let message = format!(
+            "the clock of node {node} is {apart_s} s {side} this node's: set the one that is wrong, and have all nodes \
+             synchronise theirs; append times and retention go by them"
+        );
+        core.log(Level::Warn, message);
+    }
+
+    pub(super) fn look_after(&mut self, core: &mut Core, may_dial: bool) {
+        let now = core.now.mono;
+        match &mut self.state {
+            State::Waiting { until } if *until <= now && !may_dial => *until = now.plus_ms(PEER_PAUSE_MS),
+            State::Waiting { until } if *until <= now => {
+                core.out.push(Output::Dial { link: self.id(), address: self.address.clone(), shard: core.shard });
+                // Longer than it may take: whoever is late is told so first.
+                self.state = State::Dialling { deadline: now.plus_ms(2 * DIAL_MS) };
+            }
+            State::Dialling { deadline } if *deadline <= now => self.failed(core, "nobody said what came of it".into()),
+            State::Hello { deadline, .. } | State::Proving { deadline, .. } if *deadline <= now => {
+                self.give_up(core, "it took the connection and did not answer in time".into());
+            }
+            State::Up(up) if up.heard.plus_ms(PEER_SILENCE_MS) <= now => {
+                self.give_up(core, format!("it was silent for {PEER_SILENCE_MS} ms"));
+            }
+            State::Up(up) if up.pinged.plus_ms(PEER_PING_MS) <= now => {
+                up.pinged = now;
+                let connection = up.connection;
+                core.out.push(Output::Send { connection, frame: OutFrame::request(3, &proto::Ping {}) });
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        match &self.state {
+            State::Waiting { until } => Some(*until),
+            State::Dialling { deadline } | State::Hello { deadline, .. } | State::Proving { deadline, .. } => {
+                Some(*deadline)
+            }
+            State::Up(up) => Some(up.heard.plus_ms(PEER_SILENCE_MS).min(up.pinged.plus_ms(PEER_PING_MS))),
+        }
+    }
+}
+
+/// The answer without which nothing else can be said.
+fn expect<B: Message + Default>(frame: &Frame, op: Op) -> Result<B, Error> {
+    match frame.kind {
+        FrameKind::Response if frame.op() == Some(op) => frame.message(),
+        FrameKind::Error => Err(error_of(frame)),
+        _ => Err(Error::new(ErrorKind::BadFrame, format!("it did not answer {}", op.name()))),
+    }
+}
+
+fn error_of(frame: &Frame) -> Error {
+    match frame.message::<proto::Error>() {
+        Ok(error) => Error::from_proto(error),
+        Err(_) => Error::new(ErrorKind::BadFrame, "it sent an error that cannot be read"),
+    }
+}
+
+/// An answer on a connection that is up.
+fn heard(from: NodeId, frame: Frame) -> Result<News, Error> {
+    let request_id = frame.request_id;
+    let is_error = frame.kind == FrameKind::Error;
+    if is_error && request_id == 0 {
+        return Err(error_of(&frame));
+    }
+    let heard = match frame.op() {
+        Some(Op::AskController) if is_error => PeerEvent::Answered { request_id, answer: Err(error_of(&frame)) },
+        Some(Op::AskController) => {
+            let proto::AskControllerOk { version } = frame.message()?;
+            let answer = decode_response(Frame::nested(frame.payload).map_err(|error| error.to_error())?)?;
+            PeerEvent::Answered { request_id, answer: Ok((version, answer)) }
+        }
+        Some(Op::DescribePartition) if is_error => PeerEvent::Described { request_id, answer: Err(error_of(&frame)) },
+        Some(Op::DescribePartition) => {
+            let proto::DescribePartitionOk { description } = frame.message()?;
+            PeerEvent::Described { request_id, answer: Ok(description.unwrap_or_default()) }
+        }
+        Some(Op::CopyLog) if is_error => PeerEvent::NotCopied { from, partition: partition_of(request_id) },
+        Some(Op::CopyLog) => PeerEvent::Copied { from, piece: frame.message()?, payload: frame.payload },
+        Some(Op::Forward) => PeerEvent::FromOwner { owner: from, envelope: open_envelope(frame)? },
+        Some(Op::GoingAway) => PeerEvent::Draining,
+        // That it came was all there is to it.
+        _ => return Ok(News::Nothing),
+    };
+    Ok(News::Event(Box::new(heard)))
+}

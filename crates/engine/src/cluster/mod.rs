@@ -1,0 +1,355 @@
+//! One shard's links to the other nodes of the cluster.
+//!
+//! The shard dials one link per node and class, sends requests on it and reads the responses; the other nodes' requests
+//! arrive on the links that they dial. So a silent node delays no other, and a broken connection shows whose messages
+//! were lost. The replication link is always kept up; a forward link exists only while the gateway uses it. Nothing is
+//! sent before both sides have proved that they know the cluster's secret.
+
+mod event;
+mod handshake;
+mod inbound;
+mod link;
+mod link_log;
+mod outbound;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_catalog::view::{ClusterView, catalog_replica_parts};
+use lockgate_wire::proto::LinkClass;
+use lockgate_wire::replication::{Envelope, Message};
+use lockgate_wire::{ConnectionId, Error, Frame, LogIndex, MonoTime, NodeId, OutFrame, ReplicaId, Term, proto};
+
+pub(crate) use self::event::PeerEvent;
+use self::handshake::Handshake;
+use self::inbound::Inbound;
+use self::link::{Link, News, Unreachable};
+pub(crate) use self::outbound::replicate;
+use crate::config::PeerSettings;
+use crate::controller::{METADATA_GROUP, METADATA_SHARD};
+use crate::core::Core;
+use crate::input::Input;
+use crate::limits::{PEER_CALLERS_UNPROVEN, PEER_PING_MS};
+use crate::metrics::ShardMetrics;
+use crate::output::{About, Level, Output, PeerLink, Standing};
+
+/// See the module.
+pub(crate) struct Peers {
+    handshake: Handshake,
+    links: BTreeMap<PeerLink, Link>,
+    /// Connections that other nodes have dialled.
+    inbound: BTreeMap<ConnectionId, Inbound>,
+    presumed: Option<Presumed>,
+    /// This node has announced its shutdown.
+    is_draining: bool,
+}
+
+/// What the catalog's log had at the start, as if all of it was committed. Until that is known nodes are held to it: one may have been
+/// replaced since the last view that is known.
+pub(crate) struct Presumed {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) last_replica: ReplicaId,
+    pub(crate) end: (LogIndex, Term),
+}
+
+/// How another node looks from here.
+pub(crate) struct PeerStatus<'a> {
+    /// What it last said that it runs; empty before it did.
+    pub(crate) version: &'a str,
+    /// `None`: it can be spoken to.
+    pub(crate) unreachable: Option<&'a Unreachable>,
+}
+
+fn replication(node: NodeId) -> PeerLink {
+    PeerLink { node, class: LinkClass::Replication }
+}
+
+fn forward(node: NodeId) -> PeerLink {
+    PeerLink { node, class: LinkClass::Forward }
+}
+
+impl Peers {
+    /// The first tick dials the replication links.
+    pub(crate) fn new(core: &Core, settings: &Arc<PeerSettings>, seed: u64) -> Self {
+        let others = settings.nodes.iter().filter(|(node, _)| **node != core.node.node);
+        let links = others.map(|(node, address)| (replication(*node), address.clone()));
+        Self {
+            handshake: Handshake::new(core, settings.clone(), seed),
+            links: links.map(|(id, address)| (id, Link::new(id, address, core.now.mono))).collect(),
+            inbound: BTreeMap::new(),
+            presumed: None,
+            is_draining: false,
+        }
+    }
+
+    /// What this node knew of the others when it ended.
+    pub(crate) fn presume(&mut self, presumed: Option<Presumed>) {
+        self.presumed = presumed;
+    }
+
+    /// The catalog has applied everything up to here: what comes after the presumption's end, or of a later term, decides about it. True if
+    /// it just did.
+    pub(crate) fn applied(&mut self, (index, term): (LogIndex, Term)) -> bool {
+        self.presumed.take_if(|presumed| index >= presumed.end.0 || term > presumed.end.1).is_some()
+    }
+
+    /// What this node may have gone by when it ended, as long as that may be newer than its view.
+    pub(crate) fn presumed_view(&self) -> Option<Arc<ClusterView>> {
+        self.presumed.as_ref().map(|presumed| presumed.view.clone())
+    }
+
+    /// Whether a replica that sent a message, or shall have it, is one of the catalog that was replaced. It may have forgotten what it
+    /// promised: it neither counts nor learns anything, until its node is called by the new one's id.
+    ///
+    /// That may only be presumed, of a command that came to nothing. Who leads in a later term decides what became of it: if it counts, a
+    /// majority had it, and elected nobody who lacks it.
+    pub(crate) fn is_given_up(&self, view: &ClusterView, envelope: &Envelope, replica: ReplicaId) -> bool {
+        if envelope.group != METADATA_GROUP {
+            return false;
+        }
+        let leader = match envelope.message {
+            Message::Append { .. } | Message::Heartbeat { .. } | Message::Snapshot { .. } => Some(envelope.from),
+            Message::Appended { .. } | Message::Refused { .. } | Message::HeartbeatSeen { .. } => Some(envelope.to),
+            _ => None,
+        };
+        let decides = |presumed: &Presumed| leader == Some(replica) && envelope.term > presumed.end.1;
+        let is_replaced = |view: &ClusterView| replica < view.catalog_replica(catalog_replica_parts(replica).0);
+        let presumed = self.presumed.as_ref().filter(|presumed| !decides(presumed));
+        is_replaced(view) || presumed.is_some_and(|presumed| is_replaced(&presumed.view))
+    }
+
+    /// Closes the connections of nodes that a new view no longer accepts.
+    pub(crate) fn recheck(&mut self, core: &mut Core, view: &ClusterView) -> Vec<PeerEvent> {
+        self.handshake.take_view(view);
+        let check = |identity: Option<&proto::PeerIdentity>| self.handshake.check(view, Some(identity?), None).err();
+        self.inbound.retain(|connection, inbound| {
+            check(inbound.said()).inspect(|error| reject(core, *connection, error)).is_none()
+        });
+        let links = self.links.values_mut().filter(|link| link.has_greeted());
+        links.filter_map(|link| check(link.said()).and_then(|error| give_up(core, link, error))).collect()
+    }
+
+    /// Whether a connection is one between nodes.
+    pub(crate) fn knows(&self, connection: ConnectionId) -> bool {
+        self.inbound.contains_key(&connection) || self.links.values().any(|link| link.connection() == Some(connection))
+    }
+
+    /// The largest frame that the other side of such a connection may send.
+    pub(crate) fn frame_limit(&self, connection: ConnectionId) -> u32 {
+        match self.inbound.get(&connection) {
+            Some(inbound) if inbound.node().is_none() => lockgate_wire::frame::MAX_FRAME_BYTES_BEFORE_HELLO,
+            _ => lockgate_wire::frame::HARD_MAX_FRAME_BYTES,
+        }
+    }
+
+    /// The replication links, which define reachability.
+    fn nodes(&self) -> impl Iterator<Item = &Link> {
+        self.links.iter().filter(|(id, _)| id.class == LinkClass::Replication).map(|(_, link)| link)
+    }
+
+    /// The shard count of a node, if it is reachable.
+    pub(crate) fn shards_of(&self, node: NodeId) -> Option<u16> {
+        self.links.get(&replication(node))?.shards()
+    }
+
+    /// Whether a node is reachable and not shutting down.
+    pub(crate) fn is_serving(&self, node: NodeId) -> bool {
+        self.links.get(&replication(node)).is_some_and(Link::is_serving)
+    }
+
+    pub(crate) fn status(&self, node: NodeId) -> Option<PeerStatus<'_>> {
+        self.links.get(&replication(node)).map(Link::status)
+    }
+
+    /// Whether every other node has reported since this start that it has promised nothing for the catalog.
+    pub(crate) fn have_promised_nothing(&self) -> bool {
+        self.nodes().all(|link| {
+            let inbound = self.inbound.values().filter(|inbound| inbound.node() == Some(link.node));
+            link.said().into_iter().chain(inbound.filter_map(Inbound::said)).any(|said| said.has_promised_nothing)
+        })
+    }
+
+    /// The features that all other nodes support; none while one is unreachable, since it may have been downgraded.
+    pub(crate) fn common_features(&self) -> u64 {
+        let supported = |link: &Link| link.shards().and(link.said()).map_or(0, |said| said.supported_features);
+        self.nodes().map(supported).fold(u64::MAX, |all, one| all & one)
+    }
+
+    /// A reachable node that lacks a feature, and its version.
+    pub(crate) fn first_without(&self, feature: u64) -> Option<(NodeId, &str)> {
+        let mut identities = self.nodes().filter_map(|link| Some((link.node, link.shards().and(link.said())?)));
+        identities.find(|(_, said)| said.supported_features & feature == 0).map(|(node, said)| (node, &*said.version))
+    }
+
+    pub(crate) fn reachable(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes().filter(|link| link.shards().is_some()).map(|link| link.node)
+    }
+
+    pub(crate) fn unreachable(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes().filter(|link| link.shards().is_none()).map(|link| link.node)
+    }
+
+    pub(crate) fn reach_all(&self) -> bool {
+        self.unreachable().next().is_none()
+    }
+
+    /// Whether a node has a connection to this one, so that one of its messages may still be in flight.
+    pub(crate) fn has_inbound(&self, node: NodeId) -> bool {
+        self.inbound.values().any(|inbound| inbound.node() == Some(node))
+    }
+
+    /// Handles an input about a connection between nodes.
+    pub(crate) fn input(&mut self, core: &mut Core, view: &ClusterView, input: Input) -> Option<PeerEvent> {
+        match input {
+            Input::PeerOpened { connection, peer, dialled: None } => self.accepted(core, connection, peer),
+            Input::PeerOpened { connection, dialled: Some(id), .. } => match self.links.get_mut(&id) {
+                Some(link) => link.opened(core, connection, &mut self.handshake),
+                // A forward link that was closed during the dial.
+                None => core.out.push(Output::Close { connection, flush_ms: 0 }),
+            },
+            Input::DialFailed { link, why } => self.links.get_mut(&link)?.not_dialled(core, why),
+            Input::FrameReceived { connection, frame } => return self.frame(core, view, connection, frame),
+            // Part of a frame is a sign of life, however long the rest takes.
+            Input::BytesReceived { connection } => match self.inbound.get_mut(&connection) {
+                Some(inbound) => {
+                    inbound.hears(core, connection);
+                    if let Some(node) = inbound.node().filter(|_| inbound.class == LinkClass::Replication) {
+                        core.host.progressed(node);
+                    }
+                }
+                None => link_on(&mut self.links, connection)?.hears(core.now.mono),
+            },
+            Input::Written { connection, bytes } => match self.inbound.get_mut(&connection) {
+                Some(inbound) => inbound.written(bytes),
+                None => link_on(&mut self.links, connection)?.written(bytes),
+            },
+            Input::BadBytes { connection, error } => match link_on(&mut self.links, connection) {
+                Some(link) => return give_up(core, link, error.to_error()),
+                None => reject(core, connection, &error.to_error()),
+            },
+            Input::ConnectionClosed { connection } => {
+                self.inbound.remove(&connection);
+                let link = link_on(&mut self.links, connection)?;
+                let lost = link.shards().map(|_| link.event(false));
+                link.failed(core, "the connection broke".into());
+                return lost;
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// The oldest unauthenticated connection makes way. A node authenticates at once, so strangers cannot lock it out.
+    fn accepted(&mut self, core: &mut Core, connection: ConnectionId, peer: Arc<str>) {
+        let unproven = self.inbound.iter().filter(|(_, inbound)| inbound.node().is_none());
+        let unproven: Vec<ConnectionId> = unproven.map(|(connection, _)| *connection).collect();
+        if unproven.len() >= PEER_CALLERS_UNPROVEN {
+            self.inbound.remove(&unproven[0]);
+            core.out.push(Output::Close { connection: unproven[0], flush_ms: 0 });
+        }
+        self.inbound.insert(connection, Inbound::new(peer, core.now.mono));
+    }
+
+    fn frame(
+        &mut self,
+        core: &mut Core,
+        view: &ClusterView,
+        connection: ConnectionId,
+        frame: Frame,
+    ) -> Option<PeerEvent> {
+        // Only shard 0 has the catalog's log. The others get the presumed view with the view.
+        let presumed = self.presumed.as_ref().map(|presumed| &*presumed.view).or(view.presumed.as_deref());
+        let view = presumed.unwrap_or(view);
+        if let Some(inbound) = self.inbound.get_mut(&connection) {
+            let was_authenticated = inbound.node().is_some();
+            let event = inbound.frame(core, (view, &mut self.handshake), connection, frame);
+            if let Some(node) = inbound.node().filter(|_| !was_authenticated && inbound.class == LinkClass::Replication)
+            {
+                if self.is_draining {
+                    inbound.answer(core, connection, OutFrame::push(&proto::GoingAway::default()));
+                }
+                self.log_reverse_link(core, node);
+            }
+            return event.inspect_err(|error| reject(core, connection, error)).ok()?;
+        }
+        let link = link_on(&mut self.links, connection)?;
+        match link.frame(core, (view, &mut self.handshake), frame) {
+            Ok(News::Nothing) => None,
+            Ok(News::Up) => {
+                let event = link.event(true);
+                if let PeerEvent::Up(node) = event {
+                    self.log_reverse_link(core, node);
+                }
+                Some(event)
+            }
+            Ok(News::Event(event)) => Some(*event),
+            Err(error) => give_up(core, link, error),
+        }
+    }
+
+    /// Notes whether a node that can be spoken to reaches this one too. If not, its replicas are not heard here, and a
+    /// start waits for it although it answers.
+    fn log_reverse_link(&self, core: &mut Core, node: NodeId) {
+        if core.shard != METADATA_SHARD || self.shards_of(node).is_none() {
+            return;
+        }
+        let (standing, message) = if self.has_inbound(node) {
+            (Standing::Connected, format!("node {node} reaches this one too"))
+        } else {
+            let own = core.node.peers.as_ref().and_then(|peers| peers.nodes.get(&core.node.node));
+            let own = own.map(ToString::to_string).unwrap_or_default();
+            let message = format!(
+                "node {node} answers, but no connection has come from it: it has to reach this one at {own}, as \
+                 cluster.nodes says; its log names what is in the way"
+            );
+            (Standing::Away, message)
+        };
+        // No news by itself: the other one may be about to connect. Who waits for it says so.
+        core.tell(Level::Debug, About::peer(node, standing), message);
+    }
+
+    /// Dials missing links and gives up silent connections. Returns the links that went down.
+    pub(crate) fn tick(&mut self, core: &mut Core, may_dial: bool) -> Vec<PeerEvent> {
+        let (now, mut lost) = (core.now.mono, Vec::new());
+        if self.deadline().is_none_or(|deadline| now < deadline) {
+            return lost;
+        }
+        for link in self.links.values_mut() {
+            let was_up = link.shards().is_some();
+            link.look_after(core, may_dial);
+            if was_up && link.shards().is_none() {
+                lost.push(link.event(false));
+            }
+        }
+        for (connection, _) in self.inbound.extract_if(.., |_, inbound| inbound.gives_up_at() <= now) {
+            core.out.push(Output::Close { connection, flush_ms: 0 });
+        }
+        lost
+    }
+
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+        let links = self.links.values().filter_map(Link::deadline);
+        links.chain(self.inbound.values().map(Inbound::gives_up_at)).min()
+    }
+
+    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
+        (metrics.peers, metrics.peers_reached) = (self.nodes().count() as u64, self.reachable().count() as u64);
+    }
+}
+
+fn link_on(links: &mut BTreeMap<PeerLink, Link>, connection: ConnectionId) -> Option<&mut Link> {
+    links.values_mut().find(|link| link.connection() == Some(connection))
+}
+
+/// Closes an inbound connection, and tells the other side why.
+fn reject(core: &mut Core, connection: ConnectionId, error: &Error) {
+    core.out.push(Output::Send { connection, frame: OutFrame::error(0, 0, error) });
+    core.out.push(Output::Close { connection, flush_ms: PEER_PING_MS as u32 });
+}
+
+/// Closes a link that this shard has dialled.
+fn give_up(core: &mut Core, link: &mut Link, error: Error) -> Option<PeerEvent> {
+    let lost = link.shards().map(|_| link.event(false));
+    link.refused(core, error);
+    lost
+}

@@ -1,0 +1,165 @@
+//! What a shard sends to other nodes: Raft messages, requests, responses and forwarded frames.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::proto::LinkClass;
+use lockgate_wire::replication::{Envelope, encode};
+use lockgate_wire::{
+    ConnectionId, Error, ErrorKind, FrameKind, GroupId, NodeId, Op, OutFrame, PartitionId, ShardId, proto,
+};
+
+use super::link::Link;
+use super::{Peers, forward, replication};
+use crate::api::{Origin, Outcome};
+use crate::controller::{METADATA_GROUP, METADATA_SHARD};
+use crate::core::Core;
+use crate::frontend::native::encode_response;
+use crate::limits::{COPIES_UNWRITTEN_BYTES, REPLICATE_BYTES};
+use crate::output::Output;
+use crate::routing::shard_of;
+
+impl Peers {
+    /// Sends a frame on the replication link. Returns false if that is down or congested.
+    pub(crate) fn send(&mut self, core: &mut Core, node: NodeId, frame: OutFrame) -> bool {
+        let link = self.links.get_mut(&replication(node)).filter(|link| link.has_capacity());
+        link.map(|link| link.send(core, frame)).is_some()
+    }
+
+    /// Whether [`Self::send`] would succeed.
+    pub(crate) fn has_capacity(&self, node: NodeId) -> bool {
+        self.links.get(&replication(node)).is_some_and(Link::has_capacity)
+    }
+
+    /// Sends what the replicas have for other nodes. Whatever is lost is repeated by the replica that waits for it.
+    pub(crate) fn post(
+        &mut self,
+        core: &mut Core,
+        view: &ClusterView,
+        partition_of: impl Fn(GroupId) -> Option<PartitionId>,
+    ) {
+        for (node, frame) in std::mem::take(&mut core.to_nodes) {
+            self.send(core, node, frame);
+        }
+        for (node, envelopes) in core.host.take_messages() {
+            let Some(shards) = self.shards_of(node) else {
+                core.undelivered(&envelopes);
+                continue;
+            };
+            let mut by_shard: BTreeMap<ShardId, Vec<Envelope>> = BTreeMap::new();
+            for envelope in envelopes {
+                let shard = match partition_of(envelope.group) {
+                    _ if self.is_given_up(view, &envelope, envelope.to) => continue,
+                    _ if envelope.group == METADATA_GROUP => METADATA_SHARD,
+                    Some(partition) => shard_of(partition, shards),
+                    // Its topic was deleted.
+                    None => continue,
+                };
+                by_shard.entry(shard).or_default().push(envelope);
+            }
+            for (shard, envelopes) in by_shard {
+                for envelopes in in_frames(envelopes) {
+                    if !self.send(core, node, replicate(shard, &envelopes)) {
+                        core.undelivered(&envelopes);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Responds to a peer, unless its connection is gone. `version` is that of this shard's view.
+    pub(crate) fn respond(
+        &mut self,
+        core: &mut Core,
+        version: u64,
+        link: ConnectionId,
+        origin: Origin,
+        outcome: Outcome,
+    ) {
+        let Some(inbound) = self.inbound.get_mut(&link) else { return };
+        let frame = encode_response(origin.op, origin.request_id, outcome);
+        let frame = match Op::from_number(origin.op) {
+            Some(Op::DescribePartition) => frame,
+            Some(Op::CopyLog) if inbound.unwritten_bytes() < COPIES_UNWRITTEN_BYTES => {
+                core.metrics.replicas_copied_bytes += frame.payload.iter().map(|piece| piece.len() as u64).sum::<u64>();
+                frame
+            }
+            Some(Op::CopyLog) => {
+                let message =
+                    format!("{COPIES_UNWRITTEN_BYTES} bytes are on their way there, the most that may; ask again");
+                let error = Error::new(ErrorKind::Overloaded, message).with_limit(COPIES_UNWRITTEN_BYTES as u64);
+                core.count_refusal(origin, &error);
+                OutFrame::error(origin.op, origin.request_id, &error)
+            }
+            // A request for the controller. The peer waits for this version before it responds to its client.
+            op => {
+                let body = proto::AskControllerOk { version: if op == Some(Op::InitProducer) { 0 } else { version } };
+                OutFrame::new(FrameKind::Response, origin.request_id, &body, frame.into_pieces())
+            }
+        };
+        inbound.answer(core, link, frame);
+    }
+
+    /// Tells the other nodes to stop naming this one as a gateway. A build without forwarding ignores the frame.
+    pub(crate) fn announce_shutdown(&mut self, core: &mut Core) {
+        self.is_draining = true;
+        for (connection, inbound) in &mut self.inbound {
+            if inbound.node().is_some() && inbound.class == LinkClass::Replication {
+                inbound.answer(core, *connection, OutFrame::push(&proto::GoingAway::default()));
+            }
+        }
+    }
+
+    /// Keeps a forward link to a node up, until it is closed.
+    pub(crate) fn open_forward_link(&mut self, core: &mut Core, node: NodeId) {
+        let id = forward(node);
+        let address = core.node.peers.as_ref().and_then(|settings| settings.nodes.get(&node));
+        if let Some(address) = address.filter(|_| !self.links.contains_key(&id)) {
+            let mut link = Link::new(id, address.clone(), core.now.mono);
+            link.look_after(core, true);
+            self.links.insert(id, link);
+        }
+    }
+
+    pub(crate) fn close_forward_link(&mut self, core: &mut Core, node: NodeId) {
+        if let Some(connection) = self.links.remove(&forward(node)).and_then(|link| link.connection()) {
+            core.out.push(Output::Close { connection, flush_ms: 0 });
+        }
+    }
+
+    pub(crate) fn is_forward_link_up(&self, node: NodeId) -> bool {
+        self.links.get(&forward(node)).is_some_and(|link| link.shards().is_some())
+    }
+
+    pub(crate) fn forward_link_has_capacity(&self, node: NodeId) -> bool {
+        self.links.get(&forward(node)).is_some_and(Link::has_capacity)
+    }
+
+    /// Never drops a frame while the link is up. The gateway checks the capacity before it sends a request.
+    pub(crate) fn send_forward(&mut self, core: &mut Core, node: NodeId, frame: OutFrame) {
+        if let Some(link) = self.links.get_mut(&forward(node)) {
+            link.send(core, frame);
+        }
+    }
+}
+
+/// Raft messages for one shard of a node, as a frame.
+pub(crate) fn replicate(shard: ShardId, envelopes: &[Envelope]) -> OutFrame {
+    let body = proto::Replicate { shard: shard.0.into() };
+    OutFrame::new(FrameKind::Push, 0, &body, encode(envelopes))
+}
+
+/// Splits messages into runs that each fit a frame, keeping their order.
+fn in_frames(envelopes: Vec<Envelope>) -> Vec<Vec<Envelope>> {
+    let (mut frames, mut bytes) = (vec![Vec::new()], 0);
+    for envelope in envelopes {
+        let size = envelope.size();
+        if bytes > 0 && bytes + size > REPLICATE_BYTES {
+            frames.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += size;
+        frames.last_mut().expect("there is always one").push(envelope);
+    }
+    frames
+}

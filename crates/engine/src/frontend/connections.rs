@@ -1,0 +1,289 @@
+//! Client connections: heartbeats, timeouts, and pausing a socket while its session admits no request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, OutFrame, proto};
+
+use crate::api::SessionKey;
+use crate::core::Core;
+use crate::limits::{
+    AWAY_MS, BOUND_TOLD_EVERY_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, Limits, SWEEP_EVERY_MS, WAIT_TOLD_AFTER_MS,
+};
+use crate::metrics::ShardMetrics;
+use crate::output::{Level, Output};
+use crate::session::{Bound, Client, Listener, Phase, Session, Sessions};
+
+/// The client connections of a shard. Each carries one session.
+#[derive(Default)]
+pub(crate) struct Connections {
+    open: BTreeMap<ConnectionId, Connection>,
+    paused: BTreeSet<ConnectionId>,
+    next_sweep: MonoTime,
+    /// When the log may next report blocked publishers.
+    next_warning: MonoTime,
+}
+
+struct Connection {
+    last_received: MonoTime,
+    last_sent: MonoTime,
+    /// When the kernel last accepted bytes, or none were waiting.
+    last_written: MonoTime,
+    is_paused: bool,
+    /// Since when it has not been read. A resume that finds the bound reached again does not reset this.
+    blocked_since: Option<MonoTime>,
+}
+
+/// Why the broker gives up a connection.
+#[derive(Clone, Copy)]
+enum Timeout {
+    Authentication,
+    Heartbeat,
+    /// The client does not read.
+    Send,
+    /// The rest of a frame does not arrive.
+    Frame,
+}
+
+impl Connection {
+    /// Silence does not count while the connection is paused.
+    fn timeout(&mut self, session: &Session, now: MonoTime, limits: &Limits) -> Option<Timeout> {
+        if session.phase == Phase::Closed {
+            return None;
+        }
+        if self.is_paused {
+            self.last_received = now;
+        }
+        let dead_after = u64::from(session.heartbeat_ms) * HEARTBEATS_MISSED;
+        let unauthenticated_ms = session.identity.unauthenticated_since().map_or(0, |since| now.ms_since(since));
+        if unauthenticated_ms >= limits.hello_timeout_ms && !session.is_authenticating {
+            Some(Timeout::Authentication)
+        } else if session.credit.unsent_bytes > 0 && now.ms_since(self.last_written) >= limits.send_stall_ms {
+            Some(Timeout::Send)
+        } else if session.phase == Phase::Open && now.ms_since(self.last_received) >= dead_after {
+            Some(Timeout::Heartbeat)
+        } else {
+            None
+        }
+    }
+
+    fn needs_heartbeat(&self, session: &Session, now: MonoTime) -> bool {
+        let is_idle = session.phase == Phase::Open && session.credit.unsent_bytes == 0;
+        is_idle && now.ms_since(self.last_sent) >= u64::from(session.heartbeat_ms)
+    }
+
+    fn send(&mut self, core: &mut Core, id: ConnectionId, session: &mut Session, frame: OutFrame) {
+        if session.credit.unsent_bytes == 0 {
+            self.last_written = core.now.mono;
+        }
+        session.credit.unsent_bytes += frame.size();
+        self.last_sent = core.now.mono;
+        core.out.push(Output::Send { connection: id, frame });
+    }
+}
+
+impl Connections {
+    pub(crate) fn opened(
+        &mut self,
+        core: &mut Core,
+        sessions: &mut Sessions,
+        id: ConnectionId,
+        (address, listener): (Arc<str>, Listener),
+    ) {
+        let now = core.now.mono;
+        core.metrics.connections_opened += 1;
+        let connection =
+            Connection { last_received: now, last_sent: now, last_written: now, is_paused: false, blocked_since: None };
+        self.open.insert(id, connection);
+        sessions.attach(SessionKey::direct(id), Session::new(core, address, listener));
+        let max = core.node.limits.connections_per_shard;
+        if self.open.len() > max as usize {
+            let message = format!(
+                "the shard has {max} connections, the most it may have (limits.connections_per_shard); try again later"
+            );
+            let error = Error::new(ErrorKind::LimitReached, message).with_limit(max.into());
+            sessions.abort(core, SessionKey::direct(id), &error);
+        }
+    }
+
+    /// The connection is gone. Returns whether it was a client's.
+    pub(crate) fn closed(&mut self, core: &mut Core, sessions: &Sessions, id: ConnectionId) -> bool {
+        self.paused.remove(&id);
+        let session = sessions.get(SessionKey::direct(id));
+        core.metrics.connections_lost += u64::from(session.is_some_and(|session| session.phase != Phase::Closed));
+        self.open.remove(&id).is_some()
+    }
+
+    /// Bytes have arrived, whether or not they complete a frame.
+    pub(crate) fn received(&mut self, id: ConnectionId, now: MonoTime) {
+        if let Some(connection) = self.open.get_mut(&id) {
+            connection.last_received = now;
+        }
+    }
+
+    /// The kernel has accepted bytes.
+    pub(crate) fn written(&mut self, id: ConnectionId, now: MonoTime) {
+        if let Some(connection) = self.open.get_mut(&id) {
+            connection.last_written = now;
+        }
+    }
+
+    pub(super) fn send(&mut self, core: &mut Core, id: ConnectionId, session: &mut Session, frame: OutFrame) {
+        if let Some(connection) = self.open.get_mut(&id) {
+            connection.send(core, id, session, frame);
+        }
+    }
+
+    pub(super) fn close(&self, core: &mut Core, id: ConnectionId, flush_ms: u32) {
+        if self.open.contains_key(&id) {
+            core.out.push(Output::Close { connection: id, flush_ms });
+        }
+    }
+
+    /// See [`crate::Shard::may_read`].
+    pub(crate) fn may_read(&mut self, core: &Core, sessions: &Sessions, id: ConnectionId) -> bool {
+        let Some(connection) = self.open.get_mut(&id) else { return false };
+        if sessions.admits(core, SessionKey::direct(id)) {
+            connection.blocked_since = None;
+            return true;
+        }
+        connection.is_paused = true;
+        connection.blocked_since.get_or_insert(core.now.mono);
+        self.paused.insert(id);
+        false
+    }
+
+    /// Resumes the paused connections whose sessions admit requests again.
+    pub(crate) fn resume(&mut self, core: &mut Core, sessions: &Sessions) {
+        if self.paused.is_empty() {
+            return;
+        }
+        let ready = self.paused.extract_if(.., |id| sessions.admits(core, SessionKey::direct(*id)));
+        for id in ready.collect::<Vec<_>>() {
+            if let Some(connection) = self.open.get_mut(&id) {
+                (connection.is_paused, connection.last_received) = (false, core.now.mono);
+                core.out.push(Output::ResumeReading { connection: id });
+            }
+        }
+    }
+
+    /// Sends heartbeats, closes connections that timed out and reports blocked publishers, when that is due.
+    pub(crate) fn sweep(&mut self, core: &mut Core, sessions: &mut Sessions) {
+        let now = core.now.mono;
+        if self.next_sweep > now {
+            return;
+        }
+        let was_suspended = now.ms_since(self.next_sweep) >= AWAY_MS;
+        self.next_sweep = now.plus_ms(SWEEP_EVERY_MS);
+        let mut expired = Vec::new();
+        // Both are ordered by connection id, and every direct session has a connection.
+        for ((id, connection), (key, session)) in self.open.iter_mut().zip(sessions.iter_mut()) {
+            debug_assert_eq!(key, SessionKey::direct(*id));
+            if was_suspended {
+                (connection.last_received, connection.last_written) = (now, now);
+            }
+            match connection.timeout(session, now, &core.node.limits) {
+                Some(timeout) => expired.push((key, timeout)),
+                None if connection.needs_heartbeat(session, now) => {
+                    connection.send(core, *id, session, OutFrame::push(&proto::Ping {}));
+                }
+                None => {}
+            }
+        }
+        for (key, timeout) in expired {
+            time_out(core, sessions, key, timeout);
+        }
+        if now >= self.next_warning && !self.paused.is_empty() {
+            for warning in self.impairments(core, sessions) {
+                self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+                core.log(Level::Warn, warning);
+            }
+        }
+    }
+
+    /// Closes a connection that has timed out, before it is read again.
+    pub(crate) fn check_timeouts(&mut self, core: &mut Core, sessions: &mut Sessions, key: SessionKey) {
+        let Some((connection, session)) = self.open.get_mut(&key.connection()).zip(sessions.get(key)) else { return };
+        if let Some(timeout) = connection.timeout(session, core.now.mono, &core.node.limits) {
+            time_out(core, sessions, key, timeout);
+        }
+    }
+
+    pub(crate) fn frame_stalled(&self, core: &mut Core, sessions: &mut Sessions, id: ConnectionId) {
+        let key = SessionKey::direct(id);
+        if sessions.get(key).is_some_and(|session| session.phase != Phase::Closed) {
+            time_out(core, sessions, key, Timeout::Frame);
+        }
+    }
+
+    /// The bytes are not a frame. That is logged, since the broker's log may be all that the operator can see.
+    pub(crate) fn bad_bytes(&self, core: &mut Core, sessions: &mut Sessions, id: ConnectionId, error: &Error) {
+        log_and_abort(core, sessions, SessionKey::direct(id), error);
+    }
+
+    /// The bounds at which publishers have been blocked for long. They get no error, so this is the only sign.
+    pub(crate) fn impairments(&self, core: &Core, sessions: &Sessions) -> Vec<String> {
+        let mut blocked: BTreeMap<Bound, usize> = BTreeMap::new();
+        for id in &self.paused {
+            let key = SessionKey::direct(*id);
+            let Some((connection, session)) = self.open.get(id).zip(sessions.get(key)) else { continue };
+            let is_long = connection.blocked_since.is_some_and(|at| core.now.mono.ms_since(at) >= WAIT_TOLD_AFTER_MS);
+            if is_long
+                && session.credit.publishes
+                && session.phase == Phase::Open
+                && let Some(bound) = sessions.bound(core, key, session)
+            {
+                *blocked.entry(bound).or_default() += 1;
+            }
+        }
+        let shard = core.shard;
+        let describe = |(bound, connections)| {
+            format!(
+                "shard {shard} does not read publishers (connections: {connections}): {bound}; they go on by themselves as \
+                 requests are answered"
+            )
+        };
+        blocked.into_iter().map(describe).collect()
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        (!self.open.is_empty()).then_some(self.next_sweep)
+    }
+
+    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
+        metrics.connections = self.open.len() as u64;
+        metrics.connections_paused = self.paused.len() as u64;
+    }
+}
+
+fn time_out(core: &mut Core, sessions: &mut Sessions, key: SessionKey, timeout: Timeout) {
+    let Some(session) = sessions.get(key) else { return };
+    let limits = &core.node.limits;
+    let (counter, message) = match timeout {
+        Timeout::Authentication => {
+            let what = if session.phase == Phase::Handshake { "Hello" } else { "authentication" };
+            (&mut core.metrics.connections_no_hello, format!("no {what} within {} ms", limits.hello_timeout_ms))
+        }
+        Timeout::Heartbeat => {
+            let ms = session.heartbeat_ms;
+            (&mut core.metrics.connections_dead, format!("nothing came for three heartbeats of {ms} ms"))
+        }
+        Timeout::Send => {
+            let (bytes, ms) = (session.credit.unsent_bytes, limits.send_stall_ms);
+            (&mut core.metrics.connections_stalled, format!("it took none of {bytes} waiting bytes for {ms} ms"))
+        }
+        Timeout::Frame => {
+            let message = format!("a frame had begun, and nothing more of it came for {FRAME_STALL_MS} ms");
+            (&mut core.metrics.connections_half_frame, message)
+        }
+    };
+    *counter += 1;
+    log_and_abort(core, sessions, key, &Error::new(ErrorKind::ConnectionLost, message));
+}
+
+fn log_and_abort(core: &mut Core, sessions: &mut Sessions, key: SessionKey, error: &Error) {
+    if let Some(Client { address, id }) = sessions.get(key).map(|session| &session.client) {
+        core.log(Level::Info, format!("connection of {address} (client '{id}') closed: {}", error.message));
+    }
+    sessions.abort(core, key, error);
+}

@@ -1,0 +1,78 @@
+//! The transports of sessions: client connections, and tunnels over a gateway's forward link.
+//!
+//! The frontend decodes requests, encodes what sessions send, and applies backpressure: it stops reading a connection,
+//! or queues a tunnel's frames, while the session admits no request.
+
+mod connections;
+pub(crate) mod native;
+mod tunnels;
+
+use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op};
+
+pub(crate) use self::connections::Connections;
+pub(crate) use self::tunnels::Tunnels;
+use crate::api::{Incoming, SessionKey};
+use crate::core::Core;
+use crate::metrics::ShardMetrics;
+use crate::session::{Outgoing, Phase, Sessions};
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Frontend {
+    pub(crate) connections: Connections,
+    pub(crate) tunnels: Tunnels,
+}
+
+impl Frontend {
+    /// Encodes and sends everything in the sessions' outbox.
+    pub(crate) fn flush(&mut self, core: &mut Core, sessions: &mut Sessions) {
+        while let Some((key, message)) = sessions.next_outgoing() {
+            let frame = match message {
+                Outgoing::Response { op, request_id, outcome } => native::encode_response(op, request_id, outcome),
+                Outgoing::Push(push) => native::encode_push(push),
+                Outgoing::Close { .. } if key.is_forwarded() => {
+                    self.tunnels.close(core, key);
+                    continue;
+                }
+                Outgoing::Close { flush_ms } => {
+                    self.connections.close(core, key.connection(), flush_ms);
+                    continue;
+                }
+            };
+            let Some(session) = sessions.get_mut(key) else { continue };
+            if key.is_forwarded() {
+                self.tunnels.send(core, key, session, frame);
+            } else {
+                self.connections.send(core, key.connection(), session, frame);
+            }
+        }
+    }
+
+    pub(crate) fn deadline(&self, core: &Core, sessions: &Sessions) -> Option<MonoTime> {
+        self.tunnels.has_work(core, sessions).then_some(core.now.mono).or(self.connections.deadline())
+    }
+
+    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
+        self.connections.gauge(metrics);
+        self.tunnels.gauge(metrics);
+    }
+}
+
+/// Decodes a session's next frame. A frame that violates the protocol closes the transport.
+pub(crate) fn accept(core: &mut Core, sessions: &mut Sessions, key: SessionKey, frame: Frame) -> Option<Incoming> {
+    let is_first = match sessions.get(key)?.phase {
+        Phase::Handshake => true,
+        Phase::Open => false,
+        Phase::Resuming | Phase::Closing(_) | Phase::Closed => return None,
+    };
+    let violation = if frame.kind != FrameKind::Request {
+        Error::new(ErrorKind::BadFrame, "clients send requests only; the frame's kind says something else")
+    } else if is_first != (frame.op() == Some(Op::Hello)) {
+        let message = if is_first { "the first frame of a connection is Hello" } else { "Hello comes once, first" };
+        Error::new(ErrorKind::HelloRequired, message)
+    } else {
+        return Some(native::decode_request(frame));
+    };
+    sessions.abort(core, key, &violation);
+    None
+}

@@ -1,0 +1,183 @@
+//! The owner's end of forwarded sessions. Many tunnels share one forward link from a gateway.
+//!
+//! The link is always read. While a tunnel's session admits no request, its frames wait in its own queue, which the
+//! gateway's send window bounds. So a blocked session never delays another.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::{self, ForwardEnd};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, NodeId, Op, OutFrame};
+
+use super::native;
+use crate::api::{Origin, ReplyTo, SessionKey};
+use crate::core::Core;
+use crate::limits::{FORWARD_SEND_WINDOW_BYTES, TUNNELS_MAX};
+use crate::metrics::ShardMetrics;
+use crate::output::{Level, Output};
+use crate::session::{Listener, Session, Sessions};
+
+/// A full send window, the frame that may exceed it, and as much again for credit and reconcile frames. A gateway that
+/// queues more is violating the protocol.
+const QUEUE_BYTES_MAX: usize = 2 * FORWARD_SEND_WINDOW_BYTES + HARD_MAX_FRAME_BYTES as usize;
+
+/// A forward link and the gateway's id for a session on it.
+type Address = (ConnectionId, u64);
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Tunnels {
+    open: BTreeMap<SessionKey, Tunnel>,
+    by_address: BTreeMap<Address, SessionKey>,
+    /// Tunnels with queued frames.
+    backlog: BTreeSet<SessionKey>,
+    /// Tunnels that have ended, until their sessions are detached.
+    ended: Vec<SessionKey>,
+    created: u64,
+}
+
+struct Tunnel {
+    address: Address,
+    release_on_close: bool,
+    queue: VecDeque<Frame>,
+    queued_bytes: usize,
+}
+
+impl Tunnels {
+    /// Handles an envelope from a gateway. Returns the session, and its frame if that can be accepted right away.
+    pub(crate) fn receive(
+        &mut self,
+        core: &mut Core,
+        (sessions, view): (&mut Sessions, &ClusterView),
+        (gateway, link): (NodeId, ConnectionId),
+        (header, frame): (proto::Forward, Option<Frame>),
+    ) -> Option<(SessionKey, Option<Frame>)> {
+        let address = (link, header.session);
+        let Some(&key) = self.by_address.get(&address) else {
+            // Any other frame crossed with the end of its session.
+            let frame = frame.filter(|frame| frame.op() == Some(Op::ForwardedSession))?;
+            self.create(core, (sessions, view), gateway, address, &frame);
+            return None;
+        };
+        let tunnel = self.open.get_mut(&key)?;
+        if header.end() != ForwardEnd::None {
+            if header.end() == ForwardEnd::Closed && tunnel.release_on_close {
+                sessions.terminate(core, key);
+            }
+            self.remove(key);
+            return None;
+        }
+        let Some(frame) = frame else { return Some((key, None)) };
+        if tunnel.queue.is_empty() && sessions.admits(core, key) {
+            return Some((key, Some(frame)));
+        }
+        tunnel.queued_bytes += frame.size();
+        tunnel.queue.push_back(frame);
+        self.backlog.insert(key);
+        if tunnel.queued_bytes > QUEUE_BYTES_MAX {
+            let message = format!("the gateway queued more than {QUEUE_BYTES_MAX} bytes for one session");
+            sessions.abort(core, key, &Error::new(ErrorKind::BadFrame, message));
+        }
+        Some((key, None))
+    }
+
+    fn create(
+        &mut self,
+        core: &mut Core,
+        (sessions, view): (&mut Sessions, &ClusterView),
+        gateway: NodeId,
+        address: Address,
+        frame: &Frame,
+    ) {
+        let request = frame.message::<proto::ForwardedSession>().and_then(|request| {
+            let message = format!("the partition's leader already has {TUNNELS_MAX} forwarded sessions on this shard");
+            let full = || Error::new(ErrorKind::Overloaded, message).with_limit(TUNNELS_MAX as u64);
+            Some(request).filter(|_| self.open.len() < TUNNELS_MAX).ok_or_else(full)
+        });
+        let request = match request {
+            Ok(request) => request,
+            Err(error) => {
+                let rejection = OutFrame::error(frame.op, frame.request_id, &error);
+                return transmit(core, address, ForwardEnd::Closed, Some(rejection));
+            }
+        };
+        self.created += 1;
+        let key = SessionKey::forwarded(self.created);
+        let tunnel =
+            Tunnel { address, release_on_close: request.release_on_close, queue: VecDeque::new(), queued_bytes: 0 };
+        self.open.insert(key, tunnel);
+        self.by_address.insert(address, key);
+        let client = format!("{} via node {gateway}", shown(&request.remote_address));
+        let principal = request.principal.as_ref().map_or("anonymous".into(), |principal| shown(&principal.name));
+        core.log(Level::Debug, format!("forwarded session of {client} opened for {principal}"));
+        sessions.attach(key, Session::new(core, client.into(), Listener::default()));
+        let origin = Origin::new(core.shard, ReplyTo::Session(key), frame.request_id, frame.op);
+        sessions.open_forwarded(core, view, origin, &request);
+    }
+
+    /// The tunnels with queued frames.
+    pub(crate) fn backlog(&self) -> Vec<SessionKey> {
+        self.backlog.iter().copied().collect()
+    }
+
+    /// A tunnel's next queued frame, if its session admits it.
+    pub(crate) fn next_frame(&mut self, core: &Core, sessions: &Sessions, key: SessionKey) -> Option<Frame> {
+        let tunnel = self.open.get_mut(&key).filter(|_| sessions.admits(core, key))?;
+        let frame = tunnel.queue.pop_front()?;
+        tunnel.queued_bytes -= frame.size();
+        if tunnel.queue.is_empty() {
+            tunnel.queue = VecDeque::new();
+            self.backlog.remove(&key);
+        }
+        Some(frame)
+    }
+
+    pub(super) fn has_work(&self, core: &Core, sessions: &Sessions) -> bool {
+        self.backlog.iter().any(|key| sessions.admits(core, *key))
+    }
+
+    pub(super) fn send(&self, core: &mut Core, key: SessionKey, session: &mut Session, frame: OutFrame) {
+        if let Some(tunnel) = self.open.get(&key) {
+            session.credit.unsent_bytes += frame.size();
+            transmit(core, tunnel.address, ForwardEnd::None, Some(frame));
+        }
+    }
+
+    /// Ends a tunnel from this side.
+    pub(super) fn close(&mut self, core: &mut Core, key: SessionKey) {
+        if let Some(tunnel) = self.open.get(&key) {
+            transmit(core, tunnel.address, ForwardEnd::Closed, None);
+            self.remove(key);
+        }
+    }
+
+    /// A connection is gone. If it was a forward link, its sessions keep their reconnect grace.
+    pub(crate) fn link_closed(&mut self, link: ConnectionId) {
+        let keys = self.by_address.range((link, 0)..=(link, u64::MAX)).map(|(_, key)| *key);
+        keys.collect::<Vec<_>>().into_iter().for_each(|key| self.remove(key));
+    }
+
+    fn remove(&mut self, key: SessionKey) {
+        if let Some(tunnel) = self.open.remove(&key) {
+            self.by_address.remove(&tunnel.address);
+            self.backlog.remove(&key);
+            self.ended.push(key);
+        }
+    }
+
+    /// The next session that has lost its tunnel.
+    pub(crate) fn next_ended(&mut self) -> Option<SessionKey> {
+        self.ended.pop()
+    }
+
+    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
+        metrics.forward.owned_sessions = self.open.len() as u64;
+    }
+}
+
+fn transmit(core: &mut Core, (connection, session): Address, end: ForwardEnd, frame: Option<OutFrame>) {
+    let header = proto::Forward { session, credit_bytes: 0, end: end as i32 };
+    core.out.push(Output::Send { connection, frame: native::envelope(&header, frame) });
+}

@@ -1,0 +1,62 @@
+//! The errors that a gateway makes up, and how a forwarded request is completed.
+
+use lockgate_wire::proto::{Advice, CloseReason};
+use lockgate_wire::{Error, ErrorKind, NodeId, SubscriptionId};
+
+use super::lane::Pending;
+use crate::api::{Closed, Origin, Outcome};
+use crate::core::Core;
+use crate::metrics::{ForwardLimit, ForwardOutcome};
+
+/// 503: the request was not applied. This kind makes clients retry soon and refresh their topology.
+pub(super) fn unavailable(owner: NodeId, why: &str) -> Error {
+    let message = format!("the request was not applied: the partition's leader, node {owner}, {why}; retry");
+    Error::new(ErrorKind::LeaderUnknown, message)
+}
+
+/// 503 at one of the `routing.*` limits.
+pub(super) fn at_limit(core: &mut Core, limit: ForwardLimit, value: u64) -> Error {
+    core.metrics.forward.rejections[limit as usize] += 1;
+    let message = format!(
+        "the request was not forwarded: this broker has reached routing.{} = {value}; retry, raise the limit, or add a \
+         public broker",
+        limit.name()
+    );
+    Error::new(ErrorKind::Overloaded, message).with_limit(value)
+}
+
+/// The error for a request that was sent and has no response: 504, or 503 if it cannot have had an effect.
+pub(super) fn lost(pending: &Pending, owner: NodeId, why: &str) -> Error {
+    if pending.request.is_read_only() {
+        return unavailable(owner, why);
+    }
+    let message = format!("the request was forwarded and may have been applied: node {owner} {why}");
+    Error::new(ErrorKind::OutcomeUnknown, message)
+}
+
+/// Whether an owner's error says that it does not serve the partition. Such an error is never relayed.
+pub(super) fn has_moved(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::NotLeader | ErrorKind::LeaderUnknown | ErrorKind::ShuttingDown)
+}
+
+pub(super) fn owner_moved(subscription: SubscriptionId, owner: NodeId, why: &str) -> Closed {
+    let message = format!("the subscription ended: the partition's leader, node {owner}, {why}; subscribe again");
+    Closed::new(subscription, CloseReason::OwnerMoved, &Error::new(ErrorKind::LeaderUnknown, message))
+}
+
+/// Completes a forwarded request. The owner counts it as a publish or a refusal; the gateway only as forwarded.
+pub(super) fn complete(core: &mut Core, origin: Origin, outcome: Outcome) {
+    let class = match outcome.as_ref().map_err(Error::advice) {
+        Ok(_) => ForwardOutcome::Ok,
+        Err(Advice::Terminal) => ForwardOutcome::Rejected,
+        Err(Advice::Redirect) => ForwardOutcome::Redirected,
+        Err(Advice::Retry) => ForwardOutcome::Unavailable,
+        Err(Advice::Unknown) => ForwardOutcome::Unknown,
+    };
+    core.metrics.forward.count(origin.op, class);
+    if let (Ok(_), Some((_, since))) = (&outcome, origin.timed) {
+        core.metrics.forward.confirm_latency.record_us(core.now.mono.us_since(since));
+    }
+    core.metrics.publish_lost += u64::from(outcome.is_err() && origin.publish && origin.request_id == 0);
+    core.reply(Origin { timed: None, ..origin }, outcome);
+}

@@ -1,0 +1,202 @@
+//! The gateway: forwards its clients' partition requests to owners that they cannot reach.
+//!
+//! Each client session has one upstream session per owner, and the upstream sessions of a shard share one forward link
+//! per owner. Requests are forwarded as the client sent them, so a new kind of request needs no code here. A success is
+//! always the owner's. The gateway makes up only two errors: 503 if the request was not applied, and 504 if it was sent
+//! and its outcome is unknown.
+
+mod client;
+mod errors;
+mod lane;
+mod pool;
+mod relay;
+mod upstream;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::{Error, Frame, MonoTime, NodeId, PartitionId, SubscriptionId, proto};
+
+use self::client::Client;
+use self::pool::Pool;
+use crate::api::{Origin, Request, SessionKey};
+use crate::cluster::Peers;
+use crate::core::Core;
+use crate::limits::SWEEP_EVERY_MS;
+use crate::metrics::ShardMetrics;
+use crate::routing::Router;
+use crate::session::Sessions;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Gateway {
+    clients: BTreeMap<SessionKey, Client>,
+    pool: Pool,
+    /// Clients with something to do in this round.
+    runnable: BTreeSet<SessionKey>,
+    /// Clients that wait for capacity which all share, longest wait first.
+    starved: Vec<SessionKey>,
+    have_routes_changed: bool,
+    next_sweep: MonoTime,
+}
+
+/// What the gateway borrows from its shard.
+pub(crate) struct Context<'a> {
+    pub(crate) core: &'a mut Core,
+    pub(crate) view: &'a ClusterView,
+    pub(crate) router: &'a Router,
+    pub(crate) sessions: &'a Sessions,
+    pub(crate) peers: &'a mut Peers,
+}
+
+/// A waiting request whose partition is now served by this node.
+pub(crate) type Released = (Origin, Request);
+
+impl Gateway {
+    /// Whether earlier requests of the session for this partition are still with the gateway. Later ones then have to
+    /// pass through it too, whatever their route, to stay in order.
+    pub(crate) fn is_busy(&self, key: SessionKey, partition: PartitionId) -> bool {
+        self.clients.get(&key).is_some_and(|client| client.has_lane(partition))
+    }
+
+    /// Whether a subscription is served by an owner, or about to be.
+    pub(crate) fn relays(&self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) -> bool {
+        self.clients.get(&key).is_some_and(|client| client.relays(partition, subscription))
+    }
+
+    /// Queues an admitted request. It is sent in this round if possible.
+    pub(crate) fn submit(&mut self, core: &Core, origin: Origin, partition: PartitionId, request: Request) {
+        self.clients.entry(origin.key()).or_default().submit(core, origin, partition, request);
+        self.runnable.insert(origin.key());
+    }
+
+    /// Adds credit to a subscription that it [relays](Self::relays).
+    pub(crate) fn credit(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId, bytes: u64) {
+        if let Some(client) = self.clients.get_mut(&key) {
+            client.credit(partition, subscription, bytes);
+            self.runnable.insert(key);
+        }
+    }
+
+    /// Ends a subscription that it [relays](Self::relays), without telling the client.
+    pub(crate) fn unsubscribe(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: SessionKey,
+        partition: PartitionId,
+        subscription: SubscriptionId,
+    ) {
+        if let Some(client) = self.clients.get_mut(&key) {
+            client.unsubscribe(cx, partition, subscription);
+            self.runnable.insert(key);
+        }
+    }
+
+    /// The client has read some of its backlog, so the owners may send more.
+    pub(crate) fn client_drained(&mut self, key: SessionKey) {
+        if self.clients.contains_key(&key) {
+            self.runnable.insert(key);
+        }
+    }
+
+    /// Rejects a client's unsent requests and its reads in flight. None of them has had an effect.
+    pub(crate) fn cancel(&mut self, cx: &mut Context<'_>, key: SessionKey, error: &Error) {
+        if let Some(client) = self.clients.get_mut(&key) {
+            client.reject_waiting(cx.core, error);
+            client.cancel_reads(cx, &mut self.pool, error);
+        }
+    }
+
+    /// Rejects all reads in flight, so that a long poll does not delay a shutdown.
+    pub(crate) fn cancel_reads(&mut self, cx: &mut Context<'_>, error: &Error) {
+        self.clients.values_mut().for_each(|client| client.cancel_reads(cx, &mut self.pool, error));
+    }
+
+    /// A client's session is detached. `is_final`: it was closed, and cannot be resumed.
+    pub(crate) fn client_gone(&mut self, cx: &mut Context<'_>, key: SessionKey, is_final: bool) {
+        if let Some(client) = self.clients.remove(&key) {
+            client.close(cx, &mut self.pool, is_final);
+        }
+    }
+
+    /// An envelope from an owner.
+    pub(crate) fn receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        owner: NodeId,
+        (header, frame): (proto::Forward, Option<Frame>),
+    ) {
+        // An unknown session was closed here while the envelope was in flight.
+        let Some(key) = self.pool.client_of(header.session, owner) else { return };
+        if let Some(client) = self.clients.get_mut(&key) {
+            client.receive(cx, &mut self.pool, owner, (header, frame));
+            self.runnable.insert(key);
+        }
+    }
+
+    /// The forward link to an owner is up, or is lost.
+    pub(crate) fn link_changed(&mut self, cx: &mut Context<'_>, owner: NodeId, is_up: bool) {
+        for (key, client) in &mut self.clients {
+            if !is_up {
+                client.link_lost(cx, &mut self.pool, owner);
+            }
+            self.runnable.insert(*key);
+        }
+    }
+
+    /// A leader, a gateway or an address has changed.
+    pub(crate) fn routes_changed(&mut self) {
+        self.have_routes_changed = !self.clients.is_empty();
+    }
+
+    /// Sends what can be sent and enforces timeouts. Returns the requests that this node has to serve after all.
+    pub(crate) fn run(&mut self, cx: &mut Context<'_>) -> Vec<Released> {
+        let mut released = Vec::new();
+        if self.clients.is_empty() && self.pool.is_empty() {
+            return released;
+        }
+        let now = cx.core.now.mono;
+        let (is_sweep, recheck) = (self.next_sweep <= now, std::mem::take(&mut self.have_routes_changed));
+        if is_sweep || recheck {
+            self.runnable.extend(self.clients.keys());
+        }
+        let (starved, mut runnable) = (std::mem::take(&mut self.starved), std::mem::take(&mut self.runnable));
+        for key in &starved {
+            runnable.remove(key);
+        }
+        let mut served = Vec::new();
+        for key in starved.into_iter().chain(runnable) {
+            let Some((client, session)) = self.clients.get_mut(&key).zip(cx.sessions.get(key)) else { continue };
+            if recheck {
+                client.close_moved_relays(cx);
+            }
+            if is_sweep {
+                client.expire(cx, &mut self.pool);
+            }
+            let progress = client.run(cx, &mut self.pool, (key, session), is_sweep, &mut released);
+            match (progress.is_starved, progress.has_sent) {
+                (true, false) => self.starved.push(key),
+                (true, true) => served.push(key),
+                (false, _) if client.is_empty() => drop(self.clients.remove(&key)),
+                (false, _) => {}
+            }
+        }
+        self.starved.append(&mut served);
+        if is_sweep {
+            self.next_sweep = now.plus_ms(SWEEP_EVERY_MS);
+            self.pool.close_idle_links(cx);
+        }
+        released
+    }
+
+    pub(crate) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        if self.clients.is_empty() && self.pool.is_empty() {
+            return None;
+        }
+        Some(if self.have_routes_changed || !self.runnable.is_empty() { now } else { self.next_sweep })
+    }
+
+    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
+        self.pool.gauge(metrics);
+    }
+}

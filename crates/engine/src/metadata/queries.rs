@@ -1,0 +1,178 @@
+//! Listings, as functions of the view, the principal and the listener. They use only what this node knows, so they
+//! are answered whichever nodes are unreachable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use lockgate_catalog::access::{Action, PrincipalKind};
+use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, TopicView};
+use lockgate_wire::{NodeId, PartitionId, proto};
+use prost::Message as _;
+
+use crate::api::Response;
+use crate::cluster::{PeerStatus, Peers};
+use crate::core::Core;
+use crate::routing::Leaders;
+use crate::session::Listener;
+use crate::session::admission::Query;
+use crate::session::identity::Identity;
+
+/// What queries read.
+pub(crate) struct Queries<'a> {
+    pub(crate) core: &'a Core,
+    pub(crate) view: &'a ClusterView,
+    pub(crate) leaders: &'a Leaders,
+    pub(crate) peers: Option<&'a Peers>,
+    pub(crate) identity: &'a Identity,
+    pub(crate) listener: &'a Listener,
+}
+
+/// How many partitions a node has.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    leads: u32,
+    holds: u32,
+}
+
+impl Queries<'_> {
+    pub(crate) fn run(&self, query: &Query<'_>) -> Response {
+        match *query {
+            Query::Topics { after, limit } => self.topics(after, limit).into(),
+            Query::Principals { kind, after, limit } => self.principals(kind, after, limit).into(),
+            Query::Settings => crate::settings::list(&self.core.own, &self.view.settings).into(),
+            Query::Nodes => self.nodes().into(),
+            Query::Replicas { node, after, limit } => self.replicas(node, after, limit).into(),
+        }
+    }
+
+    fn is_visible(&self, topic: &TopicView) -> bool {
+        self.identity.rights_by_name(&topic.name).allow(Action::View)
+    }
+
+    fn topics(&self, after: &str, limit: usize) -> proto::ListTopicsOk {
+        let mut topics = self.view.topics_after(after).filter(|topic| self.is_visible(topic));
+        let page = topics.by_ref().take(limit).map(|topic| proto::TopicSummary {
+            name: topic.name.clone(),
+            topic_id: topic.id.0,
+            kind: topic.kind as i32,
+            partitions: topic.partitions.len() as u32,
+            replication_factor: topic.replication_factor,
+        });
+        let page = page.collect();
+        proto::ListTopicsOk { topics: page, more: topics.next().is_some() }
+    }
+
+    /// A page ends early if the grants fill it.
+    fn principals(&self, kind: PrincipalKind, after: &str, limit: usize) -> proto::ListPrincipalsOk {
+        let max = self.core.node.limits.listing_bytes();
+        let (mut page, mut bytes) = (proto::ListPrincipalsOk::default(), 0);
+        for principal in self.view.access.after(kind, after) {
+            let item = proto::Principal {
+                name: principal.name.clone(),
+                created_ms: principal.created.0,
+                grants: principal.grants.iter().map(ToString::to_string).collect(),
+            };
+            bytes += item.encoded_len();
+            if page.principals.len() == limit || bytes > max {
+                page.more = true;
+                break;
+            }
+            page.principals.push(item);
+        }
+        page
+    }
+
+    /// The announced leader. A standalone node leads everything.
+    fn leader(&self, assignment: &Assignment) -> Option<NodeId> {
+        match self.peers {
+            Some(_) => self.leaders.of(assignment.partition),
+            None => assignment.replicas.first().map(|sole| sole.node),
+        }
+    }
+
+    fn nodes(&self) -> proto::ListNodesOk {
+        let mut loads: BTreeMap<NodeId, Load> = BTreeMap::new();
+        for assignment in self.view.assignments() {
+            if let Some(leader) = self.leader(assignment) {
+                loads.entry(leader).or_default().leads += 1;
+            }
+            assignment.replicas.iter().for_each(|placed| loads.entry(placed.node).or_default().holds += 1);
+        }
+        let config = &self.core.node;
+        let configured = config.peers.iter().flat_map(|peers| peers.nodes.keys());
+        let nodes: BTreeSet<NodeId> = self.view.nodes.keys().chain(configured).copied().collect();
+        let summary = |node| self.node(node, loads.get(&node).copied().unwrap_or_default());
+        let mut nodes: Vec<_> = nodes.into_iter().map(summary).collect();
+        let is_outside = !config.is_private() && !config.is_internal(&self.listener.name);
+        if is_outside && nodes.iter().any(|node| node.is_private) {
+            nodes.iter_mut().for_each(|node| self.redact(node));
+        }
+        proto::ListNodesOk { answered_by: config.node.0, nodes }
+    }
+
+    /// Removes the addresses of the private network, for a client outside it. Connection errors quote them too.
+    fn redact(&self, node: &mut proto::NodeSummary) {
+        node.peer_address.clear();
+        node.listeners.retain(|listener| listener.name == *self.listener.name);
+        if !node.unreached_why.is_empty() {
+            node.unreached_why = "see the broker's log, or connect through an internal listener".into();
+        }
+    }
+
+    fn node(&self, node: NodeId, Load { leads, holds }: Load) -> proto::NodeSummary {
+        let (config, known) = (&self.core.node, self.view.nodes.get(&node));
+        let listener =
+            |name: &str, endpoints: &[String]| proto::NodeListener { name: name.into(), endpoints: endpoints.into() };
+        let listeners = known.iter().flat_map(|known| &known.listeners);
+        let address = config.peers.as_ref().and_then(|peers| peers.nodes.get(&node));
+        let mut summary = proto::NodeSummary {
+            node_id: node.0,
+            listeners: listeners.map(|(name, endpoints)| listener(name, endpoints)).collect(),
+            peer_address: address.map(ToString::to_string).unwrap_or_default(),
+            incarnation: known.map_or(0, |known| known.incarnation),
+            leads,
+            holds,
+            zone: known.map(|known| known.zone.clone()).unwrap_or_default(),
+            is_private: known.is_some_and(|known| known.is_private),
+            leads_catalog: self.peers.is_none() || self.leaders.of(CATALOG) == Some(node),
+            ..Default::default()
+        };
+        if node == config.node {
+            // A standalone node registers no listeners.
+            if summary.listeners.is_empty() && !self.listener.endpoints.is_empty() {
+                summary.listeners.push(listener(&self.listener.name, &self.listener.endpoints));
+            }
+            let (incarnation, version) = (config.incarnation, config.version.clone());
+            return proto::NodeSummary { is_reached: true, incarnation, version, ..summary };
+        }
+        match self.peers.and_then(|peers| peers.status(node)) {
+            Some(PeerStatus { version, unreachable: None }) => {
+                proto::NodeSummary { is_reached: true, version: version.into(), ..summary }
+            }
+            Some(PeerStatus { version, unreachable: Some(unreachable) }) => proto::NodeSummary {
+                version: version.into(),
+                unreached_ms: self.core.now.mono.ms_since(unreachable.since),
+                unreached_why: unreachable.why.clone(),
+                ..summary
+            },
+            None => proto::NodeSummary { unreached_why: "it is not in cluster.nodes".into(), ..summary },
+        }
+    }
+
+    /// The visible partitions after `after` that have a replica on a node.
+    fn replicas(&self, node: NodeId, after: PartitionId, limit: usize) -> proto::ListReplicasOk {
+        let is_listed = |topic: &&Arc<TopicView>| topic.id >= after.topic && self.is_visible(topic);
+        let topics = self.view.topics().filter(is_listed);
+        let partitions = topics.flat_map(|topic| topic.partitions.iter().map(move |assignment| (topic, assignment)));
+        let mut held =
+            partitions.filter(|(_, assignment)| assignment.partition > after && assignment.replica_on(node).is_some());
+        let page = held.by_ref().take(limit).map(|(topic, assignment)| proto::ReplicaSummary {
+            topic_id: topic.id.0,
+            topic: topic.name.clone(),
+            partition: assignment.partition.partition,
+            leader_node: self.leader(assignment).map_or(0, |leader| leader.0),
+        });
+        let replicas = page.collect();
+        proto::ListReplicasOk { replicas, more: held.next().is_some() }
+    }
+}

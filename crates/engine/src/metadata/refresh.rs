@@ -1,0 +1,81 @@
+//! Metadata refresh before a negative response.
+//!
+//! Another node may just have created a topic or granted a permission. Before a client is told that something does not
+//! exist or is forbidden, this node catches up with the catalog's leader and tries the request again.
+
+use lockgate_wire::{Error, ErrorKind, MonoTime, proto};
+
+use crate::api::{NO_LEADER_ADVICE, close_reason};
+use crate::core::Core;
+use crate::limits::LOOK_AGAIN_MS;
+
+/// What a shard knows about the freshness of its view.
+#[derive(Default)]
+pub(crate) struct Refresh {
+    /// Set while a request is retried: whether the refresh for it succeeded.
+    pub(crate) retrying: Option<bool>,
+    failed_at: Option<MonoTime>,
+}
+
+impl Refresh {
+    /// Whether this error may be out of date, and the request has not been retried yet.
+    pub(crate) fn is_needed(&self, core: &Core, error: &Error) -> bool {
+        core.node.shares_catalog() && depends_on_view(error) && self.retrying.is_none() && !self.is_in_doubt(core)
+    }
+
+    /// Whether a refresh has just failed. Requests then do not each wait for one of their own.
+    pub(crate) fn is_in_doubt(&self, core: &Core) -> bool {
+        let is_recent = |at: MonoTime| core.now.mono < at.plus_ms(LOOK_AGAIN_MS);
+        self.retrying.map_or_else(|| self.failed_at.is_some_and(is_recent), |succeeded| !succeeded)
+    }
+
+    pub(crate) fn completed(&mut self, now: MonoTime, succeeded: bool) {
+        self.failed_at = (!succeeded).then_some(now);
+    }
+
+    /// Makes an error retriable if it rests on a view that could not be confirmed.
+    pub(crate) fn qualify(&self, core: &Core, error: Error) -> Error {
+        if self.is_in_doubt(core) && depends_on_view(&error) { in_doubt(&error) } else { error }
+    }
+
+    /// Qualifies the errors in a topology. `Err`: a refresh is needed, or the only requested topic is in doubt.
+    pub(crate) fn check_topology(&self, core: &Core, body: &mut proto::TopologyOk) -> Result<(), Error> {
+        let mut errors = body.topics.iter_mut().filter_map(|topic| topic.error.as_mut());
+        errors.try_for_each(|error| self.check(core, error))?;
+        let only = if let [topic] = &body.topics[..] { topic.error.clone().map(Error::from_proto) } else { None };
+        only.filter(|error| error.kind == ErrorKind::Recovering).map_or(Ok(()), Err)
+    }
+
+    /// Qualifies the errors in a reconcile response. `Err`: a refresh is needed.
+    pub(crate) fn check_reconcile(&self, core: &Core, body: &mut proto::ReconcileOk) -> Result<(), Error> {
+        for listed in &mut body.subscriptions {
+            if let Some(error) = &mut listed.error {
+                self.check(core, error)?;
+                listed.reason = close_reason(&Error::from_proto(error.clone())) as i32;
+            }
+        }
+        Ok(())
+    }
+
+    fn check(&self, core: &Core, nested: &mut proto::Error) -> Result<(), Error> {
+        let error = Error::from_proto(std::mem::take(nested));
+        if self.is_needed(core, &error) {
+            return Err(error);
+        }
+        *nested = self.qualify(core, error).to_proto();
+        Ok(())
+    }
+}
+
+/// The retriable form of an error, from a broker whose view may be stale.
+pub(crate) fn in_doubt(error: &Error) -> Error {
+    let message = format!(
+        "{}; this broker may not know the newest, as no leader of the catalog answered; {NO_LEADER_ADVICE}",
+        error.message
+    );
+    Error::new(ErrorKind::Recovering, message)
+}
+
+fn depends_on_view(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::TopicNotFound | ErrorKind::PartitionNotFound | ErrorKind::Forbidden)
+}

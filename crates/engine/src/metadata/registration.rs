@@ -1,0 +1,96 @@
+//! Keeping this node's entry in the catalog current, and finalizing the features that all nodes support.
+
+use lockgate_catalog::features::{self, FORWARDING};
+use lockgate_catalog::view::ClusterView;
+use lockgate_catalog::{Command, plan};
+use lockgate_wire::MonoTime;
+
+use super::Context;
+use crate::core::Core;
+use crate::limits::{BOUND_TOLD_EVERY_MS, REGISTER_EVERY_MS};
+use crate::output::{Level, Output};
+
+/// When each report may next be sent. Both are repeated until the catalog shows them.
+#[derive(Default)]
+pub(super) struct Registration {
+    next_registration: MonoTime,
+    next_finalization: MonoTime,
+    next_warning: MonoTime,
+}
+
+impl Registration {
+    /// The registration, if it is due.
+    pub(super) fn due(&mut self, cx: &mut Context<'_>) -> Option<Command> {
+        let now = cx.core.now.mono;
+        if cx.is_stopping || now < self.next_registration {
+            return None;
+        }
+        if cx.core.node.is_private() && !cx.view.has_features(FORWARDING) {
+            self.explain_missing_feature(cx);
+        }
+        let command = missing(cx.core, cx.view)?;
+        self.next_registration = now.plus_ms(REGISTER_EVERY_MS);
+        Some(command)
+    }
+
+    pub(super) fn deadline(&self, core: &Core, view: &ClusterView) -> Option<MonoTime> {
+        missing(core, view).map(|_| self.next_registration)
+    }
+
+    /// A private node cannot serve until forwarding is finalized. In a new cluster that takes a moment.
+    fn explain_missing_feature(&mut self, cx: &mut Context<'_>) {
+        if cx.core.now.mono < self.next_warning {
+            return;
+        }
+        if let Some((node, version)) = cx.peers.as_ref().and_then(|peers| peers.first_without(FORWARDING)) {
+            cx.core.out.push(Output::StartRefused(format!(
+                "broker.visibility = private needs the cluster feature \"forwarding\", which node {node} (version {version}) \
+                 does not support; upgrade every node with broker.visibility = public first"
+            )));
+        } else if cx.view.is_initialised() && !cx.core.node.finalizes_features() {
+            let message = "this private node is waiting for the cluster feature \"forwarding\"; \
+                           run `lockgate settings set cluster.finalize_features=auto` on a public broker";
+            cx.core.log(Level::Warn, message);
+        } else {
+            return;
+        }
+        self.next_warning = cx.core.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+    }
+
+    /// On the catalog's leader: the command that finalizes features, once every node is connected and supports them.
+    pub(super) fn finalization(&mut self, cx: &Context<'_>, is_leader: bool) -> Option<Command> {
+        let (node, now) = (&cx.core.node, cx.core.now);
+        let pending = node.peers.as_ref()?.features.known & features::SUPPORTED & !cx.view.features;
+        let may_finalize = is_leader && cx.view.is_initialised() && node.finalizes_features() && !cx.is_stopping;
+        if pending == 0 || !may_finalize || now.mono < self.next_finalization {
+            return None;
+        }
+        let features = Some(pending & cx.peers.as_ref()?.common_features()).filter(|features| *features != 0)?;
+        self.next_finalization = now.mono.plus_ms(REGISTER_EVERY_MS);
+        Some(Command::FinalizeFeatures { features, time: now.wall })
+    }
+}
+
+/// The registration, if the catalog lacks it. An older build would apply a private one as public, so that waits for the
+/// feature.
+fn missing(core: &Core, view: &ClusterView) -> Option<Command> {
+    let node = &core.node;
+    let settings = node.peers.as_ref().filter(|_| !node.is_private() || view.has_features(FORWARDING))?;
+    let start = settings.starts.first().copied().unwrap_or_default();
+    // Nothing else changes within an incarnation. This runs in every round, so it avoids building the command.
+    let own = view.nodes.get(&node.node).map(|known| (known.disk, known.incarnation, known.start));
+    if own == Some((settings.disk, node.incarnation, start)) {
+        return None;
+    }
+    let command = Command::RegisterNode {
+        node: node.node,
+        disk: settings.disk,
+        incarnation: node.incarnation,
+        start,
+        listeners: settings.listeners.keys().map(|name| (name.clone(), node.advertised(name).to_vec())).collect(),
+        zone: settings.zone.clone(),
+        is_private: node.is_private(),
+        time: core.now.wall,
+    };
+    Some(command).filter(|command| !plan::changes_nothing(view, command))
+}

@@ -1,0 +1,349 @@
+//! Replicas follow the view: recovered ones are opened, assigned ones created, and deleted ones removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
+use lockgate_catalog::view::{Assignment, ClusterView, TopicView};
+use lockgate_consensus::{Configuration, ConsensusError, Nodes};
+use lockgate_storage::disk::FileOp;
+use lockgate_storage::journal::{Doubts, JournalKind, Sequence};
+use lockgate_storage::segment::Segments;
+use lockgate_wire::{GroupId, PartitionId, ReplicaId};
+
+use super::Replicas;
+use crate::config::partition_directory;
+use crate::core::{Core, FileOwner};
+use crate::output::Lane;
+use crate::partition::Partition;
+use crate::partition::state::State;
+use crate::recovery::{RecoveredFiles, RecoveredPartition, RecoveredSuspect, Tag, segment_config};
+use crate::refusals::{UNLESS_OTHERS_HAVE_IT, files_do_not_go_with, not_in_journal};
+use crate::routing::shard_of;
+
+/// A partition's topic and assignment in the view.
+type Placed<'a> = (&'a Arc<TopicView>, &'a Arc<Assignment>);
+
+impl Replicas {
+    pub(crate) fn new(
+        leftover: BTreeMap<PartitionId, bool>,
+        removed: BTreeSet<(GroupId, ReplicaId)>,
+        doubts: Doubts,
+    ) -> Self {
+        Self { leftover, removed, doubts: Some(doubts).filter(Doubts::has_gap), ..Self::default() }
+    }
+
+    /// Opens what recovery has found.
+    pub(crate) fn open(
+        &mut self,
+        core: &mut Core,
+        partitions: Vec<RecoveredPartition>,
+        suspects: Vec<RecoveredSuspect>,
+    ) {
+        partitions.into_iter().for_each(|recovered| self.add(reopen(core, recovered)));
+        for RecoveredSuspect { group, replica, partition, why } in suspects {
+            core.host.suspect(group, replica);
+            if let Some(id) = partition {
+                self.add(failed(core, id, (group, replica), why.to_string()));
+            }
+        }
+    }
+
+    fn add(&mut self, partition: Partition) {
+        let id = partition.id;
+        self.groups.insert(partition.group, id);
+        self.partitions.insert(id, partition);
+        self.schedule.dirty.insert(id);
+    }
+
+    /// Applies a view. After `has_drained`, the journals accept nothing more.
+    pub(crate) fn apply_view(&mut self, core: &mut Core, view: &ClusterView, is_first: bool, has_drained: bool) {
+        // Everything in the first view may have existed before this start.
+        let existed = if is_first { ReplicaId(u64::MAX) } else { view.begun_before };
+        for topic in view.topics() {
+            for assignment in &topic.partitions {
+                self.assign(core, (topic, assignment), existed, has_drained);
+            }
+        }
+        let deleted = self.partitions.values().filter(|partition| view.is_deleted(partition.group));
+        for id in deleted.map(|partition| partition.id).collect::<Vec<_>>() {
+            self.delete(core, id);
+        }
+        // Suspects whose partition was unknown.
+        let suspects: Vec<GroupId> = core.host.suspects().filter(|group| view.is_deleted(*group)).collect();
+        suspects.into_iter().for_each(|group| core.host.remove(group));
+        if !core.is_behind {
+            self.doubts = None;
+        }
+        // Directories that a crash left behind after a deletion. One without a tombstone is never touched.
+        let orphans = self.leftover.extract_if(.., |id, _| view.deleted_topics().contains(id.topic.0));
+        orphans.for_each(|(id, _)| remove_directory(core, id));
+        self.sync_interval_ms = self.partitions.values().filter_map(Partition::sync_interval_ms).min();
+        self.share_tail(core);
+    }
+
+    /// Divides the memory for log tails evenly. Partitions above their share release the excess.
+    fn share_tail(&mut self, core: &mut Core) {
+        let share = core.node.limits.tail_bytes_per_shard / self.partitions.len().max(1) as u64;
+        if share < core.tail_share_bytes {
+            self.wake(|partition| partition.tail_bytes() > share);
+        }
+        core.tail_share_bytes = share;
+    }
+
+    /// Replicas up to `existed` may have been started by an earlier process.
+    fn assign(&mut self, core: &mut Core, (topic, assignment): Placed<'_>, existed: ReplicaId, has_drained: bool) {
+        let (id, group) = (assignment.partition, assignment.group);
+        let Some(replica) = assignment.replica_on(core.node.node) else { return };
+        if shard_of(id, core.node.shards) != core.shard {
+            return;
+        }
+        let Some(partition) = self.partitions.get_mut(&id) else {
+            // The catalog that this process started with may be older than what the previous one knew.
+            if self.removed.contains(&(group, replica)) {
+                return;
+            }
+            if !has_drained {
+                return self.create(core, (topic, assignment), replica, replica <= existed);
+            }
+            // The next start creates it. Other shards may still send requests.
+            let mut partition = empty(id, (group, replica));
+            partition.shut();
+            return self.add(partition);
+        };
+        // The journal lost every record of this replica, and has only a predecessor's. It must be replaced rather than
+        // start empty, since it may have voted and acknowledged records.
+        let is_missing = partition.replica() < replica && replica <= existed;
+        // Checked last: a damaged journal can have thousands of suspects.
+        if is_missing && (partition.has_lost_something() || core.host.suspects().any(|suspect| suspect == group)) {
+            core.host.suspect(group, replica);
+            partition.stand_for(replica);
+        }
+        if partition.is_news(core, topic) {
+            partition.place(core, assignment.clone(), topic.clone());
+            self.schedule.dirty.insert(id);
+        }
+    }
+
+    /// Handles an assigned replica of which nothing was recovered: it is new, or it may be lost.
+    fn create(&mut self, core: &mut Core, (topic, assignment): Placed<'_>, replica: ReplicaId, may_be_lost: bool) {
+        let (id, group) = (assignment.partition, assignment.group);
+        let why = if may_be_lost && self.doubts.as_ref().is_some_and(|doubts| doubts.is_suspect(group)) {
+            core.host.suspect(group, replica);
+            not_in_journal()
+        } else if may_be_lost && core.is_behind {
+            // A newer view may have removed it after it voted, and some of its files may remain. The journal records
+            // that only until the record's file is released.
+            return;
+        } else if self.leftover.get(&id) != Some(&true) {
+            return self.start_empty(core, topic, assignment, replica);
+        } else if self.removed.range((group, ReplicaId(0))..(group, replica)).next().is_some() {
+            // A replaced replica has peers. Whether its successor has since started and been lost is unknown.
+            "the process before ended while it removed the files of an older replica; nothing has to be done, as what \
+             the others have is copied"
+                .to_owned()
+        } else {
+            format!(
+                "it has segments, but the journal knows nothing of it: the shard's journal was lost or emptied; \
+                 {UNLESS_OTHERS_HAVE_IT} restore it from a copy, or delete the topic"
+            )
+        };
+        let mut partition = failed(core, id, (group, replica), why);
+        // With its assignment it can be replaced at once, and can tell clients whether other replicas exist.
+        partition.place(core, assignment.clone(), topic.clone());
+        self.add(partition);
+    }
+
+    pub(super) fn start_empty(
+        &mut self,
+        core: &mut Core,
+        topic: &Arc<TopicView>,
+        assignment: &Arc<Assignment>,
+        replica: ReplicaId,
+    ) {
+        let (id, group) = (assignment.partition, assignment.group);
+        // A directory created before a crash now belongs to this replica.
+        self.leftover.remove(&id);
+        // For a suspect predecessor, the journals would keep every file.
+        core.host.remove(group);
+        let (segments, make) = Segments::create(segment_config(id, topic.config.segment_bytes));
+        let mut partition = Partition::new(id, (group, replica), segments, State::default());
+        partition.make_directory(core, make);
+        let tag = Tag { partition: id, generation: assignment.generation }.encode();
+        // `place` selects the topic's journal before anything is written.
+        let started = if let [_] = assignment.replicas[..] {
+            core.host.bootstrap(group, replica, tag, JournalKind::Synced)
+        } else {
+            partition.follow();
+            let nodes: Nodes = assignment.replicas.iter().map(|placed| (placed.replica, placed.node)).collect();
+            let first = Configuration { voters: assignment.founders.clone(), ..Configuration::default() };
+            core.host.join((group, replica), first, &nodes, tag, JournalKind::Synced)
+        };
+        if let Err(error) = started {
+            partition.fail(core, error.to_string());
+        }
+        partition.place(core, assignment.clone(), topic.clone());
+        self.add(partition);
+    }
+
+    /// The topic was deleted: the replica, its readers and its files go.
+    fn delete(&mut self, core: &mut Core, id: PartitionId) {
+        let Some(mut partition) = self.partitions.remove(&id) else { return };
+        partition.deleted(core);
+        self.groups.remove(&partition.group);
+        core.host.remove(partition.group);
+        if self.written_ahead.partitions.contains(&id) {
+            self.written_ahead.deleted.push(id);
+        } else {
+            self.deleted.push((id, None));
+        }
+    }
+
+    /// Removes the files of deleted and replaced replicas once the journal durably records their removal; a restart
+    /// would otherwise find them missing. After a journal failure, the next start does it. Call this after starting
+    /// the journals' writes.
+    pub(crate) fn remove_deleted(&mut self, core: &mut Core) {
+        if self.deleted.is_empty() || core.host.has_unwritten_removals() {
+            return;
+        }
+        let journal = &core.journals.synced;
+        let (last, synced) = (Sequence(journal.next_sequence().0 - 1), journal.synced_sequence());
+        // On a full disk, the journal may be waiting for the very space that these files occupy.
+        let needs_space = journal.is_full() && journal.poison().is_none() && !core.is_writing(JournalKind::Synced);
+        let removable = self.deleted.extract_if(.., |(_, needed)| *needed.get_or_insert(last) <= synced || needs_space);
+        for (id, _) in removable {
+            match self.partitions.get_mut(&id) {
+                // Its successor is waiting for this.
+                Some(old) => old.clear_directory(core),
+                None => remove_directory(core, id),
+            }
+        }
+    }
+}
+
+fn reopen(core: &mut Core, recovered: RecoveredPartition) -> Partition {
+    let RecoveredPartition { tag, group, files, is_marked, is_copied, found } = recovered;
+    let (id, ids) = (tag.partition, (group.group, group.replica));
+    let RecoveredFiles { segments, state, checkpoints, make, applied } = match files {
+        Ok(files) => files,
+        Err(why) => {
+            core.host.hold(group);
+            let mut partition = empty(id, ids);
+            match why.disk() {
+                // The next start may succeed.
+                Some(_) => partition.fail(core, why.to_string()),
+                None => partition.fail_for_good(core, why.to_string()),
+            }
+            return partition;
+        }
+    };
+    let mut partition = Partition::new(id, ids, segments, state);
+    partition.found_checkpoints(checkpoints);
+    partition.found_at_start(found);
+    if !make.is_empty() {
+        partition.make_directory(core, make);
+    }
+    if is_marked {
+        partition.found_mark();
+    }
+    if is_copied {
+        partition.found_copying();
+    }
+    // If the journal does not reach back to the files, the gap can never be checkpointed, and must not keep the journal
+    // full for all other partitions.
+    if applied.0 < group.base.index && group.check(applied.0, applied.1).is_ok() {
+        partition.found_behind_base();
+    }
+    let is_sole = group.configuration.is_sole();
+    // The view supplies the other replicas' nodes.
+    match core.host.rejoin(group, &Nodes::new(), applied, JournalKind::Synced) {
+        Ok(()) if is_sole => {}
+        Ok(()) => partition.follow(),
+        // The next start may succeed.
+        Err(error @ ConsensusError::Poisoned) => partition.fail(core, error.to_string()),
+        Err(error) => partition.fail_for_good(core, files_do_not_go_with(&error)),
+    }
+    partition
+}
+
+/// A partition that does not serve, and leaves its files untouched.
+fn failed(core: &mut Core, id: PartitionId, ids: (GroupId, ReplicaId), why: String) -> Partition {
+    let mut partition = empty(id, ids);
+    partition.fail_for_good(core, why);
+    partition
+}
+
+fn empty(id: PartitionId, ids: (GroupId, ReplicaId)) -> Partition {
+    let (nothing, _) = Segments::create(segment_config(id, SEGMENT_BYTES_DEFAULT));
+    Partition::new(id, ids, nothing, State::default())
+}
+
+fn remove_directory(core: &mut Core, id: PartitionId) {
+    core.file(Lane::Background, FileOwner::Deletion, FileOp::RemoveDirectory { path: partition_directory(id) });
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_catalog::{Catalog, Command, TopicKind};
+    use lockgate_consensus::Host;
+    use lockgate_storage::disk::memory::MemoryDisk;
+    use lockgate_storage::journal::{JournalWriter, Journals};
+    use lockgate_wire::{LogIndex, MonoTime, NodeId, Now, Uid, WallMs};
+
+    use super::*;
+    use crate::config::{AccessSettings, JournalSettings, NodeConfig, ScrubSettings};
+    use crate::controller::METADATA_SHARD;
+    use crate::limits::Limits;
+    use crate::recovery::recover;
+    use crate::session::token::ResumeKey;
+
+    #[test]
+    fn for_no_replica_of_a_group_in_which_a_newer_one_begins_do_the_journals_keep_everything() {
+        let node = NodeConfig {
+            node: NodeId(1),
+            cluster: Uid([7; 16]),
+            shards: 1,
+            journals: 0,
+            incarnation: 1,
+            boot: 0,
+            journal: JournalSettings::default(),
+            scrub: ScrubSettings::default(),
+            limits: Limits::default(),
+            resume_key: ResumeKey::new([7; 32]),
+            access: AccessSettings::default(),
+            peers: None,
+            version: "test".into(),
+            log_level: "info",
+            pre_drain_ms: 0,
+            origins: BTreeMap::new(),
+        };
+        let (mut catalog, time) = (Catalog::default(), WallMs(1));
+        let init = Command::InitCluster { cluster_id: node.cluster, node: node.node, time };
+        let create = Command::CreateTopic {
+            name: "orders".into(),
+            kind: TopicKind::Stream,
+            partitions: 1,
+            replication_factor: 1,
+            settings: BTreeMap::new(),
+            placement: vec![vec![node.node]],
+            time,
+        };
+        catalog.apply(LogIndex(2), &init).unwrap();
+        catalog.apply(LogIndex(3), &create).unwrap();
+        let view = catalog.view();
+        let topic = view.topics().next().unwrap();
+        let assignment = &topic.partitions[0];
+
+        let recovered = recover(&MemoryDisk::new(), &node, METADATA_SHARD).unwrap();
+        let now = Now { mono: MonoTime(1_000), wall: time };
+        let journals = Journals {
+            synced: JournalWriter::new(node.journal(METADATA_SHARD, JournalKind::Synced), recovered.synced),
+            buffered: JournalWriter::new(node.journal(METADATA_SHARD, JournalKind::Buffered), recovered.buffered),
+        };
+        let mut core = Core::new(Arc::new(node), METADATA_SHARD, now, Host::new(1), journals);
+        let old = assignment.replicas[0].replica;
+        core.host.suspect(assignment.group, old);
+        Replicas::default().start_empty(&mut core, topic, assignment, ReplicaId(old.0 + 1));
+        assert_eq!(core.host.suspects().count(), 0);
+    }
+}

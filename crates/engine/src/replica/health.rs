@@ -1,0 +1,223 @@
+//! The replicas' gauges and impairments, partitions without a leader, and catching up after a restart.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::view::{CATALOG, ClusterView};
+use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, ReplicaId};
+
+use super::Replicas;
+use crate::core::Core;
+use crate::limits::{CATCH_UP_MS, CLOCK_AHEAD_MS, LEADERLESS_TOLD_AFTER_MS, NAMED_MAX, REPLACE_EVERY_MS};
+use crate::output::{About, EventKind, Level};
+use crate::partition::Partition;
+use crate::routing::Leaders;
+
+impl Replicas {
+    /// `catalog`: the catalog's group and its wanted replicas, if it is led here. Only a leader knows its followers' lag.
+    pub(crate) fn gauge(
+        &self,
+        core: &mut Core,
+        view: &ClusterView,
+        leaders: &Leaders,
+        catalog: Option<(GroupId, Vec<ReplicaId>)>,
+    ) {
+        let (metrics, host, partitions) = (&mut core.metrics, &core.host, self.partitions.values());
+        let count = |matches: fn(&Partition) -> bool| partitions.clone().filter(|p| matches(p)).count() as u64;
+        metrics.partitions = partitions.len() as u64;
+        metrics.partitions_unsynced = count(Partition::needs_restart);
+        metrics.partitions_serving = count(Partition::is_serving);
+        metrics.partitions_failed = count(Partition::is_failed);
+        metrics.partitions_leaderless = self.leaderless(leaders).count() as u64;
+        metrics.damaged_places = partitions.clone().map(|p| p.damaged_places().0 as u64).sum();
+        metrics.tail_bytes = partitions.clone().map(Partition::tail_bytes).sum();
+        metrics.unflushed_bytes = partitions.clone().map(Partition::unflushed_bytes).sum();
+        (metrics.replicas_in_sync, metrics.replicas_lagging, metrics.replicas_lag_entries) = (0, 0, 0);
+        let led = partitions.filter(|partition| partition.is_serving()).filter_map(|p| view.assignment(p.id));
+        let led = led.map(|one| (one.group, one.replicas.iter().map(|placed| placed.replica).collect::<Vec<_>>()));
+        for (group, wanted) in led.chain(catalog) {
+            // A replaced replica leaves before its successor joins, and counts as lagging in between.
+            let places = wanted.iter().filter(|replica| host.replica(group) != Some(**replica)).count();
+            let in_sync = host.followers(group).filter(|one| one.is_in_sync && wanted.contains(&one.replica)).count();
+            metrics.replicas_in_sync += in_sync as u64;
+            metrics.replicas_lagging += (places.max(host.followers(group).count()) - in_sync) as u64;
+            metrics.replicas_lag_entries += host.followers(group).filter_map(|follower| follower.lacks).sum::<u64>();
+        }
+    }
+
+    /// How many partitions are waiting for disk space.
+    pub(crate) fn out_of_space(&self) -> usize {
+        self.partitions.values().filter(|partition| partition.has_no_room()).count()
+    }
+
+    /// Files that cannot be written. With little traffic, no journal would report that for a long time.
+    pub(crate) fn disk_impairments(&self, core: &Core) -> impl Iterator<Item = String> {
+        let shard = core.shard;
+        let full = Some(self.out_of_space()).filter(|partitions| *partitions > 0).map(|partitions| {
+            format!("shard {shard}: the disk has no room for segments or checkpoints ({partitions} partitions)")
+        });
+        let mut refused = self.partitions.values().filter_map(Partition::refused_file);
+        let refused = refused.next().map(|first| {
+            let count = refused.count() + 1;
+            format!("shard {shard}: the disk refuses segments or checkpoints ({count} partitions); the first: {first}")
+        });
+        full.into_iter().chain(refused)
+    }
+
+    /// The first few partitions that have failed or are damaged.
+    pub(crate) fn impairments(&self, core: &Core) -> impl Iterator<Item = String> {
+        let (shard, partitions) = (core.shard, self.partitions.values());
+        let unsynced = partitions.clone().filter(|partition| partition.needs_restart()).map(move |partition| {
+            format!("shard {shard}: a sync of the segments of partition {} failed; restart the broker", partition.id)
+        });
+        let failed = partitions.clone().filter_map(Partition::failure);
+        let failed = failed.map(move |error| format!("shard {shard}: {}", error.message));
+        let damaged = partitions.filter_map(move |partition| {
+            let (id, (places, first)) = (partition.id, partition.damaged_places());
+            Some(format!(
+                "shard {shard}: segments of partition {id} are damaged (places: {places}); the first: {}",
+                first?
+            ))
+        });
+        unsynced.take(NAMED_MAX).chain(failed.take(NAMED_MAX)).chain(damaged.take(NAMED_MAX))
+    }
+
+    /// Warns if the wall clock does not follow on from the logs. It is used as it is, and retention depends on it.
+    pub(crate) fn check_clock(&self, core: &mut Core) {
+        let Some(newest) = self.partitions.values().filter_map(Partition::last_append_time).max() else { return };
+        let wall = core.now.wall;
+        if wall >= newest && wall.0.saturating_sub(newest.0) <= CLOCK_AHEAD_MS {
+            return;
+        }
+        let message = format!(
+            "the wall clock says {wall}, the newest append time in the logs is {newest} (milliseconds since 1970); if \
+             nobody stopped writing that long ago, check the clock: retention goes by it"
+        );
+        core.log(Level::Warn, message);
+    }
+
+    fn leaderless(&self, leaders: &Leaders) -> impl Iterator<Item = &Partition> {
+        self.partitions.values().filter(|partition| !partition.is_serving() && leaders.of(partition.id).is_none())
+    }
+
+    /// Partitions that lack only a leader. Failed ones are reported separately.
+    pub(crate) fn awaiting_leader(&self, leaders: &Leaders) -> impl Iterator<Item = PartitionId> {
+        self.leaderless(leaders).filter(|partition| !partition.is_failed() && !partition.is_opening()).map(|p| p.id)
+    }
+}
+
+/// Logs lasting leaderlessness in one line, however many partitions it affects, and its end in another. An ordinary
+/// election is not logged, and flapping adds no lines.
+#[derive(Default)]
+pub(crate) struct LeaderWatch {
+    /// Since when each has had no leader at every check.
+    since: BTreeMap<PartitionId, MonoTime>,
+    /// Set between the two lines: when a leader was last missing.
+    reported: Option<MonoTime>,
+}
+
+impl LeaderWatch {
+    /// `waiting` may end with [`CATALOG`].
+    pub(crate) fn check(
+        &mut self,
+        core: &mut Core,
+        view: &ClusterView,
+        waiting: &[PartitionId],
+        unreachable: &[NodeId],
+    ) {
+        let now = core.now.mono;
+        let is_long_ago = |at: MonoTime| now.ms_since(at) >= LEADERLESS_TOLD_AFTER_MS;
+        self.since = waiting.iter().map(|id| (*id, self.since.get(id).copied().unwrap_or(now))).collect();
+        match self.reported {
+            None if self.since.values().any(|at| is_long_ago(*at)) => {
+                if let Some(message) = Self::describe(core, view, waiting, unreachable) {
+                    core.tell(Level::Warn, About::event(EventKind::Leaderless), message);
+                }
+                self.reported = Some(now);
+            }
+            Some(_) if !waiting.is_empty() => self.reported = Some(now),
+            Some(last) if is_long_ago(last) => {
+                let message = format!("shard {}: nothing waits for a leader any more", core.shard);
+                core.tell(Level::Info, About::event(EventKind::HasLeaders), message);
+                self.reported = None;
+            }
+            _ => {}
+        }
+    }
+
+    /// What has no leader, and the remedy.
+    pub(crate) fn describe(
+        core: &Core,
+        view: &ClusterView,
+        waiting: &[PartitionId],
+        unreachable: &[NodeId],
+    ) -> Option<String> {
+        let partitions = waiting.strip_suffix(&[CATALOG]).unwrap_or(waiting);
+        let mut problems = Vec::new();
+        if let Some(id) = partitions.first() {
+            let topic = view.topic(id.topic).map(|topic| format!(" of topic {}", topic.name)).unwrap_or_default();
+            problems.push(format!(
+                "partitions without a leader: {}, the first is {id}{topic}; as far as this node knows they take \
+                 no publishes and answer no reader",
+                partitions.len()
+            ));
+        }
+        if partitions.len() < waiting.len() {
+            problems.push("nobody leads the catalog: nothing can be created or changed".into());
+        }
+        let remedy = if unreachable.is_empty() {
+            "every node is reached from here: their logs say whether they reach this one, and name disks \
+             that take nothing or have lost something"
+                .to_owned()
+        } else {
+            format!(
+                "it is over once a majority of the replicas can be reached; start the nodes that are away, or mend the way \
+                 to them: {} (`lockgate node list` says why)",
+                unreachable.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+            )
+        };
+        (!problems.is_empty()).then(|| format!("shard {}: {}; {remedy}", core.shard, problems.join("; ")))
+    }
+}
+
+/// Whether a restarted node is still catching up. A rolling restart stops the next broker as soon as this one is ready;
+/// if its replicas still lagged then, publishes would lack a majority.
+#[derive(Default)]
+pub(crate) struct CatchUp {
+    /// Set while it lasts.
+    since: Option<MonoTime>,
+    /// Partitions that lagged at the last check.
+    lagging: usize,
+}
+
+impl CatchUp {
+    pub(crate) fn start(&mut self, core: &Core, replicas: &Replicas) {
+        let is_replicated = replicas.partitions.values().any(|partition| !core.host.is_sole(partition.group));
+        self.since = is_replicated.then_some(core.now.mono);
+    }
+
+    /// At the first check, leaders may not have reported what is missing yet. A node that leads must be ready, because
+    /// clients need it.
+    pub(crate) fn check(&mut self, core: &Core, replicas: &Replicas) {
+        let Some(since) = self.since else { return };
+        let (waited_ms, mut partitions) = (core.now.mono.ms_since(since), replicas.partitions.values());
+        self.lagging = partitions.clone().filter(|partition| partition.lacks_something(core)).count();
+        let has_all = self.lagging == 0 && waited_ms >= REPLACE_EVERY_MS;
+        if has_all
+            || waited_ms >= CATCH_UP_MS
+            || partitions.any(|one| one.is_serving() && !core.host.is_sole(one.group))
+        {
+            self.since = None;
+        }
+    }
+
+    pub(crate) fn describe(&self, core: &Core) -> Option<String> {
+        self.since?;
+        let (shard, lacking) = (core.shard, self.lagging);
+        Some(match lacking {
+            0 => format!("shard {shard} waits a moment for leaders to say what it missed while this node was away"),
+            _ => format!(
+                "shard {shard} takes in what it missed while this node was away; partitions that lack something: {lacking}"
+            ),
+        })
+    }
+}

@@ -1,0 +1,268 @@
+//! The partition replicas of a shard: their requests, Raft events and place in the round.
+
+mod assignment;
+mod health;
+mod replacement;
+mod schedule;
+mod table;
+mod write_ahead;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_consensus::Event;
+use lockgate_storage::journal::{Doubts, Sequence};
+use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
+use rustc_hash::FxHashMap;
+
+pub(crate) use self::health::{CatchUp, LeaderWatch};
+use self::schedule::Schedule;
+use self::table::Partitions;
+use self::write_ahead::WrittenAhead;
+use crate::api::mesh::AccessChanges;
+use crate::api::{Closed, Fence, NO_LEADER_ADVICE, Origin, PartitionRequest, Reply, Resubscribe, SessionRef};
+use crate::core::Core;
+use crate::partition::Partition;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Replicas {
+    pub(crate) partitions: Partitions,
+    groups: FxHashMap<GroupId, PartitionId>,
+    schedule: Schedule,
+    /// Sessions that were detached since the last round.
+    detached: BTreeSet<SessionRef>,
+    /// Partition directories that belong to no replica, and whether they have data.
+    leftover: BTreeMap<PartitionId, bool>,
+    /// Deleted or replaced replicas whose directories still exist, each with the journal record that has to be durable
+    /// before they go.
+    deleted: Vec<(PartitionId, Option<Sequence>)>,
+    /// Replicas that the previous process removed.
+    removed: BTreeSet<(GroupId, ReplicaId)>,
+    /// What the journal lost, until a view that is as recent as this node's last one shows which replicas are affected.
+    doubts: Option<Doubts>,
+    written_ahead: WrittenAhead,
+    /// The shortest `fsync = interval` of a topic here.
+    pub(crate) sync_interval_ms: Option<u64>,
+}
+
+impl Replicas {
+    pub(crate) fn partition_of(&self, group: GroupId) -> Option<PartitionId> {
+        self.groups.get(&group).copied()
+    }
+
+    /// Acts on a partition, if it is here, and keeps it in the round.
+    pub(crate) fn with(&mut self, id: PartitionId, act: impl FnOnce(&mut Partition)) {
+        if let Some(partition) = self.partitions.get_mut(&id) {
+            act(partition);
+            self.schedule.dirty.insert(id);
+        }
+    }
+
+    /// Puts the partitions that match into the round.
+    pub(crate) fn wake(&mut self, matches: impl Fn(&Partition) -> bool) {
+        self.schedule.dirty.extend(self.partitions.values().filter(|partition| matches(partition)).map(|p| p.id));
+    }
+
+    pub(crate) fn any_in_round(&self, matches: impl Fn(&Partition) -> bool) -> bool {
+        self.schedule.dirty.iter().any(|id| self.partitions.get(id).is_some_and(&matches))
+    }
+
+    pub(crate) fn handle(
+        &mut self,
+        core: &mut Core,
+        view: &ClusterView,
+        origin: Origin,
+        id: PartitionId,
+        request: PartitionRequest,
+    ) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return core.refuse(origin, &not_here(view, id)) };
+        let is_publish = matches!(request, PartitionRequest::Publish { .. });
+        partition.handle(core, origin, request);
+        let queue = match is_publish {
+            // Most publishes arrive during a write. Visiting their partitions in this round would propose nothing.
+            true if partition.waits_for_journal(core) => &mut self.schedule.until_written,
+            true => &mut self.schedule.publishing,
+            false => &mut self.schedule.dirty,
+        };
+        queue.insert(id);
+    }
+
+    /// Continues a subscription of a resumed session, or tells its client why it cannot.
+    pub(crate) fn resubscribe(
+        &mut self,
+        core: &mut Core,
+        view: &ClusterView,
+        session: SessionRef,
+        request: Resubscribe,
+    ) {
+        if self.partitions.contains_key(&request.partition) {
+            return self.with(request.partition, |partition| partition.resubscribe(core, session, request));
+        }
+        let closed = Closed::by(request.subscription, &not_here(view, request.partition));
+        core.replies.push_back(Reply::Closed { session, closed });
+    }
+
+    pub(crate) fn session_detached(&mut self, session: SessionRef) {
+        self.detached.insert(session);
+    }
+
+    /// Ends the subscriptions that sessions of a shard have lost, and stops their fetches from waiting. A client that
+    /// asks again is authorized again.
+    pub(crate) fn access_changed(&mut self, core: &mut Core, shard: ShardId, changes: &AccessChanges) {
+        for (&key, ended) in changes {
+            for &(id, subscription) in ended {
+                self.with(id, |partition| partition.unsubscribe(core, SessionRef { shard, key }, subscription));
+            }
+        }
+        self.partitions.for_each(|partition| partition.answer_fetches_of(core, shard, changes));
+        self.wake(|partition| partition.has_work(core));
+    }
+
+    /// Starts a round: ends what detached sessions had, and collects the partitions that are due. Thousands of
+    /// sessions can break together and every partition has to be asked, so that is done once for all.
+    pub(crate) fn collect(&mut self, core: &mut Core) {
+        let detached = std::mem::take(&mut self.detached);
+        if !detached.is_empty() {
+            core.metrics.partitions_looked_after += self.partitions.len() as u64;
+            self.partitions.for_each(|partition| partition.sessions_detached(core, &detached));
+        }
+        self.schedule.collect_due(core.now.mono);
+    }
+
+    /// Proposes what the round has brought.
+    pub(crate) fn propose(&mut self, core: &mut Core) {
+        self.each_in_round(|partition| partition.begin_round(core));
+        self.propose_publishes(core);
+    }
+
+    pub(crate) fn has_publishes(&self) -> bool {
+        !self.schedule.publishing.is_empty()
+    }
+
+    /// These partitions are visited again when the publishes are applied or flushed, and now only if they are blocked.
+    /// Otherwise a lone record would cost several visits.
+    pub(crate) fn propose_publishes(&mut self, core: &mut Core) {
+        for id in std::mem::take(&mut self.schedule.publishing) {
+            let Some(partition) = self.partitions.get_mut(&id) else { continue };
+            partition.propose(core);
+            if partition.waits_for_journal(core) {
+                self.schedule.until_written.insert(id);
+            } else if partition.is_held_up(core) {
+                self.schedule.dirty.insert(id);
+            }
+        }
+    }
+
+    /// A journal write has ended, so the publishes that waited for it can be proposed.
+    pub(crate) fn journal_written(&mut self) {
+        self.schedule.publishing.append(&mut self.schedule.until_written);
+    }
+
+    /// Handles an event of a partition's Raft group.
+    pub(crate) fn event(&mut self, core: &mut Core, id: PartitionId, event: Event, is_stopping: bool) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        let is_of_batches = matches!(event, Event::Persisted { .. } | Event::Committed { .. });
+        // With many partitions, a visit per record would nearly always find nothing to do.
+        let may_wait = is_of_batches && !is_stopping && partition.awaits_flush();
+        match event {
+            Event::Persisted { index, .. } => partition.persisted(core, index),
+            Event::Committed { entries, .. } => partition.committed(core, entries),
+            Event::Serving { term, .. } => partition.serving(core, term),
+            Event::SteppedDown { .. } => partition.stepped_down(core),
+            // What was held back is proposed in this round.
+            Event::Resumed { .. } => {}
+            Event::SnapshotWanted { to, .. } => partition.snapshot_wanted(core, to),
+            Event::Restored { base, .. } => partition.restored(core, base),
+            Event::Damaged { damage, .. } => partition.fail_for_good(core, damage.to_string()),
+        }
+        // The commit has freed capacity for waiting publishes.
+        if is_of_batches && partition.may_propose(core) {
+            self.schedule.publishing.insert(id);
+        }
+        if !(may_wait && partition.leaves_to_flush(core)) {
+            self.schedule.dirty.insert(id);
+        }
+    }
+
+    /// The fences that the controller has to be told of.
+    pub(crate) fn fences_to_report(&mut self, now: MonoTime) -> Vec<(PartitionId, Fence)> {
+        let fence = |id: &PartitionId| Some((*id, self.partitions.get_mut(id)?.fence_to_tell(now)?));
+        self.schedule.dirty.iter().filter_map(fence).collect()
+    }
+
+    /// Serves readers and does the upkeep of the partitions in the round.
+    pub(crate) fn run_upkeep(&mut self, core: &mut Core, is_draining: bool) {
+        core.metrics.partitions_looked_after += self.schedule.dirty.len() as u64;
+        self.each_in_round(|partition| {
+            partition.run_readers(core);
+            partition.look_after(core, is_draining);
+        });
+    }
+
+    /// Ends the round. A partition that still has work stays in the next one.
+    pub(crate) fn reschedule(&mut self, core: &Core) {
+        for id in std::mem::take(&mut self.schedule.dirty) {
+            let Some(partition) = self.partitions.get(&id) else { continue };
+            self.schedule.set_due(id, partition.deadline());
+            if partition.has_work(core) {
+                self.schedule.dirty.insert(id);
+            } else if partition.waits_for_journal(core) {
+                self.schedule.until_written.insert(id);
+            }
+        }
+    }
+
+    fn each_in_round(&mut self, mut act: impl FnMut(&mut Partition)) {
+        for id in &self.schedule.dirty {
+            if let Some(partition) = self.partitions.get_mut(id) {
+                act(partition);
+            }
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+        self.schedule.deadline()
+    }
+
+    /// The partitions that this shard leads.
+    pub(crate) fn led(&self) -> impl Iterator<Item = (PartitionId, Term)> {
+        self.partitions.iter().filter_map(|(id, partition)| Some((*id, partition.leads_in()?)))
+    }
+
+    /// Requests that were sent to this node may have been lost.
+    pub(crate) fn link_changed(&mut self, node: NodeId) {
+        self.partitions.for_each(|partition| partition.lost_source(node));
+    }
+
+    pub(crate) fn describe(&self, core: &Core, view: &ClusterView, id: PartitionId) -> proto::PartitionDescription {
+        match self.partitions.get(&id) {
+            Some(partition) => partition.describe(core),
+            None if view.assignment(id).is_some_and(|assignment| assignment.replica_on(core.node.node).is_none()) => {
+                let message = format!("partition {id} has no leader that this broker knows; {NO_LEADER_ADVICE}");
+                undescribed(view, id, &Error::new(ErrorKind::LeaderUnknown, message))
+            }
+            None => undescribed(view, id, &Error::new(ErrorKind::Recovering, format!("partition {id} is not open"))),
+        }
+    }
+}
+
+/// The description of a partition without a reachable leader. It names the replicas' nodes, where the operator looks next.
+pub(crate) fn undescribed(view: &ClusterView, id: PartitionId, error: &Error) -> proto::PartitionDescription {
+    let placed = view.assignment(id).into_iter().flat_map(|assignment| &assignment.replicas);
+    proto::PartitionDescription {
+        partition: id.partition,
+        replica_nodes: placed.map(|placed| placed.node.0).collect(),
+        error: Some(error.to_proto()),
+        ..Default::default()
+    }
+}
+
+/// The error for a partition that this shard does not have. Only a deletion is final: the next view may bring it.
+fn not_here(view: &ClusterView, partition: PartitionId) -> Error {
+    if view.deleted_topics().contains(partition.topic.0) {
+        Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {partition} was deleted"))
+    } else {
+        Error::new(ErrorKind::Recovering, format!("partition {partition} is being opened; try again soon"))
+    }
+}

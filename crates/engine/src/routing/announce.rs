@@ -1,0 +1,36 @@
+//! Announcing this shard's leaderships to other nodes.
+
+use std::collections::BTreeSet;
+
+use lockgate_wire::{NodeId, OutFrame, PartitionId, Term, proto};
+
+use crate::cluster::Peers;
+use crate::core::Core;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Announcer {
+    /// Nodes that missed an announcement because their link was congested or down.
+    behind: BTreeSet<NodeId>,
+}
+
+impl Announcer {
+    pub(crate) fn announce(&mut self, core: &mut Core, peers: &mut Peers, node: NodeId, led: &[(PartitionId, Term)]) {
+        let entry = |(id, term): &(PartitionId, Term)| proto::LedPartition {
+            topic_id: id.topic.0,
+            partition: id.partition,
+            term: term.0,
+        };
+        let body = proto::Led { partitions: led.iter().map(entry).collect() };
+        if !led.is_empty() && !peers.send(core, node, OutFrame::push(&body)) {
+            self.behind.insert(node);
+        }
+    }
+
+    /// Sends everything that is `led` here to the nodes that missed an announcement and have capacity again.
+    pub(crate) fn catch_up(&mut self, core: &mut Core, peers: &mut Peers, led: impl Fn() -> Vec<(PartitionId, Term)>) {
+        for node in self.behind.extract_if(.., |node| peers.has_capacity(*node)).collect::<Vec<_>>() {
+            self.announce(core, peers, node, &led());
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! DescribeTopic: a fan-out to the leader of every partition, on other shards and other nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_catalog::settings;
+use lockgate_catalog::view::{ClusterView, TopicView};
+use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame, PartitionId, proto};
+
+use super::topology::find_topic;
+use super::{Router, shard_of};
+use crate::api::Origin;
+use crate::api::mesh::Message;
+use crate::cluster::Peers;
+use crate::core::Core;
+use crate::limits::GATHERS;
+use crate::replica::{Replicas, undescribed};
+
+/// The descriptions that a shard is collecting.
+#[derive(Default)]
+pub(crate) struct Descriptions {
+    gathers: BTreeMap<u64, Gather>,
+    last_gather: u64,
+    /// Requests to other nodes, by request id: the node, the gather and the partition.
+    remote: BTreeMap<u64, (NodeId, u64, PartitionId)>,
+    last_request: u64,
+}
+
+struct Gather {
+    origin: Origin,
+    topic: Arc<TopicView>,
+    partitions: Vec<proto::PartitionDescription>,
+}
+
+impl Router {
+    pub(crate) fn describe(
+        &mut self,
+        core: &mut Core,
+        (view, replicas, mut peers): (&ClusterView, &Replicas, Option<&mut Peers>),
+        origin: Origin,
+        name: &str,
+    ) -> Result<(), Error> {
+        let topic = find_topic(view, name)?;
+        let gather = self.descriptions.start(origin, topic)?;
+        for assignment in &topic.partitions {
+            let partition = assignment.partition;
+            let remote = self.leader(assignment).filter(|leader| *leader != core.node.node);
+            let shard = shard_of(partition, core.node.shards);
+            match remote.zip(peers.as_deref_mut()) {
+                Some((leader, peers)) => self.descriptions.request(core, (view, peers), leader, (gather, partition)),
+                None if shard == core.shard => {
+                    let description = replicas.describe(core, view, partition);
+                    self.descriptions.add(core, gather, description);
+                }
+                None => core.send_mesh(shard, Message::Describe { gather, partition }),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Descriptions {
+    fn start(&mut self, origin: Origin, topic: &Arc<TopicView>) -> Result<u64, Error> {
+        if self.gathers.len() >= GATHERS {
+            let message =
+                format!("the shard describes {GATHERS} topics at the moment, the most it may; try again soon");
+            return Err(Error::new(ErrorKind::Overloaded, message).with_limit(GATHERS as u64));
+        }
+        self.last_gather += 1;
+        self.gathers.insert(self.last_gather, Gather { origin, topic: topic.clone(), partitions: Vec::new() });
+        Ok(self.last_gather)
+    }
+
+    fn request(
+        &mut self,
+        core: &mut Core,
+        (view, peers): (&ClusterView, &mut Peers),
+        leader: NodeId,
+        (gather, id): (u64, PartitionId),
+    ) {
+        self.last_request += 1;
+        let request = proto::DescribePartition { topic_id: id.topic.0, partition: id.partition };
+        if peers.send(core, leader, OutFrame::request(self.last_request, &request)) {
+            self.remote.insert(self.last_request, (leader, gather, id));
+        } else {
+            self.add(core, gather, undescribed(view, id, &unreachable(leader)));
+        }
+    }
+
+    /// Another node has responded.
+    pub(crate) fn responded(
+        &mut self,
+        core: &mut Core,
+        view: &ClusterView,
+        request_id: u64,
+        result: Result<proto::PartitionDescription, Error>,
+    ) {
+        if let Some((_, gather, id)) = self.remote.remove(&request_id) {
+            self.add(core, gather, result.unwrap_or_else(|error| undescribed(view, id, &error)));
+        }
+    }
+
+    /// A node will not respond any more.
+    pub(crate) fn node_lost(&mut self, core: &mut Core, view: &ClusterView, node: NodeId) {
+        for (_, (_, gather, id)) in self.remote.extract_if(.., |_, (asked, ..)| *asked == node).collect::<Vec<_>>() {
+            self.add(core, gather, undescribed(view, id, &unreachable(node)));
+        }
+    }
+
+    /// Adds one partition's description. The last one completes the request.
+    pub(crate) fn add(&mut self, core: &mut Core, id: u64, description: proto::PartitionDescription) {
+        let Some(gather) = self.gathers.get_mut(&id) else { return };
+        gather.partitions.push(description);
+        if gather.partitions.len() == gather.topic.partitions.len()
+            && let Some(Gather { origin, topic, mut partitions }) = self.gathers.remove(&id)
+        {
+            partitions.sort_by_key(|description| description.partition);
+            core.answer(origin, describe_topic(&topic, partitions));
+        }
+    }
+}
+
+fn unreachable(node: NodeId) -> Error {
+    Error::new(ErrorKind::LeaderUnknown, format!("node {node}, which leads it, cannot be reached from here"))
+}
+
+fn describe_topic(topic: &TopicView, partitions: Vec<proto::PartitionDescription>) -> proto::DescribeTopicOk {
+    let setting = |setting: settings::SettingView| proto::Setting {
+        name: setting.name.into(),
+        value: setting.value,
+        origin: setting.origin as i32,
+        bounds: setting.bounds,
+        description: setting.description.into(),
+    };
+    proto::DescribeTopicOk {
+        name: topic.name.clone(),
+        topic_id: topic.id.0,
+        kind: topic.kind as i32,
+        version: topic.version,
+        partitioning_version: topic.partitioning_version,
+        replication_factor: topic.replication_factor,
+        created_ms: topic.created.0,
+        settings: settings::describe(topic.kind, &topic.config).into_iter().map(setting).collect(),
+        partitions,
+        durability: settings::durability_words(&topic.config, topic.replication_factor),
+    }
+}

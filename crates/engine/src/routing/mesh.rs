@@ -1,0 +1,113 @@
+//! Flow control for requests to other shards. Each holds a slot until it completes or waits for data. Without a free
+//! slot, a request is parked with its session, which then admits no further request.
+
+use std::collections::VecDeque;
+
+use lockgate_wire::ShardId;
+
+use crate::api::mesh::Message;
+use crate::api::{Origin, PartitionRequest, SessionKey};
+use crate::core::Core;
+use crate::metrics::ShardMetrics;
+use crate::session::{Session, Sessions};
+
+/// The slots of one shard, by target shard.
+pub(crate) struct MeshSlots {
+    in_flight: Vec<u32>,
+    /// Sessions whose first parked request is for this target, in order of arrival.
+    waiting: Vec<VecDeque<SessionKey>>,
+}
+
+impl MeshSlots {
+    pub(super) fn new(shards: u16) -> Self {
+        Self { in_flight: vec![0; shards.into()], waiting: vec![VecDeque::new(); shards.into()] }
+    }
+
+    /// Whether a request to this shard would be sent at once.
+    pub(crate) fn has_slot(&self, core: &Core, to: ShardId) -> bool {
+        let target = usize::from(to.0);
+        self.in_flight[target] < core.node.limits.mesh_requests && self.waiting[target].is_empty()
+    }
+
+    /// Sends a session's request, behind those that it has parked.
+    pub(crate) fn request(
+        &mut self,
+        core: &mut Core,
+        sessions: &mut Sessions,
+        key: SessionKey,
+        to: ShardId,
+        message: Message,
+    ) {
+        match sessions.get_mut(key) {
+            Some(session) if !session.parked.is_empty() => session.parked.push_back((to, message)),
+            Some(session) if !self.has_slot(core, to) => {
+                session.parked.push_back((to, message));
+                self.waiting[usize::from(to.0)].push_back(key);
+            }
+            _ => self.send(core, to, message),
+        }
+    }
+
+    /// Sends a request whether or not a slot is free.
+    pub(crate) fn send(&mut self, core: &mut Core, to: ShardId, message: Message) {
+        self.in_flight[usize::from(to.0)] += 1;
+        core.send_mesh(to, message);
+    }
+
+    /// Frees a slot for the session that has waited longest.
+    pub(crate) fn release(&mut self, core: &mut Core, sessions: &mut Sessions, shard: ShardId) {
+        let target = usize::from(shard.0);
+        self.in_flight[target] -= 1;
+        while self.in_flight[target] < core.node.limits.mesh_requests
+            && let Some(key) = self.waiting[target].pop_front()
+        {
+            if let Some(session) = sessions.get_mut(key)
+                && let Some((to, message)) = session.parked.pop_front()
+            {
+                self.send(core, to, message);
+                self.unpark(core, key, session);
+            }
+        }
+    }
+
+    /// Sends a session's parked requests as far as there are slots, and queues the session for the rest.
+    fn unpark(&mut self, core: &mut Core, key: SessionKey, session: &mut Session) {
+        while let Some((to, message)) = session.parked.pop_front_if(|(to, _)| self.has_slot(core, *to)) {
+            self.send(core, to, message);
+        }
+        if let Some((to, _)) = session.parked.front() {
+            self.waiting[usize::from(to.0)].push_back(key);
+        }
+    }
+
+    /// Removes a session's parked requests and returns their origins. With `keep_unsubscribes`, those stay: they need
+    /// no permission, and their partitions have to get them.
+    pub(crate) fn cancel(
+        &mut self,
+        core: &mut Core,
+        key: SessionKey,
+        session: &mut Session,
+        keep_unsubscribes: bool,
+    ) -> Vec<Origin> {
+        let mut cancelled = Vec::new();
+        let Some(&(first, _)) = session.parked.front() else { return cancelled };
+        session.parked.retain(|(_, message)| match message {
+            Message::Partition { request: PartitionRequest::Unsubscribe { .. }, .. } if keep_unsubscribes => true,
+            Message::Partition { origin, .. } | Message::Controller { origin, .. } => {
+                cancelled.push(*origin);
+                false
+            }
+            _ => false,
+        });
+        if !cancelled.is_empty() {
+            self.waiting[usize::from(first.0)].retain(|waiting| *waiting != key);
+            self.unpark(core, key, session);
+        }
+        cancelled
+    }
+
+    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
+        metrics.mesh_requests = self.in_flight.iter().copied().map(u64::from).sum();
+        metrics.mesh_parked = self.waiting.iter().map(|waiting| waiting.len() as u64).sum();
+    }
+}

@@ -1,0 +1,266 @@
+//! Where a request goes, and which address a client is given. [`Router::route`] and [`Router::client_address`] are the
+//! only places that decide either.
+
+mod announce;
+pub(crate) mod describe;
+mod leaders;
+mod mesh;
+pub(crate) mod placement;
+mod rendezvous;
+pub(crate) mod topology;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lockgate_catalog::features::FORWARDING;
+use lockgate_catalog::view::{Assignment, CATALOG, ClusterView};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, PartitionId, Term, TopicId};
+
+pub(crate) use self::announce::Announcer;
+use self::describe::Descriptions;
+pub(crate) use self::leaders::Leaders;
+pub(crate) use self::mesh::MeshSlots;
+pub(crate) use self::placement::shard_of;
+use crate::api::mesh::Message;
+use crate::api::{NO_LEADER_ADVICE, SessionKey};
+use crate::cluster::Peers;
+use crate::config::NodeConfig;
+use crate::core::Core;
+use crate::limits::{BOUND_TOLD_EVERY_MS, NO_GATEWAY_WARNING_AFTER_MS};
+use crate::output::{About, EventKind, Level};
+use crate::session::TopologyQueue;
+
+/// What a broker does with a request for a partition.
+pub(crate) enum Route {
+    /// This node leads the partition, or has a replica that knows best.
+    Local,
+    /// Forward it to this owner.
+    Gateway(NodeId),
+    /// It would be forwarded to this owner, but the cluster has not finalized forwarding.
+    ForwardingDisabled(NodeId),
+    /// A redirect, or a retriable error.
+    Reject(Error),
+}
+
+/// A shard's routing state.
+pub(crate) struct Router {
+    node: Arc<NodeConfig>,
+    pub(crate) leaders: Leaders,
+    /// The public nodes that are reachable and not draining.
+    gateways: BTreeSet<NodeId>,
+    no_gateway_since: Option<MonoTime>,
+    next_warning: MonoTime,
+    /// Topics whose routes have changed, until their followers are queued for an update.
+    changed: BTreeSet<TopicId>,
+    pub(crate) updates: TopologyQueue,
+    pub(crate) announcer: Announcer,
+    pub(crate) mesh: MeshSlots,
+    pub(crate) descriptions: Descriptions,
+}
+
+impl Router {
+    pub(crate) fn new(node: Arc<NodeConfig>) -> Self {
+        Self {
+            mesh: MeshSlots::new(node.shards),
+            node,
+            leaders: Leaders::default(),
+            gateways: BTreeSet::new(),
+            no_gateway_since: None,
+            next_warning: MonoTime::default(),
+            changed: BTreeSet::new(),
+            updates: TopologyQueue::default(),
+            announcer: Announcer::default(),
+            descriptions: Descriptions::default(),
+        }
+    }
+
+    /// The leader of a partition, as far as this shard knows. A sole replica needs no announcement.
+    pub(crate) fn leader(&self, assignment: &Assignment) -> Option<NodeId> {
+        match assignment.replicas[..] {
+            [sole] => Some(sole.node),
+            _ => self.leaders.of(assignment.partition),
+        }
+    }
+
+    /// Decides between serving, forwarding and redirecting, for a session that came through this listener.
+    pub(crate) fn route(
+        &self,
+        view: &ClusterView,
+        partition: PartitionId,
+        (key, listener): (SessionKey, &str),
+    ) -> Route {
+        let own = self.node.node;
+        let Some(assignment) = view.assignment(partition).filter(|_| self.node.peers.is_some()) else {
+            return Route::Local;
+        };
+        let leader = match self.leader(assignment) {
+            Some(leader) if leader == own => return Route::Local,
+            Some(leader) => leader,
+            None if assignment.replica_on(own).is_some() => return Route::Local,
+            None => {
+                let message = format!("partition {partition} has no leader at the moment; {NO_LEADER_ADVICE}");
+                return Route::Reject(Error::new(ErrorKind::LeaderUnknown, message));
+            }
+        };
+        let redirect = |address: Option<&String>| {
+            let mut error = Error::new(ErrorKind::NotLeader, format!("partition {partition} is led by node {leader}"));
+            error.details.leader_address = address.cloned();
+            Route::Reject(error)
+        };
+        // One hop by construction. The gateway builds its own redirect.
+        if key.is_forwarded() {
+            return redirect(None);
+        }
+        let foreign = |addresses| self.first_foreign(addresses, listener);
+        if let Some(address) = foreign(addresses(view, leader, listener)).filter(|_| !self.is_forced(view)) {
+            return redirect(Some(address));
+        }
+        if !self.node.is_private() {
+            let can_forward = view.has_features(FORWARDING);
+            return if can_forward { Route::Gateway(leader) } else { Route::ForwardingDisabled(leader) };
+        }
+        match foreign(self.gateway_addresses(view, partition, listener)) {
+            Some(address) => redirect(Some(address)),
+            None => {
+                let message = format!(
+                    "partition {partition} is led by node {leader}, and no public broker is available to forward to it; \
+                     start a public broker"
+                );
+                Route::Reject(Error::new(ErrorKind::LeaderUnknown, message))
+            }
+        }
+    }
+
+    /// The addresses that a client of this listener is given for a partition. Empty: it stays on its connection.
+    pub(crate) fn client_address<'a>(
+        &self,
+        view: &'a ClusterView,
+        partition: PartitionId,
+        leader: NodeId,
+        listener: &str,
+    ) -> &'a [String] {
+        let is_forced = self.is_forced(view);
+        if leader == self.node.node && (!is_forced || self.node.is_private()) {
+            return &[];
+        }
+        let direct = addresses(view, leader, listener);
+        if !view.has_features(FORWARDING) || (!is_forced && self.first_foreign(direct, listener).is_some()) {
+            return direct;
+        }
+        // The leader shares this broker's addresses, so the client is already at the right one.
+        if !is_forced && !direct.is_empty() && !self.node.is_private() {
+            return &[];
+        }
+        let gateway = self.gateway_addresses(view, partition, listener);
+        if self.first_foreign(gateway, listener).is_some() { gateway } else { &[] }
+    }
+
+    fn gateway_addresses<'a>(&self, view: &'a ClusterView, partition: PartitionId, listener: &str) -> &'a [String] {
+        let candidates = self.gateways.iter().copied().filter(|node| !addresses(view, *node, listener).is_empty());
+        rendezvous::choose(partition, candidates).map_or(&[], |gateway| addresses(view, gateway, listener))
+    }
+
+    /// The first address that this broker does not advertise itself.
+    fn first_foreign<'a>(&self, addresses: &'a [String], listener: &str) -> Option<&'a String> {
+        let own = self.node.advertised(listener);
+        addresses.iter().find(|address| !own.contains(address))
+    }
+
+    fn is_forced(&self, view: &ClusterView) -> bool {
+        self.node.limits.routing.force_gateway && view.has_features(FORWARDING)
+    }
+
+    /// The error for [`Route::ForwardingDisabled`], with a rate-limited warning for the operator.
+    pub(crate) fn forwarding_disabled(&mut self, core: &mut Core, partition: PartitionId, leader: NodeId) -> Error {
+        let message = format!(
+            "partition {partition} is led by node {leader}, which has no address of its own for this client, and \
+             forwarding is not enabled yet; upgrade every node, and leave cluster.finalize_features set to auto"
+        );
+        if self.may_warn(core.now.mono) {
+            core.log(Level::Warn, message.as_str());
+        }
+        Error::new(ErrorKind::LeaderUnknown, message)
+    }
+
+    fn may_warn(&mut self, now: MonoTime) -> bool {
+        let is_due = self.next_warning <= now;
+        if is_due {
+            self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+        }
+        is_due
+    }
+
+    /// Records a leader. Returns whether that is new. With `broadcast`, the node's other shards are told too.
+    pub(crate) fn leader_is(
+        &mut self,
+        core: &mut Core,
+        partition: PartitionId,
+        (term, node): (Term, NodeId),
+        broadcast: bool,
+    ) -> bool {
+        if !self.leaders.heard(partition, term, node) {
+            return false;
+        }
+        if partition != CATALOG {
+            self.changed.insert(partition.topic);
+        }
+        if broadcast {
+            core.broadcast(|| Message::LeaderIs { partition, term, node });
+        }
+        true
+    }
+
+    /// A node is reachable again.
+    pub(crate) fn node_up(&mut self, node: NodeId) {
+        self.changed.extend(self.leaders.found(node));
+    }
+
+    /// Follows a change of the view, the settings or the peers' reachability. Clients are told of other gateways as
+    /// they are of other leaders.
+    pub(crate) fn refresh(&mut self, core: &Core, view: &ClusterView, peers: Option<&Peers>, before: &ClusterView) {
+        let was_forced = self.is_forced(before);
+        self.node = core.node.clone();
+        let Some(peers) = peers else { return };
+        let is_serving = |node: NodeId| node == core.node.node || peers.is_serving(node);
+        let public = view.nodes.iter().filter(|(node, known)| !known.is_private && is_serving(**node));
+        let gateways: BTreeSet<NodeId> = public.map(|(node, _)| *node).collect();
+        let has_private = |view: &ClusterView| view.nodes.values().any(|known| known.is_private);
+        let has_changed = gateways != self.gateways || !Arc::ptr_eq(&view.nodes, &before.nodes);
+        let uses_gateways = self.is_forced(view) || has_private(view) || has_private(before);
+        if (has_changed && uses_gateways) || was_forced != self.is_forced(view) {
+            self.changed.extend(view.topics().map(|topic| topic.id));
+        }
+        let is_without = gateways.is_empty() && view.is_initialised();
+        self.no_gateway_since = is_without.then(|| self.no_gateway_since.unwrap_or(core.now.mono));
+        self.gateways = gateways;
+    }
+
+    pub(crate) fn public_brokers(&self) -> usize {
+        self.gateways.len()
+    }
+
+    /// The impairment of a cluster that clients cannot reach. Only shard 0 reports it.
+    pub(crate) fn impairment(&self, core: &Core) -> Option<String> {
+        let since = self.no_gateway_since.filter(|_| core.shard.0 == 0)?;
+        (core.now.mono.ms_since(since) >= NO_GATEWAY_WARNING_AFTER_MS).then(|| {
+            "no public broker is reachable, so clients cannot use the cluster; start a node with broker.visibility = public"
+                .to_owned()
+        })
+    }
+
+    /// Logs the impairment at a bounded rate. Peer pings cause rounds often enough that this needs no deadline.
+    pub(crate) fn tick(&mut self, core: &mut Core) {
+        if self.no_gateway_since.is_some()
+            && self.next_warning <= core.now.mono
+            && let Some(message) = self.impairment(core)
+            && self.may_warn(core.now.mono)
+        {
+            core.tell(Level::Warn, About::event(EventKind::NoPublicBroker), message);
+        }
+    }
+}
+
+/// The addresses that a node has registered for a listener. A private node has none for listeners of client scope.
+fn addresses<'a>(view: &'a ClusterView, node: NodeId, listener: &str) -> &'a [String] {
+    view.nodes.get(&node).and_then(|known| known.listeners.get(listener)).map_or(&[], Vec::as_slice)
+}

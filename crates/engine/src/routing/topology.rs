@@ -1,0 +1,164 @@
+//! Topologies for clients: responses, and the updates that are pushed when routes change.
+
+use std::sync::Arc;
+
+use lockgate_catalog::access::Action;
+use lockgate_catalog::view::{Assignment, ClusterView, Growth, TopicView};
+use lockgate_wire::name::TopicName;
+use lockgate_wire::{Error, ErrorKind, TopicId, proto};
+use prost::Message as _;
+
+use super::{Router, addresses};
+use crate::api::{Push, SessionKey};
+use crate::core::Core;
+use crate::limits::LEADERS_TOLD_BYTES;
+use crate::session::{Listener, Session, Sessions};
+
+/// The topic with this name, in its short or full form.
+pub(super) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Arc<TopicView>, Error> {
+    let name = TopicName::parse(name)?.to_string();
+    view.topic_by_name(&name).ok_or_else(|| {
+        let message = format!("there is no topic {name}; create it with: lockgate topic create {name}");
+        Error::new(ErrorKind::TopicNotFound, message)
+    })
+}
+
+impl Router {
+    /// The response to Topology. The session follows these topics from now on.
+    pub(crate) fn topology(
+        &self,
+        core: &mut Core,
+        view: &ClusterView,
+        session: &mut Session,
+        names: &[String],
+    ) -> Result<proto::TopologyOk, Error> {
+        let max = core.node.limits.listing_bytes();
+        session.interests.reserve(names.len(), view);
+        let (mut topics, mut bytes) = (Vec::with_capacity(names.len()), 0);
+        for name in names {
+            let permitted = TopicName::parse(name).and_then(|name| session.identity.check_name(&name, Action::View));
+            let topic = match permitted.and_then(|()| find_topic(view, name)) {
+                Ok(topic) => {
+                    if core.node.peers.is_some() {
+                        session.interests.follow(topic.id);
+                    }
+                    self.topic_topology(view, &session.listener, topic)
+                }
+                Err(error) => {
+                    core.metrics.access_forbidden += u64::from(error.kind == ErrorKind::Forbidden);
+                    proto::TopicTopology { name: name.into(), error: Some(error.to_proto()), ..Default::default() }
+                }
+            };
+            bytes += topic.encoded_len();
+            if bytes > max {
+                let count = names.len();
+                let message =
+                    format!("the partitions of {count} topics take more than {max} bytes; ask for fewer at once");
+                return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(max as u64));
+            }
+            topics.push(topic);
+        }
+        Ok(proto::TopologyOk { version: view.version, brokers: self.brokers(view, &session.listener), topics })
+    }
+
+    /// This broker, and every other that has an address for the listener's clients.
+    fn brokers(&self, view: &ClusterView, listener: &Listener) -> Vec<proto::Broker> {
+        let own = self.node.node;
+        let here = proto::Broker { node_id: own.0, endpoints: listener.endpoints.to_vec() };
+        let others =
+            view.nodes.iter().filter(|(node, known)| **node != own && !(known.is_private && self.is_forced(view)));
+        let others = others.map(|(node, _)| proto::Broker {
+            node_id: node.0,
+            endpoints: addresses(view, *node, &listener.name).to_vec(),
+        });
+        std::iter::once(here).chain(others.filter(|broker| !broker.endpoints.is_empty())).collect()
+    }
+
+    /// A topic with the partitions that accept publishes.
+    fn topic_topology(&self, view: &ClusterView, listener: &Listener, topic: &TopicView) -> proto::TopicTopology {
+        let partition = |assignment: &Arc<Assignment>| {
+            let (id, leader) = (assignment.partition, self.leader(assignment));
+            let endpoints = leader.map(|leader| self.client_address(view, id, leader, &listener.name));
+            proto::PartitionTopology {
+                partition: id.partition,
+                leader_node: leader.map_or(0, |leader| leader.0),
+                generation: assignment.generation.0,
+                endpoints: endpoints.unwrap_or_default().to_vec(),
+            }
+        };
+        let growth = |growth: &Growth| proto::Growth {
+            version: growth.version,
+            fences: growth.fences.iter().map(|fence| fence.0).collect(),
+        };
+        proto::TopicTopology {
+            name: topic.name.clone(),
+            error: None,
+            topic_id: topic.id.0,
+            kind: topic.kind as i32,
+            partitioning_version: topic.partitioning_version,
+            max_batch_bytes: u32::try_from(topic.config.max_batch_bytes).unwrap_or(u32::MAX),
+            partitions: topic.open_partitions().iter().map(partition).collect(),
+            growths: topic.growths.iter().filter(|growth| !growth.fences.is_empty()).map(growth).collect(),
+        }
+    }
+
+    /// Pushes changed topics to their followers. Losing a node changes thousands of leaders, each at another moment,
+    /// so a round sends a bounded amount, and a session that has to wait gets one update for all changes.
+    pub(crate) fn push_updates(&mut self, core: &Core, view: &ClusterView, sessions: &mut Sessions) {
+        let changed = std::mem::take(&mut self.changed);
+        if !changed.is_empty() {
+            self.updates.invalidate(sessions, &changed);
+        }
+        let (max, mut sent) = (core.node.limits.listing_bytes(), 0);
+        while sent < LEADERS_TOLD_BYTES
+            && let Some((key, topics)) = self.updates.pop(sessions)
+            && let Some(session) = sessions.get(key)
+        {
+            // It may have lost the permission since it requested them.
+            let is_visible = |topic: &&Arc<TopicView>| session.identity.rights_by_name(&topic.name).allow(Action::View);
+            let (mut frames, mut bytes) = (Vec::<Vec<_>>::new(), 0);
+            for topic in topics.iter().filter_map(|topic| view.topic(*topic)).filter(is_visible) {
+                let topic = self.topic_topology(view, &session.listener, topic);
+                let size = topic.encoded_len();
+                sent += size;
+                match frames.last_mut().filter(|_| bytes + size <= max) {
+                    Some(frame) => {
+                        frame.push(topic);
+                        bytes += size;
+                    }
+                    None => {
+                        frames.push(vec![topic]);
+                        bytes = size;
+                    }
+                }
+            }
+            let brokers = self.brokers(view, &session.listener);
+            for topics in frames {
+                let update = proto::TopologyUpdate { version: view.version, brokers: brokers.clone(), topics };
+                sessions.push(key, Push::TopologyUpdate(update));
+            }
+        }
+    }
+
+    /// Sends a client a topic's partitions, once per partitioning version. A gateway does this for its own clients.
+    pub(crate) fn push_partitions(&self, view: &ClusterView, sessions: &mut Sessions, key: SessionKey, topic: TopicId) {
+        let Some((topic, session)) = view.topic(topic).zip(sessions.get_mut(key)) else { return };
+        if !key.is_forwarded() && session.interests.learn_partitioning(topic.id, topic.partitioning_version) {
+            let topic = Some(self.topic_topology(view, &session.listener, topic));
+            sessions.push(key, Push::PartitionsAdded(proto::PartitionsAdded { topic }));
+        }
+    }
+
+    /// Tells the subscribers of every topic that has more partitions than it had `before`.
+    pub(crate) fn push_expansions(&self, view: &ClusterView, before: &ClusterView, sessions: &mut Sessions) {
+        let is_expanded = |topic: &&Arc<TopicView>| {
+            before.topic(topic.id).is_some_and(|old| old.partitioning_version < topic.partitioning_version)
+        };
+        for topic in view.topics().filter(is_expanded) {
+            let readers = sessions.iter_mut().filter(|(_, session)| session.subscriptions.reads(topic.id));
+            for key in readers.map(|(key, _)| key).collect::<Vec<_>>() {
+                self.push_partitions(view, sessions, key, topic.id);
+            }
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Admission: every request is validated, authorized and checked against the view here, and nowhere else.
+//!
+//! Authorization comes before existence, so a principal learns nothing about topics that it may not use.
+
+mod access;
+
+use bytes::Bytes;
+use lockgate_catalog::access::{Action, PrincipalKind};
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::batch::validate;
+use lockgate_wire::filter::Filter;
+use lockgate_wire::name::{TopicName, check_cursor_name};
+use lockgate_wire::proto::{self, Ack, start_position::At};
+use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, SubscriptionId, TopicId, WallMs};
+
+use super::identity::{Identity, find_partition};
+use crate::api::{ControllerRequest, PartitionRequest, Request, SecretRequest, Start};
+use crate::config::NodeConfig;
+use crate::limits::{FIRST_FORWARDED_SUBSCRIPTION, Limits, PAGE};
+
+/// The payload of a fetch that names no limit.
+const DEFAULT_FETCH_BYTES: u32 = 1 << 20;
+
+/// An admitted request, by the component that handles it.
+pub(crate) enum Admitted<'a> {
+    Hello(&'a proto::Hello),
+    Reconcile(&'a proto::Reconcile),
+    Ping,
+    Close,
+    Topology(&'a [String]),
+    Describe {
+        name: String,
+    },
+    Query(Query<'a>),
+    Controller(ControllerRequest),
+    Secret(SecretRequest),
+    Partition(PartitionId, PartitionRequest),
+    /// The session knows the subscription's partition.
+    Credit {
+        subscription: SubscriptionId,
+        bytes: u64,
+    },
+    Unsubscribe {
+        subscription: SubscriptionId,
+    },
+}
+
+/// A listing that is answered from the view.
+pub(crate) enum Query<'a> {
+    Topics { after: &'a str, limit: usize },
+    Principals { kind: PrincipalKind, after: &'a str, limit: usize },
+    Settings,
+    Nodes,
+    Replicas { node: NodeId, after: PartitionId, limit: usize },
+}
+
+impl Admitted<'_> {
+    /// Whether a draining broker rejects it. Queries, unsubscribes and cursor commits are still served, so that a
+    /// reader can save its position.
+    pub(crate) fn is_new_work(&self) -> bool {
+        use PartitionRequest::{Fetch, Publish, Subscribe};
+        matches!(
+            self,
+            Self::Hello(_)
+                | Self::Reconcile(_)
+                | Self::Controller(_)
+                | Self::Secret(_)
+                | Self::Partition(_, Publish { .. } | Subscribe { .. } | Fetch { .. })
+        )
+    }
+
+    /// The memory to reserve for its response.
+    pub(crate) fn response_bytes(&self) -> u32 {
+        match self {
+            Self::Partition(_, PartitionRequest::Fetch { max_bytes, .. }) => *max_bytes as u32,
+            _ => 0,
+        }
+    }
+}
+
+/// What a request is checked against.
+pub(crate) struct Admission<'a> {
+    pub(crate) view: &'a ClusterView,
+    pub(crate) node: &'a NodeConfig,
+    pub(crate) identity: &'a mut Identity,
+    pub(crate) is_forwarded: bool,
+    /// The timestamp for catalog changes.
+    pub(crate) time: WallMs,
+}
+
+impl Admission<'_> {
+    pub(crate) fn admit<'r>(&mut self, request: &'r Request) -> Result<Admitted<'r>, Error> {
+        if self.is_forwarded && !is_forwardable(request) {
+            return Err(Error::new(ErrorKind::Forbidden, "a forwarded session carries only partition requests"));
+        }
+        Ok(match request {
+            Request::Publish(body, batch) => self.publish(body, batch)?,
+            Request::Hello(hello) => Admitted::Hello(hello),
+            Request::Reconcile(reconcile) => Admitted::Reconcile(reconcile),
+            Request::Auth(auth) => Admitted::Secret(SecretRequest::Authenticate(auth.clone())),
+            Request::Ping(_) => Admitted::Ping,
+            Request::Close(_) => Admitted::Close,
+            Request::Topology(body) => topology(body, &self.node.limits)?,
+            Request::ListTopics(body) => Admitted::Query(Query::Topics { after: &body.after, limit: page(body.limit) }),
+            Request::DescribeTopic(body) => Admitted::Describe { name: self.named(&body.name, Action::View)? },
+            Request::CreateTopic(body) => {
+                if proto::TopicKind::try_from(body.kind).is_err() {
+                    return Err(invalid(format!(
+                        "topic kind {} is none of stream (0), queue (1), cache (2)",
+                        body.kind
+                    )));
+                }
+                self.manage_topic(&body.name, ControllerRequest::CreateTopic(body.clone()))?
+            }
+            Request::DeleteTopic(proto::DeleteTopic { name }) => {
+                self.manage_topic(name, ControllerRequest::DeleteTopic { name: name.clone() })?
+            }
+            Request::AlterTopic(body) => {
+                let proto::AlterTopic { name, set, if_version } = body.clone();
+                self.manage_topic(&body.name, ControllerRequest::AlterTopic { name, set, if_version })?
+            }
+            Request::AddPartitions(body) => {
+                let proto::AddPartitions { name, partitions } = body.clone();
+                self.manage_topic(&body.name, ControllerRequest::AddPartitions { name, partitions })?
+            }
+            Request::ListSettings(_) => self.view_cluster(Query::Settings)?,
+            Request::ListNodes(_) => self.view_cluster(Query::Nodes)?,
+            Request::ListReplicas(body) => {
+                let after = PartitionId { topic: TopicId(body.after_topic_id), partition: body.after_partition };
+                self.view_cluster(Query::Replicas { node: NodeId(body.node_id), after, limit: page(body.limit) })?
+            }
+            Request::ReplaceNode(body) => self.manage_cluster(ControllerRequest::ReplaceNode(NodeId(body.node_id)))?,
+            Request::ChangeSettings(body) => {
+                let proto::ChangeSettings { set, if_version } = body.clone();
+                self.manage_cluster(ControllerRequest::ChangeSettings { set, if_version })?
+            }
+            Request::InitProducer(_) => {
+                self.identity.check_any_topic(Action::Publish)?;
+                Admitted::Controller(ControllerRequest::InitProducer)
+            }
+            Request::Subscribe(body) => self.subscribe(body)?,
+            Request::Credit(body) => {
+                Admitted::Credit { subscription: SubscriptionId(body.subscription_id), bytes: body.bytes }
+            }
+            Request::Unsubscribe(body) => Admitted::Unsubscribe { subscription: SubscriptionId(body.subscription_id) },
+            Request::Fetch(body) => self.fetch(body)?,
+            Request::ListOffsets(body) => {
+                let time = body.timestamp_ms.map(WallMs);
+                self.read(body.topic_id, body.partition, PartitionRequest::ListOffsets { time })?
+            }
+            Request::CommitCursor(body) => {
+                let (name, offset, force) = (cursor_name(&body.name)?, Offset(body.offset), body.force);
+                self.read(body.topic_id, body.partition, PartitionRequest::CommitCursor { name, offset, force })?
+            }
+            Request::GetCursor(body) => {
+                let name = cursor_name(&body.name)?;
+                self.read(body.topic_id, body.partition, PartitionRequest::GetCursor { name })?
+            }
+            Request::ListCursors(body) => {
+                let (after, limit) = (body.after.clone(), page(body.limit));
+                self.read(body.topic_id, body.partition, PartitionRequest::ListCursors { after, limit })?
+            }
+            Request::DeleteCursor(body) => {
+                let name = cursor_name(&body.name)?;
+                self.read(body.topic_id, body.partition, PartitionRequest::DeleteCursor { name })?
+            }
+            Request::Purge(body) => {
+                let partition = self.locate(body.topic_id, body.partition, Action::Manage)?;
+                Admitted::Partition(partition, PartitionRequest::Purge { before: body.before.map(Offset) })
+            }
+            Request::SetPassword(body) => access::set_password(self, body)?,
+            Request::CreateUser(body) => access::create_user(self, body)?,
+            Request::CreateApiKey(body) => access::create_api_key(self, body)?,
+            Request::ListPrincipals(body) => access::list(self, body)?,
+            Request::DeletePrincipal(body) => access::delete(self, body)?,
+            Request::ChangeGrants(body) => access::change_grants(self, body)?,
+        })
+    }
+
+    /// The full name of a topic on which the action is permitted.
+    fn named(&self, name: &str, action: Action) -> Result<String, Error> {
+        let name = TopicName::parse(name)?;
+        self.identity.check_name(&name, action)?;
+        Ok(name.to_string())
+    }
+
+    fn manage_topic(&self, name: &str, request: ControllerRequest) -> Result<Admitted<'static>, Error> {
+        self.named(name, Action::Manage).map(|_| Admitted::Controller(request))
+    }
+
+    fn view_cluster<'r>(&self, query: Query<'r>) -> Result<Admitted<'r>, Error> {
+        self.identity.check_cluster(Action::View).map(|()| Admitted::Query(query))
+    }
+
+    fn manage_cluster(&self, request: ControllerRequest) -> Result<Admitted<'static>, Error> {
+        self.identity.check_cluster(Action::Manage).map(|()| Admitted::Controller(request))
+    }
+
+    /// The partition that a request names, if the action is permitted on it.
+    pub(super) fn locate(&mut self, topic_id: u64, partition: u32, action: Action) -> Result<PartitionId, Error> {
+        find_partition(self.identity.topic(self.view, topic_id, action)?, partition)
+    }
+
+    fn read(&mut self, topic_id: u64, partition: u32, request: PartitionRequest) -> Result<Admitted<'static>, Error> {
+        Ok(Admitted::Partition(self.locate(topic_id, partition, Action::Subscribe)?, request))
+    }
+
+    fn publish(&mut self, body: &proto::Publish, batch: &Bytes) -> Result<Admitted<'static>, Error> {
+        let topic = self.identity.topic(self.view, body.topic_id, Action::Publish)?;
+        let partition = find_partition(topic, body.partition)?;
+        let ack = Ack::try_from(body.ack)
+            .map_err(|_| invalid(format!("acknowledgement level {} is none of 0, 1, 2", body.ack)))?;
+        // The node's limits may have been lowered since the topic was configured.
+        let max = topic.config.max_batch_bytes.min(self.node.topic_limits().max_batch_bytes());
+        let header = validate(batch, u32::try_from(max).unwrap_or(u32::MAX)).map_err(|error| error.to_error())?;
+        // A field that was never filled in: every batch but the first would count as a duplicate.
+        if header.producer_id == 0 {
+            let message =
+                "producer id 0 is nobody's; write -1 for a batch without numbers, or the id from InitProducer";
+            return Err(Error::new(ErrorKind::BadBatch, message));
+        }
+        if ack != Ack::Quorum && header.producer().is_some() {
+            return Err(invalid("a numbered batch (idempotent producer) is published at level quorum only"));
+        }
+        let (partitioning_version, batch) = (body.partitioning_version, batch.clone());
+        Ok(Admitted::Partition(partition, PartitionRequest::Publish { ack, partitioning_version, header, batch }))
+    }
+
+    /// Clients choose ids below 2^48, and gateways the ones above.
+    pub(super) fn subscription_id(&self, id: u64) -> Result<SubscriptionId, Error> {
+        if id != 0 && (id >= FIRST_FORWARDED_SUBSCRIPTION) == self.is_forwarded {
+            return Ok(SubscriptionId(id));
+        }
+        let error = invalid(format!("subscription id {id} is not between 1 and 2^48 - 1"));
+        Err(error.with_limit(FIRST_FORWARDED_SUBSCRIPTION - 1))
+    }
+
+    fn subscribe(&mut self, body: &proto::Subscribe) -> Result<Admitted<'static>, Error> {
+        let subscription = self.subscription_id(body.subscription_id)?;
+        let partition = self.locate(body.topic_id, body.partition, Action::Subscribe)?;
+        let (start, credit, filter) =
+            (start(body.start.as_ref())?, body.credit_bytes, Filter::new(body.filter.clone())?);
+        Ok(Admitted::Partition(partition, PartitionRequest::Subscribe { subscription, start, credit, filter }))
+    }
+
+    fn fetch(&mut self, body: &proto::Fetch) -> Result<Admitted<'static>, Error> {
+        let partition = self.locate(body.topic_id, body.partition, Action::Subscribe)?;
+        let (limits, max_wait_ms) = (&self.node.limits, body.max_wait_ms);
+        if max_wait_ms > limits.fetch_wait_ms {
+            let message = format!("max_wait_ms {max_wait_ms} is above the limit of {}", limits.fetch_wait_ms);
+            return Err(invalid(message).with_limit(limits.fetch_wait_ms.into()));
+        }
+        let requested = if body.max_bytes == 0 { DEFAULT_FETCH_BYTES } else { body.max_bytes };
+        // Half a frame leaves space for the body.
+        let max_bytes = requested.min(limits.max_frame_bytes / 2) as usize;
+        Ok(Admitted::Partition(
+            partition,
+            PartitionRequest::Fetch { offset: Offset(body.offset), max_bytes, max_wait_ms },
+        ))
+    }
+}
+
+/// A gateway serves everything else itself.
+fn is_forwardable(request: &Request) -> bool {
+    use Request::{CommitCursor, Credit, DeleteCursor, Publish, Purge, Reconcile, Unsubscribe};
+    request.is_read_only()
+        || matches!(
+            request,
+            Publish(..) | Credit(_) | Unsubscribe(_) | CommitCursor(_) | DeleteCursor(_) | Purge(_) | Reconcile(_)
+        )
+}
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidRequest, message)
+}
+
+fn page(limit: u32) -> usize {
+    if limit == 0 { PAGE } else { PAGE.min(limit as usize) }
+}
+
+fn topology<'r>(body: &'r proto::Topology, limits: &Limits) -> Result<Admitted<'r>, Error> {
+    if body.topics.len() > limits.topics_per_request as usize {
+        let message = format!("{} topics in one request, at most {}", body.topics.len(), limits.topics_per_request);
+        return Err(invalid(message).with_limit(limits.topics_per_request.into()));
+    }
+    Ok(Admitted::Topology(&body.topics))
+}
+
+fn cursor_name(name: &str) -> Result<String, Error> {
+    check_cursor_name(name)?;
+    Ok(name.to_owned())
+}
+
+fn start(start: Option<&proto::StartPosition>) -> Result<Start, Error> {
+    Ok(match start.and_then(|start| start.at.as_ref()) {
+        None => return Err(invalid("a subscription needs a start position")),
+        Some(At::Earliest(_)) => Start::Earliest,
+        Some(At::Latest(_)) => Start::Latest,
+        Some(At::Offset(offset)) => Start::Offset(Offset(*offset)),
+        Some(At::TimestampMs(time)) => Start::Time(WallMs(*time)),
+        Some(At::Last(count)) => Start::Last(*count),
+        Some(At::Cursor(name)) => Start::Cursor(cursor_name(name)?),
+    })
+}

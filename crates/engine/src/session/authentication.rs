@@ -1,0 +1,314 @@
+//! Verifying credentials, and creating users and API keys. Hashing and random bytes are jobs for the server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use lockgate_catalog::Command;
+use lockgate_catalog::access::{Access, Action, ApiKey, Credential, Grant, Principal, PrincipalKind};
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::proto::{self, auth};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
+
+use super::Sessions;
+use super::identity::{Identity, current};
+use crate::api::{ControllerRequest, Origin, SecretRequest};
+use crate::core::Core;
+use crate::limits::{LOOK_FOR_SIGN_INS_EVERY_MS, SECRET_JOBS, WRONG_CREDENTIAL_MS};
+use crate::output::{Level, Output};
+use crate::secrets::{Password, SecretJob, SecretResult, SecretToken};
+
+/// Whether clients must authenticate. If not, only loopback is served and no user or key has been created.
+pub(crate) fn is_authentication_required(core: &Core, view: &ClusterView) -> bool {
+    core.node.access.is_exposed || view.access.is_required
+}
+
+/// What a job on a secret is for.
+enum Purpose {
+    Login(Login),
+    CreateUser(String, BTreeSet<Grant>),
+    SetPassword(String),
+    CreateApiKey(String, BTreeSet<Grant>),
+}
+
+/// An attempt to authenticate.
+struct Login {
+    credential: auth::Credential,
+    /// The principal whose secret is compared; `None`: the name is unknown.
+    principal: Option<Arc<Principal>>,
+    /// Whether that principal is as recent as the catalog leader's.
+    is_current: bool,
+    /// The number and due time of its rejection, once it has failed. A second comparison changes neither.
+    rejection: Option<(u64, MonoTime)>,
+}
+
+/// A shard's pending work on secrets.
+#[derive(Default)]
+pub(crate) struct Authenticator {
+    jobs: BTreeMap<SecretToken, (Origin, Purpose)>,
+    last_token: u64,
+    /// Delayed rejections by number, oldest first.
+    rejections: BTreeMap<u64, (MonoTime, Origin, Login)>,
+    last_rejection: u64,
+    /// The last rejection for which a metadata refresh was requested.
+    refreshed_for: u64,
+    next_refresh: MonoTime,
+    /// What the log last said about whether authentication is required.
+    logged_requirement: Option<bool>,
+}
+
+impl Authenticator {
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+        self.rejections.first_key_value().map(|(_, (at, ..))| *at)
+    }
+
+    /// Logs whether authentication is required, at startup and when that changes.
+    pub(crate) fn log_requirement(&mut self, core: &mut Core, view: &ClusterView) {
+        let is_required = is_authentication_required(core, view);
+        if self.logged_requirement.replace(is_required) == Some(is_required) {
+            return;
+        }
+        let message = match is_required {
+            true => "everybody has to authenticate",
+            false => {
+                "whoever is on this machine may do everything, and nobody else is served: there are no users and no keys yet \
+                 (lockgate key create)"
+            }
+        };
+        core.log(Level::Info, message);
+    }
+
+    pub(crate) fn request(
+        &mut self,
+        core: &mut Core,
+        (sessions, access): (&mut Sessions, &Access),
+        origin: Origin,
+        request: SecretRequest,
+    ) -> Result<(), Error> {
+        match request {
+            SecretRequest::Authenticate(auth) => self.authenticate(core, (sessions, access), origin, auth),
+            SecretRequest::CreateUser { name, password, grants } => {
+                self.start(core, origin, Purpose::CreateUser(name, grants), SecretJob::Protect(password))
+            }
+            SecretRequest::SetPassword { user, password } => {
+                self.start(core, origin, Purpose::SetPassword(user), SecretJob::Protect(password))
+            }
+            SecretRequest::CreateApiKey { name, grants } => {
+                self.start(core, origin, Purpose::CreateApiKey(name, grants), SecretJob::Draw)
+            }
+        }
+    }
+
+    fn start(&mut self, core: &mut Core, origin: Origin, purpose: Purpose, job: SecretJob) -> Result<(), Error> {
+        if self.jobs.len() >= SECRET_JOBS {
+            let message =
+                format!("{SECRET_JOBS} passwords and keys are worked on, the most there may be; try again soon");
+            return Err(Error::new(ErrorKind::Overloaded, message).with_limit(SECRET_JOBS as u64));
+        }
+        self.last_token += 1;
+        let token = SecretToken(self.last_token);
+        self.jobs.insert(token, (origin, purpose));
+        core.out.push(Output::Secret { token, job });
+        Ok(())
+    }
+
+    /// A job has finished. Returns the change to send to the controller, if the job was for one.
+    pub(crate) fn job_done(
+        &mut self,
+        core: &mut Core,
+        (sessions, access): (&mut Sessions, &Access),
+        token: SecretToken,
+        result: SecretResult,
+    ) -> Option<(Origin, ControllerRequest)> {
+        let Some((origin, purpose)) = self.jobs.remove(&token) else {
+            core.bug("a job on a secret finished that was never started");
+            return None;
+        };
+        if let Err(error) = reauthorize(sessions, origin, &purpose) {
+            core.refuse(origin, &error);
+            return None;
+        }
+        let time = core.now.wall;
+        let (command, made) = match (purpose, result) {
+            (Purpose::Login(login), SecretResult::Checked(matches)) => {
+                self.compared(core, (sessions, access), origin, login, matches);
+                return None;
+            }
+            (Purpose::CreateUser(name, grants), SecretResult::Protected(verifiers)) => {
+                let (kind, credential) = (PrincipalKind::User, Credential::Password(verifiers));
+                (Command::CreatePrincipal { kind, name, credential, grants, is_founding: false, time }, None)
+            }
+            (Purpose::SetPassword(user), SecretResult::Protected(verifiers)) => {
+                (Command::SetPassword { user, verifiers, time }, None)
+            }
+            (Purpose::CreateApiKey(name, grants), SecretResult::Drawn(bits)) => {
+                let key = ApiKey::new(&name, bits);
+                let (kind, credential) = (PrincipalKind::ApiKey, key.credential());
+                (Command::CreatePrincipal { kind, name, credential, grants, is_founding: false, time }, Some(key))
+            }
+            (_, SecretResult::Failed(why)) => {
+                end_authentication(sessions, origin);
+                core.refuse(origin, &Error::new(ErrorKind::Overloaded, why));
+                return None;
+            }
+            _ => {
+                core.bug("a job on a secret returned the result of another kind of job");
+                return None;
+            }
+        };
+        Some((Origin { access_version: access.version, ..origin }, ControllerRequest::ChangeAccess { command, made }))
+    }
+
+    fn authenticate(
+        &mut self,
+        core: &mut Core,
+        (sessions, access): (&mut Sessions, &Access),
+        origin: Origin,
+        auth: proto::Auth,
+    ) -> Result<(), Error> {
+        let Some(session) = sessions.get_mut(origin.key()) else { return Ok(()) };
+        if let Some(principal) = session.identity.principal() {
+            let message = format!("this connection has authenticated as {principal}; open another one");
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+        let Some(credential) = auth.credential else {
+            return Err(malformed(core, "Auth brings neither an API key nor a user"));
+        };
+        session.is_authenticating = true;
+        let principal = owner_of(&credential, access).cloned();
+        let login = Login { credential, principal, is_current: !core.node.shares_catalog(), rejection: None };
+        self.compare(core, (sessions, access), origin, login)
+    }
+
+    fn compare(
+        &mut self,
+        core: &mut Core,
+        (sessions, access): (&mut Sessions, &Access),
+        origin: Origin,
+        login: Login,
+    ) -> Result<(), Error> {
+        let stored = login.principal.as_ref().map(|principal| &principal.credential);
+        let result = match &login.credential {
+            auth::Credential::ApiKey(text) => match ApiKey::parse(text) {
+                Some(key) => {
+                    let matches = stored.is_some_and(|stored| stored.is(&key.credential()));
+                    self.compared(core, (sessions, access), origin, login, matches);
+                    Ok(())
+                }
+                None => Err(malformed(core, "this is no API key")),
+            },
+            auth::Credential::Login(proto::Login { password, .. }) => {
+                let hash = match stored {
+                    Some(Credential::Password(verifiers)) => Some(verifiers.hash.clone()),
+                    Some(Credential::Key(_)) | None => None,
+                };
+                let job = SecretJob::Check { password: Password(password.clone()), hash };
+                self.start(core, origin, Purpose::Login(login), job)
+            }
+        };
+        result.inspect_err(|_| end_authentication(sessions, origin))
+    }
+
+    /// A matching credential may have been revoked during the comparison.
+    fn compared(
+        &mut self,
+        core: &mut Core,
+        (sessions, access): (&mut Sessions, &Access),
+        origin: Origin,
+        login: Login,
+        matches: bool,
+    ) {
+        let principal = login.principal.as_ref().filter(|_| matches).and_then(|held| current(access, held));
+        let Some(principal) = principal else { return self.reject_later(core, origin, login) };
+        if let Some(session) = sessions.get_mut(origin.key()) {
+            session.authenticate(Identity::known(principal.clone()));
+            session.is_authenticating = false;
+        }
+        core.answer(origin, proto::AuthOk {});
+    }
+
+    /// The delay slows down guessing.
+    fn reject_later(&mut self, core: &Core, origin: Origin, mut login: Login) {
+        let (number, at) = *login.rejection.get_or_insert_with(|| {
+            self.last_rejection += 1;
+            (self.last_rejection, core.now.mono.plus_ms(WRONG_CREDENTIAL_MS))
+        });
+        self.rejections.insert(number, (at, origin, login));
+    }
+
+    /// The next rejection that is due, and whether it rests on the catalog leader's latest state.
+    pub(crate) fn next_rejection(&mut self, core: &mut Core, sessions: &mut Sessions) -> Option<(Origin, Error, bool)> {
+        self.deadline().filter(|at| *at <= core.now.mono)?;
+        let (_, (_, origin, login)) = self.rejections.pop_first()?;
+        core.metrics.access_invalid += 1;
+        end_authentication(sessions, origin);
+        let message = "there is no such API key, no such user, or the password is another one";
+        Some((origin, Error::new(ErrorKind::Unauthenticated, message), login.is_current))
+    }
+
+    /// Another node may just have created the credential. Returns the origin of a metadata refresh if one is due: one
+    /// for all pending rejections, at a bounded rate. Its request id is the last rejection that it covers.
+    pub(crate) fn next_refresh(&mut self, now: MonoTime) -> Option<Origin> {
+        let (&number, (_, origin, login)) = self.rejections.last_key_value()?;
+        // A postponed refresh is picked up by the frontend's next sweep.
+        if number <= self.refreshed_for || login.is_current || now < self.next_refresh {
+            return None;
+        }
+        (self.refreshed_for, self.next_refresh) = (number, now.plus_ms(LOOK_FOR_SIGN_INS_EVERY_MS));
+        Some(Origin { is_refresh: true, request_id: number, ..*origin })
+    }
+
+    /// The refresh for the rejections up to `last` has completed. Only credentials that changed are compared again,
+    /// so a guess never costs a second hash.
+    pub(crate) fn refreshed(&mut self, core: &mut Core, (sessions, access): (&mut Sessions, &Access), last: u64) {
+        let stale = self.rejections.extract_if(..=last, |_, (_, _, login)| !login.is_current);
+        for (_, (_, origin, login)) in stale.collect::<Vec<_>>() {
+            let principal = owner_of(&login.credential, access).cloned();
+            let version = |owner: &Option<Arc<Principal>>| owner.as_ref().map(|owner| owner.credential_version);
+            let is_unchanged = version(&principal) == version(&login.principal);
+            let login = Login { principal, is_current: true, ..login };
+            if is_unchanged {
+                self.reject_later(core, origin, login);
+            } else if let Err(error) = self.compare(core, (sessions, access), origin, login) {
+                core.refuse(origin, &error);
+            }
+        }
+    }
+}
+
+/// A job takes time. A client that was revoked or has disconnected meanwhile creates no user and no key.
+fn reauthorize(sessions: &Sessions, origin: Origin, purpose: &Purpose) -> Result<(), Error> {
+    if let Purpose::Login(_) = purpose {
+        return Ok(());
+    }
+    let Some(identity) = sessions.get(origin.key()).map(|session| &session.identity) else {
+        let message = "the connection ended before its request was carried out";
+        return Err(Error::new(ErrorKind::ConnectionLost, message));
+    };
+    match purpose {
+        _ if identity.unauthenticated_since().is_some() => Err(identity.authentication_error()),
+        Purpose::SetPassword(user) => identity.check_password_of(user),
+        _ => identity.check_cluster(Action::Manage),
+    }
+}
+
+fn end_authentication(sessions: &mut Sessions, origin: Origin) {
+    if let Some(session) = sessions.get_mut(origin.key()) {
+        session.is_authenticating = false;
+    }
+}
+
+fn malformed(core: &mut Core, what: &str) -> Error {
+    core.metrics.access_malformed += 1;
+    Error::new(
+        ErrorKind::Unauthenticated,
+        format!("{what}; a key reads lg_NAME_SECRET, as it was shown when it was made"),
+    )
+}
+
+/// The principal that a credential names.
+fn owner_of<'a>(credential: &auth::Credential, access: &'a Access) -> Option<&'a Arc<Principal>> {
+    match credential {
+        auth::Credential::ApiKey(text) => access.principal(PrincipalKind::ApiKey, ApiKey::parse(text)?.name()),
+        auth::Credential::Login(login) => access.principal(PrincipalKind::User, &login.user),
+    }
+}

@@ -1,0 +1,116 @@
+//! Backpressure: what a session and its shard hold, and the bounds at which a session's requests wait.
+
+use std::fmt;
+
+use crate::api::{Origin, SessionKey};
+use crate::limits::Limits;
+use crate::metrics::ShardMetrics;
+
+/// What one session holds.
+#[derive(Default)]
+pub(crate) struct Credit {
+    /// Requests in flight.
+    pub(crate) requests: u32,
+    /// Bytes charged for them.
+    pub(crate) charged_bytes: u64,
+    /// Bytes that the transport has not passed on: to the kernel, or from a gateway to its client.
+    pub(crate) unsent_bytes: usize,
+    /// Whether it has ever published. Only then does the shard's publish memory concern it.
+    pub(crate) publishes: bool,
+}
+
+impl Credit {
+    pub(super) fn charge(&mut self, origin: Origin) {
+        self.requests += 1;
+        self.charged_bytes += u64::from(origin.charge);
+        self.publishes |= origin.publish;
+    }
+
+    pub(super) fn release(&mut self, origin: Origin) {
+        self.requests -= 1;
+        self.charged_bytes -= u64::from(origin.charge);
+    }
+
+    pub(super) fn bound(&self, limits: &Limits) -> Option<Bound> {
+        if self.requests >= limits.unanswered_requests {
+            Some(Bound::UnansweredRequests(limits.unanswered_requests))
+        } else if self.charged_bytes + self.unsent_bytes as u64 > limits.unanswered_bytes {
+            Some(Bound::UnansweredBytes(limits.unanswered_bytes))
+        } else {
+            None
+        }
+    }
+}
+
+/// What all sessions of a shard hold, including those that have since been detached.
+#[derive(Default)]
+pub(super) struct Totals {
+    pub(super) requests: u64,
+    charged_bytes: u64,
+    publish_bytes: u64,
+    /// The part of `publish_bytes` that came from gateways.
+    forwarded_publish_bytes: u64,
+}
+
+impl Totals {
+    pub(super) fn charge(&mut self, origin: Origin) {
+        let (bytes, publish, forwarded) = shares(origin);
+        self.requests += 1;
+        self.charged_bytes += bytes;
+        self.publish_bytes += publish;
+        self.forwarded_publish_bytes += forwarded;
+    }
+
+    pub(super) fn release(&mut self, origin: Origin) {
+        let (bytes, publish, forwarded) = shares(origin);
+        self.requests -= 1;
+        self.charged_bytes -= bytes;
+        self.publish_bytes -= publish;
+        self.forwarded_publish_bytes -= forwarded;
+    }
+
+    /// Two brokers may each have filled their publish memory with requests that they forward to the other. One
+    /// forwarded publish is therefore always admitted, which rules out that deadlock.
+    pub(super) fn bound(&self, limits: &Limits, key: SessionKey) -> Option<Bound> {
+        let is_exempt = key.is_forwarded() && self.forwarded_publish_bytes == 0;
+        let max = limits.publish_bytes_per_shard;
+        (self.publish_bytes >= max && !is_exempt).then_some(Bound::PublishBytes(max))
+    }
+
+    pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
+        metrics.unanswered_requests = self.requests;
+        metrics.charged_bytes = self.charged_bytes;
+        metrics.publish_in_flight_bytes = self.publish_bytes;
+    }
+}
+
+/// A request's charge, and how much of it counts as publish memory and as forwarded publish memory.
+fn shares(origin: Origin) -> (u64, u64, u64) {
+    let bytes = u64::from(origin.charge);
+    let publish = if origin.publish { bytes } else { 0 };
+    (bytes, publish, if origin.key().is_forwarded() { publish } else { 0 })
+}
+
+/// A bound at which a session's requests wait, with its value.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Bound {
+    /// A request is waiting for a mesh slot.
+    MeshRequests(u32),
+    UnansweredRequests(u32),
+    UnansweredBytes(u64),
+    /// Shared by all publishers of the shard.
+    PublishBytes(u64),
+}
+
+impl fmt::Display for Bound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::MeshRequests(max) => {
+                write!(f, "{max} requests are under way to another shard, the most there may be")
+            }
+            Self::UnansweredRequests(max) => write!(f, "limits.unanswered_requests = {max} is reached"),
+            Self::UnansweredBytes(max) => write!(f, "limits.unanswered_bytes = {max} is reached"),
+            Self::PublishBytes(max) => write!(f, "the shard's part of limits.publish_bytes is reached, {max} bytes"),
+        }
+    }
+}

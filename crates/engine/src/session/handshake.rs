@@ -1,0 +1,227 @@
+//! Opening a session: Hello or ForwardedSession, and moving a resumed session to its newest transport.
+//!
+//! Every message about a session passes through the registry of the shard that created it, in order. A transport
+//! waits for only one of them, so two shards never wait for each other.
+
+use lockgate_catalog::access::PrincipalKind;
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES};
+use lockgate_wire::name::{check_client_id, shown};
+use lockgate_wire::proto::{self, HelloOutcome};
+use lockgate_wire::{Error, ErrorKind, ShardId};
+
+use super::identity::Identity;
+use super::registry::Claimed;
+use super::token::Claim;
+use super::{Phase, Sessions, is_authentication_required};
+use crate::api::mesh::{Message, Resume};
+use crate::api::{Origin, Serial, SessionKey, SessionRef, Subscriptions};
+use crate::core::Core;
+use crate::limits::{FORWARD_VERSION, HEARTBEAT_MS};
+
+impl Sessions {
+    /// Handles Hello. A rejected Hello closes the connection.
+    pub(crate) fn hello(&mut self, core: &mut Core, view: &ClusterView, origin: Origin, hello: &proto::Hello) {
+        let Some(session) = self.attached.get_mut(&origin.key()) else { return };
+        let heartbeat_ms = match check_hello(core, hello) {
+            Ok(heartbeat_ms) => heartbeat_ms,
+            Err(error) => return self.reject_handshake(core, origin, &error),
+        };
+        session.phase = Phase::Resuming;
+        session.heartbeat_ms = heartbeat_ms;
+        // A client that names no limit follows the one in the response.
+        session.max_frame_bytes = match hello.max_frame_bytes {
+            0 => core.node.limits.max_frame_bytes.max(DEFAULT_MAX_FRAME_BYTES),
+            theirs => theirs,
+        };
+        session.client.id = shown(&hello.client_id);
+        if !is_authentication_required(core, view) {
+            session.authenticate(Identity::anonymous());
+        }
+        self.find(core, origin, hello.resume.as_ref());
+    }
+
+    /// Opens a session for a gateway. The acting principal is looked up in this node's own view.
+    pub(crate) fn open_forwarded(
+        &mut self,
+        core: &mut Core,
+        view: &ClusterView,
+        origin: Origin,
+        open: &proto::ForwardedSession,
+    ) {
+        self.charge(origin);
+        let identity = match acting_identity(core, view, open) {
+            Ok(_) if self.is_draining => Err(Error::new(ErrorKind::ShuttingDown, "the owner is shutting down")),
+            identity => identity,
+        };
+        let Some(session) = self.attached.get_mut(&origin.key()) else { return };
+        match identity {
+            Ok(identity) => session.authenticate(identity),
+            Err(error) => return self.reject_handshake(core, origin, &error),
+        }
+        session.phase = Phase::Resuming;
+        // The gateway applies its client's limit.
+        session.max_frame_bytes = HARD_MAX_FRAME_BYTES;
+        session.client.id = shown(&open.client_id);
+        self.find(core, origin, open.resume.as_ref());
+    }
+
+    fn reject_handshake(&mut self, core: &mut Core, origin: Origin, error: &Error) {
+        core.count_refusal(origin, error);
+        self.complete(core, origin, (origin.request_id != 0).then(|| Err(error.clone())));
+        self.abort(core, origin.key(), error);
+    }
+
+    /// Claims the session that the client wants to resume, or creates one.
+    fn find(&mut self, core: &mut Core, hello: Origin, resume: Option<&proto::ResumeIdentity>) {
+        let node = &core.node;
+        let outcome = match resume.map(|shown| node.resume_key.check(node.node, node.incarnation, shown)) {
+            Some(Claim::Session(serial)) => {
+                return self.tell(core, serial.origin(core.node.shards), Resume::Claim { serial, by: hello });
+            }
+            Some(Claim::Earlier) => HelloOutcome::ResumedAfterRestart,
+            Some(Claim::Rejected) => HelloOutcome::ResumeRejected,
+            None => HelloOutcome::New,
+        };
+        self.create(core, hello, outcome);
+    }
+
+    fn create(&mut self, core: &mut Core, hello: Origin, outcome: HelloOutcome) {
+        let serial = self.registry.create(core, hello.key());
+        self.open(core, hello, (serial, outcome), Subscriptions::new());
+    }
+
+    /// Completes the handshake.
+    fn open(&mut self, core: &mut Core, hello: Origin, (serial, outcome): (Serial, HelloOutcome), kept: Subscriptions) {
+        let Some(session) = self.attached.get_mut(&hello.key()) else { return };
+        (session.phase, session.serial, session.remembered) = (Phase::Open, Some(serial), kept);
+        let (node, limits) = (&core.node, &core.node.limits);
+        let (node_id, session_id) = (node.node.0, serial.id(node.node).0);
+        let token = node.resume_key.token(node.node, node.incarnation, serial).into();
+        if hello.key().is_forwarded() {
+            let identity = Some(proto::ResumeIdentity { node_id, session_id, token });
+            let response = proto::ForwardedSessionOk { version: FORWARD_VERSION, outcome: outcome as i32, identity };
+            return self.respond(core, hello, response);
+        }
+        let response = proto::HelloOk {
+            session_id,
+            node_id,
+            cluster_id: node.cluster.0.to_vec().into(),
+            features: 0,
+            max_frame_bytes: limits.max_frame_bytes,
+            heartbeat_ms: session.heartbeat_ms,
+            server_version: node.version.clone(),
+            outcome: outcome as i32,
+            max_unanswered_requests: limits.unanswered_requests,
+            max_unanswered_bytes: u32::try_from(limits.unanswered_bytes).unwrap_or(u32::MAX),
+            resume_token: token,
+        };
+        core.metrics.hellos[outcome as usize] += 1;
+        self.respond(core, hello, response);
+    }
+
+    /// Handles one step of a resume, from any shard.
+    pub(crate) fn resume_step(&mut self, core: &mut Core, from: ShardId, step: Resume) {
+        match step {
+            Resume::Claim { serial, by } => match self.registry.claim(serial, by) {
+                Claimed::Granted(subscriptions) => self.grant(core, serial, by, Some(subscriptions)),
+                Claimed::NotFound => self.grant(core, serial, by, None),
+                Claimed::Displaces(older) => self.grant(core, serial, older, None),
+                Claimed::Recall(SessionRef { shard, key }) => self.tell(core, shard, Resume::Recall { serial, key }),
+            },
+            Resume::Granted { serial, to, subscriptions } => self.granted(core, serial, to, subscriptions),
+            Resume::Recall { serial, key } => self.recall(core, serial, key),
+            Resume::Released { serial, key, subscriptions } => {
+                let by = SessionRef { shard: from, key };
+                if let Some((to, subscriptions)) = self.registry.released(core, serial, by, subscriptions) {
+                    self.grant(core, serial, to, subscriptions);
+                }
+            }
+        }
+    }
+
+    fn grant(&mut self, core: &mut Core, serial: Serial, to: Origin, subscriptions: Option<Subscriptions>) {
+        self.tell(core, to.shard, Resume::Granted { serial, to, subscriptions });
+    }
+
+    fn granted(&mut self, core: &mut Core, serial: Serial, to: Origin, subscriptions: Option<Subscriptions>) {
+        if self.get(to.key()).is_none_or(|session| session.phase != Phase::Resuming) {
+            // The transport broke meanwhile, so the session waits for the next one.
+            if subscriptions.is_some() {
+                self.release(core, serial, to.key(), subscriptions);
+            }
+            return self.complete(core, to, None);
+        }
+        match subscriptions {
+            Some(kept) => self.open(core, to, (serial, HelloOutcome::Resumed), kept),
+            None => self.create(core, to, HelloOutcome::ResumeNotFound),
+        }
+    }
+
+    fn recall(&mut self, core: &mut Core, serial: Serial, key: SessionKey) {
+        // Otherwise it has already released the session.
+        let Some(session) = self.attached.get_mut(&key).filter(|session| session.serial == Some(serial)) else {
+            return;
+        };
+        let released = session.release();
+        let message = "the session went on with a newer connection of its client";
+        self.abort(core, key, &Error::new(ErrorKind::ConnectionLost, message));
+        if let Some((serial, subscriptions)) = released {
+            self.release(core, serial, key, Some(subscriptions));
+        }
+    }
+
+    /// Returns a session to its registry. Without subscriptions, the session is closed.
+    pub(super) fn release(&mut self, core: &mut Core, serial: Serial, key: SessionKey, kept: Option<Subscriptions>) {
+        let subscriptions = kept.filter(|_| !self.is_draining);
+        self.tell(core, serial.origin(core.node.shards), Resume::Released { serial, key, subscriptions });
+    }
+
+    fn tell(&mut self, core: &mut Core, to: ShardId, step: Resume) {
+        if to == core.shard { self.resume_step(core, to, step) } else { core.send_mesh(to, Message::Resume(step)) }
+    }
+}
+
+/// Validates a Hello and returns the heartbeat interval.
+fn check_hello(core: &Core, hello: &proto::Hello) -> Result<u32, Error> {
+    let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
+    check_client_id(&hello.client_id)?;
+    check_client_id(&hello.client_name)?;
+    let limits = &core.node.limits;
+    if hello.max_frame_bytes != 0 && hello.max_frame_bytes < limits.max_frame_bytes {
+        let (theirs, ours) = (hello.max_frame_bytes, limits.max_frame_bytes);
+        return invalid(format!(
+            "the client takes frames up to {theirs} bytes; this broker sends up to {ours} and needs at least that"
+        ));
+    }
+    let heartbeat_ms = if hello.heartbeat_ms == 0 { limits.heartbeat_ms } else { hello.heartbeat_ms };
+    if !HEARTBEAT_MS.contains(&heartbeat_ms) {
+        let (low, high) = HEARTBEAT_MS.into_inner();
+        return invalid(format!("a heartbeat of {heartbeat_ms} ms is not between {low} and {high}"));
+    }
+    Ok(heartbeat_ms)
+}
+
+/// The identity for which a gateway acts. Its permissions come from this node's view, never from the gateway.
+fn acting_identity(core: &Core, view: &ClusterView, open: &proto::ForwardedSession) -> Result<Identity, Error> {
+    if open.hop != 1 {
+        let message = format!("hop {} is not allowed: a forwarded session is never forwarded again", open.hop);
+        return Err(Error::new(ErrorKind::Forbidden, message));
+    }
+    let identity = match &open.principal {
+        None => (!is_authentication_required(core, view)).then(Identity::anonymous),
+        Some(acting) => PrincipalKind::try_from(acting.kind)
+            .ok()
+            .and_then(|kind| view.access.principal(kind, &acting.name))
+            .filter(|principal| principal.credential_version == acting.credential_version)
+            .map(|principal| Identity::known(principal.clone())),
+    };
+    identity.ok_or_else(|| {
+        if view.access.version < open.access_version {
+            Error::new(ErrorKind::Recovering, "the partition's leader has not received the latest credentials; retry")
+        } else {
+            let message = "the partition's leader requires authentication, and the credential is missing or revoked";
+            Error::new(ErrorKind::Unauthenticated, message)
+        }
+    })
+}

@@ -1,0 +1,199 @@
+//! Who speaks on a connection, and what that one may do. Lives with its connection and is brought up to date with every
+//! view that changes access, so that a request looks nowhere else.
+
+use std::sync::Arc;
+
+use lockgate_catalog::access::{Access, Action, Principal, PrincipalKind, TopicRights};
+use lockgate_catalog::view::{ClusterView, TopicView};
+use lockgate_wire::{Error, ErrorKind, MonoTime, PartitionId, TopicId, TopicName};
+use rustc_hash::FxHashMap;
+
+use crate::limits::TOPIC_RIGHTS_KEPT;
+
+/// See the module.
+pub(crate) struct Identity {
+    state: State,
+    /// What was found about topics; begun anew when it is full.
+    topics: FxHashMap<TopicId, TopicRights>,
+}
+
+enum State {
+    /// Has not said so, and has to. Or said it, with a credential that was withdrawn since.
+    Unauthenticated {
+        since: MonoTime,
+        was: Option<Arc<Principal>>,
+    },
+    /// Nobody is asked yet: everybody may do everything.
+    Anonymous,
+    Known(Arc<Principal>),
+}
+
+impl Identity {
+    pub(crate) fn unauthenticated(since: MonoTime) -> Self {
+        Self { state: State::Unauthenticated { since, was: None }, topics: FxHashMap::default() }
+    }
+
+    pub(crate) fn anonymous() -> Self {
+        Self { state: State::Anonymous, topics: FxHashMap::default() }
+    }
+
+    pub(crate) fn known(principal: Arc<Principal>) -> Self {
+        Self { state: State::Known(principal), topics: FxHashMap::default() }
+    }
+
+    /// Since when it has been open who speaks, if it has to be said.
+    pub(crate) fn unauthenticated_since(&self) -> Option<MonoTime> {
+        match self.state {
+            State::Unauthenticated { since, .. } => Some(since),
+            State::Anonymous | State::Known(_) => None,
+        }
+    }
+
+    /// What is told to who has to authenticate and did not, or not with what counts now.
+    pub(crate) fn authentication_error(&self) -> Error {
+        let message = match &self.state {
+            State::Unauthenticated { was: Some(principal), .. } => {
+                let happened = match principal.kind {
+                    PrincipalKind::User => "was deleted or has another password",
+                    PrincipalKind::ApiKey => "was deleted",
+                };
+                format!("{principal}, who this connection authenticated as, {happened}; authenticate again")
+            }
+            _ => "this broker serves only who authenticates: connect with an API key, or with a user and a password \
+                  (--api-key, or --user with --password-file); its first key is in the file admin-key of its data directory"
+                .into(),
+        };
+        Error::new(ErrorKind::Unauthenticated, message)
+    }
+
+    /// The user or API key that has authenticated.
+    pub(crate) fn principal(&self) -> Option<&Arc<Principal>> {
+        match &self.state {
+            State::Known(principal) => Some(principal),
+            State::Unauthenticated { .. } | State::Anonymous => None,
+        }
+    }
+
+    /// Takes a change of access. Tells whether this one may do other things than before.
+    pub(crate) fn refresh(&mut self, access: &Access, is_needed: bool, now: MonoTime) -> bool {
+        match &self.state {
+            State::Unauthenticated { .. } => return false,
+            State::Anonymous if !is_needed => return false,
+            State::Anonymous => self.state = State::Unauthenticated { since: now, was: None },
+            State::Known(held) => match current(access, held) {
+                Some(principal) if Arc::ptr_eq(held, principal) => return false,
+                Some(principal) => self.state = State::Known(principal.clone()),
+                None => self.state = State::Unauthenticated { since: now, was: Some(held.clone()) },
+            },
+        }
+        self.topics.clear();
+        true
+    }
+
+    /// The topic with this id, if this may be done with it. Whether it exists is told only to who may do that with every
+    /// topic, or could do it with this one.
+    pub(crate) fn topic<'a>(
+        &mut self,
+        view: &'a ClusterView,
+        id: u64,
+        action: Action,
+    ) -> Result<&'a Arc<TopicView>, Error> {
+        if self.rights(view, TopicId(id)).allow(action) {
+            return find_topic(view, id);
+        }
+        Err(self.forbidden(action, &format!("the topic with id {id}, if there is one")))
+    }
+
+    fn rights(&mut self, view: &ClusterView, id: TopicId) -> TopicRights {
+        let principal = match &self.state {
+            State::Known(principal) => principal,
+            State::Anonymous => return TopicRights::ALL,
+            State::Unauthenticated { .. } => return TopicRights::NONE,
+        };
+        if let Some(rights) = self.topics.get(&id) {
+            return *rights;
+        }
+        let Some(topic) = view.topic(id) else { return principal.topic_rights("*/*/*") };
+        let rights = principal.topic_rights(&topic.name);
+        if self.topics.len() >= TOPIC_RIGHTS_KEPT {
+            self.topics.clear();
+        }
+        self.topics.insert(id, rights);
+        rights
+    }
+
+    /// What may be done with the topic of this name, whether there is one or not.
+    pub(crate) fn rights_by_name(&self, full_name: &str) -> TopicRights {
+        match &self.state {
+            State::Known(principal) => principal.topic_rights(full_name),
+            State::Anonymous => TopicRights::ALL,
+            State::Unauthenticated { .. } => TopicRights::NONE,
+        }
+    }
+
+    /// Refuses what may not be done with the topic of this name.
+    pub(crate) fn check_name(&self, name: &TopicName, action: Action) -> Result<(), Error> {
+        if self.rights_by_name(name.as_str()).allow(action) {
+            return Ok(());
+        }
+        Err(self.forbidden(action, &format!("topic {name}")))
+    }
+
+    /// Refuses what may not be done with any topic.
+    pub(crate) fn check_any_topic(&self, action: Action) -> Result<(), Error> {
+        let may = match &self.state {
+            State::Known(principal) => principal.may_on_some_topic(action),
+            State::Anonymous => true,
+            State::Unauthenticated { .. } => false,
+        };
+        if may { Ok(()) } else { Err(self.forbidden(action, "any topic")) }
+    }
+
+    /// Refuses what may not be done to the cluster.
+    pub(crate) fn check_cluster(&self, action: Action) -> Result<(), Error> {
+        let may = match &self.state {
+            State::Known(principal) => principal.may_on_cluster(action),
+            State::Anonymous => true,
+            State::Unauthenticated { .. } => false,
+        };
+        if may { Ok(()) } else { Err(self.forbidden(action, "the cluster")) }
+    }
+
+    /// Refuses who may not give this user a password: that is for the user, and for who manages the cluster.
+    pub(crate) fn check_password_of(&self, user: &str) -> Result<(), Error> {
+        let is_own = |principal: &Arc<Principal>| principal.kind == PrincipalKind::User && principal.name == user;
+        if self.principal().is_some_and(is_own) { Ok(()) } else { self.check_cluster(Action::Manage) }
+    }
+
+    fn forbidden(&self, action: Action, what: &str) -> Error {
+        let who = match self.principal() {
+            Some(principal) => principal.to_string(),
+            None => "who has not authenticated".into(),
+        };
+        let message = format!("{who} has no permission to {action} {what}");
+        Error::new(ErrorKind::Forbidden, message)
+    }
+}
+
+/// The principal as it is now, if it still is the one that authenticated, with the same secret.
+pub(crate) fn current<'a>(access: &'a Access, held: &Principal) -> Option<&'a Arc<Principal>> {
+    let now = access.principal(held.kind, &held.name)?;
+    (now.credential_version == held.credential_version).then_some(now)
+}
+
+/// The topic with this id.
+fn find_topic(view: &ClusterView, id: u64) -> Result<&Arc<TopicView>, Error> {
+    view.topic(TopicId(id)).ok_or_else(|| {
+        let message = format!("there is no topic with id {id}; it was deleted, or the id is not of this cluster");
+        Error::new(ErrorKind::TopicNotFound, message)
+    })
+}
+
+/// A partition of a topic.
+pub(super) fn find_partition(topic: &TopicView, partition: u32) -> Result<PartitionId, Error> {
+    if (partition as usize) < topic.partitions.len() {
+        return Ok(PartitionId { topic: topic.id, partition });
+    }
+    let message = format!("topic {} has {} partitions, there is no {partition}", topic.name, topic.partitions.len());
+    Err(Error::new(ErrorKind::PartitionNotFound, message).with_limit(topic.partitions.len() as u64))
+}

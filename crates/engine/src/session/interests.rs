@@ -1,0 +1,99 @@
+//! The topics that a session follows, and the order in which sessions get topology updates.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::TopicId;
+
+use super::Sessions;
+use crate::api::SessionKey;
+use crate::limits::{DELIVER_BELOW_BYTES, TOPICS_FOLLOWED};
+
+/// What one session knows about topics.
+#[derive(Default)]
+pub(crate) struct Interests {
+    /// Topics whose topology it has requested. It is told when their leaders change.
+    followed: BTreeSet<TopicId>,
+    /// Those with a change that it has not been sent yet.
+    stale: BTreeSet<TopicId>,
+    /// The newest partitioning version that it was sent, for topics that were expanded.
+    partitionings: BTreeMap<TopicId, u32>,
+}
+
+impl Interests {
+    /// Drops deleted topics if `more` would not fit: a session can last for a year.
+    pub(crate) fn reserve(&mut self, more: usize, view: &ClusterView) {
+        if self.followed.len() + more > TOPICS_FOLLOWED {
+            self.followed.retain(|topic| view.topic(*topic).is_some());
+        }
+    }
+
+    pub(crate) fn follow(&mut self, topic: TopicId) {
+        if self.followed.len() < TOPICS_FOLLOWED {
+            self.followed.insert(topic);
+        }
+    }
+
+    /// Records that the session is sent this partitioning. Returns whether it is new to the session.
+    pub(crate) fn learn_partitioning(&mut self, topic: TopicId, version: u32) -> bool {
+        self.partitionings.insert(topic, version).is_none_or(|known| known < version)
+    }
+}
+
+/// Sessions that are due a topology update, each once, in order.
+#[derive(Default)]
+pub(crate) struct TopologyQueue(VecDeque<SessionKey>);
+
+impl TopologyQueue {
+    /// Queues the sessions that follow one of these topics.
+    pub(crate) fn invalidate(&mut self, sessions: &mut Sessions, topics: &BTreeSet<TopicId>) {
+        for (key, session) in sessions.iter_mut() {
+            let Interests { followed, stale, .. } = &mut session.interests;
+            let was_queued = !stale.is_empty();
+            stale.extend(followed.intersection(topics));
+            if !was_queued && !stale.is_empty() {
+                self.0.push_back(key);
+            }
+        }
+    }
+
+    /// The next session to update, and its changed topics.
+    pub(crate) fn pop(&mut self, sessions: &mut Sessions) -> Option<(SessionKey, BTreeSet<TopicId>)> {
+        let key = self.0.remove(self.next(sessions)?)?;
+        Some((key, std::mem::take(&mut sessions.get_mut(key)?.interests.stale)))
+    }
+
+    pub(crate) fn has_next(&self, sessions: &Sessions) -> bool {
+        self.next(sessions).is_some()
+    }
+
+    pub(crate) fn remove(&mut self, key: SessionKey) {
+        self.0.retain(|queued| *queued != key);
+    }
+
+    /// A session with a backlog gets one update for everything, once the backlog has shrunk.
+    fn next(&self, sessions: &Sessions) -> Option<usize> {
+        let has_capacity = |key: &SessionKey| {
+            sessions.get(*key).is_some_and(|session| session.credit.unsent_bytes < DELIVER_BELOW_BYTES)
+        };
+        self.0.iter().position(has_capacity)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_topics_make_room_for_others_that_a_session_follows() {
+        let mut interests = Interests::default();
+        (1..=TOPICS_FOLLOWED as u64).for_each(|topic| interests.follow(TopicId(topic)));
+        let new = TopicId(TOPICS_FOLLOWED as u64 + 1);
+        interests.follow(new);
+        assert!(!interests.followed.contains(&new), "the limit is reached");
+        // This view has none of them.
+        interests.reserve(1, &ClusterView::default());
+        interests.follow(new);
+        assert!(interests.followed.contains(&new));
+    }
+}

@@ -1,0 +1,112 @@
+//! The state of one attached session.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use lockgate_wire::ShardId;
+
+use super::credit::Credit;
+use super::identity::Identity;
+use super::interests::Interests;
+use super::subscriptions::SubscriptionTable;
+use crate::api::mesh::Message;
+use crate::api::{Incoming, Serial, Subscriptions};
+use crate::core::Core;
+
+/// A session's place in its life cycle.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Phase {
+    /// Waiting for Hello.
+    Handshake,
+    /// Hello has arrived and the session's state is being fetched from its registry. No request is accepted.
+    Resuming,
+    Open,
+    /// Close was requested under this request id; earlier requests are completed first.
+    Closing(u64),
+    /// The last message is queued.
+    Closed,
+}
+
+/// The listener through which a client connected.
+#[derive(Clone, Default)]
+pub(crate) struct Listener {
+    /// The same name identifies the corresponding listener on other nodes.
+    pub(crate) name: Arc<str>,
+    /// The addresses that it advertises; empty: clients keep the address that they used.
+    pub(crate) endpoints: Arc<[String]>,
+}
+
+/// The client behind a session, for logs.
+pub(crate) struct Client {
+    pub(crate) address: Arc<str>,
+    /// Escaped and shortened.
+    pub(crate) id: String,
+}
+
+/// A session that is attached to a transport on this shard.
+pub(crate) struct Session {
+    pub(crate) client: Client,
+    pub(crate) listener: Listener,
+    pub(crate) phase: Phase,
+    pub(crate) identity: Identity,
+    /// Large frames stay allowed after a credential is revoked, so that the client can be told why it is rejected.
+    pub(crate) was_authenticated: bool,
+    /// Credentials are being verified; no request is accepted meanwhile.
+    pub(crate) is_authenticating: bool,
+    pub(crate) heartbeat_ms: u32,
+    /// The largest frame that the client accepts.
+    pub(crate) max_frame_bytes: u32,
+    pub(crate) credit: Credit,
+    /// Requests that wait for a mesh slot, in order, with their target shards.
+    pub(crate) parked: VecDeque<(ShardId, Message)>,
+    /// A request that is retried after a metadata refresh. Later requests wait behind it.
+    pub(crate) refreshing: Option<Box<Incoming>>,
+    /// Set from the end of the handshake until the session is released.
+    pub(crate) serial: Option<Serial>,
+    /// The subscriptions from before a resume, until the client reconciles.
+    pub(crate) remembered: Subscriptions,
+    pub(crate) subscriptions: SubscriptionTable,
+    pub(crate) interests: Interests,
+}
+
+impl Session {
+    pub(crate) fn new(core: &Core, address: Arc<str>, listener: Listener) -> Self {
+        Self {
+            client: Client { address, id: String::new() },
+            listener,
+            phase: Phase::Handshake,
+            identity: Identity::unauthenticated(core.now.mono),
+            was_authenticated: false,
+            is_authenticating: false,
+            heartbeat_ms: core.node.limits.heartbeat_ms,
+            max_frame_bytes: core.node.limits.max_frame_bytes,
+            credit: Credit::default(),
+            parked: VecDeque::new(),
+            refreshing: None,
+            serial: None,
+            remembered: Subscriptions::new(),
+            subscriptions: SubscriptionTable::default(),
+            interests: Interests::default(),
+        }
+    }
+
+    pub(crate) fn authenticate(&mut self, identity: Identity) {
+        (self.identity, self.was_authenticated) = (identity, true);
+    }
+
+    /// Whether its state allows another request, bounds aside.
+    pub(super) fn is_listening(&self, core: &Core) -> bool {
+        let is_open = matches!(self.phase, Phase::Handshake | Phase::Open) && !self.is_authenticating;
+        // An unauthenticated client may have no more buffered for it than it may send.
+        let max = core.node.limits.max_frame_bytes_before_hello as usize;
+        is_open && self.refreshing.is_none() && (self.was_authenticated || self.credit.unsent_bytes <= max)
+    }
+
+    /// Gives up the resumable state.
+    pub(super) fn release(&mut self) -> Option<(Serial, Subscriptions)> {
+        let serial = self.serial.take()?;
+        let mut subscriptions = std::mem::take(&mut self.remembered);
+        subscriptions.extend(self.subscriptions.iter());
+        Some((serial, subscriptions))
+    }
+}

@@ -1,0 +1,268 @@
+//! Messages from other shards and from other nodes, dispatched to the components that they concern.
+
+use lockgate_catalog::view::CATALOG;
+use lockgate_wire::replication::{Envelope, Message as Raft};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, NodeId, Op, PartitionId, ShardId, Term, proto};
+
+use super::Shard;
+use crate::api::mesh::Message;
+use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, SessionRef};
+use crate::cluster::PeerEvent;
+use crate::controller::{METADATA_GROUP, METADATA_SHARD};
+use crate::input::Input;
+use crate::metadata::Metadata;
+use crate::replica::Replicas;
+use crate::routing::shard_of;
+
+impl Shard {
+    pub(super) fn mesh(&mut self, from: ShardId, message: Message) {
+        let (core, view, replicas) = (&mut self.core, &*self.view, &mut self.replicas);
+        match message {
+            Message::Partition { origin, partition, request } => {
+                if shard_of(partition, core.node.shards) != core.shard {
+                    core.metrics.mesh_misrouted += 1;
+                    core.bug("a mesh frame is for a partition of another shard");
+                }
+                replicas.handle(core, view, origin, partition, request);
+            }
+            Message::Controller { origin, request } => self.controller_request(origin, request),
+            Message::Reply(reply) => {
+                let frees_slot = match &reply {
+                    Reply::Response { origin, .. } => !origin.is_peer() && !origin.has_waited,
+                    Reply::Waiting { .. } => true,
+                    Reply::Deliver { .. } | Reply::Closed { .. } => false,
+                };
+                if frees_slot {
+                    self.router.mesh.release(core, &mut self.sessions, from);
+                }
+                self.reply(reply);
+            }
+            Message::DeliveryTaken { partition, key, subscription } => {
+                replicas.with(partition, |partition| {
+                    partition.delivery_taken(SessionRef { shard: from, key }, subscription)
+                });
+            }
+            Message::Detached { key } => replicas.session_detached(SessionRef { shard: from, key }),
+            Message::Resume(step) => self.sessions.resume_step(core, from, step),
+            Message::Resubscribe { key, resubscribe } => {
+                replicas.resubscribe(core, view, SessionRef { shard: from, key }, resubscribe);
+            }
+            Message::AccessChanged(changes) => replicas.access_changed(core, from, &changes),
+            Message::ViewTaken { version } => {
+                self.with_metadata(|metadata, _| metadata.controller.view_taken(usize::from(from.0), version));
+            }
+            Message::OfNode(command) => self.with_metadata(|metadata, cx| metadata.report(cx, &command)),
+            Message::Fenced { partition, fence } => {
+                self.with_metadata(|metadata, cx| metadata.report_fence(cx, partition, fence));
+            }
+            Message::Replicas { from, envelopes } => {
+                envelopes.into_iter().for_each(|envelope| self.step(from, envelope))
+            }
+            Message::Lagging { from, partition, replica } => {
+                replicas.with(partition, |partition| partition.lags(core, from, replica));
+            }
+            Message::LeaderIs { partition, term, node } => self.leader_is(partition, (term, node), false),
+            Message::DescribeFor { origin, partition } => {
+                let description = Some(replicas.describe(core, view, partition));
+                core.answer(origin, proto::DescribePartitionOk { description });
+            }
+            Message::Describe { gather, partition } => {
+                let description = replicas.describe(core, view, partition);
+                core.send_mesh(from, Message::Described { gather, description });
+            }
+            Message::Described { gather, description } => self.router.descriptions.add(core, gather, description),
+        }
+    }
+
+    /// Sends a message to a shard, which may be this one.
+    pub(super) fn tell(&mut self, to: ShardId, message: Message) {
+        if to == self.core.shard { self.mesh(to, message) } else { self.core.send_mesh(to, message) }
+    }
+
+    fn tell_shard_of(&mut self, partition: PartitionId, message: Message) {
+        self.tell(shard_of(partition, self.core.node.shards), message);
+    }
+
+    /// An input about a link between nodes.
+    pub(super) fn peer_input(&mut self, input: Input) {
+        if let Input::ConnectionClosed { connection } = input {
+            self.frontend.tunnels.link_closed(connection);
+        }
+        if let Some(event) = self.peers.as_mut().and_then(|peers| peers.input(&mut self.core, &self.view, input)) {
+            self.peer_event(event);
+        }
+    }
+
+    pub(super) fn peer_event(&mut self, event: PeerEvent) {
+        let core = &mut self.core;
+        let origin = |link, request_id, op: Op| Origin::new(core.shard, ReplyTo::Peer(link), request_id, op.number());
+        match event {
+            PeerEvent::Up(node) => self.peer_up(node),
+            PeerEvent::Down(node) => self.peer_down(node),
+            PeerEvent::Draining => self.refresh_routes(),
+            PeerEvent::ForwardLink { owner, is_up } => {
+                self.with_gateway(|gateway, cx| gateway.link_changed(cx, owner, is_up))
+            }
+            PeerEvent::FromOwner { owner, envelope } => {
+                self.with_gateway(|gateway, cx| gateway.receive(cx, owner, envelope))
+            }
+            PeerEvent::FromGateway { gateway, link, envelope } => {
+                let credit = usize::try_from(envelope.0.credit_bytes).unwrap_or(usize::MAX);
+                let received =
+                    self.frontend.tunnels.receive(core, (&mut self.sessions, &self.view), (gateway, link), envelope);
+                let Some((key, frame)) = received else { return };
+                if credit > 0 {
+                    self.sent(key, credit);
+                }
+                frame.into_iter().for_each(|frame| self.frame(key, frame));
+            }
+            // The sender may assume another shard count.
+            PeerEvent::Replicas { shard, .. } if shard.0 >= core.node.shards => core.metrics.mesh_misrouted += 1,
+            PeerEvent::Replicas { from, shard, envelopes } => self.tell(shard, Message::Replicas { from, envelopes }),
+            PeerEvent::Asked { by, request_id, ask } => self.relayed_request(by, request_id, &ask),
+            PeerEvent::Answered { request_id, answer } => {
+                self.with_metadata(|metadata, cx| metadata.controller.answered(cx.core, request_id, answer));
+            }
+            PeerEvent::Led { by, partitions } => {
+                partitions.into_iter().for_each(|(partition, term)| self.leader_is(partition, (term, by), true));
+            }
+            PeerEvent::Describe { by, request_id, partition } => {
+                let origin = origin(by, request_id, Op::DescribePartition);
+                self.tell_shard_of(partition, Message::DescribeFor { origin, partition });
+            }
+            PeerEvent::Described { request_id, answer } => {
+                self.router.descriptions.responded(core, &self.view, request_id, answer)
+            }
+            PeerEvent::Lagging { from, partition, replica } => {
+                self.tell_shard_of(partition, Message::Lagging { from, partition, replica })
+            }
+            PeerEvent::Copy { by, request_id, partition, request } => {
+                let (origin, request) = (origin(by, request_id, Op::CopyLog), PartitionRequest::Copy(request));
+                self.tell_shard_of(partition, Message::Partition { origin, partition, request });
+            }
+            PeerEvent::Copied { from, piece, payload } => {
+                let id = PartitionId { topic: piece.topic_id.into(), partition: piece.partition };
+                self.replicas.with(id, |partition| partition.copied(core, from, piece, payload));
+            }
+            PeerEvent::NotCopied { from, partition } => {
+                self.replicas.with(partition, |partition| partition.lost_source(from))
+            }
+            PeerEvent::Fenced { partition, fence } => {
+                self.with_metadata(|metadata, _| metadata.controller.fenced(partition, fence))
+            }
+        }
+    }
+
+    fn peer_up(&mut self, node: NodeId) {
+        self.core.host.connected(node);
+        self.replicas.link_changed(node);
+        if let Some(peers) = &mut self.peers {
+            self.router.announcer.announce(&mut self.core, peers, node, &led(&self.replicas, self.metadata.as_ref()));
+        }
+        self.router.node_up(node);
+        self.refresh_routes();
+    }
+
+    fn peer_down(&mut self, node: NodeId) {
+        self.core.host.disconnected(node);
+        self.router.leaders.lost(node);
+        self.replicas.link_changed(node);
+        self.with_metadata(|metadata, cx| metadata.controller.lost_leader(cx.core, node));
+        self.router.descriptions.node_lost(&mut self.core, &self.view, node);
+        self.refresh_routes();
+    }
+
+    fn refresh_routes(&mut self) {
+        self.router.refresh(&self.core, &self.view, self.peers.as_ref(), &self.view);
+        self.gateway.routes_changed();
+    }
+
+    /// Lets time pass for the links, the catalog and the replicas' health.
+    pub(super) fn tick_cluster(&mut self) {
+        let Some(peers) = &mut self.peers else { return };
+        // The catalog says who the other nodes are. A shard that has neither its log nor a view dials nobody.
+        let may_dial = self.core.shard == METADATA_SHARD || self.view.is_initialised();
+        let events = peers.tick(&mut self.core, may_dial);
+        events.into_iter().for_each(|event| self.peer_event(event));
+        if let Some(peers) = &mut self.peers {
+            self.router.announcer.catch_up(&mut self.core, peers, || led(&self.replicas, self.metadata.as_ref()));
+        }
+        self.router.tick(&mut self.core);
+        self.with_metadata(Metadata::tick);
+        self.inspect_replicas();
+    }
+
+    /// This shard has become the leader of a partition or the catalog.
+    pub(super) fn announce_leadership(&mut self, partition: PartitionId, term: Term) {
+        let Some(peers) = &mut self.peers else { return };
+        for node in peers.reachable().collect::<Vec<_>>() {
+            self.router.announcer.announce(&mut self.core, peers, node, &[(partition, term)]);
+        }
+        self.leader_is(partition, (term, self.core.node.node), true);
+    }
+
+    fn leader_is(&mut self, partition: PartitionId, leader: (Term, NodeId), broadcast: bool) {
+        if self.router.leader_is(&mut self.core, partition, leader, broadcast) {
+            self.gateway.routes_changed();
+        }
+    }
+
+    /// A Raft message for a replica of this shard.
+    fn step(&mut self, from: NodeId, mut envelope: Envelope) {
+        let is_catalog = envelope.group == METADATA_GROUP;
+        let is_append = matches!(envelope.message, Raft::Append { .. });
+        let is_snapshot = matches!(envelope.message, Raft::Snapshot { .. });
+        let is_from_leader = is_append || is_snapshot || matches!(envelope.message, Raft::Heartbeat { .. });
+        if is_from_leader && self.core.host.replica(envelope.group) != Some(envelope.to) {
+            if is_catalog {
+                self.with_metadata(|metadata, cx| metadata.addressed_as(cx.core, envelope.to));
+            } else if let Some(discarded) = self.replicas.addressed_as(&mut self.core, &self.view, &envelope) {
+                self.store.scrubber.forget(discarded);
+            }
+        }
+        // The catalog's log continues during a shutdown, because responses wait for it.
+        if self.peers.as_ref().is_some_and(|peers| peers.is_given_up(&self.view, &envelope, envelope.from))
+            || (is_append && !is_catalog && !self.shutdown.follows_leaders(self.core.now.mono))
+            || !self.store.reclaimer.fits_journal(&mut self.core, &self.replicas, &envelope)
+        {
+            return;
+        }
+        if is_catalog {
+            self.with_metadata(|metadata, cx| metadata.observe(cx, from, &envelope));
+        }
+        self.store.reclaimer.truncate_to_space(&mut self.core, &self.replicas, &mut envelope);
+        match self.metadata.as_mut().filter(|_| is_catalog && is_snapshot) {
+            Some(metadata) => metadata.controller.stage(&mut self.core, from, envelope),
+            None => self.core.host.step(from, envelope),
+        }
+    }
+
+    /// A peer relays a request for the controller, which it has authorized.
+    fn relayed_request(&mut self, link: ConnectionId, request_id: u64, ask: &proto::AskController) {
+        let op = u16::try_from(ask.op).unwrap_or(u16::MAX);
+        let origin = Origin {
+            is_refresh: op == Op::AskController.number(),
+            access_version: ask.access_version,
+            ..Origin::new(self.core.shard, ReplyTo::Peer(link), request_id, op)
+        };
+        match ControllerRequest::from_peer(op, &ask.body) {
+            Ok(request) if self.metadata.is_some() => {
+                self.with_metadata(|metadata, cx| metadata.handle(cx, origin, request))
+            }
+            Ok(_) => self.core.refuse(origin, &Error::new(ErrorKind::InvalidRequest, "the controller is on shard 0")),
+            Err(error) => self.core.refuse(origin, &error),
+        }
+    }
+
+    pub(super) fn respond_to_peer(&mut self, link: ConnectionId, origin: Origin, outcome: Outcome) {
+        if let Some(peers) = &mut self.peers {
+            peers.respond(&mut self.core, self.view.version, link, origin, outcome);
+        }
+    }
+}
+
+/// Everything that a shard leads.
+fn led(replicas: &Replicas, metadata: Option<&Metadata>) -> Vec<(PartitionId, Term)> {
+    let catalog = metadata.and_then(|metadata| Some((CATALOG, metadata.controller.leads_in()?)));
+    replicas.led().chain(catalog).collect()
+}

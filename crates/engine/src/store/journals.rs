@@ -1,0 +1,253 @@
+//! Journal I/O: one write and one sync for everything that is pending, and the journals' files.
+
+use bytes::Bytes;
+use lockgate_consensus::Willingness;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::journal::{JournalKind, JournalWriter};
+use lockgate_wire::MonoTime;
+
+use super::JOURNALS;
+use super::buffered_sync::BufferedSync;
+use crate::core::{Core, FileOwner, journal_slot};
+use crate::limits::{JOURNAL_SLOW_MS, JOURNAL_STALL_MS};
+use crate::output::{About, EventKind, Lane, Level, Output};
+use crate::partition::Partition;
+use crate::replica::Replicas;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct JournalIo {
+    sync: BufferedSync,
+}
+
+impl JournalIo {
+    /// Sets leadership eligibility: a node whose journal is stalled gives up its leaderships, and one that is slow or
+    /// stopping leads only as a last resort.
+    pub(crate) fn update_eligibility(&self, core: &mut Core, is_stopping: bool) {
+        let (now, is_clustered) = (core.now.mono, core.node.peers.is_some());
+        // A clustered node has rounds more often than this. If the whole machine was suspended, as in a live migration,
+        // the disk is not to blame, and its writes get their time again.
+        if now.ms_since(std::mem::replace(&mut core.last_round, now)) >= JOURNAL_SLOW_MS && is_clustered {
+            core.writing.iter_mut().chain(&mut core.without_file).flatten().for_each(|since| *since = now);
+        }
+        let writing_ms = core.writing_ms();
+        let is_stalled = writing_ms >= JOURNAL_STALL_MS;
+        let eligibility = if is_stalled {
+            Willingness::Leaves
+        } else if is_stopping || writing_ms >= JOURNAL_SLOW_MS {
+            Willingness::LeadsLast
+        } else {
+            Willingness::Leads
+        };
+        let before = core.host.set_willingness(eligibility);
+        if !is_clustered || is_stalled == (before == Willingness::Leaves) {
+            return;
+        }
+        let shard = core.shard;
+        if is_stalled {
+            let message = format!(
+                "the disk does not finish a write of the journal of shard {shard}: until it does, others lead what they can \
+                 of what is led here"
+            );
+            core.log(Level::Warn, message);
+        } else {
+            core.log(Level::Info, format!("the long write of the journal of shard {shard} has ended"));
+        }
+    }
+
+    /// Starts the next writes before the previous ones are applied, so that the device does not idle. A write that may
+    /// go ahead of the journal has to wait: its place in the segments is behind everything that is applied.
+    pub(crate) fn start_small_writes(&self, core: &mut Core) {
+        JOURNALS.into_iter().for_each(|kind| start_small_write(core, kind));
+    }
+
+    /// Starts the next write of each idle journal, and prepares files ahead of need.
+    pub(crate) fn start_writes(&mut self, core: &mut Core, replicas: &mut Replicas) {
+        replicas.write_ahead(core);
+        let now = core.now.mono;
+        for kind in JOURNALS {
+            // Also called during a write: it tells the journal the time, by which it prepares files.
+            start_write(core, kind);
+            // The buffered journal gets files only if a topic here uses it.
+            let journal = core.journals.get_mut(kind);
+            let is_used = kind == JournalKind::Synced || replicas.sync_interval_ms.is_some();
+            if (is_used || journal.pending_bytes() > 0 || journal.is_full())
+                && let Some(op) = journal.prepare()
+            {
+                core.file(Lane::Journal, FileOwner::Prepare(kind), op);
+            }
+            // A volume that cannot grow still accepts overwrites. No write is in flight then, and the next waits for a file.
+            let since = &mut core.without_file[journal_slot(kind)];
+            *since = core.journals.get(kind).waits_for_file().then_some(since.unwrap_or(now));
+            if let Some(op) = core.journals.get_mut(kind).start_removal(now) {
+                core.file(Lane::Journal, FileOwner::Remove(kind), op);
+            }
+        }
+        if self.sync.deadline().is_some()
+            && (core.host.waits_to_leave_buffered() || replicas.any_in_round(Partition::waits_for_sync))
+        {
+            self.sync.not_after(now);
+        }
+        if self.sync.is_due(now) {
+            self.start_sync(core);
+        }
+    }
+
+    /// Syncs the buffered journal now, unless everything that was written is durable.
+    pub(crate) fn sync_now(&mut self, core: &mut Core) {
+        if !is_buffered_synced(core) {
+            self.start_sync(core);
+        }
+    }
+
+    /// A topic's interval may have become shorter.
+    pub(crate) fn intervals_changed(&mut self, core: &Core, replicas: &Replicas) {
+        self.sync.not_after(next_sync(core, replicas));
+    }
+
+    fn start_sync(&mut self, core: &mut Core) {
+        if self.sync.begin(core.now.mono, core.journals.buffered.written_sequence()) {
+            self.sync_next_file(core);
+        }
+    }
+
+    /// A sync covers one file, and writes may have gone to several.
+    fn sync_next_file(&mut self, core: &mut Core) {
+        match core.journals.buffered.start_sync(core.now.mono) {
+            Some(op) => drop(core.file(Lane::Journal, FileOwner::SyncBuffered, op)),
+            None => self.sync.ended(None),
+        }
+    }
+
+    /// A journal write has ended.
+    pub(crate) fn written(
+        &mut self,
+        core: &mut Core,
+        replicas: &mut Replicas,
+        kind: JournalKind,
+        result: DiskResult<()>,
+    ) {
+        core.writing[journal_slot(kind)] = None;
+        replicas.journal_written();
+        if kind == JournalKind::Synced {
+            replicas.write_ahead_done(core, &result);
+        }
+        let Ok(up_to) = core.journals.get_mut(kind).finished(result, core.now.mono) else { return fail(core) };
+        core.host.persisted(kind, up_to);
+        if kind == JournalKind::Buffered {
+            self.sync.written(next_sync(core, replicas));
+        }
+        // With nothing left to propose, the next write is complete.
+        if !replicas.has_publishes() {
+            start_small_write(core, kind);
+        }
+    }
+
+    /// A sync of the buffered journal has ended.
+    pub(crate) fn synced(&mut self, core: &mut Core, replicas: &Replicas, result: DiskResult<Bytes>) {
+        let Ok(up_to) = core.journals.buffered.synced(result.map(drop), core.now.mono) else { return fail(core) };
+        core.host.buffered_synced(up_to);
+        if !self.sync.covers(up_to) {
+            return self.sync_next_file(core);
+        }
+        if let Some(began) = self.sync.began() {
+            core.metrics.buffered_syncs.record_us(core.now.mono.us_since(began));
+        }
+        // A write without records needs a sync too: the file that it releases waits for it.
+        self.sync.ended(core.journals.buffered.needs_sync().then_some(replicas.sync_interval_ms.unwrap_or(0)));
+    }
+
+    /// The creation of a journal's next file has ended.
+    pub(crate) fn prepared(&self, core: &mut Core, kind: JournalKind, result: DiskResult<Bytes>) {
+        let was_full = core.journals.get(kind).is_full();
+        if let Err(error) = &result
+            && !was_full
+        {
+            let about = About::disk(error);
+            let about = if error.is_full() { about.with_event(EventKind::DiskFull) } else { about };
+            core.tell(Level::Error, about, format!("the journal's next file cannot be made: {error}"));
+        }
+        core.journals.get_mut(kind).prepared(result.map(drop));
+        if was_full && !core.journals.get(kind).is_full() {
+            let about = About::event(EventKind::DiskHasRoom);
+            core.tell(Level::Info, about, "the disk has room for the journal's next file again");
+        }
+        if core.journals.get(kind).poison().is_some() {
+            fail(core);
+        }
+    }
+
+    /// The removal of a journal's oldest file has ended.
+    pub(crate) fn removed(&self, core: &mut Core, kind: JournalKind, result: DiskResult<Bytes>) {
+        if let Err(error) = &result {
+            let message = format!("a journal file that nobody needs cannot be removed: {error}");
+            core.tell(Level::Error, About::disk(error), message);
+        }
+        core.journals.get_mut(kind).removed(result.map(drop));
+        if core.journals.get(kind).poison().is_some() {
+            fail(core);
+        }
+    }
+
+    /// Whether no write is in flight and everything that was written is durable.
+    pub(crate) fn is_settled(&self, core: &Core) -> bool {
+        core.writing == [None; 2] && is_buffered_synced(core)
+    }
+
+    /// Appends the end marks of a graceful shutdown.
+    pub(crate) fn end(&self, core: &mut Core) {
+        for journal in [&mut core.journals.synced, &mut core.journals.buffered] {
+            if is_used(journal) {
+                journal.end();
+            }
+        }
+    }
+
+    pub(crate) fn has_ended(&self, core: &Core) -> bool {
+        let mut journals = JOURNALS.into_iter().map(|kind| core.journals.get(kind));
+        journals.all(|journal| journal.is_ended() || !is_used(journal) || journal.poison().is_some())
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.sync.deadline()
+    }
+}
+
+/// Whether this process has written to the journal. An unused one keeps its previous end.
+fn is_used(journal: &JournalWriter) -> bool {
+    journal.counters().files > 0 || journal.pending_bytes() > 0
+}
+
+fn start_small_write(core: &mut Core, kind: JournalKind) {
+    if (1..core.node.journal.external_min_bytes).contains(&(core.journals.get(kind).pending_bytes() as u64)) {
+        start_write(core, kind);
+    }
+}
+
+fn start_write(core: &mut Core, kind: JournalKind) {
+    if let Some(write) = core.journals.get_mut(kind).start_write(core.now.mono) {
+        core.writing[journal_slot(kind)] = Some(core.now.mono);
+        core.out.push(Output::Journal(write));
+    }
+}
+
+/// When a buffered write that ends now has to be synced: at once, if the last topic with an interval has just changed.
+fn next_sync(core: &Core, replicas: &Replicas) -> MonoTime {
+    core.now.mono.plus_ms(replicas.sync_interval_ms.unwrap_or(0))
+}
+
+fn is_buffered_synced(core: &Core) -> bool {
+    let journal = &core.journals.buffered;
+    journal.synced_sequence() >= journal.written_sequence() || journal.poison().is_some()
+}
+
+/// A journal has failed. Nothing more is appended or acknowledged; reads continue.
+fn fail(core: &mut Core) {
+    let Some(poison) = core.poison() else { return };
+    let message = format!(
+        "the journal of shard {} failed: {poison}. Its partitions take no writes until the broker is restarted",
+        core.shard
+    );
+    core.tell(Level::Error, About::event(EventKind::JournalFailed), message);
+    core.host.poison();
+}

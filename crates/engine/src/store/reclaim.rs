@@ -1,0 +1,264 @@
+//! Journal space. From half of a journal's bound on, its oldest files are released one by one, early enough that
+//! publishes reach the bound only if something is wrong.
+//!
+//! A partition that still needs the oldest file either checkpoints (a few partitions at a time) or, if it needs little,
+//! has those records carried forward: appended again. Carrying comes last, so that nothing is carried for a file that
+//! another partition still pins.
+
+use lockgate_consensus::{ENTRY_HEAD_BYTES, Laggard};
+use lockgate_storage::journal::{JournalKind, Purpose, Sequence};
+use lockgate_wire::replication::{Envelope, LogEntry, Message};
+use lockgate_wire::{GroupId, MonoTime};
+
+use super::{JOURNALS, JournalIo, bound_impairments};
+use crate::controller::{Controller, METADATA_GROUP};
+use crate::core::{Core, journal_slot};
+use crate::limits::{
+    BOUND_TOLD_EVERY_MS, CARRIED_AT_ONCE, LONG_ENDS_PART, ROOM_EVERY_MS, WRITTEN_DOWN_AT_ONCE, WRITTEN_DOWN_PART,
+};
+use crate::output::{About, EventKind, Level};
+use crate::partition::Partition;
+use crate::replica::Replicas;
+
+/// The records before `floor` can go once the journals are durable up to these sequences.
+#[derive(Clone, Copy, Debug)]
+struct Decision {
+    floor: Sequence,
+    synced: Sequence,
+    buffered: Sequence,
+}
+
+/// See the module.
+#[derive(Default, Debug)]
+pub(crate) struct Reclaimer {
+    next_step: MonoTime,
+    next_bound_warning: MonoTime,
+    next_size_warning: MonoTime,
+    decisions: [Option<Decision>; 2],
+}
+
+/// Whether a journal should release files, and may.
+pub(crate) fn wants_space(core: &Core, replicas: &Replicas) -> bool {
+    !replicas.may_have_lost_data(core) && JOURNALS.iter().any(|kind| core.journals.get(*kind).wants_room())
+}
+
+impl Reclaimer {
+    pub(super) fn run(
+        &mut self,
+        core: &mut Core,
+        io: &mut JournalIo,
+        replicas: &mut Replicas,
+        mut controller: Option<&mut Controller>,
+    ) {
+        let now = core.now.mono;
+        JOURNALS.into_iter().for_each(|kind| self.release(core, kind));
+        let at_bound = (now >= self.next_bound_warning).then(|| bound_impairments(core).next()).flatten();
+        if let Some(message) = at_bound {
+            self.next_bound_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            core.tell(Level::Warn, About::event(EventKind::JournalAtBound), message);
+        }
+        if self.deadline(core, replicas).is_none_or(|at| now < at) {
+            return;
+        }
+        self.next_step = now.plus_ms(ROOM_EVERY_MS);
+        // Files and decisions may be waiting for the buffered journal, however long its topics' intervals are.
+        io.sync_now(core);
+        if core.host.has_unwritten_removals() {
+            return;
+        }
+        for kind in JOURNALS {
+            let decision = &mut self.decisions[journal_slot(kind)];
+            if core.journals.get(kind).wants_room() && decision.is_none() {
+                *decision = empty_oldest(core, replicas, controller.as_deref_mut(), kind);
+            }
+        }
+    }
+
+    pub(super) fn deadline(&self, core: &Core, replicas: &Replicas) -> Option<MonoTime> {
+        (!core.host.is_poisoned() && wants_space(core, replicas)).then_some(self.next_step)
+    }
+
+    fn release(&mut self, core: &mut Core, kind: JournalKind) {
+        let journals = &mut core.journals;
+        let is_durable = |decision: &mut Decision| {
+            journals.synced.synced_sequence() >= decision.synced
+                && (kind == JournalKind::Synced || journals.buffered.synced_sequence() >= decision.buffered)
+        };
+        if let Some(decision) = self.decisions[journal_slot(kind)].take_if(is_durable) {
+            journals.get_mut(kind).release(decision.floor);
+        }
+    }
+
+    /// Whether a leader's entries fit one write of this node's journal, whose limit may be lower than the leader's. An
+    /// entry that does not fit would fail the journal for every partition here. The replica lags instead, until it
+    /// gets a snapshot transfer or the limit is raised, and the partition continues while a majority accepts the entry.
+    pub(crate) fn fits_journal(&mut self, core: &mut Core, replicas: &Replicas, envelope: &Envelope) -> bool {
+        let Message::Append { entries, .. } = &envelope.message else { return true };
+        let max = core.journals.synced.max_body_bytes();
+        let bytes = entries.iter().map(body_bytes).max().unwrap_or(0);
+        let (fits, now) = (bytes <= max, core.now.mono);
+        if !fits && self.next_size_warning <= now {
+            self.next_size_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            let (shard, from) = (core.shard, envelope.from);
+            let about = About { partition: replicas.partition_of(envelope.group), ..About::default() };
+            let message = format!(
+                "shard {shard} lags behind a leader, replica {from}: an entry of {bytes} bytes does not fit a write of this node's \
+                 journal, which takes {max}; give journal.max_write_bytes the same value on all nodes, and restart this one"
+            );
+            core.tell(Level::Warn, about, message);
+        }
+        fits
+    }
+
+    /// Drops the entries of a leader's message that would eat into the journal's reserve; the leader resends them. The
+    /// rest of the message still advances the commit index. Only committed entries can be checkpointed, so a journal
+    /// that ignored whole messages at its bound would stay full.
+    ///
+    /// Entries are counted one by one. A follower that has just freed space gets many at once, and together they could
+    /// need more files than the journal may have, after which it could write nothing, not even a release.
+    pub(crate) fn truncate_to_space(&self, core: &mut Core, replicas: &Replicas, envelope: &mut Envelope) {
+        let group = envelope.group;
+        let Message::Append { after, entries, .. } = &mut envelope.message else { return };
+        // A leader's first entry is empty. Refusing it would leave the partition without a serving leader.
+        let is_empty = |entry: &LogEntry| !entry.is_configuration && entry.context.is_empty() && entry.data.is_empty();
+        if entries.iter().all(is_empty) || (group == METADATA_GROUP && needs_catalog_for_space(core, replicas)) {
+            return;
+        }
+        let journal = &core.journals.synced;
+        let purposes = [Purpose::Publish, Purpose::Change, Purpose::Deletion];
+        let [for_batches, for_changes, for_deletions] = purposes.map(|purpose| journal.room_for(purpose).unwrap_or(0));
+        let known = core.host.known_entries(group, after.index, entries);
+        let mut kept = known;
+        let proposed = &mut core.proposed_bytes[journal_slot(JournalKind::Synced)];
+        for entry in entries.iter().skip(known) {
+            // Only batches have more than their kind in the context.
+            let has_batches = group != METADATA_GROUP && entry.context.len() > 1;
+            if *proposed >= if has_batches { for_batches } else { for_changes } {
+                break;
+            }
+            *proposed += body_bytes(entry) as u64;
+            kept += 1;
+        }
+        // An entry that overwrites others frees space, as a deletion does.
+        let replaces = core.host.status(group).is_some_and(|status| status.last.0 > after.index.0 + known as u64);
+        if kept == known && replaces && entries.get(kept).is_some_and(|next| for_deletions > body_bytes(next) as u64) {
+            kept += 1;
+        }
+        kept += entries.iter().skip(kept).take_while(|entry| is_empty(entry)).count();
+        entries.truncate(kept);
+    }
+}
+
+/// Whether the journals keep files for a replica that lost data. Only the catalog can replace or delete it, so the
+/// catalog's entries are then accepted whatever is left of the reserve.
+fn needs_catalog_for_space(core: &Core, replicas: &Replicas) -> bool {
+    let is_lost = |replica: &Partition| replica.has_lost_something() || replica.is_to_be_replaced(core.now.mono, true);
+    replicas.may_have_lost_data(core)
+        || (core.journals.synced.is_at_bound() && replicas.partitions.values().any(is_lost))
+}
+
+/// Takes the next step toward releasing a journal's oldest file. Returns a decision once nothing needs that file.
+fn empty_oldest(
+    core: &mut Core,
+    replicas: &mut Replicas,
+    controller: Option<&mut Controller>,
+    kind: JournalKind,
+) -> Option<Decision> {
+    let end = core.journals.get(kind).oldest_ends()?;
+    // Groups whose files are behind their base come first.
+    let catalog = controller.as_ref().filter(|controller| controller.is_behind_base()).map(|_| METADATA_GROUP);
+    let behind = replicas.partitions.values().filter(|partition| partition.is_behind_base());
+    let mut to_checkpoint: Vec<GroupId> = catalog.into_iter().chain(behind.map(|partition| partition.group)).collect();
+    let (mut to_carry, mut has_long_tails) = (Vec::new(), false);
+    if to_checkpoint.is_empty() {
+        for (group, how) in core.host.laggards(kind, end) {
+            has_long_tails |= how == Laggard::CarryLong;
+            match how {
+                Laggard::Carry | Laggard::CarryLong => to_carry.push(group),
+                Laggard::WriteDown => to_checkpoint.push(group),
+            }
+        }
+    }
+    if !to_checkpoint.is_empty() {
+        checkpoint(core, replicas, controller, kind, &to_checkpoint);
+        return None;
+    }
+    if has_long_tails && !can_carry_long_tails(core, kind) {
+        return None;
+    }
+    for group in to_carry.iter().take(CARRIED_AT_ONCE) {
+        // A journal that has failed or is ending reports that itself.
+        core.metrics.journal_carried += core.host.carry(*group, kind, end, &mut core.journals).ok()?;
+    }
+    let last = |kind| Sequence(core.journals.get(kind).next_sequence().0 - 1);
+    (to_carry.len() <= CARRIED_AT_ONCE).then(|| Decision {
+        floor: core.host.floor(kind).unwrap_or(core.journals.get(kind).next_sequence()),
+        synced: last(JournalKind::Synced),
+        buffered: last(JournalKind::Buffered),
+    })
+}
+
+/// Whether uncommitted entries may be appended again. At the bound nothing else pins the oldest file, and it is unknown
+/// when a majority will return.
+fn can_carry_long_tails(core: &Core, kind: JournalKind) -> bool {
+    let bytes = core.host.long_ends_bytes();
+    let space = core.journals.get(kind).room_for(Purpose::Carrying);
+    bytes <= core.node.journal.max_bytes / LONG_ENDS_PART && space.is_some_and(|space| bytes < space)
+}
+
+/// Checkpoints groups that pin this journal's files. Checkpoints in progress count toward the limit.
+fn checkpoint(
+    core: &Core,
+    replicas: &mut Replicas,
+    mut controller: Option<&mut Controller>,
+    kind: JournalKind,
+    groups: &[GroupId],
+) {
+    let mut budget = checkpoints_at_once(groups.len());
+    let is_at_bound = core.journals.get(kind).is_at_bound();
+    for group in groups {
+        if budget == 0 {
+            return;
+        }
+        if *group == METADATA_GROUP {
+            if let Some(controller) = &mut controller {
+                controller.write_down();
+                budget -= 1;
+            }
+            continue;
+        }
+        let Some(id) = replicas.partition_of(*group) else { continue };
+        let Some(partition) = replicas.partitions.get_mut(&id) else { continue };
+        if partition.write_down(core.now.mono) {
+            budget -= 1;
+            replicas.with(id, |_| {});
+        } else if is_at_bound {
+            partition.give_up();
+        }
+    }
+}
+
+fn checkpoints_at_once(wanted: usize) -> usize {
+    WRITTEN_DOWN_AT_ONCE.max(wanted / WRITTEN_DOWN_PART)
+}
+
+/// The size of an entry in a journal record.
+fn body_bytes(entry: &LogEntry) -> usize {
+    ENTRY_HEAD_BYTES + entry.context.len() + entry.data.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ten_thousand_partitions_are_written_down_in_a_third_of_a_minute_if_the_disk_can() {
+        let (mut wanted, mut looks) = (10_000_usize, 0);
+        while wanted > 0 {
+            wanted = wanted.saturating_sub(checkpoints_at_once(wanted));
+            looks += 1;
+        }
+        assert!(looks * ROOM_EVERY_MS <= 20_000, "{looks} looks");
+        assert_eq!(checkpoints_at_once(1_000), WRITTEN_DOWN_AT_ONCE, "few give way to what clients wait for");
+    }
+}
