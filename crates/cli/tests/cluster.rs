@@ -236,8 +236,8 @@ fn a_node_that_lost_its_catalog_or_its_disk_gets_everything_from_the_others() {
     brokers[2] = brokers[2].start_again(&scratches[2]);
     wait_for_followers(&brokers, 1);
     let log = brokers[2].log();
-    assert_says(&log, "this node has lost something of the catalog, and takes it in anew from the others …");
-    assert_says(&log, "the catalog begins anew here: …");
+    assert_says(&log, "this node lost catalog data and is rebuilding it from its peers…");
+    assert_says(&log, "the catalog is being rebuilt here: …");
 
     let refused = scratches[0].lockgate(&brokers[0], &["node", "replace", "3"]).output().unwrap();
     assert!(!refused.status.success() && shown(&refused).contains("stop it first"), "{}", shown(&refused));

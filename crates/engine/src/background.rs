@@ -154,7 +154,7 @@ impl<D> Background<D> {
             Ok(_) => {
                 let planned = self.queue.pop_front()?;
                 if planned.is_told {
-                    core.log(Level::Info, "a file operation that had failed succeeded");
+                    core.log(Level::Info, "a previously failed file operation succeeded");
                 }
                 return planned.done.map(|done| (done, Ok(())));
             }
@@ -162,7 +162,7 @@ impl<D> Background<D> {
         };
         core.metrics.file_failures += 1;
         if self.queue.front().is_some_and(|planned| !planned.again) {
-            core.tell(Level::Error, self.about(&error), format!("{error}; the journal has what it was about"));
+            core.tell(Level::Error, self.about(&error), format!("{error}; the journal still holds the data"));
             while let Some(planned) = self.queue.pop_front() {
                 if let Some(done) = planned.done {
                     return Some((done, Err(error)));
@@ -172,7 +172,7 @@ impl<D> Background<D> {
         }
         let is_told = self.error() != Some(&error) && core.may_tell_of(&error);
         if is_told {
-            let message = format!("{error}; tried again every {RETRY_FILE_MS} ms, nothing is lost");
+            let message = format!("{error}; retrying every {RETRY_FILE_MS} ms, no data is lost");
             core.tell(Level::Error, self.about(&error), message);
         }
         if let Some(front) = self.queue.front_mut() {

@@ -194,7 +194,7 @@ impl Controller {
             let (cluster_id, node, time) = (core.node.cluster, core.node.node, core.now.wall);
             let command = Command::InitCluster { cluster_id, node, time };
             if self.propose(core, &command, Wanted::Cluster).is_err() {
-                return core.log(Level::Error, "the cluster's first command was not taken");
+                return core.log(Level::Error, "the cluster's bootstrap command was not accepted");
             }
             // At once, so that nobody finds the cluster without it.
             self.found_access(core);
@@ -224,8 +224,8 @@ impl Controller {
     fn look_for_principals(&self, core: &mut Core) {
         let access = &core.node.access;
         if self.catalog.access().version == 0 && access.is_exposed && access.admin_key.is_none() {
-            let message = "nobody can authenticate, as there are no users and no API keys; listen on a loopback address, make a \
-                           key there with `lockgate key create NAME --grant manage:cluster:*`, and start again";
+            let message = "no client can authenticate because there are no users or API keys; listen on a loopback \
+                 address, create a key with `lockgate key create NAME --grant manage:cluster:*`, and restart";
             core.log(Level::Error, message);
         }
     }
@@ -248,7 +248,7 @@ impl Controller {
         if self.follows_from.is_some() {
             return remote::no_controller();
         }
-        Error::new(ErrorKind::Recovering, "the controller is not serving yet, or its journal failed; try again soon")
+        Error::new(ErrorKind::Recovering, "the controller is not serving yet, or its journal failed; retry shortly")
     }
 
     /// Handles a request. What is new is placed on nodes that are not `away`, if there are enough.
@@ -282,7 +282,8 @@ impl Controller {
             }
             // The node that let him ask is behind. Others may have been told since that he may not do this any more.
             _ if (1..self.catalog.access().version).contains(&origin.access_version) => {
-                let message = "users, keys or permissions changed, and this broker has not heard of it; try again";
+                let message =
+                    "users, API keys or permissions changed, and this broker has not applied the change yet; retry";
                 Err(Error::new(ErrorKind::Recovering, message))
             }
             ControllerRequest::CreateTopic(topic) => {
@@ -314,13 +315,13 @@ impl Controller {
             ControllerRequest::ChangeAccess { command: Command::ChangeGrants { revoke, .. }, .. }
                 if !revoke.is_empty() && self.applied.0 < self.gives_at =>
             {
-                Err(Error::new(ErrorKind::Overloaded, "permissions are being given at the moment; try again soon"))
+                Err(Error::new(ErrorKind::Overloaded, "a permission grant is in progress; retry shortly"))
             }
             // It may come from who is being shut out, and would be applied behind that.
             ControllerRequest::ChangeAccess { command, .. }
                 if lets_in(&command) && self.applied.0 < self.shuts_out_at =>
             {
-                Err(Error::new(ErrorKind::Overloaded, "access is being withdrawn at the moment; try again soon"))
+                Err(Error::new(ErrorKind::Overloaded, "an access revocation is in progress; retry shortly"))
             }
             ControllerRequest::ChangeAccess { command, made } => {
                 wanted = made.map_or(wanted, |key| Wanted::ApiKey(origin, key));
@@ -355,14 +356,15 @@ impl Controller {
         let (bytes, max) = (data.len(), core.node.journal.max_write_bytes as usize / 2);
         if bytes > max {
             let message = format!(
-                "the change takes {bytes} bytes in the catalog's log, at most {max} are allowed (half of journal.max_write_bytes); \
-                 ask for less at once"
+                "the change needs {bytes} bytes in the catalog log, at most {max} are allowed (half of \
+                 journal.max_write_bytes); split it into smaller requests"
             );
             return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(max as u64));
         }
         let proposed = core.host.propose(METADATA_GROUP, Bytes::new(), data);
-        let proposed = proposed
-            .map_err(|error| Error::new(ErrorKind::Overloaded, format!("the controller cannot take it: {error}")))?;
+        let proposed = proposed.map_err(|error| {
+            Error::new(ErrorKind::Overloaded, format!("the controller rejected the change: {error}"))
+        })?;
         self.proposed.push_back((proposed.index, purpose));
         if gives(command) {
             self.gives_at = proposed.index;

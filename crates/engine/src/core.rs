@@ -244,13 +244,14 @@ impl Core {
             return None;
         }
         if journal.is_full() {
-            let message = "the disk has no room for the journal's next file; free some, publishes resume by themselves";
+            let message = "no disk space for the next journal file; publishes resume automatically once space is freed";
             return Some(Error::new(ErrorKind::StorageFull, message));
         }
         let (shard, max) = (self.shard, self.node.journal.max_bytes);
         let message = format!(
-            "the {kind} journal of shard {shard} is at its bound, journal.max_bytes = {max}; it waits for partitions to be \
-             written down, publishes resume by themselves; if that takes long, look for failed partitions or raise the bound"
+            "the {kind} journal of shard {shard} is at its limit, journal.max_bytes = {max}; publishes resume \
+             automatically once partitions are flushed; if this persists, check for failed partitions or raise the \
+             limit"
         );
         Some(Error::new(ErrorKind::StorageFull, message).with_limit(max))
     }

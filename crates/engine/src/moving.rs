@@ -68,15 +68,15 @@ impl MoveError {
 
 impl fmt::Display for MoveError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the partitions cannot be moved to another number of shards: ")?;
+        f.write_str("cannot reshard the partitions: ")?;
         match self {
             Self::Recovery(shard, error) => write!(f, "shard {shard} cannot be read: {error}"),
-            Self::Refused(partition, error) => write!(f, "partition {partition} does not serve: {error}"),
+            Self::Refused(partition, error) => write!(f, "partition {partition} is unavailable: {error}"),
             Self::Damaged(shard) => write!(
                 f,
-                "the journal of shard {shard} has lost records. Start with the number of shards as it was: the log says what \
-                 is damaged and which partitions may have lost something. If none has, or after `lockgate storage repair`, \
-                 the number can be changed once the damaged files are no longer needed and gone"
+                "the journal of shard {shard} has lost records. Start with the previous shard count: the log reports \
+                 what is damaged and which partitions may have lost data. If none has, or after `lockgate storage \
+                 repair`, the count can be changed once the damaged files have been freed"
             ),
             Self::Append(error) => error.fmt(f),
             Self::Disk(error) => error.fmt(f),

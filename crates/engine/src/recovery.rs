@@ -177,27 +177,29 @@ impl fmt::Display for RecoveryError {
             Self::Segments(partition, error) => write!(f, "partition {partition}: {error}"),
             Self::CatalogBehind(error) => write!(
                 f,
-                "the catalog's checkpoints in {METADATA_DIRECTORY} have less than the journal needs, the newest is missing or \
-                 damaged: {error}; restore the data directory from a copy"
+                "the catalog checkpoints in {METADATA_DIRECTORY} are older than the journal requires; the newest is \
+                 missing or damaged: {error}; restore the data directory from a backup"
             ),
             Self::Suspect(group, why) => write!(
                 f,
-                "records of its group {group} may be lost, which had been confirmed: {why}; \
-                 {UNLESS_OTHERS_HAVE_IT} restore the data directory from a copy, give up what is lost (`lockgate storage \
-                 repair`), or delete the topic"
+                "durable records of its group {group} may be lost: {why}; {UNLESS_OTHERS_HAVE_IT} restore the data \
+                 directory from a backup, discard the lost data (`lockgate storage repair`), or delete the topic"
             ),
-            Self::Lost => f.write_str("before this start its leader's log had shown that some of its own is gone"),
+            Self::Lost => {
+                f.write_str("before this start, the leader's log showed that part of the local log is missing")
+            }
             Self::Disk(error) => error.fmt(f),
             Self::Malformed(what) => f.write_str(what),
             Self::JournalMissing => f.write_str(
-                "the journal of shard 0 has no catalog, but there are partitions or checkpoints: the directory `shards` was \
-                 lost or emptied; restore it from a copy, or start with a new data directory (a node of a cluster gets what the \
-                 others have once one of them is told `lockgate node replace`)",
+                "the journal of shard 0 has no catalog, but there are partitions or checkpoints: the directory \
+                 `shards` was lost or emptied; restore it from a backup, or start with a new data directory (a \
+                 cluster node is rebuilt from its peers after `lockgate node replace` is run against one of them)",
             ),
             Self::JournalBehind { partition, files, journal } => write!(
                 f,
-                "partition {partition}: its files go up to entry {files}, its journal only to {journal}; the journal lost \
-                 synced entries: {UNLESS_OTHERS_HAVE_IT} restore the data directory from a copy, or delete the topic"
+                "partition {partition}: its files go up to entry {files}, its journal only to {journal}; the journal \
+                 lost synced entries: {UNLESS_OTHERS_HAVE_IT} restore the data directory from a backup, or delete the \
+                 topic"
             ),
         }
     }

@@ -12,21 +12,21 @@ use crate::routing::shard_of;
 
 /// What is said first of what to do about a partition that lost something: nobody shall delete a topic that other nodes have whole.
 pub(crate) const UNLESS_OTHERS_HAVE_IT: &str =
-    "with three replicas or more nothing has to be done, as it takes in what the others have; otherwise";
+    "with three or more replicas it is rebuilt automatically from its peers; otherwise";
 
 /// Why a partition is refused that a damaged journal should have.
 pub(crate) fn not_in_journal() -> String {
     format!(
-        "the journal is damaged and does not have it any more: everything that was in it may be lost; {UNLESS_OTHERS_HAVE_IT} \
-         restore the data directory from a copy, or delete the topic"
+        "the journal is damaged and no longer contains it: all of its data may be lost; {UNLESS_OTHERS_HAVE_IT} \
+         restore the data directory from a backup, or delete the topic"
     )
 }
 
 /// Why a partition is refused whose journal does not go on from its files.
 pub(crate) fn files_do_not_go_with(error: &ConsensusError) -> String {
     format!(
-        "its files do not go with its journal, something is missing or damaged: {error}; {UNLESS_OTHERS_HAVE_IT} \
-         restore the data directory from a copy, or delete the topic"
+        "its files do not match its journal; a file is missing or damaged: {error}; {UNLESS_OTHERS_HAVE_IT} restore \
+         the data directory from a backup, or delete the topic"
     )
 }
 

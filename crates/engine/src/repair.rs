@@ -125,13 +125,13 @@ impl fmt::Display for Subject {
 
 impl fmt::Display for Kept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "keeps its log up to entry {}, and gives up what was lost", self.up_to)?;
+        write!(f, "keeps its log up to entry {}, and discards the lost entries", self.up_to)?;
         if self.given_up > 0 {
-            write!(f, " and {} entries that are there behind it", self.given_up)?;
+            write!(f, " and {} surviving entries after them", self.given_up)?;
         }
         match self.cut {
             Some(Cut { first, last, bytes }) => {
-                write!(f, "; cuts the records {first} to {last}, {bytes} bytes, out of its segments")
+                write!(f, "; removes records {first} to {last}, {bytes} bytes, from its segments")
             }
             None => Ok(()),
         }
@@ -157,8 +157,8 @@ impl fmt::Display for RepairError {
             Self::Recovery(error) => error.fmt(f),
             Self::Catalog(damage) => write!(
                 f,
-                "the catalog may have lost records, and without them it would give ids again that partitions have data of: \
-                 {damage}. Restore the data directory from a copy"
+                "the catalog may have lost records, and without them it would reuse the ids of partitions that still \
+                 have data: {damage}. Restore the data directory from a backup"
             ),
             Self::Append(error) => error.fmt(f),
             Self::Disk(error) => error.fmt(f),
@@ -262,10 +262,10 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
     Ok(Repairs { partitions, damage })
 }
 
-const OTHERS_HAVE_IT: &str = "its other replicas have what is lost here: start the broker, which takes it in from them. Only if nobody leads it then, \
-                              as a majority of them is lost or damaged too: `--replicated` with its number";
+const OTHERS_HAVE_IT: &str = "its other replicas have the lost data: start the broker, which rebuilds it from them. \
+     Only if it then has no leader, because a majority is also lost or damaged, use `--replicated` with its id";
 const NOTHING_LEFT: &str =
-    "nothing is left of it in the journal; delete its topic, or restore the data directory from a copy";
+    "nothing is left of it in the journal; delete its topic, or restore the data directory from a backup";
 
 /// Each step only takes away what the next repair would take away too, until the last record ends the doubt.
 fn carry_out(
@@ -323,7 +323,7 @@ fn plan(
     } else {
         match left.entries.iter().find(|entry| entry.index == from) {
             Some(entry) => Base { index: from, term: entry.term, next_offset: Offset(0) },
-            None => return hopeless(format!("entry {from} is lost, from where its files would be completed")),
+            None => return hopeless(format!("entry {from}, from which its files would be completed, is lost")),
         }
     };
     let (mut up_to, mut given_up) = (from, 0);
@@ -333,20 +333,20 @@ fn plan(
     if up_to < left.base.index {
         let written_down = left.base.index;
         return hopeless(format!(
-            "its files have everything up to entry {from} only, and the journal has let go of what follows up to entry \
+            "its files are complete only up to entry {from}, and the journal has freed the following entries up to \
              {written_down}{rejected}"
         ));
     }
     if up_to < checkpoint.index {
         let index = checkpoint.index;
         return hopeless(format!(
-            "its checkpoint is of entry {index}, and what follows entry {up_to} in the journal is lost"
+            "its checkpoint is at entry {index}, but the journal has lost the entries after {up_to}"
         ));
     }
     // What the segments have beyond that goes too: there is no entry for it any more.
     let beyond = if segments.end_index() > up_to { Some(survey(Limit::UpTo(up_to))?) } else { None };
     if let Some(sealed) = beyond.as_ref().map(Survey::end_index).filter(|end| *end > up_to) {
-        return hopeless(format!("its segments go up to entry {sealed}, and what follows entry {up_to} is lost"));
+        return hopeless(format!("its segments go up to entry {sealed}, but the entries after {up_to} are lost"));
     }
     let cut = beyond.as_ref().map(|kept| Cut {
         first: kept.end().offset,

@@ -280,7 +280,7 @@ fn with_tls_only_who_shows_a_certificate_of_the_clusters_authority_gets_as_far_a
     let server = Server::start(with(&key)).unwrap();
     assert!(answer_to(&cluster, None).contains("fatal alert: CertificateRequired"));
     assert!(answer_to(&cluster, Some("stranger")).contains("fatal alert: "));
-    assert!(answer_to(&cluster, Some("node")).contains("did not say first which node it is"));
+    assert!(answer_to(&cluster, Some("node")).contains("sent a request before the peer handshake"));
     wait_until("both are counted", || metric(&server, "lockgate_peer_connections_refused_total") == 2);
     assert!(metric(&server, "lockgate_peer_certificate_expires_at_seconds") > 0);
     server.stop().unwrap();

@@ -76,15 +76,15 @@ fn on_a_full_disk_writes_are_refused_with_the_reason_reads_go_on_and_all_resumes
     let refusal = Small::publish_until_refused(&mut publisher);
     assert_eq!((refusal.kind, refusal.kind.code()), (ErrorKind::StorageFull, 507), "{refusal}");
     assert_eq!(refusal.kind.advice(), Advice::Retry);
-    assert!(refusal.message.contains("no room"), "{refusal}");
+    assert!(refusal.message.contains("no disk space"), "{refusal}");
 
     // The refused one can see why: in the answer, in the log, in the metrics.
-    wait_until("the log says it", || says(&broker.log(), "the journal's next file cannot be made: …"));
+    wait_until("the log says it", || says(&broker.log(), "cannot create the next journal file: …"));
     wait_until("a metric counts it", || broker.metric("lockgate_publish_refused_total") > 0.0);
     wait_until("a metric tells it", || broker.metric("lockgate_disk_full") == 1.0);
     let (code, body) = broker.get("/v1/system/ready");
     assert_eq!(code, 200, "readers are served: {body}");
-    assert!(body.contains("shard 0: the disk has no room for the journal's next file"), "{body}");
+    assert!(body.contains("shard 0: no disk space for the next journal file"), "{body}");
     for offset in [0, publisher.acknowledged.len() as u64 - 1] {
         publisher.fetch(offset).unwrap();
     }

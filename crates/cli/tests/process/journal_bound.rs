@@ -14,7 +14,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("LOCKGATE_JOURNAL_MAX_BYTES", "32MiB"),
     ("LOCKGATE_JOURNAL_EXTERNAL_MIN_BYTES", "64MiB"),
 ];
-const IN_WORDS: &str = "shard 0 refuses publishes: its synced journal is at its bound, journal.max_bytes = 33554432";
+const IN_WORDS: &str = "shard 0 rejects publishes: its synced journal is at its limit, journal.max_bytes = 33554432";
 
 /// A node with a partition that failed and has more in the journal than is ever carried to a newer file, and with a topic
 /// `t` beside it.

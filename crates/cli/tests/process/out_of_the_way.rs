@@ -33,19 +33,19 @@ fn while_segments_cannot_be_written_the_journal_fills_to_its_bound_and_all_resum
     });
     let refusal = refusal.unwrap();
     assert_eq!(refusal.kind, ErrorKind::StorageFull, "{refusal}");
-    assert_says(&refusal.message, "the synced journal of shard N is at its bound, journal.max_bytes = …");
-    let words = "shard N refuses publishes: its synced journal is at its bound, journal.max_bytes = …";
+    assert_says(&refusal.message, "the synced journal of shard N is at its limit, journal.max_bytes = …");
+    let words = "shard N rejects publishes: its synced journal is at its limit, journal.max_bytes = …";
     wait_until("the log says it", || says(&broker.log(), words));
     wait_until("ready names it", || says(&broker.get("/v1/system/ready").1, words));
     assert_eq!(broker.metric("lockgate_journal_at_bound"), 1.0);
     assert!(broker.metric("lockgate_file_failures_total") > 0.0);
-    assert_says(&broker.log(), "… of FILE failed: …; tried again every 500 ms, nothing is lost");
+    assert_says(&broker.log(), "… of FILE failed: …; retrying every 500 ms, no data is lost");
     assert!(broker.log().contains("failed: No such file or directory (errno 2)"), "{}", broker.log());
     publisher.check(&scratch, &broker);
 
     fs::rename(&aside, &partition).unwrap();
     wait_until("publishes are taken again", || publisher.publish(1000).is_ok());
-    wait_until("the log says it too", || says(&broker.log(), "a file operation that had failed succeeded"));
+    wait_until("the log says it too", || says(&broker.log(), "a previously failed file operation succeeded"));
     wait_until("ready says that it is over", || broker.get("/v1/system/ready").1.contains(r#""impaired":[]"#));
     publisher.check(&scratch, &broker);
     broker.kill();

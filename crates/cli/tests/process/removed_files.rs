@@ -83,7 +83,7 @@ fn a_prepared_file_that_is_removed_stops_the_journal_with_the_reason_and_a_resta
     assert_eq!(refusal.unwrap().kind, ErrorKind::OutcomeUnknown);
     let refusal = publisher.publish(1000).unwrap_err();
     assert_eq!(refusal.kind, ErrorKind::StorageFailed, "{refusal}");
-    assert!(refusal.message.contains("its log says why"), "{refusal}");
+    assert!(refusal.message.contains("see its log for the cause"), "{refusal}");
     wait_until("a metric tells it", || broker.metric("lockgate_journal_poisoned") == 1.0);
     let why = "the journal stopped: open of shards/0/journal/free-";
     let message = format!("{why}N failed: No such file or directory (errno 2)");

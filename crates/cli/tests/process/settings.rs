@@ -51,12 +51,12 @@ fn a_change_of_an_older_version_or_to_what_is_not_allowed_changes_nothing() {
     scratch.run(&broker, &["settings", "set", "scrub.every=1d", "--if-version", "0"]);
     for (arguments, words) in [
         (&["scrub.every=2d", "--if-version", "0"][..], "read them again"),
-        (&["scrub.every=1ms", "log.level=loud"], "scrub.every = \"1ms\" is not allowed: a time from 1s to 365d"),
+        (&["scrub.every=1ms", "log.level=loud"], "scrub.every = \"1ms\" is not allowed: a duration from 1s to 365d"),
         (
             &["scrub.every=1ms", "log.level=loud"],
             "log.level = \"loud\" is not allowed: one of error, warn, info, debug",
         ),
-        (&["scrub.every=2d", "listen=127.0.0.1:1"], "\"listen\" is no setting that can change while a node runs"),
+        (&["scrub.every=2d", "listen=127.0.0.1:1"], "\"listen\" is not a runtime setting"),
     ] {
         let output = scratch.lockgate(&broker, &["settings", "set"]).args(arguments).output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{}", shown(&output));

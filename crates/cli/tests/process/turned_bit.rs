@@ -35,7 +35,7 @@ fn a_scrub_finds_a_turned_bit_that_nobody_reads() {
     fs::OpenOptions::new().write(true).open(&log).unwrap().write_all_at(&[bytes[turned] ^ 4], turned as u64).unwrap();
 
     wait_until("a metric counts it", || broker.metric("lockgate_scrub_damaged_places") == 1.0);
-    wait_until("ready names it", || broker.get("/v1/system/ready").1.contains("are damaged (places: 1)"));
+    wait_until("ready names it", || broker.get("/v1/system/ready").1.contains("are damaged (locations: 1)"));
     let found = "the scrub found damage in partition P: FILE is damaged at byte N: …";
     wait_until("the log says it", || says(&broker.log(), found));
     assert_eq!(broker.log().matches("is damaged at byte").count(), 1, "told once: {}", broker.log());
@@ -73,7 +73,7 @@ fn a_turned_bit_in_a_segment_is_never_served() {
     };
     assert!(offset >= 18, "what is whole is served: {offset}");
     assert_eq!(refusal.kind, ErrorKind::LogDamaged);
-    let message = "partition P cannot be read there: FILE is damaged at byte N: …";
+    let message = "cannot read partition P at this position: FILE is damaged at byte N: …";
     assert_says(&refusal.message, message);
     wait_until("the log says it", || says(&broker.log(), message));
     let output = scratch.lockgate(&broker, &["consume", "t"]).output().unwrap();

@@ -77,7 +77,7 @@ fn damage_refuses_the_partition_that_may_have_lost_something_and_nothing_else() 
     // The catalog's next record proves that nothing of it was lost.
     for _ in 0..2 {
         let start = node.goes_on_without_the_partition(&["records of its group", &damaged, "delete the topic"]);
-        let message = "partition P failed: records of its group N may be lost, which had been confirmed: …";
+        let message = "partition P failed: durable records of its group N may be lost: …";
         assert_says(&start.log, message);
     }
 }
@@ -94,7 +94,7 @@ fn a_partition_of_which_the_damaged_journal_has_nothing_left_is_refused_and_not_
     for _ in 0..2 {
         let mut start = node.start();
         let broker = start.broker.take().expect("the catalog is on the other shard");
-        assert_says(&start.log, "partition P failed: the journal is damaged and does not have it any more");
+        assert_says(&start.log, "partition P failed: the journal is damaged and no longer contains it");
         let failed = start.log.lines().filter_map(|line| line.split_once("partition ")?.1.split_once(" failed: "));
         let failed: Vec<&str> = failed.map(|(id, _)| id).collect();
         let announced = start.announced["shards"][1]["refused"].to_string();
@@ -103,7 +103,7 @@ fn a_partition_of_which_the_damaged_journal_has_nothing_left_is_refused_and_not_
         assert!(!failed.is_empty() && failed.iter().all(is_announced), "{failed:?}: {announced}");
         let consumed = node.scratch.lockgate(&broker, &["consume", "t"]).output().unwrap();
         assert!(!consumed.status.success(), "{}", shown(&consumed));
-        assert!(shown(&consumed).contains("does not have it any more"), "{}", shown(&consumed));
+        assert!(shown(&consumed).contains("no longer contains it"), "{}", shown(&consumed));
         stop(broker);
     }
 }
@@ -124,7 +124,7 @@ fn a_partition_that_lost_something_serves_what_is_left_once_it_was_repaired() {
     let (node, damaged) = with_a_lost_record();
     let asked = node.tool(&["repair"]);
     assert_eq!(asked.status.code(), Some(2), "{}", shown(&asked));
-    for word in ["partition 1-0: keeps its log up to entry", "gives up what was lost", &damaged, "pass --yes"] {
+    for word in ["partition 1-0: keeps its log up to entry", "discards the lost entries", &damaged, "pass --yes"] {
         assert!(shown(&asked).contains(word), "{word:?} is not in {}", shown(&asked));
     }
     node.goes_on_without_the_partition(&["lockgate storage repair"]);
@@ -308,8 +308,8 @@ fn no_journal_on_one_of_several_shards_refuses_its_partitions_and_nothing_else()
         let mut start = node.start();
         let broker = start.broker.take().expect("the catalog is on the other shard");
         let described = node.scratch.lockgate(&broker, &["topic", "describe", "t"]).output().unwrap();
-        assert!(shown(&described).contains("the journal knows nothing of it"), "{}", shown(&described));
-        assert_says(&start.log, "partition P failed: it has segments, but the journal knows nothing of it");
+        assert!(shown(&described).contains("the journal has no record of it"), "{}", shown(&described));
+        assert_says(&start.log, "partition P failed: it has segments, but the journal has no record of it");
         let consumed = node.scratch.lockgate(&broker, &["consume", "t"]).output().unwrap();
         assert!(!consumed.status.success(), "{}", shown(&consumed));
         stop(broker);

@@ -159,8 +159,8 @@ fn a_partition_without_a_checkpoint_to_which_its_journal_reaches_back_is_refused
         turn_a_bit(&checkpoint);
     }
     for _ in 0..2 {
-        let start = node.goes_on_without_the_partition(&["its files do not go with its journal"]);
-        assert_says(&start.log, "partition P failed: its files do not go with its journal …");
+        let start = node.goes_on_without_the_partition(&["its files do not match its journal"]);
+        assert_says(&start.log, "partition P failed: its files do not match its journal…");
     }
 }
 
@@ -178,7 +178,7 @@ fn a_catalog_without_a_checkpoint_to_which_its_journal_reaches_back_refuses_the_
         turn_a_bit(&checkpoint);
     }
     let start = node.is_refused(&["the newest is missing or damaged"]);
-    assert_says(&start.log, "the catalog's checkpoints in metadata have less than the journal needs …");
+    assert_says(&start.log, "the catalog checkpoints in metadata are older than the journal requires…");
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn with_another_shard_count_and_a_damaged_partition_the_start_is_refused_and_the
     fs::write(partition.join("start"), "x").unwrap();
     let node = node.with_settings(TWO_SHARDS);
     let start = node.is_refused(&["with shards.count = 1 the node starts as before"]);
-    assert_says(&start.log, "the partitions cannot be moved to another number of shards: …");
+    assert_says(&start.log, "cannot reshard the partitions: …");
     fs::write(partition.join("start"), good).unwrap();
     node.with_settings(ONE_SHARD).goes_on_with(&["a"]);
 }

@@ -20,5 +20,5 @@ pub(crate) use self::request::{Incoming, Request, with_requests};
 pub(crate) use self::response::{Outcome, Reply, Response, with_responses};
 
 /// The remedy that errors suggest when a partition or the catalog has no leader.
-pub(crate) const NO_LEADER_ADVICE: &str =
-    "try again soon; if it lasts, a majority is missing or impaired, and `lockgate node list` says who is away";
+pub(crate) const NO_LEADER_ADVICE: &str = "retry shortly; if this persists, a majority is unreachable or impaired, and `lockgate node list` shows the \
+     unreachable nodes";

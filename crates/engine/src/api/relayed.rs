@@ -51,7 +51,7 @@ impl ControllerRequest {
                 | Command::SetPassword { .. }
                 | Command::DeletePrincipal { .. }
                 | Command::ChangeGrants { .. } => Ok(Self::ChangeAccess { command, made: None }),
-                _ => Err(unreadable("it is none that is decided elsewhere")),
+                _ => Err(unreadable("this command cannot be forwarded")),
             };
         }
         Ok(match Op::from_number(op) {
@@ -78,14 +78,11 @@ impl ControllerRequest {
                 let proto::ChangeSettings { set, if_version } = read(body)?;
                 Self::ChangeSettings { set, if_version }
             }
-            _ => return Err(unreadable(&format!("operation {op} is not the controller's"))),
+            _ => return Err(unreadable(&format!("operation {op} is not a controller operation"))),
         })
     }
 }
 
 fn unreadable(why: &str) -> Error {
-    Error::new(
-        ErrorKind::InvalidRequest,
-        format!("another node's request to the controller cannot be carried out: {why}"),
-    )
+    Error::new(ErrorKind::InvalidRequest, format!("cannot execute a request forwarded to the controller: {why}"))
 }

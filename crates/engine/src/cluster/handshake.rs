@@ -99,14 +99,14 @@ impl Handshake {
     ) -> Result<(NodeId, u16), Error> {
         let refuse = |message: String| Err(Error::new(ErrorKind::Forbidden, message));
         if !self.is_of_catalog && !view.is_initialised() {
-            return Err(Error::new(ErrorKind::Recovering, "this node does not know yet who belongs to the cluster"));
+            return Err(Error::new(ErrorKind::Recovering, "this node does not know the cluster's members yet"));
         }
-        let Some(said) = said else { return refuse("it does not say which node it is".into()) };
+        let Some(said) = said else { return refuse("it did not identify itself".into()) };
         if said.cluster_id != self.own.cluster_id {
             let (theirs, own) = (cluster(&said.cluster_id), cluster(&self.own.cluster_id));
             let message = format!(
-                "node {} belongs to cluster {theirs}, and node {} to cluster {own}: cluster.secret_file has to hold the same \
-                 on every node, and cluster.nodes to list nodes of one cluster alone",
+                "node {} belongs to cluster {theirs}, and node {} to cluster {own}: cluster.secret_file must have the \
+                 same content on every node, and cluster.nodes must list nodes of one cluster only",
                 said.node_id, self.own.node_id
             );
             return Err(Error::new(ErrorKind::Unauthenticated, message));
@@ -114,19 +114,20 @@ impl Handshake {
         let node = NodeId(said.node_id);
         if let Some(expected) = expected.filter(|expected| *expected != node) {
             return refuse(format!(
-                "it is node {node}, and listed as node {expected}: cluster.nodes has to be the same list on every node, in the \
-                 order of their numbers"
+                "it is node {node}, but is listed as node {expected}: cluster.nodes must be the same list on every \
+                 node, ordered by node id"
             ));
         }
         if said.node_id == self.own.node_id {
-            return refuse(format!("there are two nodes with the number {node}: give each its own node.id"));
+            return refuse(format!("two nodes have the id {node}: give each its own node.id"));
         }
         let unknown = said.features & !self.settings.features.known;
         if unknown != 0 {
             let (own, theirs, ours) = (self.own.node_id, &said.version, &self.own.version);
             return refuse(format!(
-                "node {node} has version {theirs} and uses what node {own} with version {ours} does not know (feature bits \
-                 {unknown:#x}): these versions do not go together; start a later one on node {own}, or an earlier one on node {node}"
+                "node {node} (version {theirs}) uses features that node {own} (version {ours}) does not support \
+                 (feature bits {unknown:#x}): the versions are incompatible; upgrade node {own}, or downgrade node \
+                 {node}"
             ));
         }
         let missing = view.features & !said.supported_features;
@@ -142,30 +143,31 @@ impl Handshake {
         let disk = known.map(|known| known.disk).filter(|disk| *disk != Uid::default());
         if disk.is_some_and(|disk| disk.0[..] != said.disk_id[..]) {
             return refuse(format!(
-                "node {node} has another disk than before, so it may have forgotten what it promised: if a node {node} runs \
-                 already, that node.id is taken, and the second one has to be stopped; otherwise bring its data directory back, \
-                 and if that is lost, say so to another node with `lockgate node replace {node}`"
+                "node {node} has a different disk than before, so it may have lost its votes and acknowledged data: \
+                 if another node {node} is already running, that node.id is taken and the second node must be \
+                 stopped; otherwise restore its data directory or, if that is lost, run `lockgate node replace \
+                 {node}` against another node"
             ));
         }
         if let Some(known) = known.filter(|known| !goes_on_from(known, said)) {
             let (start, last) = (said.incarnation, known.incarnation);
             let why = if start < last {
-                format!("it has begun {last} times")
+                format!("the latest is {last}")
             } else {
-                format!("its start {last} was on another directory")
+                format!("incarnation {last} used another directory")
             };
             return refuse(format!(
-                "node {node} runs twice, or on an older copy of its data directory: this is its start {start}, and {why}; stop \
-                 this one, and if no other runs, bring its newest data directory back; if that is lost, begin with an empty one \
-                 and say so to another node with `lockgate node replace {node}`"
+                "node {node} is running twice, or on a stale copy of its data directory: this is incarnation {start}, \
+                 and {why}; stop this process and, if no other is running, restore the node's latest data directory; \
+                 if that is lost, start with an empty one and run `lockgate node replace {node}` against another node"
             ));
         }
         match u16::try_from(said.shards) {
             Ok(shards) if shards > 0 && self.settings.nodes.contains_key(&node) => Ok((node, shards)),
-            Ok(0) | Err(_) => refuse(format!("node {node} says that it has {} shards", said.shards)),
+            Ok(0) | Err(_) => refuse(format!("node {node} reports {} shards", said.shards)),
             Ok(_) => refuse(format!(
-                "node {node} is not in cluster.nodes of node {}: that has to be the same list on every node, and a \
-                 cluster that has begun takes no more nodes",
+                "node {node} is not in cluster.nodes of node {}: the list must be the same on every node, and nodes \
+                 cannot be added after bootstrap",
                 self.own.node_id
             )),
         }
@@ -178,8 +180,8 @@ impl Handshake {
         }
         let (own, called) = (self.own.node_id, hello.to_node);
         let message = format!(
-            "this is node {own}, and called as node {called}: its node.id has to be the place of its address in \
-             cluster.nodes, which has to be the same list on every node"
+            "this is node {own}, but it was addressed as node {called}: its node.id must be the position of its \
+             address in cluster.nodes, which must be the same list on every node"
         );
         Err(Error::new(ErrorKind::Forbidden, message))
     }
@@ -234,6 +236,6 @@ impl Proof {
 
 pub(super) fn other_secret() -> Error {
     let message =
-        "the other node knows another secret than this one: cluster.secret_file has to hold the same on every node";
+        "the peer has a different cluster secret: cluster.secret_file must have the same content on every node";
     Error::new(ErrorKind::Unauthenticated, message)
 }

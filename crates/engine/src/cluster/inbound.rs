@@ -146,8 +146,10 @@ impl Inbound {
                 }
             }
             _ => {
-                let message =
-                    format!("{} did not say first which node it is; this port is for nodes of the cluster", self.peer);
+                let message = format!(
+                    "{} sent a request before the peer handshake; this port is for cluster nodes only",
+                    self.peer
+                );
                 Err(Error::new(ErrorKind::Unauthenticated, message))
             }
         }
@@ -193,7 +195,7 @@ fn said(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEvent, Error
             }
         }
         op => {
-            let message = format!("nodes do not say {} to each other", op.map_or("that", Op::name));
+            let message = format!("{} is not a peer operation", op.map_or("that", Op::name));
             return Err(Error::new(ErrorKind::UnknownOp, message));
         }
     })

@@ -83,7 +83,7 @@ pub(super) enum News {
 
 impl Link {
     pub(super) fn new(PeerLink { node, class }: PeerLink, address: HostPort, now: MonoTime) -> Self {
-        let unreachable = Some(Unreachable { since: now, why: "it has not answered yet".into() });
+        let unreachable = Some(Unreachable { since: now, why: "it has not responded yet".into() });
         let state = State::Waiting { until: now };
         Self { node, class, address, state, pause_ms: PEER_PAUSE_MS, unreachable, told: LinkLog::default(), said: None }
     }
@@ -171,7 +171,7 @@ impl Link {
         if self.is_logged(core) && (is_news || level != Level::Debug) {
             let (node, address) = (self.node, &self.address);
             // Nothing is promised where the secret differs: a start may end for that.
-            let again = if standing == Standing::Foreign { "" } else { "; it is tried again" };
+            let again = if standing == Standing::Foreign { "" } else { "; retrying" };
             let message = format!("no connection to node {node} at {address}: {why}{again}{often}");
             core.tell(level, About::peer(node, standing), message);
         }
@@ -292,8 +292,8 @@ impl Link {
         let (node, apart_s) = (self.node, apart_ms / 1_000);
         let side = if theirs > own { "ahead of" } else { "behind" };
         let message = format!(
-            "the clock of node {node} is {apart_s} s {side} this node's: set the one that is wrong, and have all nodes \
-             synchronise theirs; append times and retention go by them"
+            "the clock of node {node} is {apart_s} s {side} this node's: correct the wrong clock and synchronise all \
+             nodes; append times and retention depend on them"
         );
         core.log(Level::Warn, message);
     }
@@ -307,9 +307,11 @@ impl Link {
                 // Longer than it may take: whoever is late is told so first.
                 self.state = State::Dialling { deadline: now.plus_ms(2 * DIAL_MS) };
             }
-            State::Dialling { deadline } if *deadline <= now => self.failed(core, "nobody said what came of it".into()),
+            State::Dialling { deadline } if *deadline <= now => {
+                self.failed(core, "the connection attempt did not complete".into())
+            }
             State::Hello { deadline, .. } | State::Proving { deadline, .. } if *deadline <= now => {
-                self.give_up(core, "it took the connection and did not answer in time".into());
+                self.give_up(core, "it accepted the connection but did not respond in time".into());
             }
             State::Up(up) if up.heard.plus_ms(PEER_SILENCE_MS) <= now => {
                 self.give_up(core, format!("it was silent for {PEER_SILENCE_MS} ms"));
@@ -339,14 +341,14 @@ fn expect<B: Message + Default>(frame: &Frame, op: Op) -> Result<B, Error> {
     match frame.kind {
         FrameKind::Response if frame.op() == Some(op) => frame.message(),
         FrameKind::Error => Err(error_of(frame)),
-        _ => Err(Error::new(ErrorKind::BadFrame, format!("it did not answer {}", op.name()))),
+        _ => Err(Error::new(ErrorKind::BadFrame, format!("it did not respond to {}", op.name()))),
     }
 }
 
 fn error_of(frame: &Frame) -> Error {
     match frame.message::<proto::Error>() {
         Ok(error) => Error::from_proto(error),
-        Err(_) => Error::new(ErrorKind::BadFrame, "it sent an error that cannot be read"),
+        Err(_) => Error::new(ErrorKind::BadFrame, "it sent an error that cannot be decoded"),
     }
 }
 

@@ -53,7 +53,8 @@ impl LinkLog {
         }
         let is_new = self.reasons.insert(why.to_owned());
         let breaks = if is_lost { std::mem::take(&mut self.breaks) } else { 0 };
-        let often = (breaks > 1).then(|| format!("; it broke {breaks} times since the last such line"));
+        let often =
+            (breaks > 1).then(|| format!("; the connection was lost {breaks} times since this was last logged"));
         let level = match (is_new, is_lost || !is_passing) {
             (false, _) => Level::Debug,
             (true, true) => Level::Warn,

@@ -231,7 +231,7 @@ impl Peers {
                 self.inbound.remove(&connection);
                 let link = link_on(&mut self.links, connection)?;
                 let lost = link.shards().map(|_| link.event(false));
-                link.failed(core, "the connection broke".into());
+                link.failed(core, "the connection was lost".into());
                 return lost;
             }
             _ => {}
@@ -294,13 +294,13 @@ impl Peers {
             return;
         }
         let (standing, message) = if self.has_inbound(node) {
-            (Standing::Connected, format!("node {node} reaches this one too"))
+            (Standing::Connected, format!("node {node} has also connected to this node"))
         } else {
             let own = core.node.peers.as_ref().and_then(|peers| peers.nodes.get(&core.node.node));
             let own = own.map(ToString::to_string).unwrap_or_default();
             let message = format!(
-                "node {node} answers, but no connection has come from it: it has to reach this one at {own}, as \
-                 cluster.nodes says; its log names what is in the way"
+                "node {node} responds but has not connected back: it must be able to reach this node at {own}, as \
+                 listed in cluster.nodes; see its log for the cause"
             );
             (Standing::Away, message)
         };

@@ -86,7 +86,7 @@ impl Peers {
             }
             Some(Op::CopyLog) => {
                 let message =
-                    format!("{COPIES_UNWRITTEN_BYTES} bytes are on their way there, the most that may; ask again");
+                    format!("the limit of {COPIES_UNWRITTEN_BYTES} bytes in flight to that node is reached; retry");
                 let error = Error::new(ErrorKind::Overloaded, message).with_limit(COPIES_UNWRITTEN_BYTES as u64);
                 core.count_refusal(origin, &error);
                 OutFrame::error(origin.op, origin.request_id, &error)

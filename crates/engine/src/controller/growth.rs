@@ -51,8 +51,8 @@ impl Growing {
         (!missing.is_empty()).then(|| {
             let name = &topic.name;
             format!(
-                "topic {name} takes no publishes: it is being given partitions, which wait for old ones that do not serve \
-                 ({}, partition {named}); `lockgate topic describe {name}` says why",
+                "topic {name} is not accepting publishes: its partition expansion is waiting for unavailable \
+                 partitions ({}, partition {named}); see `lockgate topic describe {name}`",
                 missing.len()
             )
         })
@@ -154,7 +154,7 @@ impl Controller {
         for (id, origin, deadline) in std::mem::take(&mut self.growths.waiting) {
             match view.topic(id).map(|topic| &**topic) {
                 None => {
-                    let message = format!("topic {id} was deleted before it had its new partitions");
+                    let message = format!("topic {id} was deleted before its partition expansion completed");
                     core.refuse(origin, &Error::new(ErrorKind::TopicNotFound, message));
                 }
                 Some(topic @ TopicView { partitioning_version, .. }) if topic.growing().is_none() => {
@@ -169,7 +169,7 @@ impl Controller {
 }
 
 fn not_over() -> Error {
-    let message = "the new partitions are made, and take publishes by themselves as soon as every old one has closed its \
-                   part; `topic describe` shows one that does not serve";
+    let message = "the new partitions were created and will accept publishes once every existing partition has \
+         written its fence; `topic describe` shows which one is unavailable";
     Error::new(ErrorKind::OutcomeUnknown, message)
 }

@@ -46,10 +46,10 @@ impl Ask {
     fn lose(self, core: &mut Core) {
         let is_harmless = self.origin.op == Op::InitProducer.number();
         let error = if is_harmless {
-            Error::new(ErrorKind::LeaderUnknown, "the catalog's leader did not answer; try again soon")
+            Error::new(ErrorKind::LeaderUnknown, "the catalog leader did not respond; retry shortly")
         } else {
-            let message =
-                "the connection to the catalog's leader broke, or it did not answer; the change may be made or not";
+            let message = "the connection to the catalog leader was lost, or it did not respond; the change may or may not have \
+                 been applied";
             Error::new(ErrorKind::OutcomeUnknown, message)
         };
         core.refuse(self.origin, &error);
@@ -72,8 +72,9 @@ impl Controller {
         request: ControllerRequest,
     ) {
         if self.asks.len() >= CONTROLLER_ASKS {
-            let message =
-                format!("{CONTROLLER_ASKS} requests wait for the catalog's leader, the most that may; try again soon");
+            let message = format!(
+                "the limit of {CONTROLLER_ASKS} requests waiting for the catalog leader is reached; retry shortly"
+            );
             let error = Error::new(ErrorKind::Overloaded, message).with_limit(CONTROLLER_ASKS as u64);
             return core.refuse(origin, &error);
         }
@@ -295,8 +296,8 @@ impl Controller {
         let (base, snapshot) = (self.base(), self.catalog.snapshot());
         if snapshot.len() > CATALOG_BYTES_MAX {
             let message = format!(
-                "replica {to} of the catalog lags, and cannot be given the catalog: it has {} bytes, at most {CATALOG_BYTES_MAX} can \
-                 be sent; delete users, API keys or topics that nobody needs",
+                "catalog replica {to} is lagging and cannot be sent a snapshot: the catalog has {} bytes, at most \
+                 {CATALOG_BYTES_MAX} can be sent; delete unused users, API keys or topics",
                 snapshot.len()
             );
             return core.log(Level::Error, message);
@@ -316,7 +317,7 @@ impl Controller {
             return;
         }
         if let Err(error) = Catalog::restore(&catalog) {
-            return core.log(Level::Error, format!("the catalog that node {from} sent cannot be read: {error}"));
+            return core.log(Level::Error, format!("cannot decode the catalog snapshot from node {from}: {error}"));
         }
         let base = Base { index: last.index, term: last.term, next_offset: Offset(0) };
         let marker = FileOp::Replace { path: copying_file(METADATA_DIRECTORY), pieces: vec![Bytes::new()] };
@@ -344,7 +345,9 @@ impl Controller {
                 (self.catalog, self.applied, self.view_is_out) = (catalog, (base.index, base.term), false);
                 (self.is_written_down, self.is_behind_base, self.is_stuck) = (true, false, false);
             }
-            Err(error) => core.log(Level::Error, format!("the catalog that its leader sent cannot be read: {error}")),
+            Err(error) => {
+                core.log(Level::Error, format!("cannot decode the catalog snapshot from the leader: {error}"))
+            }
         }
     }
 }
@@ -353,11 +356,11 @@ impl Controller {
 pub(super) fn tell_refusal(core: &mut Core, error: &Error) {
     if error.advice() == proto::Advice::Terminal {
         let why = &error.message;
-        core.log(Level::Error, format!("the cluster does not take what this node says of itself: {why}"));
+        core.log(Level::Error, format!("the cluster rejected this node's registration: {why}"));
     }
 }
 
 pub(super) fn no_controller() -> Error {
-    let message = format!("no leader of the catalog can be reached from this broker; {NO_LEADER_ADVICE}");
+    let message = format!("the catalog leader is unreachable from this broker; {NO_LEADER_ADVICE}");
     Error::new(ErrorKind::LeaderUnknown, message)
 }

@@ -22,8 +22,8 @@ impl Waiting {
     pub(super) fn answer(self, core: &mut Core, everywhere: u64) {
         let Self { version, origin, outcome, withdraws, .. } = self;
         if withdraws && version > everywhere {
-            let message =
-                "the change is made, and a part of this broker does not go by it yet; ask again until it is answered";
+            let message = "the change is committed, but not all shards of this broker have applied it yet; retry until the \
+                 request succeeds";
             return core.refuse(origin, &Error::new(ErrorKind::OutcomeUnknown, message));
         }
         core.reply(origin, outcome);
@@ -79,7 +79,7 @@ impl Controller {
         }
         if self.waiting.len() >= VIEW_WAITERS {
             let message = format!(
-                "{VIEW_WAITERS} requests wait until every shard has the catalog's newest state; try again soon"
+                "{VIEW_WAITERS} requests are waiting for all shards to apply the latest catalog state; retry shortly"
             );
             return core.refuse(origin, &Error::new(ErrorKind::Overloaded, message).with_limit(VIEW_WAITERS as u64));
         }

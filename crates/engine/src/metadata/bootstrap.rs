@@ -44,7 +44,7 @@ impl Metadata {
             && cx.peers.as_ref().is_some_and(|peers| peers.have_promised_nothing())
             && let Err(error) = join(cx.core, self.controller.replica())
         {
-            cx.core.log(Level::Error, format!("the catalog cannot begin here: {error}"));
+            cx.core.log(Level::Error, format!("cannot bootstrap the catalog on this node: {error}"));
         }
     }
 
@@ -55,8 +55,8 @@ impl Metadata {
             // With an earlier disk, this node may have voted and acknowledged entries under that id.
             controller.lose(core);
             core.host.suspect(METADATA_GROUP, replica);
-            let message =
-                "the cluster has begun without this node: its catalog comes from the others; nothing needs to be done";
+            let message = "the cluster was bootstrapped without this node, which receives the catalog from its peers; no action \
+                 is needed";
             return core.log(Level::Info, message);
         }
         let is_successor = catalog_replica_parts(replica).0 == core.node.node && controller.replica() < replica;
@@ -64,10 +64,10 @@ impl Metadata {
         if !is_successor || !controller.begin_anew(core, replica) {
             return;
         }
-        core.log(Level::Warn, "the catalog begins anew here: what the others have is copied, what was here is removed");
+        core.log(Level::Warn, "the catalog is being rebuilt here: removing local data and copying from peers");
         core.host.remove(METADATA_GROUP);
         if let Err(error) = join(core, replica) {
-            core.log(Level::Error, format!("the catalog cannot begin anew: {error}"));
+            core.log(Level::Error, format!("cannot rebuild the catalog replica: {error}"));
         }
     }
 }
@@ -106,18 +106,16 @@ fn create(core: &mut Core) -> Opened {
         return (controller, core.host.bootstrap(METADATA_GROUP, replica, Bytes::new(), JournalKind::Synced));
     }
     controller.follow(LogIndex(0));
-    let message = "there is nothing of the catalog here: it begins once every node in cluster.nodes is there and has \
-                   nothing of it either, or it comes from those that have it";
+    let message = "this node has no catalog: it is bootstrapped once every node in cluster.nodes is reachable and has \
+         none either, or copied from the nodes that have one";
     core.log(Level::Info, message);
     (controller, Ok(()))
 }
 
 /// What is left of the catalog is not trusted: it is transferred again from the other nodes.
 fn open_lost(core: &mut Core, LostCatalog { replicas, why }: &LostCatalog) -> Controller {
-    let message = format!(
-        "this node has lost something of the catalog, and takes it in anew from the others; nothing needs to be done. What was \
-         found: {why}"
-    );
+    let message =
+        format!("this node lost catalog data and is rebuilding it from its peers; no action is needed. Cause: {why}");
     core.log(Level::Error, message);
     let mut controller = empty(core, replicas.last().copied().unwrap_or(metadata_replica(&core.node)));
     controller.lose(core);

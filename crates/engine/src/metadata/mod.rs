@@ -78,15 +78,15 @@ impl Metadata {
             && (cx.is_reachable(node) || cx.peers.as_ref().is_some_and(|peers| peers.has_inbound(node)))
         {
             let message = format!(
-                "node {node} is there, with what it had; stop it first if that is to be given up (a node that has lost something \
-                 takes that in anew by itself)"
+                "node {node} is running with its data; stop it first if that data is to be discarded (a node that \
+                 lost only some data rebuilds it automatically)"
             );
             return cx.core.refuse(origin, &Error::new(ErrorKind::InvalidRequest, message));
         }
         let places = matches!(request, ControllerRequest::CreateTopic(_) | ControllerRequest::AddPartitions { .. });
         // Replicas never move, so a client that has seen all nodes ready must get a topic that uses them all.
         if places && self.controller.lacks_word_of_node() {
-            let message = "a node is just joining the cluster, or coming back to it; try again soon";
+            let message = "a node is joining or rejoining the cluster; retry shortly";
             return cx.core.refuse(origin, &Error::new(ErrorKind::Recovering, message));
         }
         let avoided = if places { cx.unusable() } else { cx.unreachable() };
@@ -131,7 +131,7 @@ impl Metadata {
                 }
                 if let Err(why) = controller.committed(core, entries) {
                     controller.stepped_down(core);
-                    core.log(Level::Error, format!("the catalog cannot go on, topics cannot be changed: {why}"));
+                    core.log(Level::Error, format!("the catalog has stopped, so topics cannot be changed: {why}"));
                 }
             }
             // It transfers the leadership.
@@ -147,7 +147,7 @@ impl Metadata {
             }
             Event::Damaged { damage, .. } => {
                 controller.lose(core);
-                core.log(Level::Error, format!("this node's copy of the catalog cannot be relied on: {damage}"));
+                core.log(Level::Error, format!("this node's catalog replica cannot be trusted: {damage}"));
             }
         }
     }
@@ -166,7 +166,7 @@ impl Metadata {
     }
 
     pub(crate) fn impairment(&self) -> Option<String> {
-        let message = "the catalog here stands still at a change that this build does not know: upgrade this node";
+        let message = "the local catalog is stalled at a change that this build does not support: upgrade this node";
         self.controller.is_stuck().then(|| message.to_owned())
     }
 }

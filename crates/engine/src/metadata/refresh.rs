@@ -70,7 +70,7 @@ impl Refresh {
 /// The retriable form of an error, from a broker whose view may be stale.
 pub(crate) fn in_doubt(error: &Error) -> Error {
     let message = format!(
-        "{}; this broker may not know the newest, as no leader of the catalog answered; {NO_LEADER_ADVICE}",
+        "{}; this broker's metadata may be stale because no catalog leader responded; {NO_LEADER_ADVICE}",
         error.message
     );
     Error::new(ErrorKind::Recovering, message)

@@ -114,8 +114,8 @@ impl Partition {
         if core.next_word_of_copies <= core.now.mono {
             core.next_word_of_copies = core.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
             let message = format!(
-                "partitions of shard {} lack entries that their leaders have no longer in memory: they are copied; one is {}, which \
-                 node {node} leads",
+                "partitions of shard {} lag beyond their leaders' in-memory logs and are catching up by snapshot \
+                 transfer; one is {}, led by node {node}",
                 core.shard, self.id
             );
             core.log(Level::Info, message);
@@ -189,7 +189,8 @@ impl Partition {
             if core.host.offer_snapshot(self.group, request.replica, base, &Bytes::new()) {
                 return core.done(origin);
             }
-            let message = "the leader's log has moved on too far, or begins with another configuration: it has to be copied again";
+            let message = "the leader's log has advanced too far or starts with a different configuration; the \
+                 snapshot transfer must restart";
             return core.refuse(origin, &Error::new(ErrorKind::LeaderUnknown, message));
         }
         let from = request.from.max(self.log.start());
@@ -242,8 +243,8 @@ impl Partition {
     fn refuse_state(&mut self, core: &mut Core, origin: Origin, replica: ReplicaId) {
         self.copying.told.insert(replica, core.now.mono.plus_ms(BOUND_TOLD_EVERY_MS));
         let message = format!(
-            "replica {replica} of partition {} lags, and cannot be given the partition's cursors and producers: at most \
-             {PIECE_BYTES_MAX} bytes can be sent; delete cursors that nobody needs, idle producers expire by themselves",
+            "replica {replica} of partition {} is lagging and cannot be sent the partition's cursors and producers: \
+             at most {PIECE_BYTES_MAX} bytes can be sent; delete unused cursors (idle producers expire automatically)",
             self.id
         );
         core.tell(Level::Error, About::default().of(self.id), message.as_str());
@@ -266,7 +267,7 @@ impl Partition {
         if let Err(why) = self.take_piece(core, piece, payload) {
             core.log(
                 Level::Warn,
-                format!("partition {}: what node {from} sent of its log is of no use: {why}", self.id),
+                format!("partition {}: discarding a snapshot chunk from node {from}: {why}", self.id),
             );
             self.copying.from = None;
         }
@@ -286,8 +287,8 @@ impl Partition {
             if !self.log.goes_on_with(&stored) {
                 let (end, index, offset) = (self.log.end(), stored.index, stored.base_offset);
                 let why = format!(
-                    "its log ends at offset {end}, and its leader's does not go on from there: entry {index} begins at \
-                     offset {offset}"
+                    "its log ends at offset {end}, but the leader's log does not continue from there: entry {index} \
+                     starts at offset {offset}"
                 );
                 self.copying.from = None;
                 core.host.lose(self.group);
@@ -307,7 +308,7 @@ impl Partition {
         let mut chunks = Vec::new();
         for bytes in state.chunk_bytes {
             if payload.len() < bytes as usize {
-                return Err("it ends within its state".into());
+                return Err("its state is truncated".into());
             }
             chunks.push(payload.split_to(bytes as usize));
         }
@@ -319,7 +320,7 @@ impl Partition {
         // A copy that broke off at its very end may have left more than this leader has applied.
         if index > self.state.index {
             let header = CheckpointHeader { group: self.group, replica: self.replica, index, term, next_offset };
-            self.state = State::from_chunks(&header, &chunks).ok_or("its state cannot be read")?;
+            self.state = State::from_chunks(&header, &chunks).ok_or("its state cannot be decoded")?;
             self.log.purge(self.state.purged);
             self.fencing.put_up(self.state.fence);
         }
@@ -345,7 +346,7 @@ impl Partition {
         if self.state.index < base.index || self.log.end() < base.next_offset {
             let (state, end) = (self.state.index, self.log.end());
             // It had said that it has all of that: the disk lost some since, and the journal is without it.
-            let why = format!("it has entry {state} and ends at {end}, and was to go on behind {base:?}");
+            let why = format!("it is at entry {state} and offset {end}, but was expected to continue after {base:?}");
             return self.fail_for_good(core, why);
         }
         self.copying.from = None;
@@ -412,12 +413,12 @@ fn take_batch(said: &copy_log_ok::Batch, payload: &mut Bytes) -> Result<StoredBa
     let (index, term, count, bytes) = (LogIndex(said.index), Term(said.term), said.count, said.bytes as usize);
     check_place(index, term, said.base_offset.saturating_add(count.into()))?;
     if payload.len() < bytes {
-        return Err("it ends within a batch".into());
+        return Err("a batch is truncated".into());
     }
     let batch = payload.split_to(bytes);
     let header = lockgate_wire::batch::check_whole(&batch).map_err(|error| error.to_string())?;
     if header.count as u32 != count {
-        return Err("a batch has another number of records than is said of it".into());
+        return Err("a batch's record count does not match its metadata".into());
     }
     let (append_time, base_offset) = (WallMs(said.append_time_ms), Offset(said.base_offset));
     Ok(StoredBatch { index, term, append_time, base_offset, count, batch })
@@ -426,7 +427,7 @@ fn take_batch(said: &copy_log_ok::Batch, payload: &mut Bytes) -> Result<StoredBa
 /// Refuses what no log has: written down, every reader and every start would fail at it.
 fn check_place(index: LogIndex, term: Term, end: u64) -> Result<(), String> {
     if index > LogIndex::MAX || term > Term::MAX || end > i64::MAX as u64 {
-        return Err(format!("no log has entry {index} of term {term}, with offset {end} behind it"));
+        return Err(format!("no log can have entry {index} of term {term} followed by offset {end}"));
     }
     Ok(())
 }

@@ -36,8 +36,8 @@ impl Cursors {
             Some(old) if position.offset < old.offset && !force => Err(Error::new(
                 ErrorKind::CursorBackwards,
                 format!(
-                    "cursor '{name}' is at {} and would go back to {}: does another reader commit it too? Only force \
-                     moves it back",
+                    "cursor '{name}' is at {} and would move back to {}; another reader may be committing it too. Use \
+                     force to move it back",
                     old.offset, position.offset
                 ),
             )),

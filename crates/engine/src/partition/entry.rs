@@ -175,7 +175,7 @@ pub(crate) fn decode(mut context: Bytes, mut data: Bytes) -> Result<Content, &'s
         EXTERNAL => {
             let stamps = stamps(context)?;
             if stamps.len() * EXTERNAL_BYTES != data.len() {
-                return Err("places of a wrong size");
+                return Err("data locations of an invalid size");
             }
             let batches = stamps.map(|stamp| {
                 let mut item = data.split_to(EXTERNAL_BYTES);
@@ -187,7 +187,7 @@ pub(crate) fn decode(mut context: Bytes, mut data: Bytes) -> Result<Content, &'s
         }
         COMMAND => match prost::Message::decode(data) {
             Ok(Command { change: Some(change) }) => Ok(Content::Command(change)),
-            _ => Err("a command that cannot be read"),
+            _ => Err("a command that cannot be decoded"),
         },
         _ => Err("an entry of an unknown kind"),
     }
@@ -196,7 +196,7 @@ pub(crate) fn decode(mut context: Bytes, mut data: Bytes) -> Result<Content, &'s
 /// Read one by one: they are wanted once, and every entry is decoded more than once.
 fn stamps(mut context: Bytes) -> Result<impl ExactSizeIterator<Item = Stamp>, &'static str> {
     if !context.len().is_multiple_of(STAMP_BYTES) {
-        return Err("stamps of a wrong size");
+        return Err("stamps of an invalid size");
     }
     Ok((0..context.len() / STAMP_BYTES).map(move |_| Stamp {
         base_offset: Offset(context.get_u64_le()),

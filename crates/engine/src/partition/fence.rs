@@ -52,8 +52,8 @@ impl Partition {
             return (version != topic.partitioning_version).then(|| self.not_known_here(version));
         }
         let message = format!(
-            "the publish was partitioned under version {version} of {}, which goes on with version {newest}; ask for the \
-             topology and try again",
+            "the publish used partitioning version {version} of {}, but the current version is {newest}; refresh the \
+             topology and retry",
             topic.name
         );
         let mut error = Error::new(ErrorKind::StalePartitioning, message);
@@ -62,7 +62,8 @@ impl Partition {
     }
 
     fn not_known_here(&self, version: u32) -> Error {
-        let message = format!("partition {} does not know version {version} of its topic yet; try again soon", self.id);
+        let message =
+            format!("partition {} has not applied version {version} of its topic yet; retry shortly", self.id);
         Error::new(ErrorKind::Recovering, message)
     }
 

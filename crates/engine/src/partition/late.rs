@@ -93,8 +93,10 @@ impl Partition {
     pub(super) fn purge_refusal(&self, before: Offset) -> Option<Error> {
         let end = self.log.end();
         (before > end).then(|| {
-            let message =
-                format!("partition {} ends at {end}: there is nothing before {before} to delete yet", self.id);
+            let message = format!(
+                "partition {} ends at {end}: cannot purge before offset {before}, which is beyond the end",
+                self.id
+            );
             let mut error = Error::new(ErrorKind::OffsetOutOfRange, message);
             error.details.earliest_offset = Some(self.log.start().0);
             error.details.high_watermark = Some(end.0);

@@ -89,7 +89,7 @@ impl Partition {
         (self.found, self.said_boot) = (left, Some(boot));
         if lost_ms.is_some() {
             let (id, from) = (self.id, self.state.next_offset);
-            let why = if lost_power { "the machine lost them before a sync" } else { "a repair gave them up" };
+            let why = if lost_power { "the machine lost them before a sync" } else { "a repair discarded them" };
             let message = format!("partition {id} may have lost acknowledged records from offset {from} on: {why}");
             core.tell(Level::Warn, About::event(EventKind::PossibleLoss).of(id), message);
         }

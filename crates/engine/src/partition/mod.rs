@@ -244,26 +244,26 @@ impl Partition {
     fn refusal(&self) -> Error {
         match &self.phase {
             Phase::Opening => {
-                Error::new(ErrorKind::Recovering, format!("partition {} is being opened; try again soon", self.id))
+                Error::new(ErrorKind::Recovering, format!("partition {} is being opened; retry shortly", self.id))
             }
             Phase::Serving(_) | Phase::Following => Error::new(
                 ErrorKind::LeaderUnknown,
                 format!(
-                    "partition {} is not led here, and has no leader that this broker knows; {NO_LEADER_ADVICE}",
+                    "this broker does not lead partition {} and knows no leader for it; {NO_LEADER_ADVICE}",
                     self.id
                 ),
             ),
             Phase::Deposed => Error::new(
                 ErrorKind::StorageFailed,
                 format!(
-                    "the journal that partition {} writes to failed; the broker has to be restarted, its log says why",
+                    "the journal of partition {} failed; the broker must be restarted, see its log for the cause",
                     self.id
                 ),
             ),
             // One of the others leads, or will soon: nobody is refused for good.
             Phase::Failed(_) if self.has_lost_something() && self.can_be_replaced() => Error::new(
                 ErrorKind::LeaderUnknown,
-                format!("partition {} lost something here, which other replicas have; try again soon", self.id),
+                format!("the local replica of partition {} lost data that other replicas have; retry shortly", self.id),
             ),
             Phase::Failed(error) => error.clone(),
         }
@@ -293,7 +293,7 @@ impl Partition {
     /// The shard's journals end: nothing is taken any more.
     pub(crate) fn shut(&mut self) {
         if !self.is_failed() {
-            let message = "the broker stops; it takes no new work, connect to another one or try again soon";
+            let message = "the broker is shutting down; connect to another broker or retry shortly";
             self.phase = Phase::Failed(Error::new(ErrorKind::ShuttingDown, message));
         }
     }
@@ -379,7 +379,7 @@ impl Partition {
     fn remember(&mut self, stamp: &Stamp, batch: &Bytes) -> Result<(), String> {
         let (base_offset, append_time) = (stamp.base_offset, stamp.append_time);
         if base_offset != self.state.next_offset {
-            return Err(format!("it begins at offset {base_offset}, the log ends at {}", self.state.next_offset));
+            return Err(format!("it starts at offset {base_offset}, but the log ends at {}", self.state.next_offset));
         }
         self.state.next_offset = base_offset.plus(u64::from(stamp.count));
         self.state.append_time = self.state.append_time.max(append_time);
@@ -405,7 +405,7 @@ impl Partition {
             return Ok(()); // Replayed: its segment has it, or had it.
         }
         if base_offset != end {
-            return Err(format!("it begins at offset {base_offset}, the log ends at {end}"));
+            return Err(format!("it starts at offset {base_offset}, but the log ends at {end}"));
         }
         self.clock.applied(append_time);
         self.log

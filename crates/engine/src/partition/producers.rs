@@ -75,8 +75,7 @@ impl Producers {
             return self.check_unknown(producer, max);
         };
         if producer.epoch < epoch {
-            let message =
-                format!("producer {id} has epoch {epoch}; the batch came with the older epoch {}", producer.epoch);
+            let message = format!("producer {id} has epoch {epoch}; the batch has the stale epoch {}", producer.epoch);
             return Check::Refused(Error::new(ErrorKind::ProducerFenced, message));
         }
         if producer.epoch > epoch {
@@ -101,9 +100,8 @@ impl Producers {
             });
         }
         if under_way.is_some_and(|taken| taken.len() >= REMEMBERED_BATCHES) {
-            let message = format!(
-                "producer {id} has {REMEMBERED_BATCHES} batches under way in this partition, the most it may have"
-            );
+            let message =
+                format!("producer {id} is at its limit of {REMEMBERED_BATCHES} in-flight batches in this partition");
             return Check::Refused(Error::new(ErrorKind::LimitReached, message).with_limit(REMEMBERED_BATCHES as u64));
         }
         Check::Append
@@ -115,7 +113,8 @@ impl Producers {
         }
         if producer.base_sequence != 0 {
             let message = format!(
-                "producer {} is not known here (it expired or is of another topic), so number {} cannot be placed; get a new producer id",
+                "producer {} is unknown (expired, or used with another topic), so sequence {} cannot be checked; get \
+                 a new producer id",
                 producer.id, producer.base_sequence
             );
             return Check::Refused(Error::new(ErrorKind::ProducerUnknown, message));
@@ -124,8 +123,8 @@ impl Producers {
         let new = under_way.filter(|(id, _)| !self.applied.contains_key(id)).count();
         if self.applied.len() + new >= max as usize {
             let message = format!(
-                "the partition remembers {max} producers, the most it may, and each may still send something again; try again when one \
-                 has been silent for an hour, or raise limits.producers_per_partition"
+                "the partition is at its limit of {max} producers, and any of them may still retry; retry once one \
+                 has been idle for an hour, or raise limits.producers_per_partition"
             );
             return Check::Refused(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
@@ -226,7 +225,8 @@ fn is_ahead(first: i32, expected: i32) -> bool {
 
 fn ahead(producer: &Producer, expected: i32) -> Error {
     let message = format!(
-        "number {} of producer {} came before number {expected}, which is still missing; send that one, or wait for it",
+        "sequence {} of producer {} arrived before sequence {expected}, which is still missing; send that batch, or \
+         wait for it",
         producer.base_sequence, producer.id
     );
     let mut error = Error::new(ErrorKind::SequenceAhead, message);
@@ -236,7 +236,7 @@ fn ahead(producer: &Producer, expected: i32) -> Error {
 
 fn invalid(producer: &Producer, expected: i32) -> Error {
     let message = format!(
-        "number {} of producer {} is behind {expected} and none of its last {REMEMBERED_BATCHES} batches",
+        "sequence {} of producer {} is below {expected} and matches none of its last {REMEMBERED_BATCHES} batches",
         producer.base_sequence, producer.id
     );
     let mut error = Error::new(ErrorKind::SequenceInvalid, message);

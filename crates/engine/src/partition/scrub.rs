@@ -78,11 +78,13 @@ impl Partition {
 fn tell(id: PartitionId, damage: &Damage) -> String {
     match damage {
         Damage::Log(error) => {
-            format!("the scrub found damage in partition {id}: {error}. Who reads there is refused, all else is served")
+            format!(
+                "the scrub found damage in partition {id}: {error}. Reads of this range fail; all other data is served"
+            )
         }
         Damage::Seal { path, reason } => format!(
-            "the scrub found damage in partition {id}: {path} is damaged: {reason}. No reader needs it, and the next start \
-             makes it anew"
+            "the scrub found damage in partition {id}: {path} is damaged: {reason}. Readers are not affected, and it \
+             is rebuilt at the next start"
         ),
     }
 }

@@ -206,8 +206,8 @@ impl Partition {
         }
         if matches!(purpose, Purpose::Publish) && !core.host.have_room(self.group, true) {
             let message = format!(
-                "a majority of the replicas of partition {} have no room in their journals: their disks are full, or they are at \
-                 journal.max_bytes; publishes resume by themselves when they have",
+                "a majority of the replicas of partition {} have no journal space: their disks are full, or they are \
+                 at journal.max_bytes; publishes resume automatically once space is available",
                 self.id
             );
             return Some(Error::new(ErrorKind::StorageFull, message));
@@ -277,7 +277,7 @@ impl Partition {
         let max = core.node.limits.cursors_per_partition;
         if self.state.cursors.get(&name).is_none() && self.state.cursors.len() + self.changes.len() >= max as usize {
             let message = format!(
-                "the partition has {max} cursors, the most it may have; delete some or raise limits.cursors_per_partition"
+                "the partition is at its limit of {max} cursors; delete some or raise limits.cursors_per_partition"
             );
             return core.refuse(origin, &Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
@@ -302,7 +302,7 @@ impl Partition {
         match proposed {
             Some(Ok(proposed)) => self.changes.push_back((proposed.index, origin)),
             None | Some(Err(ProposeError::TooManyUncommitted { .. } | ProposeError::HandingOver)) => {
-                let message = format!("partition {} has as much under way as it may; try again soon", self.id);
+                let message = format!("partition {} is at its limit of in-flight work; retry shortly", self.id);
                 core.refuse(origin, &Error::new(ErrorKind::Overloaded, message));
             }
             Some(Err(_)) => core.refuse(origin, &self.refusal()),

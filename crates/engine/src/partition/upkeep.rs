@@ -508,7 +508,7 @@ impl Partition {
     /// Another log takes the place of this one, which ends before it.
     pub(super) fn begin_log_anew(&mut self, start: LogPoint) -> Result<(), String> {
         if !self.upkeep.background.is_idle() || self.log.is_under_way() {
-            return Err("its own files are being written; it is tried again".into());
+            return Err("its own files are being written; retrying".into());
         }
         let ops = self.log.begin_anew(start);
         self.upkeep.background.plan(ops, Done::BegunAnew);
@@ -576,8 +576,8 @@ impl Partition {
             Level::Error,
             About::default().of(id),
             format!(
-                "a sync of the segments of partition {id} failed: what they hold may never reach the device, so the journal \
-                 keeps it and cannot let go of its files; restart the broker"
+                "a sync of the segments of partition {id} failed: their data may never reach the device, so the \
+                 journal retains it and cannot free its files; restart the broker"
             ),
         );
     }

@@ -121,7 +121,7 @@ fn survey(
         let malformed = |why| RecoveryError::Malformed(format!("partition {id}, entry {}: {why}", entry.index));
         let Content::External(batches) = entry::decode(entry.context.clone(), entry.data.clone()).map_err(malformed)?
         else {
-            return Err(malformed("its record says that its data is elsewhere, and it does not say where"));
+            return Err(malformed("its record refers to external data but gives no location"));
         };
         for batch in batches {
             survey.check(batch.stamp.base_offset, &batch.place).map_err(damaged)?;

@@ -139,13 +139,13 @@ impl Replicas {
             return self.start_empty(core, topic, assignment, replica);
         } else if self.removed.range((group, ReplicaId(0))..(group, replica)).next().is_some() {
             // A replaced replica has peers. Whether its successor has since started and been lost is unknown.
-            "the process before ended while it removed the files of an older replica; nothing has to be done, as what \
-             the others have is copied"
+            "the process before ended while it removed the files of an older replica; no action is needed, the data \
+             is copied from peers"
                 .to_owned()
         } else {
             format!(
-                "it has segments, but the journal knows nothing of it: the shard's journal was lost or emptied; \
-                 {UNLESS_OTHERS_HAVE_IT} restore it from a copy, or delete the topic"
+                "it has segments, but the journal has no record of it: the shard's journal was lost or emptied; \
+                 {UNLESS_OTHERS_HAVE_IT} restore it from a backup, or delete the topic"
             )
         };
         let mut partition = failed(core, id, (group, replica), why);

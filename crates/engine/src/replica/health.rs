@@ -53,12 +53,12 @@ impl Replicas {
     pub(crate) fn disk_impairments(&self, core: &Core) -> impl Iterator<Item = String> {
         let shard = core.shard;
         let full = Some(self.out_of_space()).filter(|partitions| *partitions > 0).map(|partitions| {
-            format!("shard {shard}: the disk has no room for segments or checkpoints ({partitions} partitions)")
+            format!("shard {shard}: no disk space for segments or checkpoints ({partitions} partitions)")
         });
         let mut refused = self.partitions.values().filter_map(Partition::refused_file);
         let refused = refused.next().map(|first| {
             let count = refused.count() + 1;
-            format!("shard {shard}: the disk refuses segments or checkpoints ({count} partitions); the first: {first}")
+            format!("shard {shard}: cannot write segments or checkpoints ({count} partitions); the first: {first}")
         });
         full.into_iter().chain(refused)
     }
@@ -74,7 +74,7 @@ impl Replicas {
         let damaged = partitions.filter_map(move |partition| {
             let (id, (places, first)) = (partition.id, partition.damaged_places());
             Some(format!(
-                "shard {shard}: segments of partition {id} are damaged (places: {places}); the first: {}",
+                "shard {shard}: segments of partition {id} are damaged (locations: {places}); the first: {}",
                 first?
             ))
         });
@@ -89,8 +89,8 @@ impl Replicas {
             return;
         }
         let message = format!(
-            "the wall clock says {wall}, the newest append time in the logs is {newest} (milliseconds since 1970); if \
-             nobody stopped writing that long ago, check the clock: retention goes by it"
+            "the wall clock says {wall}, but the newest append time in the logs is {newest} (Unix time in \
+             milliseconds); unless writes stopped that long ago, check the clock: retention depends on it"
         );
         core.log(Level::Warn, message);
     }
@@ -136,7 +136,7 @@ impl LeaderWatch {
             }
             Some(_) if !waiting.is_empty() => self.reported = Some(now),
             Some(last) if is_long_ago(last) => {
-                let message = format!("shard {}: nothing waits for a leader any more", core.shard);
+                let message = format!("shard {}: all partitions have a leader again", core.shard);
                 core.tell(Level::Info, About::event(EventKind::HasLeaders), message);
                 self.reported = None;
             }
@@ -156,22 +156,22 @@ impl LeaderWatch {
         if let Some(id) = partitions.first() {
             let topic = view.topic(id.topic).map(|topic| format!(" of topic {}", topic.name)).unwrap_or_default();
             problems.push(format!(
-                "partitions without a leader: {}, the first is {id}{topic}; as far as this node knows they take \
-                 no publishes and answer no reader",
+                "partitions without a leader: {}, the first is {id}{topic}; as far as this node knows, they serve \
+                 neither publishes nor reads",
                 partitions.len()
             ));
         }
         if partitions.len() < waiting.len() {
-            problems.push("nobody leads the catalog: nothing can be created or changed".into());
+            problems.push("the catalog has no leader: nothing can be created or changed".into());
         }
         let remedy = if unreachable.is_empty() {
-            "every node is reached from here: their logs say whether they reach this one, and name disks \
-             that take nothing or have lost something"
+            "all nodes are reachable from this node; check their logs for failures to reach this node, and for full, \
+             failed or damaged disks"
                 .to_owned()
         } else {
             format!(
-                "it is over once a majority of the replicas can be reached; start the nodes that are away, or mend the way \
-                 to them: {} (`lockgate node list` says why)",
+                "service resumes once a majority of the replicas is reachable; start the unreachable nodes, or repair \
+                 the network to them: {} (see `lockgate node list`)",
                 unreachable.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
             )
         };
@@ -214,9 +214,12 @@ impl CatchUp {
         self.since?;
         let (shard, lacking) = (core.shard, self.lagging);
         Some(match lacking {
-            0 => format!("shard {shard} waits a moment for leaders to say what it missed while this node was away"),
+            0 => format!(
+                "shard {shard} is waiting briefly for leaders to report what it missed while this node was down"
+            ),
             _ => format!(
-                "shard {shard} takes in what it missed while this node was away; partitions that lack something: {lacking}"
+                "shard {shard} is catching up on what it missed while this node was down; lagging partitions: \
+                 {lacking}"
             ),
         })
     }

@@ -239,7 +239,7 @@ impl Replicas {
         match self.partitions.get(&id) {
             Some(partition) => partition.describe(core),
             None if view.assignment(id).is_some_and(|assignment| assignment.replica_on(core.node.node).is_none()) => {
-                let message = format!("partition {id} has no leader that this broker knows; {NO_LEADER_ADVICE}");
+                let message = format!("partition {id} has no known leader; {NO_LEADER_ADVICE}");
                 undescribed(view, id, &Error::new(ErrorKind::LeaderUnknown, message))
             }
             None => undescribed(view, id, &Error::new(ErrorKind::Recovering, format!("partition {id} is not open"))),
@@ -263,6 +263,6 @@ fn not_here(view: &ClusterView, partition: PartitionId) -> Error {
     if view.deleted_topics().contains(partition.topic.0) {
         Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {partition} was deleted"))
     } else {
-        Error::new(ErrorKind::Recovering, format!("partition {partition} is being opened; try again soon"))
+        Error::new(ErrorKind::Recovering, format!("partition {partition} is being opened; retry shortly"))
     }
 }

@@ -57,7 +57,7 @@ impl Replicas {
             self.deleted.push((id, None));
         } else if old.is_cleared() {
             let message = format!(
-                "partition {id} begins anew here, as replica {}: what the others have is copied, what was here is removed",
+                "partition {id} is being rebuilt here, as replica {}: removing local data and copying from peers",
                 envelope.to
             );
             core.tell(Level::Warn, About::default().of(id), message);

@@ -63,7 +63,7 @@ impl Descriptions {
     fn start(&mut self, origin: Origin, topic: &Arc<TopicView>) -> Result<u64, Error> {
         if self.gathers.len() >= GATHERS {
             let message =
-                format!("the shard describes {GATHERS} topics at the moment, the most it may; try again soon");
+                format!("the shard is at its limit of {GATHERS} concurrent topic descriptions; retry shortly");
             return Err(Error::new(ErrorKind::Overloaded, message).with_limit(GATHERS as u64));
         }
         self.last_gather += 1;
@@ -121,7 +121,7 @@ impl Descriptions {
 }
 
 fn unreachable(node: NodeId) -> Error {
-    Error::new(ErrorKind::LeaderUnknown, format!("node {node}, which leads it, cannot be reached from here"))
+    Error::new(ErrorKind::LeaderUnknown, format!("its leader, node {node}, is unreachable from this broker"))
 }
 
 fn describe_topic(topic: &TopicView, partitions: Vec<proto::PartitionDescription>) -> proto::DescribeTopicOk {

@@ -106,7 +106,7 @@ impl Admission<'_> {
             Request::CreateTopic(body) => {
                 if proto::TopicKind::try_from(body.kind).is_err() {
                     return Err(invalid(format!(
-                        "topic kind {} is none of stream (0), queue (1), cache (2)",
+                        "unknown topic kind {}; expected stream (0), queue (1) or cache (2)",
                         body.kind
                     )));
                 }
@@ -209,18 +209,17 @@ impl Admission<'_> {
         let topic = self.identity.topic(self.view, body.topic_id, Action::Publish)?;
         let partition = find_partition(topic, body.partition)?;
         let ack = Ack::try_from(body.ack)
-            .map_err(|_| invalid(format!("acknowledgement level {} is none of 0, 1, 2", body.ack)))?;
+            .map_err(|_| invalid(format!("unknown acknowledgement level {}; expected 0, 1 or 2", body.ack)))?;
         // The node's limits may have been lowered since the topic was configured.
         let max = topic.config.max_batch_bytes.min(self.node.topic_limits().max_batch_bytes());
         let header = validate(batch, u32::try_from(max).unwrap_or(u32::MAX)).map_err(|error| error.to_error())?;
         // A field that was never filled in: every batch but the first would count as a duplicate.
         if header.producer_id == 0 {
-            let message =
-                "producer id 0 is nobody's; write -1 for a batch without numbers, or the id from InitProducer";
+            let message = "producer id 0 is invalid; use -1 for a non-idempotent batch, or the id from InitProducer";
             return Err(Error::new(ErrorKind::BadBatch, message));
         }
         if ack != Ack::Quorum && header.producer().is_some() {
-            return Err(invalid("a numbered batch (idempotent producer) is published at level quorum only"));
+            return Err(invalid("a batch from an idempotent producer requires acknowledgement level quorum"));
         }
         let (partitioning_version, batch) = (body.partitioning_version, batch.clone());
         Ok(Admitted::Partition(partition, PartitionRequest::Publish { ack, partitioning_version, header, batch }))
@@ -247,7 +246,7 @@ impl Admission<'_> {
         let partition = self.locate(body.topic_id, body.partition, Action::Subscribe)?;
         let (limits, max_wait_ms) = (&self.node.limits, body.max_wait_ms);
         if max_wait_ms > limits.fetch_wait_ms {
-            let message = format!("max_wait_ms {max_wait_ms} is above the limit of {}", limits.fetch_wait_ms);
+            let message = format!("max_wait_ms {max_wait_ms} exceeds the limit of {}", limits.fetch_wait_ms);
             return Err(invalid(message).with_limit(limits.fetch_wait_ms.into()));
         }
         let requested = if body.max_bytes == 0 { DEFAULT_FETCH_BYTES } else { body.max_bytes };

@@ -68,9 +68,9 @@ impl Authenticator {
             return;
         }
         let message = match is_required {
-            true => "everybody has to authenticate",
+            true => "authentication is required",
             false => {
-                "whoever is on this machine may do everything, and nobody else is served: there are no users and no keys yet \
+                "no users or API keys exist yet: local clients have full access and remote clients are rejected \
                  (lockgate key create)"
             }
         };
@@ -100,8 +100,9 @@ impl Authenticator {
 
     fn start(&mut self, core: &mut Core, origin: Origin, purpose: Purpose, job: SecretJob) -> Result<(), Error> {
         if self.jobs.len() >= SECRET_JOBS {
-            let message =
-                format!("{SECRET_JOBS} passwords and keys are worked on, the most there may be; try again soon");
+            let message = format!(
+                "the limit of {SECRET_JOBS} concurrent password and API key operations is reached; retry shortly"
+            );
             return Err(Error::new(ErrorKind::Overloaded, message).with_limit(SECRET_JOBS as u64));
         }
         self.last_token += 1;
@@ -120,7 +121,7 @@ impl Authenticator {
         result: SecretResult,
     ) -> Option<(Origin, ControllerRequest)> {
         let Some((origin, purpose)) = self.jobs.remove(&token) else {
-            core.bug("a job on a secret finished that was never started");
+            core.bug("a credential job finished that was never started");
             return None;
         };
         if let Err(error) = reauthorize(sessions, origin, &purpose) {
@@ -151,7 +152,7 @@ impl Authenticator {
                 return None;
             }
             _ => {
-                core.bug("a job on a secret returned the result of another kind of job");
+                core.bug("a credential job returned the result of another kind of job");
                 return None;
             }
         };
@@ -167,11 +168,11 @@ impl Authenticator {
     ) -> Result<(), Error> {
         let Some(session) = sessions.get_mut(origin.key()) else { return Ok(()) };
         if let Some(principal) = session.identity.principal() {
-            let message = format!("this connection has authenticated as {principal}; open another one");
+            let message = format!("this connection is already authenticated as {principal}; open another one");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         let Some(credential) = auth.credential else {
-            return Err(malformed(core, "Auth brings neither an API key nor a user"));
+            return Err(malformed(core, "Auth contains neither an API key nor a user"));
         };
         session.is_authenticating = true;
         let principal = owner_of(&credential, access).cloned();
@@ -194,7 +195,7 @@ impl Authenticator {
                     self.compared(core, (sessions, access), origin, login, matches);
                     Ok(())
                 }
-                None => Err(malformed(core, "this is no API key")),
+                None => Err(malformed(core, "malformed API key")),
             },
             auth::Credential::Login(proto::Login { password, .. }) => {
                 let hash = match stored {
@@ -241,7 +242,7 @@ impl Authenticator {
         let (_, (_, origin, login)) = self.rejections.pop_first()?;
         core.metrics.access_invalid += 1;
         end_authentication(sessions, origin);
-        let message = "there is no such API key, no such user, or the password is another one";
+        let message = "invalid API key, user name or password";
         Some((origin, Error::new(ErrorKind::Unauthenticated, message), login.is_current))
     }
 
@@ -281,7 +282,7 @@ fn reauthorize(sessions: &Sessions, origin: Origin, purpose: &Purpose) -> Result
         return Ok(());
     }
     let Some(identity) = sessions.get(origin.key()).map(|session| &session.identity) else {
-        let message = "the connection ended before its request was carried out";
+        let message = "the connection closed before its request was executed";
         return Err(Error::new(ErrorKind::ConnectionLost, message));
     };
     match purpose {
@@ -301,7 +302,7 @@ fn malformed(core: &mut Core, what: &str) -> Error {
     core.metrics.access_malformed += 1;
     Error::new(
         ErrorKind::Unauthenticated,
-        format!("{what}; a key reads lg_NAME_SECRET, as it was shown when it was made"),
+        format!("{what}; a key has the form lg_NAME_SECRET, as shown when it was created"),
     )
 }
 

@@ -106,11 +106,11 @@ impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::MeshRequests(max) => {
-                write!(f, "{max} requests are under way to another shard, the most there may be")
+                write!(f, "the limit of {max} in-flight requests to another shard is reached")
             }
             Self::UnansweredRequests(max) => write!(f, "limits.unanswered_requests = {max} is reached"),
             Self::UnansweredBytes(max) => write!(f, "limits.unanswered_bytes = {max} is reached"),
-            Self::PublishBytes(max) => write!(f, "the shard's part of limits.publish_bytes is reached, {max} bytes"),
+            Self::PublishBytes(max) => write!(f, "the shard's share of limits.publish_bytes is reached, {max} bytes"),
         }
     }
 }

@@ -164,7 +164,7 @@ impl Sessions {
             return;
         };
         let released = session.release();
-        let message = "the session went on with a newer connection of its client";
+        let message = "the session was resumed on a newer connection";
         self.abort(core, key, &Error::new(ErrorKind::ConnectionLost, message));
         if let Some((serial, subscriptions)) = released {
             self.release(core, serial, key, Some(subscriptions));
@@ -191,7 +191,7 @@ fn check_hello(core: &Core, hello: &proto::Hello) -> Result<u32, Error> {
     if hello.max_frame_bytes != 0 && hello.max_frame_bytes < limits.max_frame_bytes {
         let (theirs, ours) = (hello.max_frame_bytes, limits.max_frame_bytes);
         return invalid(format!(
-            "the client takes frames up to {theirs} bytes; this broker sends up to {ours} and needs at least that"
+            "the client accepts frames of up to {theirs} bytes, but must accept this broker's maximum of {ours}"
         ));
     }
     let heartbeat_ms = if hello.heartbeat_ms == 0 { limits.heartbeat_ms } else { hello.heartbeat_ms };

@@ -54,13 +54,14 @@ impl Identity {
         let message = match &self.state {
             State::Unauthenticated { was: Some(principal), .. } => {
                 let happened = match principal.kind {
-                    PrincipalKind::User => "was deleted or has another password",
+                    PrincipalKind::User => "was deleted or had its password changed",
                     PrincipalKind::ApiKey => "was deleted",
                 };
-                format!("{principal}, who this connection authenticated as, {happened}; authenticate again")
+                format!("this connection's principal, {principal}, {happened}; authenticate again")
             }
-            _ => "this broker serves only who authenticates: connect with an API key, or with a user and a password \
-                  (--api-key, or --user with --password-file); its first key is in the file admin-key of its data directory"
+            _ => "this broker requires authentication: connect with an API key, or with a user and a password \
+                 (--api-key, or --user with --password-file); the initial key is in the file admin-key in its data \
+                 directory"
                 .into(),
         };
         Error::new(ErrorKind::Unauthenticated, message)
@@ -101,7 +102,7 @@ impl Identity {
         if self.rights(view, TopicId(id)).allow(action) {
             return find_topic(view, id);
         }
-        Err(self.forbidden(action, &format!("the topic with id {id}, if there is one")))
+        Err(self.forbidden(action, &format!("the topic with id {id}, if it exists")))
     }
 
     fn rights(&mut self, view: &ClusterView, id: TopicId) -> TopicRights {
@@ -168,7 +169,7 @@ impl Identity {
     fn forbidden(&self, action: Action, what: &str) -> Error {
         let who = match self.principal() {
             Some(principal) => principal.to_string(),
-            None => "who has not authenticated".into(),
+            None => "an unauthenticated client".into(),
         };
         let message = format!("{who} has no permission to {action} {what}");
         Error::new(ErrorKind::Forbidden, message)
@@ -184,7 +185,7 @@ pub(crate) fn current<'a>(access: &'a Access, held: &Principal) -> Option<&'a Ar
 /// The topic with this id.
 fn find_topic(view: &ClusterView, id: u64) -> Result<&Arc<TopicView>, Error> {
     view.topic(TopicId(id)).ok_or_else(|| {
-        let message = format!("there is no topic with id {id}; it was deleted, or the id is not of this cluster");
+        let message = format!("no topic has id {id}; it was deleted, or the id belongs to another cluster");
         Error::new(ErrorKind::TopicNotFound, message)
     })
 }
@@ -194,6 +195,7 @@ pub(super) fn find_partition(topic: &TopicView, partition: u32) -> Result<Partit
     if (partition as usize) < topic.partitions.len() {
         return Ok(PartitionId { topic: topic.id, partition });
     }
-    let message = format!("topic {} has {} partitions, there is no {partition}", topic.name, topic.partitions.len());
+    let message =
+        format!("topic {} has {} partitions; partition {partition} does not exist", topic.name, topic.partitions.len());
     Err(Error::new(ErrorKind::PartitionNotFound, message).with_limit(topic.partitions.len() as u64))
 }

@@ -228,7 +228,7 @@ impl Sessions {
     pub(crate) fn drain(&mut self, core: &Core) {
         self.is_draining = true;
         let deadline_ms = u32::try_from(core.node.limits.drain_ms).unwrap_or(u32::MAX);
-        let notice = proto::GoingAway { deadline_ms, reason: "the broker stops".into() };
+        let notice = proto::GoingAway { deadline_ms, reason: "the broker is shutting down".into() };
         for key in self.attached.keys().copied().collect::<Vec<_>>() {
             // A gateway's clients are not affected by the owner's shutdown.
             if !key.is_forwarded() {

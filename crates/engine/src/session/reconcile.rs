@@ -36,7 +36,9 @@ pub(crate) fn reconcile<'a>(
         let answer = match admission.locate(listed.topic_id, listed.partition, Action::Subscribe) {
             Err(error) => closed(subscription, &error),
             Ok(partition) if !partitions.insert(partition) => {
-                let message = format!("partition {partition} is listed twice; a session reads it once");
+                let message = format!(
+                    "partition {partition} is listed twice; a session can have only one subscription per partition"
+                );
                 closed(subscription, &Error::new(ErrorKind::SubscriptionNotFound, message))
             }
             Ok(partition) => {

@@ -151,8 +151,8 @@ impl Sessions {
         let superseded = table.by_partition.get(&partition).copied();
         if superseded.is_none() && table.len() >= max as usize {
             let message = format!(
-                "the session has {max} subscriptions, the most it may have; raise limits.subscriptions_per_session, or read with \
-                 several clients"
+                "the session is at its limit of {max} subscriptions; raise limits.subscriptions_per_session, or read \
+                 with several clients"
             );
             return Err(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
@@ -185,7 +185,7 @@ impl Sessions {
         let ended: Vec<_> = ended.map(|(subscription, partition)| (partition, subscription)).collect();
         ended.iter().for_each(|(_, subscription)| session.subscriptions.unsettle(*subscription));
         let error = match identity.unauthenticated_since() {
-            None => Error::new(ErrorKind::Forbidden, "the permission to subscribe to this topic was withdrawn"),
+            None => Error::new(ErrorKind::Forbidden, "the permission to subscribe to this topic was revoked"),
             Some(_) => identity.authentication_error(),
         };
         for (_, subscription) in &ended {
@@ -196,7 +196,7 @@ impl Sessions {
 
     pub(super) fn end_subscriptions_for_shutdown(&mut self, key: SessionKey, including_unsettled: bool) {
         let Some(table) = self.attached.get(&key).map(|session| &session.subscriptions) else { return };
-        let error = Error::new(ErrorKind::ShuttingDown, "the broker stops");
+        let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down");
         let ending = table.by_id.keys().filter(|id| including_unsettled || !table.unsettled.contains(id));
         for subscription in ending.copied().collect::<Vec<_>>() {
             self.end_subscription(key, Closed::new(subscription, CloseReason::Shutdown, &error));
@@ -212,8 +212,8 @@ fn frame_bytes(body: &impl prost::Message, payload_bytes: usize) -> usize {
 /// would break this connection and every later one.
 fn too_large(bytes: usize, max: u32, next: u64) -> Error {
     let message = format!(
-        "the next batch, which ends before offset {next}, needs a frame of {bytes} bytes, and this client takes {max}: raise its \
-         max_frame_bytes, or read on from {next}"
+        "the next batch, which ends before offset {next}, needs a frame of {bytes} bytes, but this client accepts \
+         {max}: raise its max_frame_bytes, or continue from {next}"
     );
     let mut error = Error::new(ErrorKind::FrameTooLarge, message).with_limit(max.into());
     error.details.earliest_offset = Some(next);

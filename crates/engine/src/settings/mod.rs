@@ -81,14 +81,15 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         count(100_000),
         "10000",
         limits.cursors_per_partition: u32,
-        "Cursors of a partition; a commit under a new name is refused at the bound."
+        "Maximum cursors per partition; at the limit, commits under a new name are rejected."
     ),
     number!(
         "limits.producers_per_partition",
         count(100_000),
         "10000",
         limits.producers_per_partition: u32,
-        "Idempotent producers that a partition remembers; a new one is refused if none was silent for an hour."
+        "Maximum idempotent producers tracked per partition; at the limit, a new one is rejected unless another has \
+         been idle for an hour."
     ),
     number!(
         "limits.subscriptions_per_session",
@@ -96,20 +97,20 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         count(10_000),
         "1000",
         limits.subscriptions_per_session: u32,
-        "Subscriptions of a session; one more is refused."
+        "Maximum subscriptions per session; further subscriptions are rejected."
     ),
     number!(
         "limits.topics_per_request",
         count(100_000),
         "1000",
         limits.topics_per_request: u32,
-        "Topics that one request may name; more are refused."
+        "Maximum topics in one request; larger requests are rejected."
     ),
     RuntimeSetting {
         name: "log.level",
         kind: Plain::Choice(&["error", "warn", "info", "debug"]),
         default: "info",
-        help: "The least important lines that are logged.",
+        help: "Minimum severity of log lines.",
         get: |node| PlainValue::Word(node.log_level),
         set: |node, value| {
             if let PlainValue::Word(word) = value {
@@ -129,21 +130,22 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         Plain::Bytes { min: 64 << 10, max: 64 << 30, multiple_of: 1 },
         "256MiB",
         limits.routing.max_inflight_forward_bytes: u64,
-        "Bytes of forwarded requests without a response; a further publish waits for one heartbeat interval, then gets 503."
+        "Maximum bytes of in-flight forwarded requests; at the limit, a publish waits for one heartbeat interval, \
+         then gets 503."
     ),
     number!(
         "routing.max_upstream_sessions",
         count(1 << 20),
         "16384",
         limits.routing.max_upstream_sessions: u32,
-        "Upstream sessions of a broker, one per client and owner; a request that needs another gets 503."
+        "Maximum upstream sessions per broker, one per client and owner; a request that needs another gets 503."
     ),
     number!(
         "routing.max_upstream_sessions_per_owner",
         count(1 << 20),
         "8192",
         limits.routing.max_upstream_sessions_per_owner: u32,
-        "Upstream sessions of a broker on one owner; a request that needs another gets 503."
+        "Maximum upstream sessions from a broker to one owner; a request that needs another gets 503."
     ),
     number!(
         "routing.upstream_connect_timeout_ms",
@@ -164,42 +166,45 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         Plain::Bytes { min: 0, max: 1 << 30, multiple_of: 1 },
         "4MiB",
         scrub.bytes_per_second: u64,
-        "Most bytes of a shard's sealed segments that are read again in a second, to find damage; 0 turns it off."
+        "Maximum bytes of sealed segments that each shard scrubs per second to detect corruption; 0 disables \
+         scrubbing."
     ),
     number!(
         "scrub.every",
         duration(1_000, 365 * 24 * 3_600_000),
         "7d",
         scrub.every_ms: u64,
-        "How long that rests between the end of a pass over all segments and the next; the first begins with the start."
+        "Pause between scrub passes over all segments; the first pass begins at startup."
     ),
     number!(
         "sessions.hello_timeout",
         duration(100, 300_000),
         "10s",
         limits.hello_timeout_ms: u64,
-        "How long a connection may take to say Hello before it is closed."
+        "Time allowed for a new connection to send Hello before it is closed."
     ),
     number!(
         "sessions.send_stall_timeout",
         duration(1_000, 600_000),
         "30s",
         limits.send_stall_ms: u64,
-        "A connection that takes none of the bytes sent to it for this long is closed."
+        "A connection that reads none of its pending data for this long is closed."
     ),
     number!(
         "shutdown.drain_timeout",
         duration(1, 600_000),
         "10s",
         limits.drain_ms: u64,
-        "How long a stop waits for what was taken and for clients; 10 s later the process ends whatever is missing."
+        "How long a graceful shutdown waits for in-flight requests and clients; the process exits 10 s later \
+         regardless."
     ),
     number!(
         "shutdown.pre_drain",
         duration(0, 600_000),
         "5s",
         pre_drain_ms: u64,
-        "How long SIGTERM lets the node serve on, not ready any more, before clients are told to leave; SIGINT does not wait."
+        "How long the node keeps serving after SIGTERM, reporting not ready, before it tells clients to leave; SIGINT \
+         skips this."
     ),
 ];
 
@@ -214,7 +219,7 @@ pub(crate) fn check(set: BTreeMap<String, String>) -> Result<BTreeMap<String, St
     let mut checked = BTreeMap::new();
     for (name, text) in set {
         let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) else {
-            problems.push(format!("\"{}\" is no setting that can change while a node runs", shown(&name)));
+            problems.push(format!("\"{}\" is not a runtime setting", shown(&name)));
             continue;
         };
         match setting.kind.parse(&text) {
@@ -284,8 +289,8 @@ mod tests {
         assert_eq!(error.kind, ErrorKind::InvalidSetting);
         assert_eq!(
             error.message,
-            "log.level = \"loud\" is not allowed: one of error, warn, info, debug; \
-             \"shards.count\" is no setting that can change while a node runs"
+            "log.level = \"loud\" is not allowed: one of error, warn, info, debug; \"shards.count\" is not a runtime \
+             setting"
         );
         let set = [("scrub.every", "60000ms"), ("log.level", "")].map(|(name, value)| (name.into(), value.into()));
         let checked = [("scrub.every", "60s"), ("log.level", "")].map(|(name, value)| (name.into(), value.into()));

@@ -62,7 +62,7 @@ impl Plain {
                 )
             }
             Self::Duration { min_ms, max_ms } => {
-                format!("a time from {} to {} with its unit, like 250ms, 10s or 5m", time(*min_ms), time(*max_ms))
+                format!("a duration from {} to {} with a unit, like 250ms, 10s or 5m", time(*min_ms), time(*max_ms))
             }
             Self::Choice(words) => format!("one of {}", words.join(", ")),
         }

@@ -93,7 +93,7 @@ impl Shard {
 
     fn dispatch(&mut self, origin: Origin, request: &Request, admitted: Admitted<'_>) -> Result<(), Error> {
         if self.sessions.is_draining && admitted.is_new_work() {
-            let message = "the broker stops; it takes no new work, connect to another one or try again soon";
+            let message = "the broker is shutting down; connect to another broker or retry shortly";
             return Err(Error::new(ErrorKind::ShuttingDown, message));
         }
         let (core, view, sessions, key) = (&mut self.core, &*self.view, &mut self.sessions, origin.key());
@@ -239,7 +239,7 @@ impl Shard {
         let key = origin.key();
         let Some(session) = self.sessions.get(key) else { return Ok(()) };
         if !session.subscriptions.is_unused() {
-            let message = "Reconcile comes once on a connection, before its first Subscribe";
+            let message = "Reconcile may be sent only once per connection, before the first Subscribe";
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         let remembered = session.remembered.clone();
@@ -385,7 +385,8 @@ impl Shard {
     fn refresh_for(&mut self, origin: Origin, incoming: Incoming) {
         let Some(session) = self.sessions.get_mut(origin.key()) else { return self.core.done(origin) };
         if session.refreshing.is_some() {
-            let error = Error::new(ErrorKind::Recovering, "this connection waits for the newest already; try again");
+            let error =
+                Error::new(ErrorKind::Recovering, "this connection is already waiting for a metadata refresh; retry");
             return self.core.refuse(origin, &error);
         }
         session.refreshing = Some(Box::new(incoming));
@@ -415,7 +416,7 @@ impl Shard {
             }
             // It is closing, and waits for its responses.
             Some((incoming, _)) => {
-                let error = Error::new(ErrorKind::Recovering, "the connection closes; ask again on another one");
+                let error = Error::new(ErrorKind::Recovering, "the connection is closing; retry on another one");
                 self.sessions.reject_uncharged(key, incoming.op, incoming.request_id, error);
             }
             None => {}
@@ -430,7 +431,7 @@ impl Shard {
         let Some((origin, request)) = done else { return };
         // It must not wait: the permission that was just checked could be revoked meanwhile.
         if !self.can_reach_controller() {
-            let message = "too many requests are on their way to the catalog; nothing was changed, try again soon";
+            let message = "too many catalog requests are in flight; nothing was changed, retry shortly";
             return self.core.refuse(origin, &Error::new(ErrorKind::Overloaded, message));
         }
         self.controller_request_now(origin, request);
@@ -471,7 +472,7 @@ impl Shard {
         let sessions = self.sessions.iter_mut();
         let changed = sessions
             .filter_map(|(key, session)| session.identity.refresh(&self.view.access, is_required, now).then_some(key));
-        let message = "what this connection may do changed while the request waited; ask again";
+        let message = "this connection's permissions changed while the request was waiting; retry";
         let (error, mut changes) = (Error::new(ErrorKind::Overloaded, message), AccessChanges::new());
         for key in changed.collect::<Vec<_>>() {
             let ended = self.sessions.end_unauthorized(key, &self.view);

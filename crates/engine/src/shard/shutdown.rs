@@ -142,12 +142,10 @@ impl Shard {
         let (requests, ms) = (self.sessions.requests_in_flight(), self.core.node.limits.drain_ms);
         self.core.metrics.requests_cut_off = requests;
         let left = if requests > 0 {
-            format!("requests that are cut off, with an unknown outcome: {requests}")
+            format!("requests abandoned with an unknown outcome: {requests}")
         } else {
             let partitions = self.replicas.partitions.values().filter(|partition| !partition.is_settled()).count();
-            format!(
-                "partitions that are not written down: {partitions}; nothing is lost, the next start has more to read"
-            )
+            format!("partitions not flushed: {partitions}; no data is lost, but the next start has more to replay")
         };
         self.core.log(Level::Warn, format!("the drain took too long (shutdown.drain_timeout = {ms} ms): {left}"));
     }

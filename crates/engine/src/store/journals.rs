@@ -45,13 +45,10 @@ impl JournalIo {
         }
         let shard = core.shard;
         if is_stalled {
-            let message = format!(
-                "the disk does not finish a write of the journal of shard {shard}: until it does, others lead what they can \
-                 of what is led here"
-            );
+            let message = format!("shard {shard}: journal write stalled; transferring leadership where possible");
             core.log(Level::Warn, message);
         } else {
-            core.log(Level::Info, format!("the long write of the journal of shard {shard} has ended"));
+            core.log(Level::Info, format!("shard {shard}: the stalled journal write has completed"));
         }
     }
 
@@ -165,12 +162,12 @@ impl JournalIo {
         {
             let about = About::disk(error);
             let about = if error.is_full() { about.with_event(EventKind::DiskFull) } else { about };
-            core.tell(Level::Error, about, format!("the journal's next file cannot be made: {error}"));
+            core.tell(Level::Error, about, format!("cannot create the next journal file: {error}"));
         }
         core.journals.get_mut(kind).prepared(result.map(drop));
         if was_full && !core.journals.get(kind).is_full() {
             let about = About::event(EventKind::DiskHasRoom);
-            core.tell(Level::Info, about, "the disk has room for the journal's next file again");
+            core.tell(Level::Info, about, "disk space for the next journal file is available again");
         }
         if core.journals.get(kind).poison().is_some() {
             fail(core);
@@ -180,7 +177,7 @@ impl JournalIo {
     /// The removal of a journal's oldest file has ended.
     pub(crate) fn removed(&self, core: &mut Core, kind: JournalKind, result: DiskResult<Bytes>) {
         if let Err(error) = &result {
-            let message = format!("a journal file that nobody needs cannot be removed: {error}");
+            let message = format!("cannot remove an obsolete journal file: {error}");
             core.tell(Level::Error, About::disk(error), message);
         }
         core.journals.get_mut(kind).removed(result.map(drop));
@@ -245,7 +242,7 @@ fn is_buffered_synced(core: &Core) -> bool {
 fn fail(core: &mut Core) {
     let Some(poison) = core.poison() else { return };
     let message = format!(
-        "the journal of shard {} failed: {poison}. Its partitions take no writes until the broker is restarted",
+        "the journal of shard {} failed: {poison}. Its partitions reject writes until the broker is restarted",
         core.shard
     );
     core.tell(Level::Error, About::event(EventKind::JournalFailed), message);

@@ -60,13 +60,12 @@ impl Store {
         let (shard, writing_ms) = (core.shard, core.writing_ms());
         let stalled = (writing_ms >= JOURNAL_STALL_MS).then(|| {
             format!(
-                "shard {shard}: the disk has not finished a write of the journal for {} s; what no other broker can lead \
-                 waits for it",
+                "shard {shard}: a journal write has been stalled for {} s; partitions that no other broker can lead \
+                 are blocked",
                 writing_ms / 1_000
             )
         });
-        let full =
-            is_journal_full(core).then(|| format!("shard {shard}: the disk has no room for the journal's next file"));
+        let full = is_journal_full(core).then(|| format!("shard {shard}: no disk space for the next journal file"));
         stalled.into_iter().chain(full).chain(replicas.disk_impairments(core)).chain(bound_impairments(core)).collect()
     }
 }
@@ -84,8 +83,8 @@ fn bound_impairments(core: &Core) -> impl Iterator<Item = String> {
     let (shard, max) = (core.shard, core.node.journal.max_bytes);
     JOURNALS.into_iter().filter(|kind| core.journals.get(*kind).is_at_bound()).map(move |kind| {
         format!(
-            "shard {shard} refuses publishes: its {kind} journal is at its bound, journal.max_bytes = {max}, until partitions \
-             are written down"
+            "shard {shard} rejects publishes: its {kind} journal is at its limit, journal.max_bytes = {max}, until \
+             partitions are flushed"
         )
     })
 }

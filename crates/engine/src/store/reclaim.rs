@@ -102,8 +102,9 @@ impl Reclaimer {
             let (shard, from) = (core.shard, envelope.from);
             let about = About { partition: replicas.partition_of(envelope.group), ..About::default() };
             let message = format!(
-                "shard {shard} lags behind a leader, replica {from}: an entry of {bytes} bytes does not fit a write of this node's \
-                 journal, which takes {max}; give journal.max_write_bytes the same value on all nodes, and restart this one"
+                "shard {shard} lags behind a leader, replica {from}: an entry of {bytes} bytes exceeds this node's \
+                 journal write limit of {max}; set journal.max_write_bytes to the same value on all nodes, and \
+                 restart this node"
             );
             core.tell(Level::Warn, about, message);
         }

@@ -108,7 +108,7 @@ fn a_node_that_others_can_reach_and_that_knows_nobody_says_what_to_do() {
     let mut config = config(1);
     config.access.is_exposed = true;
     let node = Node::start(FaultyDisk::default(), config);
-    assert!(node.logs.iter().any(|line| line.contains("nobody can authenticate")), "{:?}", node.logs);
+    assert!(node.logs.iter().any(|line| line.contains("no client can authenticate")), "{:?}", node.logs);
 }
 
 #[test]
@@ -459,10 +459,7 @@ fn whose_key_is_gone_is_told_so_whatever_he_sends() {
     let refused = node.publish(c, topic, 0, batch(&[&"x".repeat(100_000)])).unwrap_err();
     assert_eq!((reason, &ended), (CloseReason::Unauthorized, &refused));
     assert_eq!(refused.kind, ErrorKind::Unauthenticated);
-    assert!(
-        refused.message.starts_with("API key shop, who this connection authenticated as, was deleted"),
-        "{refused}"
-    );
+    assert!(refused.message.starts_with("this connection's principal, API key shop, was deleted"), "{refused}");
 }
 
 #[test]

@@ -223,7 +223,7 @@ fn a_replica_that_a_start_could_not_read_is_given_up_before_its_journal_takes_no
             rig.cluster.ask(leader, rig.connections[leader], &publish(rig.topic, 1), large(number));
         rig.cluster.advance(25);
     }
-    rig.wait_for(away, 1, "begins anew here");
+    rig.wait_for(away, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
 }
 
@@ -264,7 +264,7 @@ fn a_replica_whose_segments_were_not_synced_is_replaced_when_the_journal_wants_r
     rig.cluster.node(hurt).disk.fail_once("sync", ".log", EIO);
     fill_replicated(&mut rig, leader, 0, 60);
     rig.wait_for(hurt, 1, "a sync of the segments of partition");
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
     fill_replicated(&mut rig, leader, 0, 150);
     let metrics = rig.cluster.node(hurt).metrics(0);
@@ -294,7 +294,7 @@ fn the_files_of_a_replica_that_gives_way_stay_until_the_journal_says_durably_tha
 
     rig.cluster.node(hurt).disk.heal();
     rig.cluster.node(hurt).release();
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
 }
 
@@ -306,7 +306,7 @@ fn what_was_copied_counts_for_nothing_after_a_sync_of_it_failed_and_is_copied_on
     rig.wait_for(away, 1, "a sync of the segments of partition");
     // A sync that succeeds now proves nothing.
     rig.cluster.node(away).disk.heal();
-    rig.wait_for(away, 1, "begins anew here");
+    rig.wait_for(away, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
     assert_eq!(rig.read_from(away, 0).len(), 3 + MISSED + 1);
 }
@@ -316,14 +316,14 @@ fn to_a_disk_that_syncs_nothing_a_log_is_copied_once_in_a_while_and_not_all_the_
     let (mut rig, leader, away) = copying();
     rig.cluster.node(away).disk.fail("sync", ".log", EIO);
     rig.cluster.node(leader).release();
-    rig.wait_for(away, 1, "begins anew here");
+    rig.wait_for(away, 1, "is being rebuilt here");
     rig.cluster.advance(COPY_ANEW_MS / 2);
     let logs = &rig.cluster.node(away).logs;
-    let begun = logs.iter().filter(|line| line.contains("begins anew here")).count();
+    let begun = logs.iter().filter(|line| line.contains("is being rebuilt here")).count();
     assert_eq!(begun, 1, "{logs:#?}");
     rig.cluster.node(away).disk.heal();
     rig.cluster.advance(COPY_ANEW_MS);
-    rig.wait_for(away, 2, "begins anew here");
+    rig.wait_for(away, 2, "is being rebuilt here");
     rig.wait_for_sync(leader);
 }
 
@@ -335,7 +335,7 @@ fn a_replica_whose_files_cannot_be_written_is_given_up_before_its_journal_takes_
     let hurt = (leader + 1) % 3;
     rig.cluster.node(hurt).disk.fail("write", "-0/", EIO);
     fill_replicated(&mut rig, leader, 0, RECORDS);
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.cluster.node(hurt).disk.heal();
     rig.wait_for_sync(leader);
     assert_eq!(rig.read_from(hurt, 0).len(), RECORDS + 1);
@@ -356,7 +356,7 @@ fn a_replica_whose_files_cannot_be_removed_either_keeps_no_file_of_the_journal()
     fill_replicated(&mut rig, leader, 1, RECORDS);
     assert_eq!(rig.cluster.node(hurt).metrics(0).journal_at_bound, 0);
     rig.cluster.node(hurt).disk.heal();
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
     assert_eq!(rig.read_from(hurt, 0).len(), RECORDS + 1);
 }
@@ -382,7 +382,7 @@ fn no_replica_is_given_up_for_the_bound_of_a_journal_that_has_nothing_of_it() {
     rig.cluster.node(hurt).disk.heal();
     rig.wait_for_sync(leader);
     let logs = &rig.cluster.node(hurt).logs;
-    assert!(!logs.iter().any(|line| line.contains("begins anew here")), "{logs:#?}");
+    assert!(!logs.iter().any(|line| line.contains("is being rebuilt here")), "{logs:#?}");
 }
 
 /// Found by seed 16 of clusters.
@@ -445,6 +445,6 @@ fn a_journal_that_is_full_for_a_lost_replica_still_hears_from_the_catalog_who_ta
     });
     assert_eq!(refusal.map(|error| error.kind), Some(ErrorKind::StorageFull));
     rig.cluster.heal();
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
 }

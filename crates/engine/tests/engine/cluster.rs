@@ -160,7 +160,8 @@ fn a_node_that_was_away_for_long_gets_what_it_lacks_and_counts_again() {
         publish_one(&mut cluster, &large);
     }
     cluster.restart(away);
-    cluster.until(|cluster| cluster.node(away).logs.iter().any(|line| line.contains("they are copied")));
+    cluster
+        .until(|cluster| cluster.node(away).logs.iter().any(|line| line.contains("catching up by snapshot transfer")));
     // Without the third node this one is needed.
     cluster.kill(other);
     assert_eq!(publish_one(&mut cluster, "last"), 21);
@@ -187,7 +188,7 @@ fn an_entry_that_does_not_fit_a_followers_journal_is_missed_by_its_partition_alo
     rig.restart(small);
     let large = "v".repeat(500_000);
     rig.publish(leader, 0, &large);
-    rig.wait_for(small, 1, "does not fit a write of this node's journal");
+    rig.wait_for(small, 1, "exceeds this node's journal write limit");
     // Without the third node nothing is committed but by this one.
     rig.cluster.kill(other);
     rig.publish(leader, 1, "small");
@@ -281,7 +282,7 @@ fn a_node_that_sends_no_frames_is_told_of_and_connected_to_anew() {
     cluster.until(|cluster| lines(cluster, connected) == 2);
     cluster.garble(0);
     cluster.until(|cluster| lines(cluster, connected) == 4);
-    assert_eq!(lines(&mut cluster, "invalid frame: it was garbled; it is tried again"), 2);
+    assert_eq!(lines(&mut cluster, "invalid frame: it was garbled; retrying"), 2);
     cluster.until(|cluster| (1..3).all(|node| cluster.node(node).logs.iter().any(|line| line.contains("garbled"))));
 }
 
@@ -303,7 +304,10 @@ fn a_link_that_comes_and_goes_has_a_few_lines_a_minute_and_the_last_one_is_true(
     }
     let told = lines(&mut cluster).split_off(before);
     assert!(told[0].starts_with(lost) && told.len() <= 9, "in two minutes: {told:#?}");
-    assert!(told.iter().any(|line| line.contains("it broke 1")), "how often it broke is said: {told:#?}");
+    assert!(
+        told.iter().any(|line| line.contains("the connection was lost 1")),
+        "how often it broke is said: {told:#?}"
+    );
     assert!(told.last().unwrap().starts_with(connected), "{told:#?}");
     cluster.kill(1);
     cluster.advance(65_000);

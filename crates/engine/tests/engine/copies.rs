@@ -107,10 +107,11 @@ fn a_replica_whose_disk_is_slow_is_told_once_that_it_lags() {
     let (mut rig, leader, away) = with_one_away(reading_from_disks(), VALUES);
     rig.cluster.restart(away);
     rig.cluster.node(away).hold_upkeep = true;
-    rig.wait_for(away, 1, "they are copied");
+    rig.wait_for(away, 1, "catching up by snapshot transfer");
     // The log says that once a minute at most.
     rig.cluster.advance(7 * COPY_STALL_MS);
-    let told = rig.cluster.node(away).logs.iter().filter(|line| line.contains("they are copied")).count();
+    let told =
+        rig.cluster.node(away).logs.iter().filter(|line| line.contains("catching up by snapshot transfer")).count();
     assert_eq!(told, 1, "each time it gets one more file to write");
     rig.cluster.node(away).release();
     rig.wait_for_sync(leader);
@@ -139,7 +140,8 @@ fn however_many_partitions_lag_they_get_their_logs_in_turn() {
         let told: proto::DescribeTopicOk = cluster.ask(0, connection, &describe, Bytes::new()).unwrap();
         told.partitions.iter().all(|partition| partition.in_sync_nodes.len() == 3)
     });
-    let lines = rig.cluster.node(2).logs.iter().filter(|line| line.contains("have no longer in memory"));
+    let lines =
+        rig.cluster.node(2).logs.iter().filter(|line| line.contains("lag beyond their leaders' in-memory logs"));
     assert_eq!(lines.count(), 1, "one line, however many they are");
 }
 
@@ -166,7 +168,7 @@ fn a_node_that_is_back_says_that_it_lacks_something_until_it_has_that() {
     copy_pieces(&mut rig, leader, away, 1);
     rig.cluster.advance(2 * REPLACE_EVERY_MS);
     let words = rig.cluster.node(away).shards[0].catching_up().expect("the next one is not to be stopped yet");
-    assert!(words.contains("lack something: 1"), "{words}");
+    assert!(words.contains("lagging partitions: 1"), "{words}");
     rig.cluster.node(leader).release();
     rig.wait_for_sync(leader);
     rig.cluster.advance(2 * REPLACE_EVERY_MS);
@@ -278,8 +280,8 @@ fn a_new_replica_that_dies_between_its_copy_and_the_snapshot_does_not_go_by_the_
     rig.wait_for_sync(leader);
     let logs = &rig.cluster.node(away).logs;
     let says = |words: &str| logs.iter().any(|line| line.contains(words));
-    assert!(says("they are copied"), "it lags until a snapshot says who takes part: {logs:#?}");
-    assert!(!says("begins anew here, as replica"), "{logs:#?}");
+    assert!(says("catching up by snapshot transfer"), "it lags until a snapshot says who takes part: {logs:#?}");
+    assert!(!says("is being rebuilt here, as replica"), "{logs:#?}");
     check(&mut rig, away, |_| 0..VALUES);
 }
 
@@ -323,7 +325,7 @@ fn what_was_copied_over_an_old_leaders_entries_is_whole_after_a_crash_and_they_c
         rig.restart(old);
         rig.wait_for_sync((old + 1) % 3);
         let logs = &rig.cluster.node(old).logs;
-        assert!(!logs.iter().any(|line| line.contains("failed") || line.contains("begins anew")), "{logs:#?}");
+        assert!(!logs.iter().any(|line| line.contains("failed") || line.contains("is being rebuilt")), "{logs:#?}");
         check(&mut rig, old, |_| 0..VALUES);
     }
 }
@@ -338,7 +340,7 @@ fn a_copy_that_is_damaged_before_the_journal_knows_of_it_is_made_anew() {
     *state.last_mut().unwrap() ^= 1;
     disk.memory.set_file(&path, state);
     rig.restart(old);
-    rig.wait_for(old, 1, "begins anew here");
+    rig.wait_for(old, 1, "is being rebuilt here");
     rig.wait_for_sync((old + 1) % 3);
     check(&mut rig, old, |_| 0..VALUES);
 }
@@ -371,7 +373,7 @@ fn a_replica_that_has_what_a_majority_forgot_is_replaced_where_the_leaders_log_d
     (0..VALUES).for_each(|number| rig.publish(leader, 0, &format!("{number:03}{}", "v".repeat(VALUE_BYTES))));
     rig.cluster.advance(2_000);
     rig.restart(sound);
-    rig.wait_for(sound, 1, "does not go on from there");
+    rig.wait_for(sound, 1, "does not continue from there");
     rig.wait_for_sync(leader);
     let records = rig.read_from(sound, 0);
     assert!(records[1].starts_with("000"), "it has what the leader has: {}", &records[1][..3]);
@@ -409,7 +411,7 @@ fn check_catalog(cluster: &mut Cluster, node: usize) {
         one == other
     });
     let logs = &cluster.node(node).logs;
-    assert!(!logs.iter().any(|line| line.contains("anew") || line.contains("cannot be relied on")), "{logs:#?}");
+    assert!(!logs.iter().any(|line| line.contains("rebuil") || line.contains("cannot be trusted")), "{logs:#?}");
 }
 
 #[test]

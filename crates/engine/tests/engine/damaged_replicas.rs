@@ -115,7 +115,7 @@ fn repairs_itself(kind: &str, damage: Damage) {
     rig.cluster.advance(5_000);
     let logs = &rig.cluster.node(2).logs;
     let is_named = |line: &String| kind != JOURNAL && line.contains(&path);
-    let complains = |line: &String| is_named(line) || line.contains("begins anew") || line.contains("failed");
+    let complains = |line: &String| is_named(line) || line.contains("is being rebuilt") || line.contains("failed");
     assert!(!logs.iter().any(complains), "{path} is not whole: {logs:#?}");
 }
 
@@ -223,7 +223,7 @@ fn repairs_a_sealed_segment(damage: Damage) {
     disk.memory.set_file(&path, bytes);
     rig.restart(hurt);
 
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
     let records = rig.read_from(hurt, 0);
     let expected = (0..RECORDS).map(|number| number.to_string()).chain(["last".into()]);
@@ -254,7 +254,8 @@ fn a_replica_that_took_anothers_place_is_replaced_too_when_the_journal_lost_all_
         rig.cluster.advance(10_000);
         rig.wait_for_sync(0);
         let logs = rig.cluster.node(2).logs.iter();
-        let begun: Vec<String> = logs.filter(|line| line.contains("begins anew here, as replica")).cloned().collect();
+        let begun: Vec<String> =
+            logs.filter(|line| line.contains("is being rebuilt here, as replica")).cloned().collect();
         assert_eq!(begun.len(), 1, "{begun:?}");
         begun
     };
@@ -289,7 +290,7 @@ fn a_replica_that_is_lost_whole_does_not_begin_again_though_the_first_view_is_ol
     rig.wait_for_sync(0);
     let logs = &rig.cluster.node(2).logs;
     let lines = |words: &str| logs.iter().filter(|line| line.contains(words)).count();
-    let (lost, replaced) = (lines("does not have it any more"), lines("begins anew here, as replica"));
+    let (lost, replaced) = (lines("no longer contains it"), lines("is being rebuilt here, as replica"));
     assert!(lost > 0 && lost == replaced, "{logs:#?}");
 }
 
@@ -313,10 +314,10 @@ fn a_record_whose_offset_does_not_fit_the_log_ends_that_replica_and_no_other() {
     rig.cluster.change_on_the_way(leader, Some(hurt), misplace);
     rig.publish(leader, 0, "b");
     rig.publish(leader, 0, "c");
-    rig.wait_for(hurt, 1, "does not fit the log: it begins at offset 2, the log ends at 1");
+    rig.wait_for(hurt, 1, "does not fit the log: it starts at offset 2, but the log ends at 1");
     rig.publish(leader, 0, "d");
     // It is replaced by one that takes in what the others have.
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync(leader);
     assert_eq!(rig.read_from(hurt, 0), ["a", "b", "c", "d", "last"]);
 }

@@ -80,7 +80,7 @@ fn what_the_leaders_disk_cannot_read_is_read_from_another_one() {
     });
     let told = answer.expect("it was waited for").expect_err("it cannot be read there");
     assert_eq!(told.kind, ErrorKind::Recovering, "{told}");
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     assert_eq!(rig.read(hurt, 0), ["first", "second"]);
 }
 
@@ -94,7 +94,7 @@ fn a_replica_that_its_disk_cannot_read_at_a_start_is_taken_in_from_the_others() 
     rig.cluster.down(hurt).0.fail("read", ".log", EIO);
     rig.restart(hurt);
     rig.cluster.node(hurt).disk.heal();
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync((hurt + 1) % 3);
     assert_eq!(rig.read_from(hurt, 0), ["first", "last"]);
 }
@@ -110,7 +110,7 @@ fn a_replica_whose_directory_cannot_be_read_keeps_no_other_from_starting() {
     rig.cluster.down(hurt).0.fail("list", &directory, EIO);
     rig.restart(hurt);
     rig.cluster.node(hurt).disk.heal();
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync((hurt + 1) % 3);
     assert_eq!(rig.read_from(hurt, 1), ["first", "last"]);
 }

@@ -72,7 +72,7 @@ fn a_node_that_comes_with_nothing_to_a_cluster_that_has_just_begun_is_called_by_
         cluster.advance(away_ms);
         cluster.restart(2);
         cluster.until_ready();
-        let is_another = cluster.node(2).logs.iter().any(|line| line.contains("the catalog begins anew here"));
+        let is_another = cluster.node(2).logs.iter().any(|line| line.contains("the catalog is being rebuilt here"));
         assert!(is_another, "with the disk that is gone it may have voted, and confirmed entries");
         // Until it votes.
         cluster.advance(10_000);
@@ -91,7 +91,7 @@ fn a_new_node_that_reaches_everybody_and_is_reached_by_nobody_says_for_whom_it_w
     let standings = |cluster: &mut Cluster| cluster.node(0).standings.values().copied().collect::<Vec<_>>();
     assert_eq!(are_ready(&mut cluster, [0]), [false]);
     assert_eq!(standings(&mut cluster), [Standing::Away; 2]);
-    let told = "node 2 answers, but no connection has come from it: it has to reach this one at n1:7401";
+    let told = "node 2 responds but has not connected back: it must be able to reach this node at n1:7401";
     assert!(cluster.node(0).details.iter().any(|line| line.contains(told)), "{:?}", cluster.node(0).details);
     cluster.closed = None;
     cluster.until_ready();

@@ -178,7 +178,7 @@ fn a_growth_waits_for_a_node_that_is_down_and_only_the_leader_of_the_catalog_say
     rig.cluster.advance(GROWTH_WAIT_MS + 1_000);
     let says = |node: usize| {
         let logs = &rig.cluster.nodes[node].as_ref().expect("it is up").logs;
-        logs.iter().any(|line| line.contains("orders takes no publishes"))
+        logs.iter().any(|line| line.contains("orders is not accepting publishes"))
     };
     assert_eq!((says(catalog), says(3 - catalog - away)), (true, false));
     rig.restart(away);

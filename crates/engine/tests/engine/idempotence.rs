@@ -136,7 +136,7 @@ fn a_producer_id_that_was_left_at_zero_is_refused_and_makes_no_duplicates() {
     for value in ["a", "b"] {
         let error = node.publish(c, topic, 0, numbered_batch(&[value], Some(producer(0, 0, 0)))).unwrap_err();
         assert_eq!(error.kind, ErrorKind::BadBatch);
-        assert!(error.message.contains("write -1"), "{error}");
+        assert!(error.message.contains("use -1"), "{error}");
     }
     assert_eq!(node.publish(c, topic, 0, numbered_batch(&["a"], None)).unwrap().base_offset, 0);
 }

@@ -57,7 +57,7 @@ fn is_refused(mut rig: Rig, why: &str, put_in_its_place: impl FnOnce(&mut Faulty
 #[test]
 fn a_node_with_the_number_of_another_one_is_refused() {
     let (rig, _) = without_third();
-    is_refused(rig, "there are two nodes with the number 2: give each its own node.id", |disk, config| {
+    is_refused(rig, "two nodes have the id 2: give each its own node.id", |disk, config| {
         *disk = FaultyDisk::default();
         config.node = NodeId(2);
     });
@@ -69,7 +69,8 @@ fn of_new_nodes_with_the_same_number_the_others_say_which_has_to_get_another_one
     configs[2].node = NodeId(2);
     let mut cluster = Cluster::of(configs);
     cluster.advance(1_000);
-    let told = "no connection to node 3 at n3:7401: this is node 2, and called as node 3: its node.id has to be";
+    let told =
+        "no connection to node 3 at n3:7401: this is node 2, but it was addressed as node 3: its node.id must be";
     assert!(cluster.node(0).logs.iter().any(|line| line.contains(told)), "{:?}", cluster.node(0).logs);
     assert!((0..3).all(|node| cluster.node(node).ready == 0), "nobody begins without the third");
 }
@@ -77,7 +78,8 @@ fn of_new_nodes_with_the_same_number_the_others_say_which_has_to_get_another_one
 #[test]
 fn an_older_copy_of_a_data_directory_is_refused() {
     let (rig, earlier) = without_third();
-    let why = "this is its start 1, and it has begun 2 times; stop this one, and if no other runs, bring its newest";
+    let why = "this is incarnation 1, and the latest is 2; stop this process and, if no other is running, restore the \
+         node's latest";
     is_refused(rig, why, |disk, config| {
         *disk = earlier;
         config.incarnation = 1;
@@ -96,7 +98,7 @@ fn a_copy_that_is_one_start_old_is_refused_however_often_it_begins() {
     for start in 2..5 {
         rig.cluster.restart(2);
         rig.cluster.advance(3_000);
-        let why = format!("this is its start {start}, and its start 2 was on another directory");
+        let why = format!("this is incarnation {start}, and incarnation 2 used another directory");
         let seen = third(&mut rig);
         assert!(!seen.is_reached && seen.unreached_why.contains(&why), "{seen:?}");
         rig.cluster.kill(2);
@@ -132,7 +134,7 @@ fn a_copy_is_refused_by_every_shard_of_a_node_that_starts_with_an_older_catalog(
         let told: proto::ListNodesOk = node.ask(connection, &proto::ListNodes {});
         let seen = &told.nodes[2];
         assert_eq!(seen.incarnation, 2, "it goes by an older catalog");
-        assert!(!seen.is_reached && seen.unreached_why.contains("its start 3 was on another directory"), "{seen:?}");
+        assert!(!seen.is_reached && seen.unreached_why.contains("incarnation 3 used another directory"), "{seen:?}");
     }
 }
 
@@ -146,7 +148,7 @@ fn of_two_copies_of_a_data_directory_that_run_the_second_one_is_refused_and_the_
         rig.cluster.advance(100);
     }
     let place = rig.cluster.start_elsewhere(copy, same);
-    rig.wait_for(place, 2, "this is its start 3, and its start 3 was on another directory");
+    rig.wait_for(place, 2, "this is incarnation 3, and incarnation 3 used another directory");
     rig.publish(0, 0, "second");
     rig.wait_for_sync(0);
     assert_eq!(rig.read_from(2, 0), ["first", "second", "last"]);
@@ -157,7 +159,7 @@ fn a_node_with_another_disk_is_refused() {
     let (rig, _) = without_third();
     is_refused(
         rig,
-        "node 3 has another disk than before, so it may have forgotten what it promised",
+        "node 3 has a different disk than before, so it may have lost its votes and acknowledged data",
         |disk, config| {
             *disk = FaultyDisk::default();
             config.peers.as_mut().unwrap().disk = Uid([77; 16]);
@@ -168,7 +170,7 @@ fn a_node_with_another_disk_is_refused() {
 #[test]
 fn a_node_that_knows_another_secret_is_refused() {
     let (rig, _) = without_third();
-    is_refused(rig, "the other node knows another secret than this one", |_, config| {
+    is_refused(rig, "the peer has a different cluster secret", |_, config| {
         config.peers.as_mut().unwrap().secret = ClusterSecret([8; 32]);
     });
 }
@@ -176,7 +178,7 @@ fn a_node_that_knows_another_secret_is_refused() {
 #[test]
 fn a_node_of_another_cluster_is_refused() {
     let (rig, _) = without_third();
-    let why = "cluster 08080808080808080808080808080808: cluster.secret_file has to hold the same on every node";
+    let why = "cluster 08080808080808080808080808080808: cluster.secret_file must have the same content on every node";
     is_refused(rig, why, |disk, config| {
         *disk = FaultyDisk::default();
         config.cluster = Uid([8; 16]);
@@ -186,7 +188,7 @@ fn a_node_of_another_cluster_is_refused() {
 #[test]
 fn a_node_that_uses_what_the_others_do_not_know_is_refused() {
     let (rig, _) = without_third();
-    is_refused(rig, "node 3 has version", |_, config| {
+    is_refused(rig, "node 3 (version", |_, config| {
         config.peers.as_mut().unwrap().features = Features { known: u64::MAX, used: 1 << 63 };
     });
 }
@@ -203,7 +205,7 @@ fn a_node_that_does_not_know_what_the_others_use_is_refused() {
     let mut rig = Rig::new(cluster, 2);
     rig.publish(0, 0, "first");
     rig.cluster.kill(2);
-    is_refused(rig, "does not know (feature bits 0x1)", |_, config| {
+    is_refused(rig, "does not support (feature bits 0x1)", |_, config| {
         config.peers.as_mut().unwrap().features = Features { known: 0, used: 0 };
     });
 }
@@ -214,7 +216,7 @@ fn of_a_data_directory_that_runs_twice_the_older_start_is_refused_and_the_newer_
     rig.restart(2);
     let config = (*rig.cluster.node(2).config).clone();
     let place = rig.cluster.start_elsewhere(earlier, NodeConfig { incarnation: 1, ..config });
-    let why = "node 3 runs twice, or on an older copy of its data directory: this is its start 1";
+    let why = "node 3 is running twice, or on a stale copy of its data directory: this is incarnation 1";
     rig.wait_for(place, 2, why);
     rig.publish(0, 0, "second");
     rig.wait_for_sync(0);
@@ -228,7 +230,7 @@ fn a_node_that_is_not_in_the_list_is_refused() {
     let mut cluster = Cluster::of(configs);
     cluster.until(|cluster| (0..3).all(|node| cluster.node(node).ready == 2));
     let mut rig = Rig::new(cluster, 1);
-    rig.wait_for(3, 3, "that has to be the same list on every node, and a cluster that has begun takes no more nodes");
+    rig.wait_for(3, 3, "the list must be the same on every node, and nodes cannot be added after bootstrap");
     assert_eq!(rig.cluster.node(3).ready, 0);
     rig.publish(0, 0, "first");
     assert_eq!(rig.read(0, 0), ["first"]);

@@ -182,7 +182,12 @@ fn a_full_disk_is_told_of_once_in_a_while_however_many_partitions_wait_for_room(
         node.advance(1_000);
     }
     let count = |words: &str| node.logs.iter().filter(|line| line.contains(words)).count();
-    assert_eq!((count("tried again every"), count("had failed succeeded")), (1, 1), "{:#?}", node.logs);
+    assert_eq!(
+        (count("retrying every"), count("previously failed file operation succeeded")),
+        (1, 1),
+        "{:#?}",
+        node.logs
+    );
 }
 
 #[test]
@@ -196,7 +201,7 @@ fn a_file_system_that_takes_no_writes_is_named_before_a_journal_meets_it() {
     node.disk.fail("write", "partitions/", DiskError::EROFS);
     node.advance(3_000);
     let words = node.shards[0].impairments();
-    let refused = "the disk refuses segments or checkpoints (2 partitions)";
+    let refused = "cannot write segments or checkpoints (2 partitions)";
     assert!(words.len() == 1 && words[0].contains(refused), "{words:?}");
     node.disk.heal();
     node.advance(1_000);
@@ -272,7 +277,7 @@ fn a_disk_that_does_not_answer_is_told_of_until_it_does() {
     node.advance(2_000);
     assert_eq!(node.metrics(0).journal_stalled, 1);
     let words = node.shards[0].impairments();
-    assert!(words.iter().any(|words| words.contains("the disk has not finished a write")), "{words:?}");
+    assert!(words.iter().any(|words| words.contains("a journal write has been stalled")), "{words:?}");
     node.release();
     assert!(node.answer(c, waiting).expect("the disk answers again").is_ok());
     assert_eq!((node.metrics(0).journal_stalled, node.shards[0].impairments()), (0, Vec::new()));
@@ -362,7 +367,7 @@ fn a_machine_that_stood_still_does_not_blame_its_disk() {
     node.send_and_run(connection, &publish(topic, 0), batch(&["a"]));
     let blames = |rig: &mut Rig| {
         let node = rig.cluster.node(leader);
-        node.metrics(0).journal_stalled == 1 || node.logs.iter().any(|line| line.contains("does not finish a write"))
+        node.metrics(0).journal_stalled == 1 || node.logs.iter().any(|line| line.contains("journal write stalled"))
     };
     rig.cluster.now.mono = rig.cluster.now.mono.plus_ms(8 * JOURNAL_STALL_MS);
     rig.cluster.advance(JOURNAL_STALL_MS - 1_000);

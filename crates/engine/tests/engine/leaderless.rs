@@ -45,7 +45,7 @@ fn what_nobody_leads_for_long_is_told_by_error_log_metric_and_health_until_it_is
     assert_eq!(told(&rig, 0).len(), 2, "it may go again");
     rig.cluster.advance(TOLD_BY_MS);
     assert_eq!(told(&rig, 0)[2..], [EventKind::HasLeaders; 2]);
-    assert_says(&rig.cluster.node(0).logs.join("\n"), "shard N: nothing waits for a leader any more");
+    assert_says(&rig.cluster.node(0).logs.join("\n"), "shard N: all partitions have a leader again");
     assert!(told(&rig, 1).is_empty(), "of a start there is nothing to tell");
 }
 

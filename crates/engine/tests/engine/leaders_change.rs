@@ -34,7 +34,7 @@ fn about_to_copy(values: usize) -> (Rig, [usize; 3]) {
     (0..values).for_each(|number| rig.publish(leader, 0, &format!("{number:03}{}", "v".repeat(BYTES))));
     rig.cluster.restart(away);
     rig.cluster.node(away).hold_background = true;
-    rig.wait_for(away, 1, "they are copied");
+    rig.wait_for(away, 1, "catching up by snapshot transfer");
     (rig, [leader, away, other])
 }
 

@@ -122,8 +122,8 @@ fn publishers_that_wait_at_the_publish_memory_are_told_of_with_the_bound_and_how
     node.advance(WAIT_TOLD_AFTER_MS - 100);
     assert_eq!(told_of_waits(&node), (Vec::new(), Vec::new()), "so far they are only slowed down");
     node.advance(200);
-    let words = "shard 0 does not read publishers (connections: 2): the shard's part of limits.publish_bytes is reached, 10000 \
-                 bytes; they go on by themselves as requests are answered";
+    let words = "shard 0 does not read publishers (connections: 2): the shard's share of limits.publish_bytes is \
+         reached, 10000 bytes; they go on by themselves as requests are answered";
     let (logged, impaired) = told_of_waits(&node);
     assert!(logged.len() == 1 && logged[0].contains(words), "{logged:?}");
     assert_eq!(impaired, [words]);
@@ -178,7 +178,7 @@ fn a_publisher_whose_request_waits_for_another_shard_is_told_of() {
     }
     node.advance(WAIT_TOLD_AFTER_MS + 100);
     let (logged, impaired) = told_of_waits(&node);
-    let words = "(connections: 1): 2 requests are under way to another shard, the most there may be";
+    let words = "(connections: 1): the limit of 2 in-flight requests to another shard is reached";
     assert!(logged.len() == 1 && logged[0].contains(words), "{logged:?}");
     assert!(impaired.len() == 1 && impaired[0].contains(words), "{impaired:?}");
     node.release();

@@ -145,7 +145,7 @@ fn a_replica_whose_files_went_for_the_next_one_keeps_no_member_from_another_numb
         drop(disk.remove_directory(&directory));
     }
     rig.restart(2);
-    rig.wait_for(2, 1, "begins anew here");
+    rig.wait_for(2, 1, "is being rebuilt here");
     rig.wait_for_sync(0);
     assert_eq!(rig.read_from(2, 0).len(), 10);
 }
@@ -293,7 +293,7 @@ fn a_partition_that_does_not_serve_is_not_moved() {
     node.disk.memory.set_file(&start, vec![1; 3]);
     let error = follow(&node.disk, &node.config, &with(3, 1)).unwrap_err();
     assert!(matches!(error, FollowError::Move(MoveError::Refused(refused, _)) if refused == id), "{error}");
-    assert!(error.to_string().contains("does not serve"), "{error}");
+    assert!(error.to_string().contains("is unavailable"), "{error}");
     let found = recover(&node.disk, &node.config, lockgate_engine::shard_of(id, 2)).unwrap();
     assert_eq!(found.refused().map(|(id, _)| id).collect::<Vec<_>>(), [id]);
 }

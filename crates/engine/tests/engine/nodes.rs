@@ -124,7 +124,7 @@ fn a_replica_that_is_away_is_not_in_sync_and_what_nobody_leads_is_counted() {
     cluster.until(|cluster| sum(cluster, |metrics| metrics.partitions_leaderless) == 2);
     cluster.until(|cluster| sum(cluster, |metrics| metrics.catalog_leaderless) == 2);
     let words = cluster.node(leader).shards[0].impairments();
-    assert!(words.iter().any(|words| words.contains("; nobody leads the catalog: ")), "{words:?}");
+    assert!(words.iter().any(|words| words.contains("; the catalog has no leader: ")), "{words:?}");
     cluster.heal();
     cluster.restart(away);
     cluster.until(|cluster| {

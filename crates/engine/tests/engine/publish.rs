@@ -280,7 +280,7 @@ fn a_segment_that_cannot_be_written_delays_publishes_and_then_refuses_them_with_
     };
     assert_eq!((taken, refused.kind.code(), refused.kind), (3, 507, ErrorKind::StorageFull));
     assert_eq!(node.read_all(c, topic, 0, 0).len(), 3, "reads go on");
-    assert!(node.logs.iter().any(|line| line.contains("made to fail") && line.contains("tried again")));
+    assert!(node.logs.iter().any(|line| line.contains("made to fail") && line.contains("retrying")));
     node.disk.heal();
     node.advance(2_000);
     node.publish(c, topic, 0, batch_of(1_000)).unwrap();

@@ -336,7 +336,7 @@ fn a_partition_with_data_and_without_its_journal_is_refused_and_others_serve() {
         } else {
             let error = node.publish(c, topic, partition, batch(&["x"])).unwrap_err();
             assert_eq!(error.kind, ErrorKind::LogDamaged);
-            assert!(error.message.contains("the journal knows nothing of it"), "{error}");
+            assert!(error.message.contains("the journal has no record of it"), "{error}");
         }
     }
 }
@@ -379,7 +379,7 @@ fn a_partition_without_records_does_not_begin_again_either_where_its_journal_is_
         let c = node.connect(0);
         let error = node.publish(c, topic, partition, batch(&["0"])).unwrap_err();
         assert_eq!(error.kind, ErrorKind::LogDamaged, "{error}");
-        assert!(error.message.contains("the journal knows nothing of it"), "{error}");
+        assert!(error.message.contains("the journal has no record of it"), "{error}");
     }
 }
 

@@ -292,7 +292,7 @@ fn records_that_go_although_they_are_in_the_segments_are_named() {
     let (mut rig, hurt) = with_a_hole(&[], "shards/1/journal/", flushed);
     let repairs = repair_shard_1(&rig);
     let kept = outcome_of(&rig, &repairs, hurt).unwrap();
-    assert!(kept.to_string().contains("cuts the records 1 to 2"), "{kept}");
+    assert!(kept.to_string().contains("removes records 1 to 2"), "{kept}");
     rig = rig.crash();
     assert_eq!(rig.node.read_all(rig.c, rig.topic, hurt, 0).len(), 1);
 }
@@ -364,7 +364,7 @@ fn a_partition_whose_newest_checkpoint_cannot_be_read_is_left_alone() {
     let repairs = repair_shard_1(&rig);
     let repair = repairs.iter().find(|repair| repair.of == of).unwrap();
     let why = repair.outcome.as_ref().unwrap_err();
-    assert!(why.contains("the journal has let go of") && why.contains("is not used"), "{why}");
+    assert!(why.contains("the journal has freed") && why.contains("is not used"), "{why}");
     assert_eq!(rig.node.disk.files("partitions/").len(), before);
 }
 

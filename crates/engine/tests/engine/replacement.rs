@@ -49,13 +49,16 @@ fn nobody_is_told_to_delete_what_other_nodes_have_without_hearing_that_they_have
     let logs = &rig.cluster.node(2).logs;
     let failed: Vec<&String> = logs.iter().filter(|line| line.contains("or delete the topic")).collect();
     assert!(failed.len() >= here.len(), "{logs:#?}");
-    assert!(failed.iter().all(|line| line.contains("with three replicas or more nothing has")), "{failed:#?}");
+    assert!(
+        failed.iter().all(|line| line.contains("with three or more replicas it is rebuilt automatically")),
+        "{failed:#?}"
+    );
 }
 
 #[test]
 fn a_replica_whose_journal_is_damaged_takes_in_what_the_others_have_and_votes_again() {
     let (mut rig, here) = with_damaged_journal();
-    rig.wait_for(2, here.len(), "begins anew here");
+    rig.wait_for(2, here.len(), "is being rebuilt here");
 
     // Each of the two others is missed in turn: only who has everything and votes can stand in for it.
     rig.cluster.advance(10_000);
@@ -73,7 +76,7 @@ fn a_replica_whose_journal_is_damaged_takes_in_what_the_others_have_and_votes_ag
     rig.restart(2);
     rig.cluster.advance(5_000);
     let logs = &rig.cluster.node(2).logs;
-    assert!(!logs.iter().any(|line| line.contains("begins anew") || line.contains("failed")), "{logs:#?}");
+    assert!(!logs.iter().any(|line| line.contains("is being rebuilt") || line.contains("failed")), "{logs:#?}");
 }
 
 /// The leader of a partition dies now, and comes back: nothing acknowledged is lost, and every replica counts again.
@@ -196,8 +199,8 @@ fn a_damaged_catalog_is_taken_in_from_the_others_and_counts_again() {
     lose_some_of_the_catalog(&mut rig, 2);
     rig.cluster.kill(2);
     rig.restart(2);
-    assert!(rig.cluster.node(2).logs.iter().any(|line| line.contains("takes it in anew from the others")));
-    rig.wait_for(2, 1, "the catalog begins anew here");
+    assert!(rig.cluster.node(2).logs.iter().any(|line| line.contains("is rebuilding it from its peers")));
+    rig.wait_for(2, 1, "the catalog is being rebuilt here");
     // It dies with nothing of what it takes in.
     rig.cluster.kill(2);
     rig.restart(2);
@@ -217,7 +220,7 @@ fn a_damaged_catalog_is_taken_in_from_the_others_and_counts_again() {
     rig.restart(2);
     rig.cluster.advance(5_000);
     let logs = &rig.cluster.node(2).logs;
-    assert!(!logs.iter().any(|line| line.contains("anew") || line.contains("failed")), "{logs:#?}");
+    assert!(!logs.iter().any(|line| line.contains("rebuil") || line.contains("failed")), "{logs:#?}");
     let list = proto::ListTopics::default();
     let listed: proto::ListTopicsOk = rig.cluster.ask(2, rig.connections[2], &list, bytes::Bytes::new()).unwrap();
     assert_eq!(listed.topics.len(), 4);
@@ -236,17 +239,17 @@ fn a_catalog_that_loses_all_that_it_took_in_does_not_begin_again_as_the_same_rep
     rig.cluster.kill(2);
     let damaged = rig.cluster.down(2).0.copy();
     rig.restart(2);
-    rig.wait_for(2, 1, "the catalog begins anew here");
+    rig.wait_for(2, 1, "the catalog is being rebuilt here");
     rig.cluster.advance(10_000);
 
     // It votes by now, and its journal has nothing of that any more.
     rig.cluster.kill(2);
     rig.cluster.down(2).0.lose_since(&damaged, "shards/0/");
     rig.restart(2);
-    rig.wait_for(2, 1, "the catalog begins anew here");
+    rig.wait_for(2, 1, "the catalog is being rebuilt here");
     rig.cluster.advance(5_000);
     let logs = &rig.cluster.node(2).logs;
-    assert!(!logs.iter().any(|line| line.contains("this node's copy of the catalog")), "{logs:#?}");
+    assert!(!logs.iter().any(|line| line.contains("this node's catalog replica")), "{logs:#?}");
 }
 
 #[test]
@@ -263,7 +266,7 @@ fn a_journal_that_ends_before_the_catalogs_checkpoint_has_lost_something_also_af
     rig.cluster.stop(2);
     rig.cluster.down(2).0.lose_since(&earlier, "shards/0/");
     rig.restart(2);
-    rig.wait_for(2, 1, "takes it in anew from the others");
+    rig.wait_for(2, 1, "is rebuilding it from its peers");
 }
 
 /// Publishes again and again until something holds. Nobody who does so is refused.
@@ -301,7 +304,7 @@ fn publishing_goes_on_while_a_replica_is_replaced_and_nothing_is_lost() {
     rig.restart(hurt);
 
     let mut values = vec!["0".to_owned(), "1".to_owned()];
-    let begins = format!("partition {id} begins anew here");
+    let begins = format!("partition {id} is being rebuilt here");
     publish_until(&mut rig, id.partition, &mut values, |cluster| {
         cluster.node(hurt).logs.iter().any(|line| line.contains(&begins))
     });
@@ -365,7 +368,7 @@ fn when_a_majority_lost_something_nothing_is_served_until_somebody_gives_that_up
         assert!(read.starts_with(&["first".to_owned()]) && read.ends_with(&["third".to_owned()]), "{read:?}");
     }
     // The other one takes in what they have, and counts again.
-    rig.wait_for(1, here.len(), "begins anew here");
+    rig.wait_for(1, here.len(), "is being rebuilt here");
     rig.cluster.advance(10_000);
     rig.cluster.kill(2);
     (0..PARTITIONS).for_each(|partition| rig.publish(0, partition, "last"));
@@ -383,7 +386,7 @@ fn a_lost_replica_is_replaced_though_the_place_of_one_that_is_needed_was_given_a
         rig.restart(repaired);
         // The one whose place was given away waits for a while before others have their turn.
         rig.cluster.advance(40_000);
-        rig.wait_for(3 - repaired, here.len(), "begins anew here");
+        rig.wait_for(3 - repaired, here.len(), "is being rebuilt here");
         rig.wait_for_sync(0);
         here.iter().for_each(|partition| rig.publish(0, *partition, "next"));
     }
@@ -442,7 +445,7 @@ fn a_replica_that_forgot_what_it_had_confirmed_does_not_vote_after_a_start_but_i
     assert!(answer.is_err(), "the third one is no majority, and may lack what the other two had confirmed");
 
     rig.restart(leader);
-    rig.wait_for(forgetful, 1, "begins anew here");
+    rig.wait_for(forgetful, 1, "is being rebuilt here");
     rig.wait_for_sync(other);
     assert_eq!(rig.read_from(forgetful, 0), ["first", "second", "last"]);
 }

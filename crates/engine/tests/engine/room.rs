@@ -120,7 +120,7 @@ fn a_partition_whose_checkpoints_are_damaged_is_refused_if_the_journal_does_not_
         let c = node.connect(0);
         let refused = node.publish(c, topic, 0, large(0)).unwrap_err();
         assert_eq!(refused.kind, ErrorKind::LogDamaged, "no later start is better off: {refused}");
-        assert!(refused.message.contains("its files do not go with its journal"), "{refused}");
+        assert!(refused.message.contains("its files do not match its journal"), "{refused}");
         assert_eq!(node.read_all(c, topic, 1, 0).len(), 50, "the other one serves");
     }
 }
@@ -155,7 +155,7 @@ fn a_catalog_whose_checkpoints_are_damaged_refuses_the_start_if_the_journal_does
     for _ in 0..2 {
         let refused = recover(&node.disk, &node.config, ShardId(0)).err().unwrap();
         assert!(matches!(refused, RecoveryError::CatalogBehind(_)), "{refused}");
-        assert!(refused.to_string().contains("have less than the journal needs"), "{refused}");
+        assert!(refused.to_string().contains("are older than the journal requires"), "{refused}");
     }
 }
 
@@ -206,7 +206,7 @@ fn at_the_bound_publishes_get_507_with_its_name_and_go_on_by_themselves() {
     assert_eq!(count(&mut node, c, topic, 1), published, "what was taken is read");
     let commit = proto::CommitCursor { topic_id: topic, partition: 0, name: "mine".into(), offset: 3, force: false };
     let _: proto::CommitCursorOk = node.ask(c, &commit);
-    let told = |node: &Node| node.logs.iter().filter(|line| line.contains("refuses publishes")).count();
+    let told = |node: &Node| node.logs.iter().filter(|line| line.contains("rejects publishes")).count();
     assert_eq!(told(&node), 1, "{:?}", node.logs);
     // Standing at the bound costs nothing: neither files nor records.
     let (before, records) = (files(&node), node.metrics(0).journal.records);

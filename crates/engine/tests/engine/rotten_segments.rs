@@ -55,7 +55,7 @@ fn rotten(replicas: u32, scrub_every_ms: u64) -> (Rig, usize) {
 fn damage_that_a_scrub_finds_is_mended_from_the_others() {
     let (mut rig, hurt) = rotten(3, 2_000);
     rig.wait_for(hurt, 1, "the scrub found damage");
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.cluster.advance(10_000);
     let other = (hurt + 1) % 3;
     rig.cluster.kill(other);
@@ -72,7 +72,7 @@ fn a_replica_whose_files_went_with_the_directory_of_all_partitions_is_mended_fro
     let (mut rig, hurt) = sealed(3, 2_000);
     rig.cluster.node(hurt).disk.memory.remove_directory("partitions").unwrap();
     rig.wait_for(hurt, 1, "the scrub found damage");
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     rig.wait_for_sync((hurt + 1) % 3);
     assert_eq!(rig.read_from(hurt, 0).len(), 41);
 }
@@ -92,7 +92,7 @@ fn a_damaged_replica_keeps_nobody_from_giving_up_a_node_that_is_gone() {
     let _: proto::ReplaceNodeOk = rig.cluster.ask(leader, connection, &replace, bytes::Bytes::new()).unwrap();
     rig.restart(lost);
     rig.cluster.advance(10_000);
-    rig.wait_for(leader, 1, "begins anew here");
+    rig.wait_for(leader, 1, "is being rebuilt here");
     rig.wait_for_sync(lost);
 }
 
@@ -116,7 +116,7 @@ fn a_leader_that_is_damaged_while_another_replica_is_replaced_has_its_turn_after
     rig.wait_for(leader, 1, "the scrub found damage");
     rig.cluster.heal();
     rig.cluster.advance(10_000);
-    rig.wait_for(leader, 1, "begins anew here");
+    rig.wait_for(leader, 1, "is being rebuilt here");
     rig.wait_for_sync(lost);
 }
 
@@ -127,7 +127,7 @@ fn damage_in_a_segment_of_which_a_part_was_deleted_is_mended_too() {
     let purge = proto::Purge { topic_id: rig.topic, partition: 0, before: Some(1) };
     let _: proto::PurgeOk = rig.cluster.ask(hurt, rig.connections[hurt], &purge, bytes::Bytes::new()).unwrap();
     rig.wait_for(hurt, 1, "the scrub found damage");
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     assert_eq!(rig.read(hurt, 0).len(), 39);
 }
 
@@ -140,7 +140,7 @@ fn a_node_that_dies_while_a_replica_is_replaced_takes_no_old_file_for_the_new_on
     rig.cluster.kill(hurt);
     rig.cluster.down(hurt).0.heal();
     rig.restart(hurt);
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     let logs = &rig.cluster.node(hurt).logs;
     assert!(!logs.iter().any(|line| line.contains("its journal only to")), "{logs:#?}");
     rig.wait_for_sync((hurt + 1) % 3);
@@ -180,7 +180,7 @@ fn a_reader_that_meets_damage_has_it_mended_from_the_others_and_reads_on() {
     let (mut rig, hurt) = rotten(3, WEEK_MS);
     let told = meet_damage(&mut rig, hurt);
     assert_eq!(told.kind, ErrorKind::Recovering, "{told}");
-    rig.wait_for(hurt, 1, "begins anew here");
+    rig.wait_for(hurt, 1, "is being rebuilt here");
     assert_eq!(rig.read(hurt, 0).len(), 40);
     assert!(!rig.cluster.node(hurt).logs.iter().any(|line| line.contains("the scrub found")));
 }

@@ -272,7 +272,7 @@ fn a_damaged_seal_is_told_as_what_no_reader_needs_and_a_start_makes_it_anew() {
     turn_a_bit(&node, &files[1].replace(".log", ".index"));
     a_pass(&mut node);
     a_pass(&mut node);
-    assert!(told(&node)[0].contains("No reader needs it") && told(&node).len() == 1, "{:?}", told(&node));
+    assert!(told(&node)[0].contains("Readers are not affected") && told(&node).len() == 1, "{:?}", told(&node));
     assert_eq!(node.read_all(c, topic, 0, 0).len(), 120);
     let mut node = node.crash();
     node.advance(60_000);

@@ -247,5 +247,5 @@ fn a_damaged_journal_is_not_moved_to_another_number_of_shards() {
     let result = follow_shard_count::<Infallible>(&copy, &from, &to, |_| unreachable!("nothing is moved"));
     let Err(FollowError::Move(error)) = result else { panic!("{result:?}") };
     let error = error.to_string();
-    assert!(error.contains("partitions cannot be moved") && error.contains("may be lost"), "{error}");
+    assert!(error.contains("cannot reshard the partitions") && error.contains("may be lost"), "{error}");
 }

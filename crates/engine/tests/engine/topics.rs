@@ -433,8 +433,9 @@ fn an_old_partition_that_does_not_serve_and_holds_up_a_growing_topic_is_told_of(
     let grow = proto::AddPartitions { name: "orders".into(), partitions: 4 };
     node.send_and_run(c, &grow, Default::default());
     for _ in 0..2 {
-        let is_told =
-            |node: &Node| node.logs.iter().any(|line| line.contains("topic default/default/orders takes no publishes"));
+        let is_told = |node: &Node| {
+            node.logs.iter().any(|line| line.contains("topic default/default/orders is not accepting publishes"))
+        };
         node.advance(GROWTH_WAIT_MS - 1_000);
         assert!(!is_told(&node), "it may still come");
         node.advance(2_000);

@@ -123,5 +123,5 @@ fn a_node_that_comes_back_alone_lets_an_old_key_in_until_it_hears_of_the_others(
     });
     let refusal = refusal.expect("it was waited for");
     assert_eq!(refusal.kind, ErrorKind::Unauthenticated);
-    assert!(refusal.message.contains("API key shop, who this connection authenticated as, was deleted"), "{refusal}");
+    assert!(refusal.message.contains("this connection's principal, API key shop, was deleted"), "{refusal}");
 }

@@ -53,7 +53,7 @@ fn long_times_are_written_in_hours_and_days() {
     let every =
         |text: &str| Config::load(&sources("", &[("LOCKGATE_SCRUB_EVERY", text)], &[])).map(|c| c.scrub.every_ms);
     assert_eq!((every("12h"), every("2d")), (Ok(12 * 3_600_000), Ok(48 * 3_600_000)));
-    let allowed = "a time from 1s to 365d with its unit, like 250ms, 10s or 5m";
+    let allowed = "a duration from 1s to 365d with a unit, like 250ms, 10s or 5m";
     assert!(every("366d").unwrap_err()[0].problem.contains(allowed));
 }
 
@@ -127,7 +127,8 @@ fn all_errors_come_at_once_with_file_and_line_and_what_is_allowed() {
             "lockgate.toml:7: shards.count: \"0\" is not allowed: a whole number from 1 to 256",
             "lockgate.toml:9: log.level: a boolean is not a valid setting value; use a string or an integer",
             "LOCKGATE_NODE_ID: node.id: \"0\" is not allowed: a whole number from 1 to 4294967295",
-            "shutdown.drain_timeout: shutdown.drain_timeout: \"0s\" is not allowed: a time from 1ms to 600s with its unit, like 250ms, 10s or 5m",
+            "shutdown.drain_timeout: shutdown.drain_timeout: \"0s\" is not allowed: a duration from 1ms to 600s with \
+             a unit, like 250ms, 10s or 5m",
         ]
     );
 }

@@ -25,7 +25,7 @@ pub(super) fn start_read(core: &mut Core, partition: PartitionId, id: ReaderId, 
 /// The refusal of an offset that is outside of the log.
 pub(crate) fn out_of_range(partition: PartitionId, log: &Log, offset: Offset) -> Error {
     let message = format!(
-        "offset {offset} of partition {partition} is outside of what is kept, {} to {}",
+        "offset {offset} of partition {partition} is outside the retained range, {} to {}",
         log.start(),
         log.end()
     );

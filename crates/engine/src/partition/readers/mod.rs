@@ -230,7 +230,7 @@ impl Readers {
             return;
         }
         for (_, reader) in self.readers.extract_if(ONCE, |_, reader| reader.begins(id).is_some()) {
-            let message = format!("subscription {subscription} ended before it began");
+            let message = format!("subscription {subscription} ended before it started");
             if let Some(origin) = reader.origin() {
                 core.refuse(origin, &Error::new(ErrorKind::SubscriptionNotFound, message));
             }
@@ -273,7 +273,7 @@ impl Readers {
         let reader = self.readers.get_mut(&id).filter(|reader| reader.scan().reads(token))?;
         let segment = reader.scan().segment();
         if let Err(error) = reader.scan_mut().arrived(log, result) {
-            let message = format!("partition {partition} cannot be read there: {error}");
+            let message = format!("cannot read partition {partition} at this position: {error}");
             let (told, place) = match &error {
                 // What a disk cannot read is as good as damaged, unless it was only for want of means.
                 SegmentError::Disk(error) if !have_others || error.is_want_of_means() => {
@@ -281,7 +281,7 @@ impl Readers {
                 }
                 SegmentError::Disk(_) | SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
                     let told = if have_others {
-                        let words = format!("{message}. Other replicas may have it: try again soon");
+                        let words = format!("{message}. Other replicas may have the data; retry shortly");
                         Error::new(ErrorKind::Recovering, words)
                     } else {
                         Error::new(ErrorKind::LogDamaged, message.as_str())

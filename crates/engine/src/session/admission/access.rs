@@ -60,7 +60,8 @@ fn change(command: Command) -> Admitted<'static> {
 }
 
 fn kind(number: i32) -> Result<PrincipalKind> {
-    PrincipalKind::try_from(number).map_err(|_| invalid(format!("{number} is neither users (0) nor API keys (1)")))
+    PrincipalKind::try_from(number)
+        .map_err(|_| invalid(format!("unknown principal kind {number}; expected user (0) or API key (1)")))
 }
 
 fn grants(texts: &[String]) -> Result<BTreeSet<Grant>> {
