@@ -170,7 +170,7 @@ impl<D> Background<D> {
             }
             return None;
         }
-        let is_told = self.error() != Some(&error) && core.may_tell_of(&error);
+        let is_told = self.error() != Some(&error) && core.should_log(&error);
         if is_told {
             let message = format!("{error}; retrying every {RETRY_FILE_MS} ms, no data is lost");
             core.tell(Level::Error, self.about(&error), message);

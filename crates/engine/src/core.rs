@@ -1,7 +1,7 @@
-//! What every part of a shard needs to act: the time, the Raft host, the journals, and the ways out.
+//! State shared by all components of a shard: the time, the Raft host, the journals and the output queues.
 //!
-//! Lives on its shard's thread, for the life of the shard. Parts never reach each other through it: they leave replies
-//! and outputs here, and the shard passes them on.
+//! It lives on the shard's thread. Components never call each other through it: they queue replies and outputs here,
+//! and the shard dispatches them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use crate::metrics::ShardMetrics;
 use crate::output::{About, FileToken, Lane, Level, Output};
 use crate::turns::Turns;
 
-/// The shared means of one shard.
+/// The shared state of one shard.
 pub(crate) struct Core {
-    /// The node's configuration as it holds: its own, with the catalog's settings over it.
+    /// The effective configuration: the node's own, overridden by the catalog's runtime settings.
     pub(crate) node: Arc<NodeConfig>,
     /// The node's own configuration.
     pub(crate) own: Arc<NodeConfig>,
-    /// Whether topics may have other settings than in the view that this node has: it may have gone by a newer one before it started, or it
-    /// cannot read what came since.
+    /// Whether this node's view of topic settings may be stale: it may have used a newer view before it restarted, or
+    /// it cannot decode later catalog entries.
     pub(crate) is_behind: bool,
     pub(crate) shard: ShardId,
     /// Read before the input that is being handled.
@@ -37,43 +37,43 @@ pub(crate) struct Core {
     /// Events of the Raft groups that are not handled yet.
     pub(crate) events: Vec<Event>,
     pub(crate) journals: Journals,
-    /// Since when a write of the (synced, buffered) journal is in flight, if one is.
+    /// When the in-flight write of the (synced, buffered) journal started, if any.
     pub(crate) writing: [Option<MonoTime>; 2],
-    /// When the last round was.
+    /// When the last round ran.
     pub(crate) last_round: MonoTime,
-    /// Since when records wait for the next file of the (synced, buffered) journal, if they do.
+    /// Since when records have been waiting for the next file of the (synced, buffered) journal, if any are.
     pub(crate) without_file: [Option<MonoTime>; 2],
     /// Bytes that were proposed in this round and are not in the (synced, buffered) journal yet.
     pub(crate) proposed_bytes: [u64; 2],
-    /// File operations under way and whose they are.
+    /// In-flight file operations and their owners.
     pub(crate) files: BTreeMap<FileToken, FileOwner>,
     next_token: u64,
-    /// When the log may say again what all files meet, by the operating system's number.
-    next_words: BTreeMap<i32, MonoTime>,
-    /// What parts have to say to connections, wherever those live.
+    /// Per errno that affects all files, when it may be logged again.
+    next_errno_log: BTreeMap<i32, MonoTime>,
+    /// Replies for sessions on any shard.
     pub(crate) replies: VecDeque<Reply>,
     pub(crate) out: Vec<Output>,
-    /// What partitions have to say to other nodes.
+    /// Frames from partitions to other nodes.
     pub(crate) to_nodes: Vec<(NodeId, OutFrame)>,
-    /// Whose turn it is to get a piece of its log, by the node that leads.
+    /// The queue of replicas waiting for snapshot chunks, per leader node.
     pub(crate) turns: BTreeMap<NodeId, Turns>,
-    /// When the log may say again that logs are copied.
-    pub(crate) next_word_of_copies: MonoTime,
-    /// Whose turn it is to look into records.
+    /// When snapshot transfers may be logged again.
+    pub(crate) next_transfer_log: MonoTime,
+    /// Schedules work that inspects individual records.
     pub(crate) inspection: Inspection,
     pub(crate) metrics: ShardMetrics,
-    /// Bytes of its log's end that each partition may keep in memory.
+    /// Bytes of log tail that each partition may cache.
     pub(crate) tail_share_bytes: u64,
-    /// Every subscription that reads from segments has a clone.
+    /// Counts the subscriptions that read from segments; each holds a clone.
     pub(crate) catching_up: Arc<()>,
 }
 
-/// Who waits for a file operation.
+/// The component that waits for a file operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FileOwner {
-    /// A journal's next file.
+    /// Creation of a journal's next file.
     Prepare(JournalKind),
-    /// A journal's oldest file, which nobody needs.
+    /// Removal of a journal's oldest file, which is obsolete.
     Remove(JournalKind),
     /// The buffered journal's sync.
     SyncBuffered,
@@ -107,12 +107,12 @@ impl Core {
             proposed_bytes: [0; 2],
             files: BTreeMap::new(),
             next_token: 0,
-            next_words: BTreeMap::new(),
+            next_errno_log: BTreeMap::new(),
             replies: VecDeque::new(),
             out: Vec::new(),
             to_nodes: Vec::new(),
             turns: BTreeMap::new(),
-            next_word_of_copies: MonoTime(0),
+            next_transfer_log: MonoTime(0),
             inspection: Inspection::default(),
             metrics: ShardMetrics::default(),
             tail_share_bytes,
@@ -120,7 +120,7 @@ impl Core {
         }
     }
 
-    /// Bytes that each of the subscriptions that read from segments reads at once.
+    /// The read size for each subscription that reads from segments.
     pub(crate) fn catch_up_share(&self) -> usize {
         let readers = Arc::strong_count(&self.catching_up);
         let share = self.node.limits.catch_up_bytes_per_shard as usize / (CATCH_UP_READS * readers);
@@ -152,18 +152,18 @@ impl Core {
         self.replies.push_back(Reply::Response { origin, outcome: (origin.request_id != 0).then_some(outcome) });
     }
 
-    /// For who gives the refusal out later.
+    /// Counts a rejection, for callers that send the response later.
     pub(crate) fn count_refusal(&mut self, origin: Origin, error: &Error) {
         self.metrics.refused(error.kind, origin.publish);
         self.metrics.publish_lost += u64::from(origin.publish && origin.request_id == 0);
     }
 
-    /// Ends a request that wants no answer: only its charge goes back.
+    /// Completes a request that wants no response, only releasing its charge.
     pub(crate) fn done(&mut self, origin: Origin) {
         self.replies.push_back(Reply::Response { origin, outcome: None });
     }
 
-    /// A request waits for data or its turn. What it held of the mesh is for others until it is answered.
+    /// Marks a request as waiting for data or its turn, which releases its mesh slot.
     pub(crate) fn waits(&mut self, origin: &mut Origin) {
         if origin.shard != self.shard && !std::mem::replace(&mut origin.has_waited, true) {
             self.replies.push_back(Reply::Waiting { shard: origin.shard });
@@ -212,31 +212,31 @@ impl Core {
         token
     }
 
-    /// Leaves a line for the log.
+    /// Logs a line.
     pub(crate) fn log(&mut self, level: Level, message: impl Into<String>) {
         self.tell(level, About::default(), message);
     }
 
-    /// The same, with what it is about.
+    /// Logs a line with structured context.
     pub(crate) fn tell(&mut self, level: Level, about: About, message: impl Into<String>) {
         self.out.push(Output::Log { level, about, message: message.into() });
     }
 
-    /// Whether the log is to say that a file operation failed. What all files meet it says of one of them, from time to time: on a disk that
-    /// is full, and gets a little room now and then, thousands of partitions would say it again and again.
-    pub(crate) fn may_tell_of(&mut self, error: &DiskError) -> bool {
+    /// Whether to log a failed file operation. Errors that affect all files are rate-limited: on a full disk that
+    /// occasionally gains a little space, thousands of partitions would repeat them.
+    pub(crate) fn should_log(&mut self, error: &DiskError) -> bool {
         if !error.concerns_all() {
             return true;
         }
-        let next = self.next_words.entry(error.errno).or_default();
-        let may_tell = *next <= self.now.mono;
-        if may_tell {
+        let next = self.next_errno_log.entry(error.errno).or_default();
+        let is_due = *next <= self.now.mono;
+        if is_due {
             *next = self.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
         }
-        may_tell
+        is_due
     }
 
-    /// Why a journal takes nothing more of this kind, if so.
+    /// The error to return if a journal has no space left for this purpose.
     pub(crate) fn room_refusal(&self, kind: JournalKind, purpose: Purpose) -> Option<Error> {
         let journal = self.journals.get(kind);
         let proposed = self.proposed_bytes[journal_slot(kind)];
@@ -256,7 +256,7 @@ impl Core {
         Some(Error::new(ErrorKind::StorageFull, message).with_limit(max))
     }
 
-    /// Messages of replicas did not leave this node: who sent them is told, and sends again what is still needed.
+    /// Reports Raft messages that could not be sent, so that their senders retransmit what is still needed.
     pub(crate) fn undelivered(&mut self, envelopes: &[Envelope]) {
         self.metrics.peer_messages_lost += envelopes.len() as u64;
         self.host.undelivered(envelopes);
@@ -267,14 +267,14 @@ impl Core {
         self.writing[journal_slot(journal)].is_some()
     }
 
-    /// How long the oldest of the writes in flight has taken, or of those that have no file yet.
+    /// The age of the oldest journal write that is in flight or waiting for a file.
     pub(crate) fn writing_ms(&self) -> u64 {
         let since = self.writing.iter().chain(&self.without_file).flatten().min();
         since.map_or(0, |since| self.now.mono.ms_since(*since))
     }
 }
 
-/// Where a journal's time stands in [`Core::writing`].
+/// A journal's index in per-journal arrays such as [`Core::writing`].
 pub(crate) fn journal_slot(journal: JournalKind) -> usize {
     match journal {
         JournalKind::Synced => 0,

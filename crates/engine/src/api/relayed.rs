@@ -1,4 +1,4 @@
-//! Requests for the controller on their way to the node where it is.
+//! Encoding of controller requests that are relayed to the controller's node.
 
 use bytes::Bytes;
 use lockgate_catalog::Command;
@@ -7,11 +7,11 @@ use prost::Message;
 
 use super::ControllerRequest;
 
-/// Stands for a command of the catalog in the place of a client's operation.
+/// The operation number that marks a catalog command instead of a client operation.
 const COMMAND: u16 = 0;
 
 impl ControllerRequest {
-    /// The client's operation and its body, or a command.
+    /// Encodes the request as a client operation and its body, or as a command.
     pub(crate) fn to_peer(&self) -> (u16, Bytes) {
         let (op, body) = match self {
             Self::CreateTopic(topic) => (Op::CreateTopic, topic.encode_to_vec()),
@@ -36,13 +36,13 @@ impl ControllerRequest {
         (op.number(), body.into())
     }
 
-    /// What another node asks for a client of its own.
+    /// Decodes a request relayed by another node.
     pub(crate) fn from_peer(op: u16, body: &[u8]) -> Result<Self, Error> {
         fn read<B: Message + Default>(body: &[u8]) -> Result<B, Error> {
-            B::decode(body).map_err(|error| unreadable(&error.to_string()))
+            B::decode(body).map_err(|error| invalid_request(&error.to_string()))
         }
         if op == COMMAND {
-            let command = Command::decode(body).map_err(|error| unreadable(&error.to_string()))?;
+            let command = Command::decode(body).map_err(|error| invalid_request(&error.to_string()))?;
             return match command {
                 Command::RegisterNode { .. } | Command::ReplaceReplica { .. } | Command::ReplicaJoined { .. } => {
                     Ok(Self::OfNode(command))
@@ -51,7 +51,7 @@ impl ControllerRequest {
                 | Command::SetPassword { .. }
                 | Command::DeletePrincipal { .. }
                 | Command::ChangeGrants { .. } => Ok(Self::ChangeAccess { command, made: None }),
-                _ => Err(unreadable("this command cannot be forwarded")),
+                _ => Err(invalid_request("this command cannot be forwarded")),
             };
         }
         Ok(match Op::from_number(op) {
@@ -78,11 +78,11 @@ impl ControllerRequest {
                 let proto::ChangeSettings { set, if_version } = read(body)?;
                 Self::ChangeSettings { set, if_version }
             }
-            _ => return Err(unreadable(&format!("operation {op} is not a controller operation"))),
+            _ => return Err(invalid_request(&format!("operation {op} is not a controller operation"))),
         })
     }
 }
 
-fn unreadable(why: &str) -> Error {
+fn invalid_request(why: &str) -> Error {
     Error::new(ErrorKind::InvalidRequest, format!("cannot execute a request forwarded to the controller: {why}"))
 }

@@ -6,13 +6,13 @@ use lockgate_wire::{ConnectionId, Error, Frame, NodeId, PartitionId, ReplicaId, 
 
 use crate::api::{CopyRequest, Fence, Outcome};
 
-/// What another node said, or what became of the connection to it.
+/// A message from a peer, or a change in the link to it.
 pub(crate) enum PeerEvent {
-    /// It can be spoken to.
+    /// The peer became reachable.
     Up(NodeId),
-    /// It can not any more, and may not have got the last words.
+    /// The peer became unreachable; the last messages sent to it may be lost.
     Down(NodeId),
-    /// It has announced its shutdown.
+    /// The peer announced its shutdown.
     Draining,
     /// The forward link to an owner is up, or is lost.
     ForwardLink { owner: NodeId, is_up: bool },
@@ -20,26 +20,26 @@ pub(crate) enum PeerEvent {
     FromOwner { owner: NodeId, envelope: (proto::Forward, Option<Frame>) },
     /// An envelope for a session that a gateway forwards here.
     FromGateway { gateway: NodeId, link: ConnectionId, envelope: (proto::Forward, Option<Frame>) },
-    /// Its replicas to those of one of this node's shards.
+    /// Raft messages for the replicas on one of this node's shards.
     Replicas { from: NodeId, shard: ShardId, envelopes: Vec<Envelope> },
-    /// It asks the controller, for a client of its own.
+    /// A controller request that the peer relays for one of its clients.
     Asked { by: ConnectionId, request_id: u64, ask: proto::AskController },
-    /// The answer to such a question of this shard: the catalog's version and the client's frame.
+    /// The response to a controller request relayed by this shard: the catalog version and the client's outcome.
     Answered { request_id: u64, answer: Result<(u64, Outcome), Error> },
-    /// It leads these partitions.
+    /// The peer leads these partitions.
     Led { by: NodeId, partitions: Vec<(PartitionId, Term)> },
-    /// It asks what a partition looks like that this node leads.
+    /// A request to describe a partition that this node leads.
     Describe { by: ConnectionId, request_id: u64, partition: PartitionId },
-    /// The answer to such a question of this shard.
+    /// The response to this shard's describe request.
     Described { request_id: u64, answer: Result<proto::PartitionDescription, Error> },
-    /// A replica of this node lacks what its leader, over there, has no longer in memory.
+    /// A local replica lags beyond the in-memory log of its leader, the peer.
     Lagging { from: NodeId, partition: PartitionId, replica: ReplicaId },
-    /// A replica over there wants a piece of the log.
+    /// A replica on the peer requests a snapshot chunk.
     Copy { by: ConnectionId, request_id: u64, partition: PartitionId, request: CopyRequest },
-    /// The answer to such a question of this shard.
+    /// A snapshot chunk that this shard requested.
     Copied { from: NodeId, piece: proto::CopyLogOk, payload: Bytes },
-    /// It cannot give a piece of the log.
+    /// The peer rejected a request for a snapshot chunk.
     NotCopied { from: NodeId, partition: PartitionId },
-    /// An old partition of a topic that grows has its fence.
+    /// An existing partition has written its fence during a partition expansion.
     Fenced { partition: PartitionId, fence: Fence },
 }

@@ -1,4 +1,4 @@
-//! How two nodes find out that they belong together: both show that they know the cluster's secret, without saying it.
+//! The peer handshake: mutual challenge-response authentication with the cluster secret, and membership checks.
 
 use std::sync::Arc;
 
@@ -16,23 +16,23 @@ use crate::output::PeerLink;
 
 const NONCE_BYTES: usize = 16;
 
-/// Who proves something.
+/// The side that a proof belongs to.
 #[derive(Clone, Copy)]
 pub(super) enum Role {
     /// Opened the connection.
     Dialler = 1,
-    /// Took it.
+    /// Accepted the connection.
     Listener = 2,
 }
 
-/// What a shard knows to greet others, and whom it expects.
+/// A shard's own identity, and the state to authenticate and validate peers.
 pub(super) struct Handshake {
     settings: Arc<PeerSettings>,
     own: proto::PeerIdentity,
     seed: u64,
     nonces: u64,
-    /// It has the catalog's log, and may greet others before there is a view.
-    is_of_catalog: bool,
+    /// This shard hosts the catalog log, so it may handshake before it has a view.
+    hosts_catalog: bool,
 }
 
 impl Handshake {
@@ -51,97 +51,97 @@ impl Handshake {
             wall_ms: 0,
             supported_features: settings.features.known,
         };
-        Self { settings, own, seed, nonces: 0, is_of_catalog: core.shard == METADATA_SHARD }
+        Self { settings, own, seed, nonces: 0, hosts_catalog: core.shard == METADATA_SHARD }
     }
 
-    /// A view that the cluster has agreed on: others may go by an older one, which has another disk in this node's place.
-    pub(super) fn take_view(&mut self, view: &ClusterView) {
+    /// Applies a committed view. Peers may still use an older one that lists a different disk for this node.
+    pub(super) fn apply_view(&mut self, view: &ClusterView) {
         let own = view.nodes.get(&NodeId(self.own.node_id));
         self.own.known_at = if own.is_some_and(|own| own.disk == self.settings.disk) { view.version } else { 0 };
         self.own.features = self.settings.features.used | view.features;
     }
 
-    /// The first words to a node.
+    /// The first message to a peer.
     pub(super) fn hello(&mut self, core: &Core, to: PeerLink) -> proto::PeerHello {
-        let (from, nonce) = (Some(self.introduce(core)), self.nonce().into());
+        let (from, nonce) = (Some(self.own_identity(core)), self.nonce().into());
         proto::PeerHello { from, to_node: to.node.0, nonce, class: to.class as i32 }
     }
 
-    /// Who this node is, and how it stands with the catalog at this moment.
-    fn introduce(&self, core: &Core) -> proto::PeerIdentity {
-        let has_promised_nothing = self.is_of_catalog && core.host.has_promised_nothing(METADATA_GROUP);
+    /// This node's identity, including its current catalog state.
+    fn own_identity(&self, core: &Core) -> proto::PeerIdentity {
+        let has_promised_nothing = self.hosts_catalog && core.host.has_promised_nothing(METADATA_GROUP);
         proto::PeerIdentity { has_promised_nothing, wall_ms: core.now.wall.0, ..self.own.clone() }
     }
 
-    /// The answer to first words that were [checked](Self::check), and what the dialler has to prove then.
-    pub(super) fn answer(&mut self, core: &Core, hello: &[u8]) -> (proto::PeerHelloOk, Proof) {
-        let (from, nonce) = (self.introduce(core).encode_to_vec(), self.nonce());
+    /// The response to a [checked](Self::check) hello, and the proof expected from the dialler.
+    pub(super) fn respond(&mut self, core: &Core, hello: &[u8]) -> (proto::PeerHelloOk, Proof) {
+        let (from, nonce) = (self.own_identity(core).encode_to_vec(), self.nonce());
         let proof = self.prove(Role::Listener, hello, (&from, &nonce));
         let expected = self.prove(Role::Dialler, hello, (&from, &nonce));
         (proto::PeerHelloOk { from: from.into(), nonce: nonce.into(), proof: proof.0.into() }, expected)
     }
 
-    /// What the dialler says to that answer, if the listener has proven itself.
-    pub(super) fn prove_back(&self, hello: &[u8], answer: &proto::PeerHelloOk) -> Result<proto::PeerProof, Error> {
-        let said = (&answer.from[..], &answer.nonce[..]);
-        if !self.prove(Role::Listener, hello, said).is(&answer.proof) {
-            return Err(other_secret());
+    /// Verifies the listener's proof and returns the dialler's.
+    pub(super) fn verify_and_prove(&self, hello: &[u8], ok: &proto::PeerHelloOk) -> Result<proto::PeerProof, Error> {
+        let response = (&ok.from[..], &ok.nonce[..]);
+        if !self.prove(Role::Listener, hello, response).matches(&ok.proof) {
+            return Err(secret_mismatch());
         }
-        Ok(proto::PeerProof { proof: self.prove(Role::Dialler, hello, said).0.into() })
+        Ok(proto::PeerProof { proof: self.prove(Role::Dialler, hello, response).0.into() })
     }
 
-    /// Whether this is a node that may be spoken to, and `expected` if somebody is.
+    /// Checks that the peer is an acceptable member, and is `expected` if given. Returns its id and shard count.
     pub(super) fn check(
         &self,
         view: &ClusterView,
-        said: Option<&proto::PeerIdentity>,
+        identity: Option<&proto::PeerIdentity>,
         expected: Option<NodeId>,
     ) -> Result<(NodeId, u16), Error> {
         let refuse = |message: String| Err(Error::new(ErrorKind::Forbidden, message));
-        if !self.is_of_catalog && !view.is_initialised() {
+        if !self.hosts_catalog && !view.is_initialised() {
             return Err(Error::new(ErrorKind::Recovering, "this node does not know the cluster's members yet"));
         }
-        let Some(said) = said else { return refuse("it did not identify itself".into()) };
-        if said.cluster_id != self.own.cluster_id {
-            let (theirs, own) = (cluster(&said.cluster_id), cluster(&self.own.cluster_id));
+        let Some(identity) = identity else { return refuse("it did not identify itself".into()) };
+        if identity.cluster_id != self.own.cluster_id {
+            let (theirs, own) = (cluster(&identity.cluster_id), cluster(&self.own.cluster_id));
             let message = format!(
                 "node {} belongs to cluster {theirs}, and node {} to cluster {own}: cluster.secret_file must have the \
                  same content on every node, and cluster.nodes must list nodes of one cluster only",
-                said.node_id, self.own.node_id
+                identity.node_id, self.own.node_id
             );
             return Err(Error::new(ErrorKind::Unauthenticated, message));
         }
-        let node = NodeId(said.node_id);
+        let node = NodeId(identity.node_id);
         if let Some(expected) = expected.filter(|expected| *expected != node) {
             return refuse(format!(
                 "it is node {node}, but is listed as node {expected}: cluster.nodes must be the same list on every \
                  node, ordered by node id"
             ));
         }
-        if said.node_id == self.own.node_id {
+        if identity.node_id == self.own.node_id {
             return refuse(format!("two nodes have the id {node}: give each its own node.id"));
         }
-        let unknown = said.features & !self.settings.features.known;
+        let unknown = identity.features & !self.settings.features.known;
         if unknown != 0 {
-            let (own, theirs, ours) = (self.own.node_id, &said.version, &self.own.version);
+            let (own, theirs, ours) = (self.own.node_id, &identity.version, &self.own.version);
             return refuse(format!(
                 "node {node} (version {theirs}) uses features that node {own} (version {ours}) does not support \
                  (feature bits {unknown:#x}): the versions are incompatible; upgrade node {own}, or downgrade node \
                  {node}"
             ));
         }
-        let missing = view.features & !said.supported_features;
+        let missing = view.features & !identity.supported_features;
         if missing != 0 {
-            let (version, missing) = (&said.version, features::names(missing));
+            let (version, missing) = (&identity.version, features::names(missing));
             return refuse(format!(
                 "node {node} runs version {version}, which does not support the finalized cluster features: {missing}; \
                  upgrade node {node}"
             ));
         }
-        // Of who was let in since this view it says nothing. It may be the one that has to bring what is newer.
-        let known = view.nodes.get(&node).filter(|_| said.known_at <= view.version);
+        // The view cannot judge a node that was admitted after it, and that node may be the only source of a newer one.
+        let known = view.nodes.get(&node).filter(|_| identity.known_at <= view.version);
         let disk = known.map(|known| known.disk).filter(|disk| *disk != Uid::default());
-        if disk.is_some_and(|disk| disk.0[..] != said.disk_id[..]) {
+        if disk.is_some_and(|disk| disk.0[..] != identity.disk_id[..]) {
             return refuse(format!(
                 "node {node} has a different disk than before, so it may have lost its votes and acknowledged data: \
                  if another node {node} is already running, that node.id is taken and the second node must be \
@@ -149,8 +149,8 @@ impl Handshake {
                  {node}` against another node"
             ));
         }
-        if let Some(known) = known.filter(|known| !goes_on_from(known, said)) {
-            let (start, last) = (said.incarnation, known.incarnation);
+        if let Some(known) = known.filter(|known| !descends_from(known, identity)) {
+            let (start, last) = (identity.incarnation, known.incarnation);
             let why = if start < last {
                 format!("the latest is {last}")
             } else {
@@ -162,9 +162,9 @@ impl Handshake {
                  if that is lost, start with an empty one and run `lockgate node replace {node}` against another node"
             ));
         }
-        match u16::try_from(said.shards) {
+        match u16::try_from(identity.shards) {
             Ok(shards) if shards > 0 && self.settings.nodes.contains_key(&node) => Ok((node, shards)),
-            Ok(0) | Err(_) => refuse(format!("node {node} reports {} shards", said.shards)),
+            Ok(0) | Err(_) => refuse(format!("node {node} reports {} shards", identity.shards)),
             Ok(_) => refuse(format!(
                 "node {node} is not in cluster.nodes of node {}: the list must be the same on every node, and nodes \
                  cannot be added after bootstrap",
@@ -173,8 +173,8 @@ impl Handshake {
         }
     }
 
-    /// Whether the caller meant this node.
-    pub(super) fn check_called(&self, hello: &proto::PeerHello) -> Result<(), Error> {
+    /// Checks that the dialler addressed this node.
+    pub(super) fn check_recipient(&self, hello: &proto::PeerHello) -> Result<(), Error> {
         if hello.to_node == self.own.node_id {
             return Ok(());
         }
@@ -206,35 +206,35 @@ impl Handshake {
     }
 
     fn mac(&self) -> Hmac<Sha256> {
-        Hmac::<Sha256>::new_from_slice(&self.settings.secret.0).expect("keys of any length are taken")
+        Hmac::<Sha256>::new_from_slice(&self.settings.secret.0).expect("HMAC accepts keys of any length")
     }
 }
 
-/// Whether a node's start is the last one that is known, or came after it on the same data directory.
-fn goes_on_from(known: &NodeView, said: &proto::PeerIdentity) -> bool {
-    let Some(since) = said.incarnation.checked_sub(known.incarnation) else { return false };
-    // Further back than the directory remembers nobody can tell: starts of which nobody heard are no reason to lock a node out.
-    let then = usize::try_from(since).ok().and_then(|since| said.starts.get(since));
+/// Whether a peer's incarnation is the latest known one, or a later one on the same data directory.
+fn descends_from(known: &NodeView, identity: &proto::PeerIdentity) -> bool {
+    let Some(since) = identity.incarnation.checked_sub(known.incarnation) else { return false };
+    // Incarnations older than the directory remembers cannot be checked; unregistered restarts must not lock a node out.
+    let then = usize::try_from(since).ok().and_then(|since| identity.starts.get(since));
     known.start == 0 || then.is_none_or(|start| *start == known.start)
 }
 
-/// A cluster's id as a node has said it; all zeros if that is none.
-fn cluster(said: &[u8]) -> Uid {
-    said.try_into().map(Uid).unwrap_or_default()
+/// Parses a peer's cluster id; all zeros if it is malformed.
+fn cluster(identity: &[u8]) -> Uid {
+    identity.try_into().map(Uid).unwrap_or_default()
 }
 
-/// What only who knows the secret can say.
+/// An HMAC that proves knowledge of the cluster secret.
 pub(super) struct Proof(Vec<u8>);
 
 impl Proof {
-    /// Compares in a time that does not tell how much is right.
-    pub(super) fn is(&self, shown: &[u8]) -> bool {
-        let differ = self.0.iter().zip(shown).fold(0, |all, (one, other)| all | (one ^ other));
-        self.0.len() == shown.len() && differ == 0
+    /// Compares in constant time.
+    pub(super) fn matches(&self, presented: &[u8]) -> bool {
+        let differ = self.0.iter().zip(presented).fold(0, |all, (one, other)| all | (one ^ other));
+        self.0.len() == presented.len() && differ == 0
     }
 }
 
-pub(super) fn other_secret() -> Error {
+pub(super) fn secret_mismatch() -> Error {
     let message =
         "the peer has a different cluster secret: cluster.secret_file must have the same content on every node";
     Error::new(ErrorKind::Unauthenticated, message)

@@ -1,4 +1,4 @@
-//! A connection that another node opened: it speaks, this one answers.
+//! A connection that a peer dialled: the peer sends requests, and this node responds.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use lockgate_wire::{
 };
 
 use super::PeerEvent;
-use super::handshake::{Handshake, Proof, other_secret};
+use super::handshake::{Handshake, Proof, secret_mismatch};
 use crate::api::Fence;
 use crate::core::Core;
 use crate::frontend::native::open_envelope;
@@ -18,57 +18,57 @@ use crate::limits::{DIAL_MS, PEER_SILENCE_MS, PEER_UNASKED_MS};
 use crate::output::Output;
 use crate::partition::copy::request_of;
 
-/// See the module.
+/// The state of one inbound peer connection.
 pub(super) struct Inbound {
     peer: Arc<str>,
     state: State,
     pub(super) class: LinkClass,
-    said: Option<proto::PeerIdentity>,
-    heard: MonoTime,
-    /// When it was told anything last.
-    answered: MonoTime,
+    identity: Option<proto::PeerIdentity>,
+    last_received: MonoTime,
+    /// When a frame was last sent to the peer.
+    last_sent: MonoTime,
     unwritten_bytes: usize,
 }
 
 enum State {
-    /// Nothing was said yet.
-    Silent,
-    /// It said who it is, and has to prove it like this.
-    Unproven(NodeId, Proof),
-    Known(NodeId),
+    /// No hello was received yet.
+    AwaitingHello,
+    /// The peer has identified itself and must send this proof.
+    AwaitingProof(NodeId, Proof),
+    Authenticated(NodeId),
 }
 
 impl Inbound {
     pub(super) fn new(peer: Arc<str>, now: MonoTime) -> Self {
         Self {
             peer,
-            state: State::Silent,
+            state: State::AwaitingHello,
             class: LinkClass::Replication,
-            said: None,
-            heard: now,
-            answered: now,
+            identity: None,
+            last_received: now,
+            last_sent: now,
             unwritten_bytes: 0,
         }
     }
 
-    /// Who it says that it is.
-    pub(super) fn said(&self) -> Option<&proto::PeerIdentity> {
-        self.said.as_ref()
+    /// The identity that the peer claims.
+    pub(super) fn identity(&self) -> Option<&proto::PeerIdentity> {
+        self.identity.as_ref()
     }
 
-    /// Who it is, once that is proven.
+    /// The peer's node id, once it is authenticated.
     pub(super) fn node(&self) -> Option<NodeId> {
         match self.state {
-            State::Known(node) => Some(node),
-            State::Silent | State::Unproven(..) => None,
+            State::Authenticated(node) => Some(node),
+            State::AwaitingHello | State::AwaitingProof(..) => None,
         }
     }
 
-    pub(super) fn gives_up_at(&self) -> MonoTime {
-        self.heard.plus_ms(if self.node().is_some() { PEER_SILENCE_MS } else { DIAL_MS })
+    pub(super) fn expires_at(&self) -> MonoTime {
+        self.last_received.plus_ms(if self.node().is_some() { PEER_SILENCE_MS } else { DIAL_MS })
     }
 
-    /// Bytes on their way to it.
+    /// Bytes queued for the peer.
     pub(super) fn unwritten_bytes(&self) -> usize {
         self.unwritten_bytes
     }
@@ -77,25 +77,25 @@ impl Inbound {
         self.unwritten_bytes = self.unwritten_bytes.saturating_sub(bytes);
     }
 
-    pub(super) fn answer(&mut self, core: &mut Core, connection: ConnectionId, frame: OutFrame) {
+    pub(super) fn send(&mut self, core: &mut Core, connection: ConnectionId, frame: OutFrame) {
         self.unwritten_bytes += frame.size();
-        self.answered = core.now.mono;
+        self.last_sent = core.now.mono;
         core.out.push(Output::Send { connection, frame });
     }
 
-    /// Something came of a node that is known, be it part of a frame. Its question whether somebody is there may be waiting behind that, so
-    /// it is told unasked.
-    pub(super) fn hears(&mut self, core: &mut Core, connection: ConnectionId) {
+    /// Records that an authenticated peer sent data, even a partial frame. Its ping may be queued behind that data, so
+    /// it periodically gets an unsolicited one.
+    pub(super) fn received(&mut self, core: &mut Core, connection: ConnectionId) {
         if self.node().is_none() {
             return;
         }
-        self.heard = core.now.mono;
-        if self.answered.plus_ms(PEER_UNASKED_MS) <= self.heard {
-            self.answer(core, connection, OutFrame::push(&proto::Ping {}));
+        self.last_received = core.now.mono;
+        if self.last_sent.plus_ms(PEER_UNASKED_MS) <= self.last_received {
+            self.send(core, connection, OutFrame::push(&proto::Ping {}));
         }
     }
 
-    /// Takes a frame. An error ends the connection.
+    /// Handles a frame. An error closes the connection.
     pub(super) fn frame(
         &mut self,
         core: &mut Core,
@@ -105,36 +105,36 @@ impl Inbound {
     ) -> Result<Option<PeerEvent>, Error> {
         let id = frame.request_id;
         match (&self.state, frame.op()) {
-            (State::Silent, Some(Op::PeerHello)) => {
+            (State::AwaitingHello, Some(Op::PeerHello)) => {
                 let hello: proto::PeerHello = frame.message()?;
                 let (node, _) = handshake.check(view, hello.from.as_ref(), None)?;
-                handshake.check_called(&hello)?;
-                let (ok, proof) = handshake.answer(core, &frame.body);
-                self.answer(core, connection, OutFrame::response(id, &ok));
+                handshake.check_recipient(&hello)?;
+                let (ok, proof) = handshake.respond(core, &frame.body);
+                self.send(core, connection, OutFrame::response(id, &ok));
                 self.class = hello.class();
-                (self.state, self.said) = (State::Unproven(node, proof), hello.from);
+                (self.state, self.identity) = (State::AwaitingProof(node, proof), hello.from);
                 Ok(None)
             }
-            (State::Unproven(node, expected), Some(Op::PeerProof)) => {
+            (State::AwaitingProof(node, expected), Some(Op::PeerProof)) => {
                 let proto::PeerProof { proof } = frame.message()?;
-                if !expected.is(&proof) {
-                    return Err(other_secret());
+                if !expected.matches(&proof) {
+                    return Err(secret_mismatch());
                 }
                 let node = *node;
-                self.answer(core, connection, OutFrame::response(id, &proto::PeerProofOk {}));
-                (self.state, self.heard) = (State::Known(node), core.now.mono);
+                self.send(core, connection, OutFrame::response(id, &proto::PeerProofOk {}));
+                (self.state, self.last_received) = (State::Authenticated(node), core.now.mono);
                 Ok(None)
             }
-            (State::Known(_), Some(Op::Ping)) => {
-                self.answer(core, connection, OutFrame::response(id, &proto::PingOk {}));
-                self.heard = core.now.mono;
+            (State::Authenticated(_), Some(Op::Ping)) => {
+                self.send(core, connection, OutFrame::response(id, &proto::PingOk {}));
+                self.last_received = core.now.mono;
                 Ok(None)
             }
-            (State::Known(node), _) => {
+            (State::Authenticated(node), _) => {
                 let node = *node;
-                self.hears(core, connection);
+                self.received(core, connection);
                 match (self.class, frame.op()) {
-                    (LinkClass::Replication, _) => said(node, connection, frame).map(Some),
+                    (LinkClass::Replication, _) => decode_request(node, connection, frame).map(Some),
                     (LinkClass::Forward, Some(Op::Forward)) => Ok(Some(PeerEvent::FromGateway {
                         gateway: node,
                         link: connection,
@@ -156,8 +156,8 @@ impl Inbound {
     }
 }
 
-/// What a node says that is known.
-fn said(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEvent, Error> {
+/// Decodes a request from an authenticated peer.
+fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEvent, Error> {
     let request_id = frame.request_id;
     let partition = |topic: u64, partition| PartitionId { topic: TopicId(topic), partition };
     Ok(match frame.op() {

@@ -1,4 +1,4 @@
-//! A connection that this shard opens to another node, again and again: dialled, greeted, looked after.
+//! An outbound connection to a peer: dialling, handshake, heartbeats and reconnection with backoff.
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::LinkClass;
@@ -19,22 +19,22 @@ use crate::limits::{
 use crate::output::{About, Level, Output, PeerLink, Standing};
 use crate::partition::copy::partition_of;
 
-/// See the module.
+/// The state of one outbound link.
 pub(super) struct Link {
     pub(super) node: NodeId,
     class: LinkClass,
     address: HostPort,
     state: State,
-    pause_ms: u64,
-    /// While the node cannot be spoken to.
+    backoff_ms: u64,
+    /// Set while the peer is unreachable.
     unreachable: Option<Unreachable>,
-    /// What the log has said of it.
-    told: LinkLog,
-    /// Who it last said that it is.
-    said: Option<proto::PeerIdentity>,
+    /// Rate-limits log lines about this link.
+    log: LinkLog,
+    /// The identity from the peer's last handshake.
+    identity: Option<proto::PeerIdentity>,
 }
 
-/// Since when a node cannot be spoken to, and what went wrong last.
+/// Since when a peer has been unreachable, and the last error.
 #[derive(Debug)]
 pub(crate) struct Unreachable {
     pub(crate) since: MonoTime,
@@ -45,11 +45,11 @@ enum State {
     Waiting {
         until: MonoTime,
     },
-    /// An answer comes by then.
+    /// The dial's result is due by the deadline.
     Dialling {
         deadline: MonoTime,
     },
-    /// The first words were said; these bytes.
+    /// The hello was sent; its encoding is kept for the proofs.
     Hello {
         connection: ConnectionId,
         hello: Vec<u8>,
@@ -67,16 +67,16 @@ struct Up {
     connection: ConnectionId,
     shards: u16,
     unwritten_bytes: usize,
-    heard: MonoTime,
-    pinged: MonoTime,
+    last_received: MonoTime,
+    last_ping: MonoTime,
     /// The node has announced its shutdown.
     is_draining: bool,
 }
 
-/// What a frame brought.
-pub(super) enum News {
+/// The result of handling a frame.
+pub(super) enum FrameOutcome {
     Nothing,
-    /// The node can be spoken to.
+    /// The handshake completed.
     Up,
     Event(Box<PeerEvent>),
 }
@@ -85,7 +85,16 @@ impl Link {
     pub(super) fn new(PeerLink { node, class }: PeerLink, address: HostPort, now: MonoTime) -> Self {
         let unreachable = Some(Unreachable { since: now, why: "it has not responded yet".into() });
         let state = State::Waiting { until: now };
-        Self { node, class, address, state, pause_ms: PEER_PAUSE_MS, unreachable, told: LinkLog::default(), said: None }
+        Self {
+            node,
+            class,
+            address,
+            state,
+            backoff_ms: PEER_PAUSE_MS,
+            unreachable,
+            log: LinkLog::default(),
+            identity: None,
+        }
     }
 
     fn id(&self) -> PeerLink {
@@ -119,7 +128,7 @@ impl Link {
         }
     }
 
-    /// Of a node that can be spoken to.
+    /// The peer's shard count, if the link is up.
     pub(super) fn shards(&self) -> Option<u16> {
         match &self.state {
             State::Up(up) => Some(up.shards),
@@ -127,19 +136,19 @@ impl Link {
         }
     }
 
-    /// How the node looks from here.
+    /// The peer's status as seen from this shard.
     pub(super) fn status(&self) -> PeerStatus<'_> {
-        let version = self.said.as_ref().map_or("", |said| &said.version);
+        let version = self.identity.as_ref().map_or("", |identity| &identity.version);
         PeerStatus { version, unreachable: self.unreachable.as_ref() }
     }
 
-    pub(super) fn said(&self) -> Option<&proto::PeerIdentity> {
-        self.said.as_ref()
+    pub(super) fn identity(&self) -> Option<&proto::PeerIdentity> {
+        self.identity.as_ref()
     }
 
     pub(super) fn opened(&mut self, core: &mut Core, connection: ConnectionId, handshake: &mut Handshake) {
         if !matches!(self.state, State::Dialling { .. }) {
-            // It was given up, and there may be another one by now.
+            // This dial was abandoned, and another connection may exist by now.
             return core.out.push(Output::Close { connection, flush_ms: 0 });
         }
         let hello = handshake.hello(core, self.id());
@@ -148,14 +157,14 @@ impl Link {
         self.state = State::Hello { connection, hello: hello.encode_to_vec(), deadline };
     }
 
-    /// An attempt came to nothing. Word of one that was given up may come when there is another connection.
-    pub(super) fn not_dialled(&mut self, core: &mut Core, why: String) {
+    /// Handles a failed dial. The result of an abandoned dial may arrive after another connection exists.
+    pub(super) fn dial_failed(&mut self, core: &mut Core, why: String) {
         if matches!(self.state, State::Dialling { .. }) {
             self.failed(core, why);
         }
     }
 
-    /// It broke, or did not come about: it is dialled again after a pause.
+    /// Records that the connection was lost or never established, and schedules a redial after a backoff.
     pub(super) fn failed(&mut self, core: &mut Core, why: String) {
         self.lost(core, Standing::Away, why);
     }
@@ -163,29 +172,29 @@ impl Link {
     fn lost(&mut self, core: &mut Core, standing: Standing, why: String) {
         let now = core.now.mono;
         if self.unreachable.is_none() {
-            self.told.broke();
+            self.log.disconnected();
         }
         let since = self.unreachable.as_ref().map_or(now, |before| before.since);
-        let is_news = self.unreachable.as_ref().is_none_or(|before| before.why != why);
-        let (level, often) = self.told.away(now, standing, &why);
-        if self.is_logged(core) && (is_news || level != Level::Debug) {
+        let is_new_reason = self.unreachable.as_ref().is_none_or(|before| before.why != why);
+        let (level, suffix) = self.log.unreachable(now, standing, &why);
+        if self.is_logged(core) && (is_new_reason || level != Level::Debug) {
             let (node, address) = (self.node, &self.address);
-            // Nothing is promised where the secret differs: a start may end for that.
-            let again = if standing == Standing::Foreign { "" } else { "; retrying" };
-            let message = format!("no connection to node {node} at {address}: {why}{again}{often}");
+            // Promise no retry if the secret differs, because that may abort startup.
+            let retrying = if standing == Standing::Foreign { "" } else { "; retrying" };
+            let message = format!("no connection to node {node} at {address}: {why}{retrying}{suffix}");
             core.tell(level, About::peer(node, standing), message);
         }
         self.unreachable = Some(Unreachable { since, why });
-        self.state = State::Waiting { until: now.plus_ms(self.pause_ms) };
-        self.pause_ms = (self.pause_ms * 2).min(PEER_PAUSE_MS_MAX);
+        self.state = State::Waiting { until: now.plus_ms(self.backoff_ms) };
+        self.backoff_ms = (self.backoff_ms * 2).min(PEER_PAUSE_MS_MAX);
     }
 
-    /// The same, of a connection that is still there.
-    fn give_up(&mut self, core: &mut Core, why: String) {
+    /// Like [`Self::failed`], but also closes the connection.
+    fn abort(&mut self, core: &mut Core, why: String) {
         self.end(core, Standing::Away, why);
     }
 
-    /// The same, for what one of the two has said.
+    /// Closes the connection because either side rejected the other or reported an error.
     pub(super) fn refused(&mut self, core: &mut Core, error: Error) {
         let standing = match error.kind {
             ErrorKind::Unauthenticated => Standing::Foreign,
@@ -202,7 +211,7 @@ impl Link {
         self.lost(core, standing, why);
     }
 
-    /// Whether what is sent now gets on its way.
+    /// Whether the link is up and below its limit of unwritten bytes.
     pub(super) fn has_capacity(&self) -> bool {
         matches!(&self.state, State::Up(up) if up.unwritten_bytes < PEER_UNWRITTEN_BYTES)
     }
@@ -221,38 +230,39 @@ impl Link {
         }
     }
 
-    /// Something came, be it part of a frame.
-    pub(super) fn hears(&mut self, now: MonoTime) {
+    /// Records that data was received, even a partial frame.
+    pub(super) fn received(&mut self, now: MonoTime) {
         if let State::Up(up) = &mut self.state {
-            up.heard = now;
+            up.last_received = now;
         }
     }
 
-    /// Whether the other side of the connection has said who it is; what is known of it before that is from an earlier one.
-    pub(super) fn has_greeted(&self) -> bool {
+    /// Whether the peer has identified itself on this connection; until then, the stored identity is from an earlier
+    /// one.
+    pub(super) fn has_identified(&self) -> bool {
         matches!(self.state, State::Proving { .. } | State::Up(_))
     }
 
-    /// Takes a frame. An error says why the connection is of no use.
+    /// Handles a frame. An error means that the connection must be closed.
     pub(super) fn frame(
         &mut self,
         core: &mut Core,
         (view, handshake): (&ClusterView, &mut Handshake),
         frame: Frame,
-    ) -> Result<News, Error> {
+    ) -> Result<FrameOutcome, Error> {
         let now = core.now.mono;
         match &mut self.state {
-            State::Waiting { .. } | State::Dialling { .. } => Ok(News::Nothing),
+            State::Waiting { .. } | State::Dialling { .. } => Ok(FrameOutcome::Nothing),
             State::Hello { connection, hello, deadline } => {
                 let answer: proto::PeerHelloOk = expect(&frame, Op::PeerHello)?;
-                let said = proto::PeerIdentity::decode(answer.from.clone()).ok();
-                let proof = handshake.prove_back(hello, &answer)?;
-                let (_, shards) = handshake.check(view, said.as_ref(), Some(self.node))?;
+                let identity = proto::PeerIdentity::decode(answer.from.clone()).ok();
+                let proof = handshake.verify_and_prove(hello, &answer)?;
+                let (_, shards) = handshake.check(view, identity.as_ref(), Some(self.node))?;
                 let (connection, deadline) = (*connection, *deadline);
-                self.said = said;
+                self.identity = identity;
                 core.out.push(Output::Send { connection, frame: OutFrame::request(2, &proof) });
                 self.state = State::Proving { connection, shards, deadline };
-                Ok(News::Nothing)
+                Ok(FrameOutcome::Nothing)
             }
             State::Proving { connection, shards, .. } => {
                 let proto::PeerProofOk {} = expect(&frame, Op::PeerProof)?;
@@ -261,63 +271,62 @@ impl Link {
                     connection,
                     shards,
                     unwritten_bytes: 0,
-                    heard: now,
-                    pinged: now,
+                    last_received: now,
+                    last_ping: now,
                     is_draining: false,
                 });
-                (self.pause_ms, self.unreachable) = (PEER_PAUSE_MS, None);
+                (self.backoff_ms, self.unreachable) = (PEER_PAUSE_MS, None);
                 if self.is_logged(core) {
                     let message = format!("connected to node {} at {}", self.node, self.address);
-                    core.tell(self.told.connected(), About::peer(self.node, Standing::Connected), message);
+                    core.tell(self.log.connected(), About::peer(self.node, Standing::Connected), message);
                     self.compare_clocks(core);
                 }
-                Ok(News::Up)
+                Ok(FrameOutcome::Up)
             }
             State::Up(up) => {
-                up.heard = now;
+                up.last_received = now;
                 up.is_draining |= frame.op() == Some(Op::GoingAway);
-                heard(self.node, frame)
+                decode_event(self.node, frame)
             }
         }
     }
 
-    /// Leaves a line when the node's clock is far from this one's: nothing else shows it before records are gone too
-    /// early, or stay.
+    /// Warns about large clock skew, which otherwise shows only when retention deletes records too early or too late.
     fn compare_clocks(&self, core: &mut Core) {
-        let (own, theirs) = (core.now.wall.0, self.said.as_ref().map_or(0, |said| said.wall_ms));
-        let apart_ms = theirs.abs_diff(own);
-        if theirs == 0 || apart_ms <= CLOCKS_APART_MS {
+        let (own, theirs) = (core.now.wall.0, self.identity.as_ref().map_or(0, |identity| identity.wall_ms));
+        let skew_ms = theirs.abs_diff(own);
+        if theirs == 0 || skew_ms <= CLOCKS_APART_MS {
             return;
         }
-        let (node, apart_s) = (self.node, apart_ms / 1_000);
+        let (node, skew_s) = (self.node, skew_ms / 1_000);
         let side = if theirs > own { "ahead of" } else { "behind" };
         let message = format!(
-            "the clock of node {node} is {apart_s} s {side} this node's: correct the wrong clock and synchronise all \
+            "the clock of node {node} is {skew_s} s {side} this node's: correct the wrong clock and synchronise all \
              nodes; append times and retention depend on them"
         );
         core.log(Level::Warn, message);
     }
 
-    pub(super) fn look_after(&mut self, core: &mut Core, may_dial: bool) {
+    pub(super) fn tick(&mut self, core: &mut Core, may_dial: bool) {
         let now = core.now.mono;
         match &mut self.state {
             State::Waiting { until } if *until <= now && !may_dial => *until = now.plus_ms(PEER_PAUSE_MS),
             State::Waiting { until } if *until <= now => {
                 core.out.push(Output::Dial { link: self.id(), address: self.address.clone(), shard: core.shard });
-                // Longer than it may take: whoever is late is told so first.
+                // Longer than the dial timeout, so that the dialler normally reports its own error first.
                 self.state = State::Dialling { deadline: now.plus_ms(2 * DIAL_MS) };
             }
             State::Dialling { deadline } if *deadline <= now => {
                 self.failed(core, "the connection attempt did not complete".into())
             }
             State::Hello { deadline, .. } | State::Proving { deadline, .. } if *deadline <= now => {
-                self.give_up(core, "it accepted the connection but did not respond in time".into());
+                self.abort(core, "it accepted the connection but did not respond in time".into());
             }
-            State::Up(up) if up.heard.plus_ms(PEER_SILENCE_MS) <= now => {
-                self.give_up(core, format!("it was silent for {PEER_SILENCE_MS} ms"));
+            State::Up(up) if up.last_received.plus_ms(PEER_SILENCE_MS) <= now => {
+                self.abort(core, format!("it was silent for {PEER_SILENCE_MS} ms"));
             }
-            State::Up(up) if up.pinged.plus_ms(PEER_PING_MS) <= now => {
-                up.pinged = now;
+            State::Up(up) if up.last_ping.plus_ms(PEER_PING_MS) <= now => {
+                up.last_ping = now;
                 let connection = up.connection;
                 core.out.push(Output::Send { connection, frame: OutFrame::request(3, &proto::Ping {}) });
             }
@@ -331,12 +340,12 @@ impl Link {
             State::Dialling { deadline } | State::Hello { deadline, .. } | State::Proving { deadline, .. } => {
                 Some(*deadline)
             }
-            State::Up(up) => Some(up.heard.plus_ms(PEER_SILENCE_MS).min(up.pinged.plus_ms(PEER_PING_MS))),
+            State::Up(up) => Some(up.last_received.plus_ms(PEER_SILENCE_MS).min(up.last_ping.plus_ms(PEER_PING_MS))),
         }
     }
 }
 
-/// The answer without which nothing else can be said.
+/// Decodes a required handshake response.
 fn expect<B: Message + Default>(frame: &Frame, op: Op) -> Result<B, Error> {
     match frame.kind {
         FrameKind::Response if frame.op() == Some(op) => frame.message(),
@@ -352,14 +361,14 @@ fn error_of(frame: &Frame) -> Error {
     }
 }
 
-/// An answer on a connection that is up.
-fn heard(from: NodeId, frame: Frame) -> Result<News, Error> {
+/// Decodes a response or push on an established link.
+fn decode_event(from: NodeId, frame: Frame) -> Result<FrameOutcome, Error> {
     let request_id = frame.request_id;
     let is_error = frame.kind == FrameKind::Error;
     if is_error && request_id == 0 {
         return Err(error_of(&frame));
     }
-    let heard = match frame.op() {
+    let event = match frame.op() {
         Some(Op::AskController) if is_error => PeerEvent::Answered { request_id, answer: Err(error_of(&frame)) },
         Some(Op::AskController) => {
             let proto::AskControllerOk { version } = frame.message()?;
@@ -375,8 +384,8 @@ fn heard(from: NodeId, frame: Frame) -> Result<News, Error> {
         Some(Op::CopyLog) => PeerEvent::Copied { from, piece: frame.message()?, payload: frame.payload },
         Some(Op::Forward) => PeerEvent::FromOwner { owner: from, envelope: open_envelope(frame)? },
         Some(Op::GoingAway) => PeerEvent::Draining,
-        // That it came was all there is to it.
-        _ => return Ok(News::Nothing),
+        // Other frames only show liveness.
+        _ => return Ok(FrameOutcome::Nothing),
     };
-    Ok(News::Event(Box::new(heard)))
+    Ok(FrameOutcome::Event(Box::new(event)))
 }

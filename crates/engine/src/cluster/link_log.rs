@@ -1,5 +1,5 @@
-//! What the log says of the connection to another node. One that breaks again and again has a few lines a minute, however often that
-//! is. While there is none each reason has one line: two may take turns for as long as a machine is off.
+//! Rate limiting of log lines about a peer link. A flapping link logs a few lines per minute at most. While a link is
+//! down, each reason is logged once, because two reasons may alternate for as long as a machine is off.
 
 use std::collections::BTreeSet;
 
@@ -8,42 +8,42 @@ use lockgate_wire::MonoTime;
 use crate::limits::BOUND_TOLD_EVERY_MS;
 use crate::output::{Level, Standing};
 
-/// Reasons that are remembered. With one more all are news again.
+/// Maximum remembered reasons. When it is exceeded, all are forgotten and logged again.
 const REASONS_KEPT: usize = 16;
 
-/// See the module. What needs no line is for whoever follows everything ([`Level::Debug`]).
+/// Chooses the level of a link's log lines; suppressed lines get [`Level::Debug`].
 #[derive(Default)]
 pub(super) struct LinkLog {
-    /// The last line says that there is a connection.
+    /// The last line reported the link as up.
     is_connected: bool,
-    /// When a line said last that there is none any more.
+    /// When a disconnect was last logged.
     lost_at: Option<MonoTime>,
-    /// How often one broke since then.
+    /// Disconnects since then.
     breaks: u32,
-    /// Why there is none, as lines have said since then.
+    /// The reasons logged since then.
     reasons: BTreeSet<String>,
 }
 
 impl LinkLog {
-    /// There is a connection.
+    /// The level for reporting that the link is up.
     pub(super) fn connected(&mut self) -> Level {
         if std::mem::replace(&mut self.is_connected, true) { Level::Debug } else { Level::Info }
     }
 
-    /// The connection broke.
-    pub(super) fn broke(&mut self) {
+    /// Counts a disconnect.
+    pub(super) fn disconnected(&mut self) {
         self.breaks += 1;
     }
 
-    /// There is none, for this reason. Gives what the line says beside that, too.
-    pub(super) fn away(&mut self, now: MonoTime, standing: Standing, why: &str) -> (Level, String) {
-        // Who is away at a start comes by itself, who is refused does not.
-        let is_passing = standing == Standing::Away;
+    /// The level for reporting that the link is down for this reason, and a suffix for the line.
+    pub(super) fn unreachable(&mut self, now: MonoTime, standing: Standing, why: &str) -> (Level, String) {
+        // An unreachable peer is normal at startup and resolves itself; a rejected one does not.
+        let is_transient = standing == Standing::Away;
         let is_lost = self.is_connected;
         if is_lost {
-            // It may be back at once. If it is not, the next attempt says so.
+            // The link may recover immediately; if not, the next attempt logs it.
             let is_recent = |at: MonoTime| now.ms_since(at) < BOUND_TOLD_EVERY_MS;
-            if is_passing && self.lost_at.is_some_and(is_recent) {
+            if is_transient && self.lost_at.is_some_and(is_recent) {
                 return (Level::Debug, String::new());
             }
             (self.is_connected, self.lost_at) = (false, Some(now));
@@ -53,13 +53,13 @@ impl LinkLog {
         }
         let is_new = self.reasons.insert(why.to_owned());
         let breaks = if is_lost { std::mem::take(&mut self.breaks) } else { 0 };
-        let often =
+        let suffix =
             (breaks > 1).then(|| format!("; the connection was lost {breaks} times since this was last logged"));
-        let level = match (is_new, is_lost || !is_passing) {
+        let level = match (is_new, is_lost || !is_transient) {
             (false, _) => Level::Debug,
             (true, true) => Level::Warn,
             (true, false) => Level::Info,
         };
-        (level, often.unwrap_or_default())
+        (level, suffix.unwrap_or_default())
     }
 }

@@ -23,7 +23,7 @@ use lockgate_wire::{ConnectionId, Error, Frame, LogIndex, MonoTime, NodeId, OutF
 pub(crate) use self::event::PeerEvent;
 use self::handshake::Handshake;
 use self::inbound::Inbound;
-use self::link::{Link, News, Unreachable};
+use self::link::{FrameOutcome, Link, Unreachable};
 pub(crate) use self::outbound::replicate;
 use crate::config::PeerSettings;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
@@ -33,7 +33,7 @@ use crate::limits::{PEER_CALLERS_UNPROVEN, PEER_PING_MS};
 use crate::metrics::ShardMetrics;
 use crate::output::{About, Level, Output, PeerLink, Standing};
 
-/// See the module.
+/// A shard's outbound links and inbound peer connections.
 pub(crate) struct Peers {
     handshake: Handshake,
     links: BTreeMap<PeerLink, Link>,
@@ -44,19 +44,19 @@ pub(crate) struct Peers {
     is_draining: bool,
 }
 
-/// What the catalog's log had at the start, as if all of it was committed. Until that is known nodes are held to it: one may have been
-/// replaced since the last view that is known.
+/// The catalog state at startup, assuming that its whole log is committed. Peers are checked against it until the log's
+/// fate is known, because a node may have been replaced since the last committed view.
 pub(crate) struct Presumed {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) last_replica: ReplicaId,
     pub(crate) end: (LogIndex, Term),
 }
 
-/// How another node looks from here.
+/// A peer's status as seen from this shard.
 pub(crate) struct PeerStatus<'a> {
-    /// What it last said that it runs; empty before it did.
+    /// The version that it last reported; empty before the first handshake.
     pub(crate) version: &'a str,
-    /// `None`: it can be spoken to.
+    /// `None` if it is reachable.
     pub(crate) unreachable: Option<&'a Unreachable>,
 }
 
@@ -82,27 +82,27 @@ impl Peers {
         }
     }
 
-    /// What this node knew of the others when it ended.
+    /// Sets the catalog state that this node may have had before it restarted.
     pub(crate) fn presume(&mut self, presumed: Option<Presumed>) {
         self.presumed = presumed;
     }
 
-    /// The catalog has applied everything up to here: what comes after the presumption's end, or of a later term, decides about it. True if
-    /// it just did.
+    /// Reports the catalog's applied position. Reaching the end of the presumed log, or a later term, resolves the
+    /// presumption. Returns true if this call resolved it.
     pub(crate) fn applied(&mut self, (index, term): (LogIndex, Term)) -> bool {
         self.presumed.take_if(|presumed| index >= presumed.end.0 || term > presumed.end.1).is_some()
     }
 
-    /// What this node may have gone by when it ended, as long as that may be newer than its view.
+    /// The view that this node may have used before it restarted, while that may be newer than its current view.
     pub(crate) fn presumed_view(&self) -> Option<Arc<ClusterView>> {
         self.presumed.as_ref().map(|presumed| presumed.view.clone())
     }
 
-    /// Whether a replica that sent a message, or shall have it, is one of the catalog that was replaced. It may have forgotten what it
-    /// promised: it neither counts nor learns anything, until its node is called by the new one's id.
+    /// Whether a message's sender or recipient is a replaced catalog replica. Such a replica may have lost its votes
+    /// and entries, so it neither counts nor receives anything until its node is addressed by the new replica id.
     ///
-    /// That may only be presumed, of a command that came to nothing. Who leads in a later term decides what became of it: if it counts, a
-    /// majority had it, and elected nobody who lacks it.
+    /// The replacement may only be presumed, from a command that never committed. The leader of a later term decides
+    /// the outcome: if the command committed, a majority had it and would not elect a replica that lacks it.
     pub(crate) fn is_given_up(&self, view: &ClusterView, envelope: &Envelope, replica: ReplicaId) -> bool {
         if envelope.group != METADATA_GROUP {
             return false;
@@ -120,21 +120,21 @@ impl Peers {
 
     /// Closes the connections of nodes that a new view no longer accepts.
     pub(crate) fn recheck(&mut self, core: &mut Core, view: &ClusterView) -> Vec<PeerEvent> {
-        self.handshake.take_view(view);
+        self.handshake.apply_view(view);
         let check = |identity: Option<&proto::PeerIdentity>| self.handshake.check(view, Some(identity?), None).err();
         self.inbound.retain(|connection, inbound| {
-            check(inbound.said()).inspect(|error| reject(core, *connection, error)).is_none()
+            check(inbound.identity()).inspect(|error| reject(core, *connection, error)).is_none()
         });
-        let links = self.links.values_mut().filter(|link| link.has_greeted());
-        links.filter_map(|link| check(link.said()).and_then(|error| give_up(core, link, error))).collect()
+        let links = self.links.values_mut().filter(|link| link.has_identified());
+        links.filter_map(|link| check(link.identity()).and_then(|error| abort(core, link, error))).collect()
     }
 
-    /// Whether a connection is one between nodes.
+    /// Whether a connection is a peer connection.
     pub(crate) fn knows(&self, connection: ConnectionId) -> bool {
         self.inbound.contains_key(&connection) || self.links.values().any(|link| link.connection() == Some(connection))
     }
 
-    /// The largest frame that the other side of such a connection may send.
+    /// The largest frame that the peer may send on a connection.
     pub(crate) fn frame_limit(&self, connection: ConnectionId) -> u32 {
         match self.inbound.get(&connection) {
             Some(inbound) if inbound.node().is_none() => lockgate_wire::frame::MAX_FRAME_BYTES_BEFORE_HELLO,
@@ -165,20 +165,26 @@ impl Peers {
     pub(crate) fn have_promised_nothing(&self) -> bool {
         self.nodes().all(|link| {
             let inbound = self.inbound.values().filter(|inbound| inbound.node() == Some(link.node));
-            link.said().into_iter().chain(inbound.filter_map(Inbound::said)).any(|said| said.has_promised_nothing)
+            link.identity()
+                .into_iter()
+                .chain(inbound.filter_map(Inbound::identity))
+                .any(|identity| identity.has_promised_nothing)
         })
     }
 
     /// The features that all other nodes support; none while one is unreachable, since it may have been downgraded.
     pub(crate) fn common_features(&self) -> u64 {
-        let supported = |link: &Link| link.shards().and(link.said()).map_or(0, |said| said.supported_features);
+        let supported =
+            |link: &Link| link.shards().and(link.identity()).map_or(0, |identity| identity.supported_features);
         self.nodes().map(supported).fold(u64::MAX, |all, one| all & one)
     }
 
     /// A reachable node that lacks a feature, and its version.
     pub(crate) fn first_without(&self, feature: u64) -> Option<(NodeId, &str)> {
-        let mut identities = self.nodes().filter_map(|link| Some((link.node, link.shards().and(link.said())?)));
-        identities.find(|(_, said)| said.supported_features & feature == 0).map(|(node, said)| (node, &*said.version))
+        let mut identities = self.nodes().filter_map(|link| Some((link.node, link.shards().and(link.identity())?)));
+        identities
+            .find(|(_, identity)| identity.supported_features & feature == 0)
+            .map(|(node, identity)| (node, &*identity.version))
     }
 
     pub(crate) fn reachable(&self) -> impl Iterator<Item = NodeId> {
@@ -207,24 +213,24 @@ impl Peers {
                 // A forward link that was closed during the dial.
                 None => core.out.push(Output::Close { connection, flush_ms: 0 }),
             },
-            Input::DialFailed { link, why } => self.links.get_mut(&link)?.not_dialled(core, why),
+            Input::DialFailed { link, why } => self.links.get_mut(&link)?.dial_failed(core, why),
             Input::FrameReceived { connection, frame } => return self.frame(core, view, connection, frame),
             // Part of a frame is a sign of life, however long the rest takes.
             Input::BytesReceived { connection } => match self.inbound.get_mut(&connection) {
                 Some(inbound) => {
-                    inbound.hears(core, connection);
+                    inbound.received(core, connection);
                     if let Some(node) = inbound.node().filter(|_| inbound.class == LinkClass::Replication) {
                         core.host.progressed(node);
                     }
                 }
-                None => link_on(&mut self.links, connection)?.hears(core.now.mono),
+                None => link_on(&mut self.links, connection)?.received(core.now.mono),
             },
             Input::Written { connection, bytes } => match self.inbound.get_mut(&connection) {
                 Some(inbound) => inbound.written(bytes),
                 None => link_on(&mut self.links, connection)?.written(bytes),
             },
             Input::BadBytes { connection, error } => match link_on(&mut self.links, connection) {
-                Some(link) => return give_up(core, link, error.to_error()),
+                Some(link) => return abort(core, link, error.to_error()),
                 None => reject(core, connection, &error.to_error()),
             },
             Input::ConnectionClosed { connection } => {
@@ -266,7 +272,7 @@ impl Peers {
             if let Some(node) = inbound.node().filter(|_| !was_authenticated && inbound.class == LinkClass::Replication)
             {
                 if self.is_draining {
-                    inbound.answer(core, connection, OutFrame::push(&proto::GoingAway::default()));
+                    inbound.send(core, connection, OutFrame::push(&proto::GoingAway::default()));
                 }
                 self.log_reverse_link(core, node);
             }
@@ -274,21 +280,21 @@ impl Peers {
         }
         let link = link_on(&mut self.links, connection)?;
         match link.frame(core, (view, &mut self.handshake), frame) {
-            Ok(News::Nothing) => None,
-            Ok(News::Up) => {
+            Ok(FrameOutcome::Nothing) => None,
+            Ok(FrameOutcome::Up) => {
                 let event = link.event(true);
                 if let PeerEvent::Up(node) = event {
                     self.log_reverse_link(core, node);
                 }
                 Some(event)
             }
-            Ok(News::Event(event)) => Some(*event),
-            Err(error) => give_up(core, link, error),
+            Ok(FrameOutcome::Event(event)) => Some(*event),
+            Err(error) => abort(core, link, error),
         }
     }
 
-    /// Notes whether a node that can be spoken to reaches this one too. If not, its replicas are not heard here, and a
-    /// start waits for it although it answers.
+    /// Reports whether a reachable peer has also connected to this node. If not, messages from its replicas do not
+    /// arrive, and startup waits for it although it responds.
     fn log_reverse_link(&self, core: &mut Core, node: NodeId) {
         if core.shard != METADATA_SHARD || self.shards_of(node).is_none() {
             return;
@@ -304,7 +310,7 @@ impl Peers {
             );
             (Standing::Away, message)
         };
-        // No news by itself: the other one may be about to connect. Who waits for it says so.
+        // Debug only: the peer may be about to connect, and startup reports it if it has to wait.
         core.tell(Level::Debug, About::peer(node, standing), message);
     }
 
@@ -316,12 +322,12 @@ impl Peers {
         }
         for link in self.links.values_mut() {
             let was_up = link.shards().is_some();
-            link.look_after(core, may_dial);
+            link.tick(core, may_dial);
             if was_up && link.shards().is_none() {
                 lost.push(link.event(false));
             }
         }
-        for (connection, _) in self.inbound.extract_if(.., |_, inbound| inbound.gives_up_at() <= now) {
+        for (connection, _) in self.inbound.extract_if(.., |_, inbound| inbound.expires_at() <= now) {
             core.out.push(Output::Close { connection, flush_ms: 0 });
         }
         lost
@@ -329,7 +335,7 @@ impl Peers {
 
     pub(crate) fn deadline(&self) -> Option<MonoTime> {
         let links = self.links.values().filter_map(Link::deadline);
-        links.chain(self.inbound.values().map(Inbound::gives_up_at)).min()
+        links.chain(self.inbound.values().map(Inbound::expires_at)).min()
     }
 
     pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
@@ -348,7 +354,7 @@ fn reject(core: &mut Core, connection: ConnectionId, error: &Error) {
 }
 
 /// Closes a link that this shard has dialled.
-fn give_up(core: &mut Core, link: &mut Link, error: Error) -> Option<PeerEvent> {
+fn abort(core: &mut Core, link: &mut Link, error: Error) -> Option<PeerEvent> {
     let lost = link.shards().map(|_| link.event(false));
     link.refused(core, error);
     lost

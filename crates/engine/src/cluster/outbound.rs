@@ -97,7 +97,7 @@ impl Peers {
                 OutFrame::new(FrameKind::Response, origin.request_id, &body, frame.into_pieces())
             }
         };
-        inbound.answer(core, link, frame);
+        inbound.send(core, link, frame);
     }
 
     /// Tells the other nodes to stop naming this one as a gateway. A build without forwarding ignores the frame.
@@ -105,7 +105,7 @@ impl Peers {
         self.is_draining = true;
         for (connection, inbound) in &mut self.inbound {
             if inbound.node().is_some() && inbound.class == LinkClass::Replication {
-                inbound.answer(core, *connection, OutFrame::push(&proto::GoingAway::default()));
+                inbound.send(core, *connection, OutFrame::push(&proto::GoingAway::default()));
             }
         }
     }
@@ -116,7 +116,7 @@ impl Peers {
         let address = core.node.peers.as_ref().and_then(|settings| settings.nodes.get(&node));
         if let Some(address) = address.filter(|_| !self.links.contains_key(&id)) {
             let mut link = Link::new(id, address.clone(), core.now.mono);
-            link.look_after(core, true);
+            link.tick(core, true);
             self.links.insert(id, link);
         }
     }

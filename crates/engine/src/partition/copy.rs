@@ -111,8 +111,8 @@ impl Partition {
             return;
         }
         // After an hour away thousands do.
-        if core.next_word_of_copies <= core.now.mono {
-            core.next_word_of_copies = core.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+        if core.next_transfer_log <= core.now.mono {
+            core.next_transfer_log = core.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
             let message = format!(
                 "partitions of shard {} lag beyond their leaders' in-memory logs and are catching up by snapshot \
                  transfer; one is {}, led by node {node}",

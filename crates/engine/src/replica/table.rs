@@ -1,4 +1,4 @@
-//! The replicas of a shard, in the order of their ids.
+//! A shard's replicas, ordered by partition id.
 
 use std::collections::BTreeSet;
 use std::ops::RangeFrom;
@@ -8,8 +8,8 @@ use rustc_hash::FxHashMap;
 
 use crate::partition::Partition;
 
-/// Every record has its partition looked up several times, and of a tree with thousands little is in the processor's caches. So they are
-/// found by a hash, whose order nobody sees.
+/// Each record looks up its partition several times, and a tree of thousands would miss the CPU cache. So lookups use a
+/// hash map, and iteration uses a separate ordered set to stay deterministic.
 #[derive(Default)]
 pub(crate) struct Partitions {
     by_id: FxHashMap<PartitionId, Box<Partition>>,
@@ -33,7 +33,7 @@ impl Partitions {
         self.by_id.get_mut(id).map(Box::as_mut)
     }
 
-    /// Takes the place of a replica that was there.
+    /// Inserts a replica, replacing any existing one.
     pub(crate) fn insert(&mut self, id: PartitionId, partition: Partition) {
         self.order.insert(id);
         self.by_id.insert(id, Box::new(partition));
@@ -56,7 +56,7 @@ impl Partitions {
         self.keys().zip(self.values())
     }
 
-    /// Those from an id on.
+    /// Iterates from an id onwards.
     pub(crate) fn range(&self, ids: RangeFrom<PartitionId>) -> impl Iterator<Item = (&PartitionId, &Partition)> {
         self.order.range(ids).map(|id| (id, &*self.by_id[id]))
     }

@@ -1,24 +1,24 @@
-//! Who leads which partition, as far as this shard has heard.
+//! This shard's cache of partition leaders.
 //!
-//! Leadership is not the catalog's: it changes faster. New leaders say so to everybody, and the higher term counts. These are
-//! hints: a wrong one costs a client one more try, and nobody's data.
+//! Leadership changes too often to be stored in the catalog. New leaders announce themselves to all nodes, and the
+//! highest term wins. Entries are hints: a stale one costs a client a retry, never data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::{NodeId, PartitionId, Term, TopicId};
 
-/// See the module.
+/// The latest known leader of each partition.
 #[derive(Default)]
 pub(crate) struct Leaders {
-    /// `None`: it led in this term, and does no more.
+    /// `None`: the leader of this term has stepped down.
     known: BTreeMap<PartitionId, (Term, Option<NodeId>)>,
-    /// Nodes that cannot be spoken to. What they led has no leader that anybody could be sent to.
+    /// Unreachable nodes. Their partitions are reported as leaderless, so that no client is sent there.
     lost: BTreeSet<NodeId>,
 }
 
 impl Leaders {
-    /// Takes note of a leader. True if that is news.
+    /// Records a leader. Returns true if the cache changed.
     pub(crate) fn heard(&mut self, partition: PartitionId, term: Term, node: NodeId) -> bool {
         let is_known = |(known, leader): &(Term, Option<NodeId>)| (*known, leader.is_some()) >= (term, true);
         let is_news = !self.known.get(&partition).is_some_and(is_known);
@@ -28,7 +28,7 @@ impl Leaders {
         is_news
     }
 
-    /// Whoever led in this term does no more.
+    /// Records that the leader of this term has stepped down.
     pub(crate) fn stepped_down(&mut self, partition: PartitionId, term: Term) {
         if let Some((known, leader)) = self.known.get_mut(&partition)
             && *known <= term
@@ -37,12 +37,12 @@ impl Leaders {
         }
     }
 
-    /// A node cannot be spoken to.
+    /// Marks a node as unreachable.
     pub(crate) fn lost(&mut self, node: NodeId) {
         self.lost.insert(node);
     }
 
-    /// It can again. Gives the topics of which it leads something, as far as was heard.
+    /// Marks a node as reachable again. Returns the topics in which it is known to lead a partition.
     pub(crate) fn found(&mut self, node: NodeId) -> impl Iterator<Item = TopicId> {
         let was_lost = self.lost.remove(&node);
         let led = self.known.iter().filter(move |(_, (_, leader))| was_lost && *leader == Some(node));
@@ -53,7 +53,7 @@ impl Leaders {
         self.known.get(&partition)?.1.filter(|node| !self.lost.contains(node))
     }
 
-    /// Forgets partitions that are no more.
+    /// Forgets deleted partitions.
     pub(crate) fn keep(&mut self, is_kept: impl Fn(PartitionId) -> bool) {
         self.known.retain(|partition, _| *partition == CATALOG || is_kept(*partition));
     }

@@ -1,5 +1,5 @@
-//! Who speaks on a connection, and what that one may do. Lives with its connection and is brought up to date with every
-//! view that changes access, so that a request looks nowhere else.
+//! A session's principal and permissions. Refreshed with every view that changes access rules, so that authorizing a
+//! request needs no other state.
 
 use std::sync::Arc;
 
@@ -10,20 +10,20 @@ use rustc_hash::FxHashMap;
 
 use crate::limits::TOPIC_RIGHTS_KEPT;
 
-/// See the module.
+/// The authentication state of a session, with a cache of its topic permissions.
 pub(crate) struct Identity {
     state: State,
-    /// What was found about topics; begun anew when it is full.
+    /// Cached permissions per topic; cleared when full.
     topics: FxHashMap<TopicId, TopicRights>,
 }
 
 enum State {
-    /// Has not said so, and has to. Or said it, with a credential that was withdrawn since.
+    /// Authentication is required and has not happened, or the credential (`was`) has since been revoked.
     Unauthenticated {
         since: MonoTime,
         was: Option<Arc<Principal>>,
     },
-    /// Nobody is asked yet: everybody may do everything.
+    /// Authentication is not required yet, so everything is allowed.
     Anonymous,
     Known(Arc<Principal>),
 }
@@ -41,7 +41,7 @@ impl Identity {
         Self { state: State::Known(principal), topics: FxHashMap::default() }
     }
 
-    /// Since when it has been open who speaks, if it has to be said.
+    /// Since when authentication has been required and missing, if it is.
     pub(crate) fn unauthenticated_since(&self) -> Option<MonoTime> {
         match self.state {
             State::Unauthenticated { since, .. } => Some(since),
@@ -49,7 +49,7 @@ impl Identity {
         }
     }
 
-    /// What is told to who has to authenticate and did not, or not with what counts now.
+    /// The error for a session whose credentials are missing or revoked.
     pub(crate) fn authentication_error(&self) -> Error {
         let message = match &self.state {
             State::Unauthenticated { was: Some(principal), .. } => {
@@ -75,7 +75,7 @@ impl Identity {
         }
     }
 
-    /// Takes a change of access. Tells whether this one may do other things than before.
+    /// Applies changed access rules. Returns whether this session's permissions may have changed.
     pub(crate) fn refresh(&mut self, access: &Access, is_needed: bool, now: MonoTime) -> bool {
         match &self.state {
             State::Unauthenticated { .. } => return false,
@@ -91,8 +91,8 @@ impl Identity {
         true
     }
 
-    /// The topic with this id, if this may be done with it. Whether it exists is told only to who may do that with every
-    /// topic, or could do it with this one.
+    /// Looks up a topic and authorizes an action on it. A missing topic is revealed only to principals that may perform
+    /// the action on every topic.
     pub(crate) fn topic<'a>(
         &mut self,
         view: &'a ClusterView,
@@ -123,7 +123,7 @@ impl Identity {
         rights
     }
 
-    /// What may be done with the topic of this name, whether there is one or not.
+    /// The permissions for a topic name, whether or not the topic exists.
     pub(crate) fn rights_by_name(&self, full_name: &str) -> TopicRights {
         match &self.state {
             State::Known(principal) => principal.topic_rights(full_name),
@@ -132,7 +132,7 @@ impl Identity {
         }
     }
 
-    /// Refuses what may not be done with the topic of this name.
+    /// Authorizes an action on a topic name.
     pub(crate) fn check_name(&self, name: &TopicName, action: Action) -> Result<(), Error> {
         if self.rights_by_name(name.as_str()).allow(action) {
             return Ok(());
@@ -140,7 +140,7 @@ impl Identity {
         Err(self.forbidden(action, &format!("topic {name}")))
     }
 
-    /// Refuses what may not be done with any topic.
+    /// Checks that the action is allowed on at least one topic.
     pub(crate) fn check_any_topic(&self, action: Action) -> Result<(), Error> {
         let may = match &self.state {
             State::Known(principal) => principal.may_on_some_topic(action),
@@ -150,7 +150,7 @@ impl Identity {
         if may { Ok(()) } else { Err(self.forbidden(action, "any topic")) }
     }
 
-    /// Refuses what may not be done to the cluster.
+    /// Authorizes an action on the cluster.
     pub(crate) fn check_cluster(&self, action: Action) -> Result<(), Error> {
         let may = match &self.state {
             State::Known(principal) => principal.may_on_cluster(action),
@@ -160,7 +160,7 @@ impl Identity {
         if may { Ok(()) } else { Err(self.forbidden(action, "the cluster")) }
     }
 
-    /// Refuses who may not give this user a password: that is for the user, and for who manages the cluster.
+    /// Authorizes a password change, which is allowed for the user itself and for cluster managers.
     pub(crate) fn check_password_of(&self, user: &str) -> Result<(), Error> {
         let is_own = |principal: &Arc<Principal>| principal.kind == PrincipalKind::User && principal.name == user;
         if self.principal().is_some_and(is_own) { Ok(()) } else { self.check_cluster(Action::Manage) }
@@ -176,7 +176,7 @@ impl Identity {
     }
 }
 
-/// The principal as it is now, if it still is the one that authenticated, with the same secret.
+/// The principal's current state, unless it was deleted or its credential changed since it authenticated.
 pub(crate) fn current<'a>(access: &'a Access, held: &Principal) -> Option<&'a Arc<Principal>> {
     let now = access.principal(held.kind, &held.name)?;
     (now.credential_version == held.credential_version).then_some(now)

@@ -1,27 +1,27 @@
-//! When the buffered journal is synced: everything written is on the device, or a sync of it was begun, within the
-//! interval.
+//! Schedules syncs of the buffered journal: within the interval, every write is either synced or covered by a started
+//! sync.
 
 use lockgate_storage::journal::Sequence;
 use lockgate_wire::MonoTime;
 
-/// The syncs of a shard's buffered journal, one after another.
+/// The sync schedule of a shard's buffered journal; at most one sync is in flight.
 #[derive(Default, Debug)]
 pub(super) struct BufferedSync {
-    /// When the oldest write that no sync has taken on has to be synced.
+    /// The deadline of the oldest write that no sync covers yet.
     due: Option<MonoTime>,
-    /// The sync under way: when it began, and what it has to cover.
-    under_way: Option<(MonoTime, Sequence)>,
+    /// The in-flight sync: its start time and the sequence that it must cover.
+    in_flight: Option<(MonoTime, Sequence)>,
 }
 
 impl BufferedSync {
-    /// Something was written that has to be synced by `due`. While a sync is under way its end looks after it.
+    /// Records a write that must be synced by `due`. If a sync is in flight, its completion schedules the next one.
     pub(super) fn written(&mut self, due: MonoTime) {
-        if self.under_way.is_none() {
+        if self.in_flight.is_none() {
             self.due = self.due.or(Some(due));
         }
     }
 
-    /// A topic asks for a shorter interval.
+    /// Shortens the deadline for a topic with a shorter interval.
     pub(super) fn not_after(&mut self, due: MonoTime) {
         self.due = self.due.map(|at| at.min(due));
     }
@@ -34,29 +34,29 @@ impl BufferedSync {
         self.due
     }
 
-    /// Begins to sync everything up to `written`. False: a sync is under way.
+    /// Starts a sync of everything up to `written`. Returns false if a sync is already in flight.
     pub(super) fn begin(&mut self, now: MonoTime, written: Sequence) -> bool {
-        if self.under_way.is_some() {
+        if self.in_flight.is_some() {
             return false;
         }
         self.due = None;
-        self.under_way = Some((now, written));
+        self.in_flight = Some((now, written));
         true
     }
 
-    /// Whether the sync under way has what it began for, now that everything up to `synced` is on the device.
+    /// Whether the in-flight sync has reached its target, given that everything up to `synced` is durable.
     pub(super) fn covers(&self, synced: Sequence) -> bool {
-        self.under_way.is_none_or(|(_, written)| synced >= written)
+        self.in_flight.is_none_or(|(_, written)| synced >= written)
     }
 
-    /// When the sync under way began.
+    /// When the in-flight sync started.
     pub(super) fn began(&self) -> Option<MonoTime> {
-        self.under_way.map(|(began, _)| began)
+        self.in_flight.map(|(began, _)| began)
     }
 
-    /// The sync is complete. With an interval: more was written since it began, and may be as old as that.
+    /// Completes the sync. Pass an interval if there were writes during it; they may be as old as its start.
     pub(super) fn ended(&mut self, interval_ms: Option<u64>) {
-        if let Some((began, _)) = self.under_way.take() {
+        if let Some((began, _)) = self.in_flight.take() {
             self.due = interval_ms.map(|ms| began.plus_ms(ms));
         }
     }
