@@ -2,7 +2,9 @@
 //!
 //! What clients see of that is measured, and at the end everything that was acknowledged is read again and counted.
 
-use clap::Args;
+mod private;
+
+use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use crate::args::Global;
@@ -14,19 +16,37 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
-    /// How often the broker that leads is killed
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
-    kills: u32,
+    /// What to demonstrate
+    #[arg(value_enum, default_value_t)]
+    scenario: Scenario,
+    /// How many times to kill the leader [default: 3 for failover, 1 for private]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
+    kills: Option<u32>,
     /// Records that are published in a second
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..=100_000))]
     rate: u32,
 }
 
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+enum Scenario {
+    /// Three public brokers; kills the leader
+    #[default]
+    Failover,
+    /// One public and two private brokers; kills the private owner, then restarts the gateway
+    Private,
+}
+
 pub(crate) fn run(args: &Demo, global: &Global) -> Result<(), Failure> {
     runtime()?.block_on(async {
         let mut interrupt = Interrupt::listen()?;
+        let scenario = async {
+            match args.scenario {
+                Scenario::Failover => show(args.kills.unwrap_or(3), args.rate, global).await,
+                Scenario::Private => private::show(args.kills.unwrap_or(1), args.rate, global).await,
+            }
+        };
         tokio::select! {
-            ended = show(args, global) => ended,
+            ended = scenario => ended,
             // The brokers end with what is dropped here.
             signal = interrupt.next() => {
                 let what = format!("{signal}: the demo ended early, its brokers with it");
@@ -36,8 +56,7 @@ pub(crate) fn run(args: &Demo, global: &Global) -> Result<(), Failure> {
     })
 }
 
-async fn show(args: &Demo, global: &Global) -> Result<(), Failure> {
-    let rate = args.rate;
+async fn show(kills: u32, rate: u32, global: &Global) -> Result<(), Failure> {
     output::note(
         global,
         format!(
@@ -47,7 +66,7 @@ async fn show(args: &Demo, global: &Global) -> Result<(), Failure> {
     );
     let mut trial = Trial::begin(rate).await?;
     let mut stalls = Vec::new();
-    for _ in 0..args.kills {
+    for _ in 0..kills {
         let Stall { broker, publishing, .. } = trial.stop_leader(End::Killed).await?;
         let ms = publishing.as_millis() as u64;
         stalls.push(ms);

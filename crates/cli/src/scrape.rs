@@ -30,4 +30,11 @@ impl Metrics {
         let line = self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.and_then(|value| value.split(' ').next()?.parse().ok()).unwrap_or(0.0)
     }
+
+    /// The sum of a metric over all its labels.
+    pub(crate) fn sum(&self, name: &str) -> f64 {
+        let series =
+            self.0.lines().filter_map(|line| line.strip_prefix(name)).filter(|rest| rest.starts_with([' ', '{']));
+        series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    }
 }

@@ -8,6 +8,7 @@ mod consume;
 mod counts;
 mod e2e;
 mod failover;
+mod forward;
 mod limits;
 mod load;
 mod machine;
@@ -35,6 +36,8 @@ pub(crate) enum BenchCommand {
     E2e(e2e::EndToEnd),
     /// Repeatedly stop the leader of three local brokers and measure the client-visible pause
     Failover(failover::Failover),
+    /// Compare forwarded with direct clients on a local cluster of one public and two private brokers
+    Forward(forward::Forward),
     /// Measure this machine's baselines without a broker: raw writes and syncs, and a raw TCP stream
     Limits(limits::Limits),
     /// Count the broker's system calls and allocations per request with perf; requires root
@@ -50,6 +53,7 @@ pub(crate) fn run(command: BenchCommand, global: &Global) -> Result<(), Failure>
         BenchCommand::Consume(args) => consume::run(&args, global),
         BenchCommand::E2e(args) => e2e::run(&args, global),
         BenchCommand::Failover(args) => failover::run(&args, global),
+        BenchCommand::Forward(args) => forward::run(&args, global),
         BenchCommand::Limits(args) => limits::run(&args, global),
         BenchCommand::Counts(args) => counts::run(&args, global),
         BenchCommand::All(args) => table::run(&args, global),

@@ -23,6 +23,11 @@ pub(super) struct Target {
 }
 
 impl Target {
+    /// An existing topic on brokers that the caller manages.
+    pub(super) fn existing(config: ClientConfig, topic: Topic) -> Self {
+        Self { config, topic, made: false, own: None, cluster: None }
+    }
+
     /// Finds or starts the broker, finds or makes the topic.
     pub(super) fn prepare(load: &Load, global: &Global) -> Result<Self, Failure> {
         Self::prepare_with(load, global, &[])

@@ -4,6 +4,7 @@
 
 mod load;
 mod nodes;
+mod private;
 mod pulse;
 mod reading;
 
@@ -14,7 +15,8 @@ use lockgate_client::{Client, ClientConfig, TopicSpec};
 use tokio::task::JoinError;
 
 use self::load::Load;
-pub(crate) use self::nodes::{End, Nodes};
+pub(crate) use self::nodes::{End, GATEWAY, Layout, Nodes};
+pub(crate) use self::private::create_topic_led_by;
 use self::reading::{Follower, Tally};
 use crate::failure::Failure;
 
@@ -36,6 +38,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 pub(crate) struct Trial {
     nodes: Nodes,
     client: Client,
+    topic: String,
     load: Load,
     follower: Follower,
     rate: u32,
@@ -78,19 +81,32 @@ impl Trial {
         let client = Client::connect(ClientConfig { seeds: nodes.clients(), client_id, ..Default::default() }).await?;
         let spec = TopicSpec { name: TOPIC.into(), replication_factor: 3, ..TopicSpec::default() };
         client.admin().create_topic(spec).await?;
-        let follower = Follower::start(&client, TOPIC).await?;
-        let load = Load::start(&client, TOPIC, rate).await?;
-        Ok(Self { nodes, client, load, follower, rate, begin: Instant::now() })
+        Self::start_load(nodes, client, TOPIC.into(), rate).await
+    }
+
+    async fn start_load(nodes: Nodes, client: Client, topic: String, rate: u32) -> Result<Self, Failure> {
+        let follower = Follower::start(&client, &topic).await?;
+        let load = Load::start(&client, &topic, rate).await?;
+        Ok(Self { nodes, client, topic, load, follower, rate, begin: Instant::now() })
     }
 
     /// Waits until all brokers have everything, stops the one that leads, and waits until clients go on.
     pub(crate) async fn stop_leader(&mut self, end: End) -> Result<Stall, Failure> {
         self.nodes.wait_until_even().await?;
         let broker = self.leader().await?;
-        let (answers, deliveries) = (&self.load.answers, &self.follower.deliveries);
-        answers.measure_anew();
-        deliveries.measure_anew();
+        self.reset_stalls();
         self.nodes.stop(broker, end).await?;
+        self.wait_for_progress(broker).await
+    }
+
+    fn reset_stalls(&self) {
+        self.load.answers.measure_anew();
+        self.follower.deliveries.measure_anew();
+    }
+
+    /// Waits until clients make progress after `broker` was stopped, and returns their longest stalls.
+    async fn wait_for_progress(&self, broker: usize) -> Result<Stall, Failure> {
+        let (answers, deliveries) = (&self.load.answers, &self.follower.deliveries);
         // A second's records, as what comes first may be a single one.
         let goal = answers.count()? + u64::from(self.rate);
         wait_until("publishes are acknowledged again", || Ok(answers.count()? >= goal)).await?;
@@ -110,7 +126,7 @@ impl Trial {
         let follower = self.follower;
         let has_followed = || Ok(follower.deliveries.count()? > 0 && follower.tally().next >= acknowledged);
         wait_until("the reader comes to the end", has_followed).await?;
-        let (followed, all) = (follower.tally(), Tally::of_all(&self.client, TOPIC, acknowledged).await?);
+        let (followed, all) = (follower.tally(), Tally::of_all(&self.client, &self.topic, acknowledged).await?);
         Ok(Outcome {
             acknowledged,
             took,
@@ -122,19 +138,24 @@ impl Trial {
     }
 
     /// The broker that leads the topic's partition.
-    async fn leader(&self) -> Result<usize, Failure> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let topic = self.client.admin().describe_topic(TOPIC).await?;
-            let leader = topic.partitions.first().map_or(0, |partition| partition.leader_node);
-            if leader > 0 {
-                return Ok(leader as usize);
-            }
-            if Instant::now() > deadline {
-                return Err(too_late("the topic has a leader"));
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
+    pub(crate) async fn leader(&self) -> Result<usize, Failure> {
+        leader_of(&self.client, &self.topic).await
+    }
+}
+
+/// Waits until the topic's first partition has a leader and returns it.
+pub(crate) async fn leader_of(client: &Client, topic: &str) -> Result<usize, Failure> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let topic = client.admin().describe_topic(topic).await?;
+        let leader = topic.partitions.first().map_or(0, |partition| partition.leader_node);
+        if leader > 0 {
+            return Ok(leader as usize);
         }
+        if Instant::now() > deadline {
+            return Err(too_late("the topic has a leader"));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 

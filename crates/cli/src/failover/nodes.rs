@@ -16,6 +16,8 @@ use crate::failure::Failure;
 use crate::scrape::Metrics;
 
 const NODES: usize = 3;
+/// The public broker of [`Layout::OnePublic`].
+pub(crate) const GATEWAY: usize = 1;
 /// How long a broker may take to be ready, or to stop in order.
 const PROCESS_PATIENCE: Duration = Duration::from_secs(60);
 /// Over how long the brokers' paces are compared. What they tell of themselves may be a quarter of it old.
@@ -30,13 +32,23 @@ pub(crate) enum End {
     InOrder,
 }
 
+/// Which brokers clients may connect to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Layout {
+    AllPublic,
+    /// Only [`GATEWAY`] is public. Every broker also has an internal listener.
+    OnePublic,
+}
+
 /// Running brokers; they end, and take their data with them, when dropped.
 pub(crate) struct Nodes {
+    layout: Layout,
     directory: PathBuf,
     /// Of each broker, as are the next two: where clients connect.
     clients: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
     admins: Vec<SocketAddr>,
+    internals: Vec<SocketAddr>,
     /// Environment variables that each is started with.
     settings: Vec<(String, String)>,
     /// `None`: it was stopped.
@@ -46,15 +58,21 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Starts all of them with these settings as environment variables, and waits until they are one cluster.
     pub(crate) async fn start(settings: &[(&str, &str)]) -> Result<Self, Failure> {
+        Self::start_in(Layout::AllPublic, settings).await
+    }
+
+    /// Like [`Nodes::start`], in the given layout.
+    pub(crate) async fn start_in(layout: Layout, settings: &[(&str, &str)]) -> Result<Self, Failure> {
         let failed = |what: &'static str| Failure::io(format!("the brokers cannot be started: {what}"));
         let directory = Self::place();
         fs::create_dir_all(&directory).map_err(failed("their directory"))?;
-        let mut clients = free_addresses(3 * NODES).map_err(failed("their ports"))?;
+        let mut clients = free_addresses(4 * NODES).map_err(failed("their ports"))?;
         let mut peers = clients.split_off(NODES);
-        let admins = peers.split_off(NODES);
+        let mut admins = peers.split_off(NODES);
+        let internals = admins.split_off(NODES);
         let children = (0..NODES).map(|_| None).collect();
         let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let mut nodes = Self { directory, clients, peers, admins, settings, children };
+        let mut nodes = Self { layout, directory, clients, peers, admins, internals, settings, children };
         let secret = this_binary().and_then(|mut binary| binary.args(["cluster", "secret"]).output());
         let secret = secret.map_err(failed("their secret"))?.stdout;
         fs::write(nodes.directory.join("secret"), secret).map_err(failed("their secret"))?;
@@ -74,8 +92,22 @@ impl Nodes {
 
     /// Where clients connect.
     pub(crate) fn clients(&self) -> Vec<HostPort> {
-        let host_port = |address: &SocketAddr| HostPort { host: address.ip().to_string(), port: address.port() };
         self.clients.iter().map(host_port).collect()
+    }
+
+    /// A broker's internal listener in [`Layout::OnePublic`].
+    pub(crate) fn internal_address(&self, number: usize) -> HostPort {
+        host_port(&self.internals[number - 1])
+    }
+
+    /// The addresses on which brokers accept each other's connections.
+    pub(crate) fn peers(&self) -> &[SocketAddr] {
+        &self.peers
+    }
+
+    /// All metrics of one broker.
+    pub(crate) fn metrics(&self, number: usize) -> Result<Metrics, Failure> {
+        Metrics::get(self.admins[number - 1])
     }
 
     /// Ends a broker's process, and waits until it has ended.
@@ -157,6 +189,12 @@ impl Nodes {
             .stdin(Stdio::piped())
             .stdout(File::create(self.out(number))?)
             .stderr(log);
+        if self.layout == Layout::OnePublic {
+            command
+                .args(["--visibility", if number == GATEWAY { "public" } else { "private" }])
+                .env("LOCKGATE_LISTENER_INTERNAL_BIND", self.internals[at].to_string())
+                .env("LOCKGATE_LISTENER_INTERNAL_SCOPE", "internal");
+        }
         Ok(command)
     }
 
@@ -197,6 +235,10 @@ impl Drop for Nodes {
         }
         remove(&self.directory);
     }
+}
+
+fn host_port(address: &SocketAddr) -> HostPort {
+    HostPort { host: address.ip().to_string(), port: address.port() }
 }
 
 /// What cannot be removed is left to whoever cleans temporary files.
