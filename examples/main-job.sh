@@ -1,88 +1,147 @@
 #!/usr/bin/env bash
-# The main job: a million lines go in, the broker is killed in the middle of it, every line comes out, once, in order.
+# The main job: a file goes in and comes out through one public address while the brokers behind it are killed.
 #
-# Builds Lockgate, starts a server in a temporary directory, produces a text file of a million lines into a topic of
-# three partitions, kills the server with -9 several times meanwhile and starts it again, reads everything back and
-# compares. Needs this repository, a Rust toolchain and a C compiler. Leaves nothing behind.
-# LOCKGATE_BINARY runs an existing binary instead of building one.
+# Usage: examples/main-job.sh [FILE]     (default: a million lines of this repository's text)
+#
+# Builds Lockgate and starts one public and two private brokers in a temporary directory. Publishes the lines of FILE to a
+# topic with three partitions, kills each broker in turn with SIGKILL meanwhile, then kills all of them, reads the topic
+# back and compares it with FILE byte for byte. Clients use only the public address. Leaves nothing behind.
+#
+# Needs a Rust toolchain and a C compiler, or an existing binary in LOCKGATE_BINARY. Lines must be shorter than 1 MB.
 set -euo pipefail
-lockgate=${LOCKGATE_BINARY:+$(realpath -e "$LOCKGATE_BINARY")}
-cd "$(dirname "$0")/.."
-source scripts/lib.sh
+export LC_ALL=C
 
-readonly lines=1000000 partitions=3 kills=5
+fail() {
+    printf 'FAILED: %s\n' "$*" >&2
+    exit 1
+}
+
+(($# <= 1)) || fail "usage: $0 [FILE]"
+(($# == 0)) || [[ -f $1 && -r $1 && -s $1 ]] || fail "$1 is not a readable, non-empty file"
+file=${1:+$(realpath -e -- "$1")}
+lockgate=${LOCKGATE_BINARY:+$(realpath -e -- "$LOCKGATE_BINARY")}
+cd "$(dirname "$0")/.."
+
+readonly default_lines=1000000 partitions=3
+# Broker 1 is public; brokers 2 and 3 are private.
+readonly victims=(2 3 1 2 3)
+# A loopback address of this run's own, so that fixed ports collide with nothing.
+readonly host=127.$((1 + RANDOM % 250)).$((RANDOM % 250)).$((1 + RANDOM % 250))
 
 if [[ -z $lockgate ]]; then
-    echo "building (minutes, the first time)"
+    echo "building (takes a few minutes the first time)"
+    source scripts/lib.sh
     cargo build --quiet --release
     lockgate=$(target_directory)/release/lockgate
 fi
+unset "${!LOCKGATE_@}"
 work=$(mktemp -d)
-server=''
+brokers=() producer=''
+
+crash() {
+    kill -9 "$@" 2>/dev/null || true
+    wait "$@" 2>/dev/null || true
+}
 
 clean_up() {
-    [[ -z $server ]] || crash
+    crash ${producer:+"$producer"} "${brokers[@]}"
     rm -rf "$work"
 }
 trap clean_up EXIT
 
-fail() {
-    printf 'FAILED: %s\n' "$*"
-    exit 1
+client() {
+    "$lockgate" --server "$host:17401" "$@"
 }
 
-# Starts the server, on a free port unless one is given, and waits until clients can connect.
+# Starts the given brokers and waits until they are ready.
 start() {
-    rm -f "$work/ready"
-    "$lockgate" server --data-dir "$work/data" --listen "${1:-127.0.0.1:0}" --admin 127.0.0.1:0 \
-        >"$work/ready" 2>>"$work/log" &
-    server=$!
-    until grep -qs 'is ready' "$work/ready"; do
-        kill -0 "$server" 2>/dev/null || { tail "$work/log"; fail "the server did not start"; }
-        sleep 0.02
+    local node visibility deadline=$((SECONDS + 120))
+    for node; do
+        visibility=private
+        ((node != 1)) || visibility=public
+        : >"$work/ready-$node"
+        LOCKGATE_SHARDS_COUNT=1 "$lockgate" server --node-id "$node" --visibility $visibility --data-dir "$work/node-$node" \
+            --listen "$host:1740$node" --peer-listen "$host:1741$node" --admin "$host:1748$node" \
+            --join "$host:17411,$host:17412,$host:17413" --cluster-secret-file "$work/secret" \
+            >"$work/ready-$node" 2>>"$work/log-$node" 3>&- &
+        brokers[node]=$!
     done
-    LOCKGATE_SERVER=$(sed -n 's/.*clients \([^,]*\),.*/\1/p' "$work/ready")
-    export LOCKGATE_SERVER
+    for node; do
+        until grep -q 'is ready' "$work/ready-$node"; do
+            if ! kill -0 "${brokers[node]}" 2>/dev/null || ((SECONDS > deadline)); then
+                tail "$work/log-$node" >&2
+                fail "broker $node did not start"
+            fi
+            sleep 0.02
+        done
+    done
 }
 
-crash() {
-    kill -9 "$server" 2>/dev/null || true
-    wait "$server" 2>/dev/null || true
+acknowledged() {
+    wc -l <"$work/acks"
 }
 
-acknowledged() { wc -l <"$work/acks"; }
+wait_for_acknowledgements() {
+    until (($(acknowledged) >= $1)); do
+        kill -0 "$producer" 2>/dev/null || fail "produce exited early: $(cat "$work/report")"
+        sleep 0.01
+    done
+}
 
-# Real text, every line different: this repository's own lines, again and again, each with its number in front.
-cat README.md docs/*.md crates/*/src/*.rs |
-    awk -v n=$lines '{ text[NR] = $0 } END { for (i = 1; i <= n; i++) print i, text[i % NR + 1] }' >"$work/input"
-echo "input: $lines lines, $(($(wc -c <"$work/input") / 1000000)) MB"
+if [[ -z $file ]]; then
+    file=$work/text
+    # A release archive has no sources.
+    shopt -s nullglob
+    cat README.md docs/*.md crates/*/src/*.rs |
+        awk -v n=$default_lines '{ text[NR] = $0 } END { for (i = 0; i < n; i++) print text[i % NR + 1] }' >"$file"
+fi
+# Line numbers make every record unique and restore the order across partitions.
+grep -an '' "$file" >"$work/input"
+lines=$(wc -l <"$work/input")
+echo "input: $lines lines, $(wc -c <"$file") bytes"
 
-start
-"$lockgate" topic create lines --partitions $partitions
+"$lockgate" cluster secret --file "$work/secret" >/dev/null 2>&1
+start 1 2 3
+echo "started public broker 1 at $host:17401 and private brokers 2 and 3"
+client topic create lines --partitions $partitions --replicas 3
 
+# The input is fed in parts, so that the producer outlives every kill however small the file is.
+split -d -n "l/$((${#victims[@]} + 1))" "$work/input" "$work/part-"
+mkfifo "$work/pipe"
 : >"$work/acks"
-"$lockgate" produce lines --file "$work/input" --acks "$work/acks" >"$work/report" 2>&1 &
+"$lockgate" --server "$host:17401" produce lines --format raw --timeout 120 --acks "$work/acks" \
+    <"$work/pipe" >"$work/report" 2>&1 &
 producer=$!
-for ((kill = 1; kill <= kills; kill++)); do
-    until (($(acknowledged) >= lines * kill / (kills + 2))); do
-        kill -0 "$producer" 2>/dev/null || { cat "$work/report"; fail "produce ended before kill $kill"; }
-        sleep 0.002
-    done
-    crash
-    echo "killed the broker after at least $(acknowledged) acknowledged lines"
-    start "$LOCKGATE_SERVER"
+exec 3>"$work/pipe"
+sent=0 part=0
+for node in "${victims[@]}"; do
+    count=$(wc -l <"$work/part-0$part")
+    cat "$work/part-0$part" >&3 &
+    wait_for_acknowledgements $((sent + count / 4))
+    crash "${brokers[node]}"
+    echo "killed broker $node after $(acknowledged) acknowledged lines"
+    sent=$((sent + count)) part=$((part + 1))
+    # Publishing continues without a private broker, but not without the only public one.
+    ((node == 1)) || wait_for_acknowledgements $sent
+    start "$node"
+    wait_for_acknowledgements $sent
 done
-wait "$producer" || { cat "$work/report"; fail "produce did not get everything acknowledged"; }
+cat "$work/part-0$part" >&3 || fail "produce exited early: $(cat "$work/report")"
+exec 3>&-
+wait "$producer" || fail "produce failed: $(cat "$work/report")"
+producer=''
 cat "$work/report"
 (($(acknowledged) == lines)) || fail "$(acknowledged) of $lines lines were acknowledged"
 
-crash
-start "$LOCKGATE_SERVER"
-for ((p = 0; p < partitions; p++)); do
-    "$lockgate" consume lines --partition $p >"$work/output.$p"
-    awk '$1 <= last { exit 1 } { last = $1 }' "$work/output.$p" || fail "partition $p is not in order"
+crash "${brokers[@]}"
+echo "killed all brokers"
+start 1 2 3
+for ((partition = 0; partition < partitions; partition++)); do
+    client consume lines --partition $partition --format raw >"$work/output-$partition"
+    sort -c -u -t: -k1,1n "$work/output-$partition" || fail "partition $partition is out of order"
 done
-echo "read back: $(cat "$work"/output.* | wc -l) lines"
-export LC_ALL=C
-cmp <(sort "$work/input") <(sort "$work"/output.*) || fail "what came out is not what went in"
-echo "PASSED: $lines lines acknowledged, $((kills + 1)) kills, nothing lost, nothing twice, every partition in order"
+sort -m -t: -k1,1n "$work"/output-* | cut -d: -f2- >"$work/output"
+# Numbering added a newline if the file did not end with one.
+(($(tail -c 1 "$file" | wc -l))) || truncate -s -1 "$work/output"
+cmp "$file" "$work/output" || fail "the output differs from the input"
+echo "PASSED: $lines lines through one public address, $((${#victims[@]} + 3)) brokers killed, output identical to input"
