@@ -15,6 +15,7 @@ mod failover;
 mod house;
 mod kill;
 mod orderly;
+mod private;
 mod process;
 mod recovery_table;
 mod storage_tool;

@@ -235,6 +235,14 @@ impl Broker {
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.unwrap_or_else(|| panic!("no metric {name} in\n{text}")).parse().unwrap()
     }
+
+    /// The sum of a metric over all its labels; 0 if it has no series yet.
+    pub(crate) fn metric_sum(&self, name: &str) -> f64 {
+        let (_, text) = self.get("/metrics");
+        let series =
+            text.lines().filter_map(|line| line.strip_prefix(name)).filter(|rest| rest.starts_with([' ', '{']));
+        series.map(|rest| rest.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+    }
 }
 
 impl Drop for Broker {
@@ -251,7 +259,9 @@ impl Starting {
     fn spawn(scratch: &Scratch, port: &str, launcher: Vec<String>, settings: Vec<(String, String)>) -> Self {
         let log = scratch.file("broker.log");
         let log_file = File::options().create(true).append(true).open(&log).unwrap();
-        let (listen, admin) = (format!("{}:{port}", scratch.host), format!("{}:0", scratch.host));
+        // The admin port must be on loopback, also for a broker in its own network namespace.
+        let admin_host = if scratch.host.starts_with("127.") { &scratch.host } else { "127.0.0.1" };
+        let (listen, admin) = (format!("{}:{port}", scratch.host), format!("{admin_host}:0"));
         let words = ["server", "--data-dir", "data", "--listen", &listen, "--admin", &admin].map(str::to_owned);
         let words = [&launcher[..], &words].concat();
         let mut command = scratch.program(&words[0]);
