@@ -133,6 +133,18 @@ fn no_source_file_is_longer_than_six_hundred_lines() {
 }
 
 #[test]
+fn every_integration_test_file_of_the_cli_is_declared_as_a_module() {
+    let tests = root().join("crates/cli/tests");
+    for file in sources(&tests).into_iter().filter(|file| *file != tests.join("main.rs")) {
+        let module = if file.ends_with("mod.rs") { file.parent().unwrap().into() } else { file.with_extension("") };
+        let folder = module.parent().unwrap();
+        let parent = folder.join(if folder == tests { "main.rs" } else { "mod.rs" });
+        let declaration = format!("mod {};", module.file_name().unwrap().display());
+        assert!(read(&parent).contains(&declaration), "{} never runs: add `{declaration}`", shown(&file));
+    }
+}
+
+#[test]
 fn nothing_is_unsafe_but_in_the_files_that_are_listed() {
     let sources = crates().into_keys().flat_map(|name| sources(&root().join("crates").join(name).join("src")));
     let says_unsafe = |file: &PathBuf| read(file).lines().any(|line| says(line.split("//").next().unwrap(), "unsafe"));
