@@ -390,6 +390,8 @@ pub const FIRST_FORWARDED_SUBSCRIPTION: u64 = 1 << 48;
 pub const FORWARD_SEND_WINDOW_BYTES: usize = 8 << 20;
 /// Bytes that a gateway has not passed on to a client, above which the owner sends that client no further deliveries.
 pub const FORWARD_RECEIVE_WINDOW_BYTES: usize = 4 << 20;
+/// What an owner hands to a forward link's socket ahead of writing. A confirmation waits behind at most this.
+pub const FORWARD_UNWRITTEN_BYTES: usize = 2 << 20;
 /// A gateway returns byte credit in batches of this size, and the remainder every [`SWEEP_EVERY_MS`].
 pub const FORWARD_CREDIT_BATCH_BYTES: usize = 32 << 10;
 /// After a connect timeout, requests for that owner fail at once for this long.

@@ -25,11 +25,13 @@ fn why_a_publisher_stands_still_is_in_the_log_and_in_ready_until_it_goes_on() {
     };
     publisher.raw.request(&fetch, &[]);
     publisher.raw.request(&proto::Ping {}, &[]);
-    let words = "shard 0 does not read publishers (connections: 1): limits.unanswered_requests = 1 is reached";
+    let words =
+        "shard 0 is applying backpressure to publishers (connections: 1): limits.unanswered_requests = 1 is reached";
     wait_until("the log says it", || broker.log().contains(words));
     assert_says(
         &broker.log(),
-        "shard N does not read publishers (connections: M): … is reached; they go on by themselves as requests are answered",
+        "shard N is applying backpressure to publishers (connections: M): … is reached; reading resumes as requests \
+         complete",
     );
     wait_until("ready names it", || broker.get("/v1/system/ready").1.contains(words));
     assert_eq!(broker.get("/v1/system/ready").0, 200, "others are served");

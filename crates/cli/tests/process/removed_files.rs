@@ -91,7 +91,7 @@ fn a_prepared_file_that_is_removed_stops_the_journal_with_the_reason_and_a_resta
     assert_says(&broker.log(), "the journal of shard N failed: …");
     let (code, body) = broker.get("/v1/system/ready");
     assert_eq!(code, 200, "readers are served: {body}");
-    assert!(body.contains("shard 0 takes no writes: ") && body.contains(why), "{body}");
+    assert!(body.contains("shard 0 rejects writes: ") && body.contains(why), "{body}");
     publisher.fetch(0).expect("reads go on");
     broker.kill();
     let broker = broker.start_again(&scratch);
@@ -181,7 +181,7 @@ fn a_data_directory_that_is_removed_under_a_running_server_makes_no_acknowledged
     assert!(!scratch.file("data").exists(), "nothing is made anew in secret: {refusal}");
     wait_until("a metric tells it", || broker.metric("lockgate_journal_poisoned") == 1.0);
     let (_, body) = broker.get("/v1/system/ready");
-    assert!(body.contains("shard 0 takes no writes: ") && body.contains("No such file or directory"), "{body}");
+    assert!(body.contains("shard 0 rejects writes: ") && body.contains("No such file or directory"), "{body}");
     assert_eq!(broker.ended(), None, "{}", broker.log());
     broker.kill();
 }

@@ -36,7 +36,7 @@ fn a_broker_whose_log_nobody_reads_serves_on_and_whoever_comes_late_gets_every_l
     unread.read_to_string(&mut log).unwrap();
     wait_until("the broker ends", || broker.ended().is_some());
     assert_eq!(broker.ended().unwrap().code(), Some(0), "{log}");
-    assert_eq!(log.lines().filter(|line| line.contains("connection of ")).count(), CLOSED);
+    assert_eq!(log.lines().filter(|line| line.contains("connection from ")).count(), CLOSED);
     assert!(log.lines().last().unwrap().contains("stopped took_ms="), "{log}");
 }
 

@@ -135,6 +135,12 @@ impl Peers {
         self.links.get(&forward(node)).is_some_and(Link::has_capacity)
     }
 
+    /// Closes the gateways' links once their last responses are written.
+    pub(crate) fn close_inbound_forward_links(&mut self, core: &mut Core, flush_ms: u32) {
+        let closed = self.inbound.extract_if(.., |_, inbound| inbound.class == proto::LinkClass::Forward);
+        closed.for_each(|(connection, _)| core.out.push(Output::Close { connection, flush_ms }));
+    }
+
     /// Never drops a frame while the link is up. The gateway checks the capacity before it sends a request.
     pub(crate) fn send_forward(&mut self, core: &mut Core, node: NodeId, frame: OutFrame) {
         if let Some(link) = self.links.get_mut(&forward(node)) {

@@ -98,9 +98,8 @@ impl Connections {
         sessions.attach(SessionKey::direct(id), Session::new(core, address, listener));
         let max = core.node.limits.connections_per_shard;
         if self.open.len() > max as usize {
-            let message = format!(
-                "the shard has {max} connections, the most it may have (limits.connections_per_shard); try again later"
-            );
+            let message =
+                format!("the shard is at its limit of {max} connections (limits.connections_per_shard); retry later");
             let error = Error::new(ErrorKind::LimitReached, message).with_limit(max.into());
             sessions.abort(core, SessionKey::direct(id), &error);
         }
@@ -239,8 +238,8 @@ impl Connections {
         let shard = core.shard;
         let describe = |(bound, connections)| {
             format!(
-                "shard {shard} does not read publishers (connections: {connections}): {bound}; they go on by themselves as \
-                 requests are answered"
+                "shard {shard} is applying backpressure to publishers (connections: {connections}): {bound}; reading \
+                 resumes as requests complete"
             )
         };
         blocked.into_iter().map(describe).collect()
@@ -266,14 +265,14 @@ fn time_out(core: &mut Core, sessions: &mut Sessions, key: SessionKey, timeout: 
         }
         Timeout::Heartbeat => {
             let ms = session.heartbeat_ms;
-            (&mut core.metrics.connections_dead, format!("nothing came for three heartbeats of {ms} ms"))
+            (&mut core.metrics.connections_dead, format!("nothing received for three heartbeats of {ms} ms"))
         }
         Timeout::Send => {
             let (bytes, ms) = (session.credit.unsent_bytes, limits.send_stall_ms);
-            (&mut core.metrics.connections_stalled, format!("it took none of {bytes} waiting bytes for {ms} ms"))
+            (&mut core.metrics.connections_stalled, format!("it read none of {bytes} pending bytes for {ms} ms"))
         }
         Timeout::Frame => {
-            let message = format!("a frame had begun, and nothing more of it came for {FRAME_STALL_MS} ms");
+            let message = format!("a partially received frame stalled for {FRAME_STALL_MS} ms");
             (&mut core.metrics.connections_half_frame, message)
         }
     };
@@ -283,7 +282,7 @@ fn time_out(core: &mut Core, sessions: &mut Sessions, key: SessionKey, timeout: 
 
 fn log_and_abort(core: &mut Core, sessions: &mut Sessions, key: SessionKey, error: &Error) {
     if let Some(Client { address, id }) = sessions.get(key).map(|session| &session.client) {
-        core.log(Level::Info, format!("connection of {address} (client '{id}') closed: {}", error.message));
+        core.log(Level::Info, format!("connection from {address} (client '{id}') closed: {}", error.message));
     }
     sessions.abort(core, key, error);
 }

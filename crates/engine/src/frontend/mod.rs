@@ -4,6 +4,7 @@
 //! or queues a tunnel's frames, while the session admits no request.
 
 mod connections;
+mod egress;
 pub(crate) mod native;
 mod tunnels;
 
@@ -66,9 +67,13 @@ pub(crate) fn accept(core: &mut Core, sessions: &mut Sessions, key: SessionKey, 
         Phase::Resuming | Phase::Closing(_) | Phase::Closed => return None,
     };
     let violation = if frame.kind != FrameKind::Request {
-        Error::new(ErrorKind::BadFrame, "clients send requests only; the frame's kind says something else")
+        Error::new(ErrorKind::BadFrame, "clients may send only requests, but the frame has another kind")
     } else if is_first != (frame.op() == Some(Op::Hello)) {
-        let message = if is_first { "the first frame of a connection is Hello" } else { "Hello comes once, first" };
+        let message = if is_first {
+            "the first frame of a connection must be Hello"
+        } else {
+            "Hello may be sent only once, as the first frame"
+        };
         Error::new(ErrorKind::HelloRequired, message)
     } else {
         return Some(native::decode_request(frame));

@@ -115,8 +115,8 @@ fn check_body(op: Op, bytes: usize) -> Result<(), Error> {
         return Ok(());
     }
     let message = format!(
-        "{} with a body of {bytes} bytes, a request's may have {MAX_REQUEST_BODY_BYTES}; ask for less at once (records go \
-         into the payload)",
+        "{} has a body of {bytes} bytes, at most {MAX_REQUEST_BODY_BYTES} are allowed; split the request (records \
+         belong in the payload)",
         op.name()
     );
     Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(MAX_REQUEST_BODY_BYTES as u64))
@@ -128,8 +128,7 @@ fn not_a_client_request(op: Op) -> Error {
             Error::new(ErrorKind::InvalidRequest, format!("{} is sent by brokers only", op.name()))
         }
         _ => {
-            let message =
-                format!("{} is for nodes of the cluster, which have a port of their own (peer.listen)", op.name());
+            let message = format!("{} is a peer operation; cluster nodes use a separate port (peer.listen)", op.name());
             Error::new(ErrorKind::Forbidden, message)
         }
     }

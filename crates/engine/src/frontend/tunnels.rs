@@ -11,20 +11,18 @@ use lockgate_wire::name::shown;
 use lockgate_wire::proto::{self, ForwardEnd};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, NodeId, Op, OutFrame};
 
+use super::egress::{Address, Egress};
 use super::native;
 use crate::api::{Origin, ReplyTo, SessionKey};
 use crate::core::Core;
-use crate::limits::{FORWARD_SEND_WINDOW_BYTES, TUNNELS_MAX};
+use crate::limits::{FORWARD_SEND_WINDOW_BYTES, FORWARD_UNWRITTEN_BYTES, TUNNELS_MAX};
 use crate::metrics::ShardMetrics;
-use crate::output::{Level, Output};
+use crate::output::Level;
 use crate::session::{Listener, Session, Sessions};
 
 /// A full send window, the frame that may exceed it, and as much again for credit and reconcile frames. A gateway that
 /// queues more is violating the protocol.
 const QUEUE_BYTES_MAX: usize = 2 * FORWARD_SEND_WINDOW_BYTES + HARD_MAX_FRAME_BYTES as usize;
-
-/// A forward link and the gateway's id for a session on it.
-type Address = (ConnectionId, u64);
 
 /// See the module.
 #[derive(Default)]
@@ -36,6 +34,7 @@ pub(crate) struct Tunnels {
     /// Tunnels that have ended, until their sessions are detached.
     ended: Vec<SessionKey>,
     created: u64,
+    egress: Egress,
 }
 
 struct Tunnel {
@@ -67,6 +66,7 @@ impl Tunnels {
                 sessions.terminate(core, key);
             }
             self.remove(key);
+            self.egress.discard_session(address);
             return None;
         }
         let Some(frame) = frame else { return Some((key, None)) };
@@ -100,7 +100,8 @@ impl Tunnels {
             Ok(request) => request,
             Err(error) => {
                 let rejection = OutFrame::error(frame.op, frame.request_id, &error);
-                return transmit(core, address, ForwardEnd::Closed, Some(rejection));
+                self.transmit(core, address, ForwardEnd::Closed, Some(rejection));
+                return;
             }
         };
         self.created += 1;
@@ -135,20 +136,40 @@ impl Tunnels {
     }
 
     pub(super) fn has_work(&self, core: &Core, sessions: &Sessions) -> bool {
-        self.backlog.iter().any(|key| sessions.admits(core, *key))
+        self.egress.has_work() || self.backlog.iter().any(|key| sessions.admits(core, *key))
     }
 
-    pub(super) fn send(&self, core: &mut Core, key: SessionKey, session: &mut Session, frame: OutFrame) {
+    /// A connection between nodes has written bytes.
+    pub(crate) fn written(&mut self, link: ConnectionId, bytes: usize) {
+        self.egress.written(link, bytes);
+    }
+
+    /// Sends queued frames as far as their links have capacity.
+    pub(crate) fn fill_links(&mut self, core: &mut Core) {
+        self.egress.fill(core, FORWARD_UNWRITTEN_BYTES);
+    }
+
+    /// Sends all queued frames, before the links are closed.
+    pub(crate) fn flush_links(&mut self, core: &mut Core) {
+        self.egress.fill(core, usize::MAX);
+    }
+
+    fn transmit(&mut self, core: &mut Core, address: Address, end: ForwardEnd, frame: Option<OutFrame>) -> bool {
+        let header = proto::Forward { session: address.1, credit_bytes: 0, end: end as i32 };
+        self.egress.send(core, address, native::envelope(&header, frame))
+    }
+
+    pub(super) fn send(&mut self, core: &mut Core, key: SessionKey, session: &mut Session, frame: OutFrame) {
         if let Some(tunnel) = self.open.get(&key) {
             session.credit.unsent_bytes += frame.size();
-            transmit(core, tunnel.address, ForwardEnd::None, Some(frame));
+            session.credit.is_congested = self.transmit(core, tunnel.address, ForwardEnd::None, Some(frame));
         }
     }
 
     /// Ends a tunnel from this side.
     pub(super) fn close(&mut self, core: &mut Core, key: SessionKey) {
         if let Some(tunnel) = self.open.get(&key) {
-            transmit(core, tunnel.address, ForwardEnd::Closed, None);
+            self.transmit(core, tunnel.address, ForwardEnd::Closed, None);
             self.remove(key);
         }
     }
@@ -157,6 +178,7 @@ impl Tunnels {
     pub(crate) fn link_closed(&mut self, link: ConnectionId) {
         let keys = self.by_address.range((link, 0)..=(link, u64::MAX)).map(|(_, key)| *key);
         keys.collect::<Vec<_>>().into_iter().for_each(|key| self.remove(key));
+        self.egress.discard_link(link);
     }
 
     fn remove(&mut self, key: SessionKey) {
@@ -175,9 +197,4 @@ impl Tunnels {
     pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {
         metrics.forward.owned_sessions = self.open.len() as u64;
     }
-}
-
-fn transmit(core: &mut Core, (connection, session): Address, end: ForwardEnd, frame: Option<OutFrame>) {
-    let header = proto::Forward { session, credit_bytes: 0, end: end as i32 };
-    core.out.push(Output::Send { connection, frame: native::envelope(&header, frame) });
 }

@@ -347,7 +347,10 @@ impl Client {
             }
             upstream.end(cx, pool, if is_final { ForwardEnd::Closed } else { ForwardEnd::Detached });
         }
-        self.lanes.into_values().flat_map(|lane| lane.waiting).for_each(|pending| cx.core.done(pending.origin));
+        for Pending { origin, .. } in self.lanes.into_values().flat_map(|lane| lane.waiting) {
+            cx.core.metrics.publish_lost += u64::from(origin.publish && origin.request_id == 0);
+            cx.core.done(origin);
+        }
     }
 }
 

@@ -103,8 +103,7 @@ impl Queries<'_> {
         let nodes: BTreeSet<NodeId> = self.view.nodes.keys().chain(configured).copied().collect();
         let summary = |node| self.node(node, loads.get(&node).copied().unwrap_or_default());
         let mut nodes: Vec<_> = nodes.into_iter().map(summary).collect();
-        let is_outside = !config.is_private() && !config.is_internal(&self.listener.name);
-        if is_outside && nodes.iter().any(|node| node.is_private) {
+        if !config.is_internal(&self.listener.name) && nodes.iter().any(|node| node.is_private) {
             nodes.iter_mut().for_each(|node| self.redact(node));
         }
         proto::ListNodesOk { answered_by: config.node.0, nodes }

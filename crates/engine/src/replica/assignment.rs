@@ -139,7 +139,7 @@ impl Replicas {
             return self.start_empty(core, topic, assignment, replica);
         } else if self.removed.range((group, ReplicaId(0))..(group, replica)).next().is_some() {
             // A replaced replica has peers. Whether its successor has since started and been lost is unknown.
-            "the process before ended while it removed the files of an older replica; no action is needed, the data \
+            "the previous process exited while removing the files of an older replica; no action is needed, the data \
              is copied from peers"
                 .to_owned()
         } else {

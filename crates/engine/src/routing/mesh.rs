@@ -80,19 +80,22 @@ impl MeshSlots {
         }
     }
 
-    /// Removes a session's parked requests and returns their origins. With `keep_unsubscribes`, those stay: they need
-    /// no permission, and their partitions have to get them.
+    /// Removes a session's parked requests and returns their origins. With `keep_flow_control`, Credit and Unsubscribe
+    /// stay: they need no permission, and their partitions have to get them.
     pub(crate) fn cancel(
         &mut self,
         core: &mut Core,
         key: SessionKey,
         session: &mut Session,
-        keep_unsubscribes: bool,
+        keep_flow_control: bool,
     ) -> Vec<Origin> {
         let mut cancelled = Vec::new();
         let Some(&(first, _)) = session.parked.front() else { return cancelled };
         session.parked.retain(|(_, message)| match message {
-            Message::Partition { request: PartitionRequest::Unsubscribe { .. }, .. } if keep_unsubscribes => true,
+            Message::Partition {
+                request: PartitionRequest::Unsubscribe { .. } | PartitionRequest::Credit { .. },
+                ..
+            } if keep_flow_control => true,
             Message::Partition { origin, .. } | Message::Controller { origin, .. } => {
                 cancelled.push(*origin);
                 false

@@ -98,7 +98,7 @@ impl Router {
             Some(leader) => leader,
             None if assignment.replica_on(own).is_some() => return Route::Local,
             None => {
-                let message = format!("partition {partition} has no leader at the moment; {NO_LEADER_ADVICE}");
+                let message = format!("partition {partition} currently has no leader; {NO_LEADER_ADVICE}");
                 return Route::Reject(Error::new(ErrorKind::LeaderUnknown, message));
             }
         };

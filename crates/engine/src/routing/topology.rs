@@ -18,7 +18,7 @@ use crate::session::{Listener, Session, Sessions};
 pub(super) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Arc<TopicView>, Error> {
     let name = TopicName::parse(name)?.to_string();
     view.topic_by_name(&name).ok_or_else(|| {
-        let message = format!("there is no topic {name}; create it with: lockgate topic create {name}");
+        let message = format!("topic {name} does not exist; create it with: lockgate topic create {name}");
         Error::new(ErrorKind::TopicNotFound, message)
     })
 }
@@ -53,7 +53,7 @@ impl Router {
             if bytes > max {
                 let count = names.len();
                 let message =
-                    format!("the partitions of {count} topics take more than {max} bytes; ask for fewer at once");
+                    format!("the partitions of {count} topics exceed {max} bytes; request fewer topics at once");
                 return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(max as u64));
             }
             topics.push(topic);

@@ -15,6 +15,8 @@ pub(crate) struct Credit {
     pub(crate) charged_bytes: u64,
     /// Bytes that the transport has not passed on: to the kernel, or from a gateway to its client.
     pub(crate) unsent_bytes: usize,
+    /// Whether its last frame had to queue for a forward link.
+    pub(crate) is_congested: bool,
     /// Whether it has ever published. Only then does the shard's publish memory concern it.
     pub(crate) publishes: bool,
 }

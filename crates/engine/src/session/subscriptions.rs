@@ -8,6 +8,7 @@ use lockgate_wire::frame::HEADER_BYTES;
 use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId, TopicId};
 
+use super::credit::Credit;
 use super::{Outgoing, Phase, Sessions};
 use crate::api::{Closed, Delivery, Origin, Outcome, Push, Response, SessionKey, Subscriptions};
 use crate::core::Core;
@@ -88,9 +89,10 @@ pub(crate) enum Delivered {
     TooLarge(PartitionId),
 }
 
-/// The unsent bytes above which a session gets no further deliveries.
-fn window(key: SessionKey) -> usize {
-    if key.is_forwarded() { FORWARD_RECEIVE_WINDOW_BYTES } else { DELIVER_BELOW_BYTES }
+/// The unsent bytes above which a session gets no further deliveries. A forwarded session's larger window covers the
+/// round trip to its gateway, and is of no use on a congested link.
+fn window(key: SessionKey, credit: &Credit) -> usize {
+    if key.is_forwarded() && !credit.is_congested { FORWARD_RECEIVE_WINDOW_BYTES } else { DELIVER_BELOW_BYTES }
 }
 
 impl Sessions {
@@ -108,7 +110,7 @@ impl Sessions {
             return Delivered::TooLarge(partition);
         }
         self.outbox.push_back((key, Outgoing::Push(Push::Deliver(delivery))));
-        if session.credit.unsent_bytes + bytes < window(key) {
+        if session.credit.unsent_bytes + bytes < window(key, &session.credit) {
             return Delivered::Taken(partition);
         }
         session.subscriptions.held.push_back(subscription);
@@ -119,7 +121,7 @@ impl Sessions {
     pub(crate) fn sent(&mut self, key: SessionKey, bytes: usize) -> Vec<(PartitionId, SubscriptionId)> {
         let Some(session) = self.attached.get_mut(&key) else { return Vec::new() };
         session.credit.unsent_bytes = session.credit.unsent_bytes.saturating_sub(bytes);
-        if session.credit.unsent_bytes >= window(key) {
+        if session.credit.unsent_bytes >= window(key, &session.credit) {
             return Vec::new();
         }
         let SubscriptionTable { held, by_id, .. } = &mut session.subscriptions;

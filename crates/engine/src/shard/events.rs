@@ -129,7 +129,7 @@ impl Shard {
             let values = settings.values.iter().map(|(name, value)| format!("{name} = {value}"));
             let values = values.collect::<Vec<_>>().join(", ");
             let values = if values.is_empty() { "none is set".into() } else { values };
-            let message = format!("settings of the catalog, version {}: {values}", settings.version);
+            let message = format!("runtime settings from the catalog, version {}: {values}", settings.version);
             self.core.tell(Level::Info, About::event(EventKind::SettingsChanged), message);
             self.core.out.push(Output::Settings(self.core.node.clone()));
         }

@@ -102,7 +102,12 @@ impl Shard {
     pub fn handle(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
         self.core.now = now;
         match input.connection().filter(|connection| self.is_peer(*connection)) {
-            Some(_) => self.peer_input(input),
+            Some(link) => {
+                if let Input::Written { bytes, .. } = input {
+                    self.frontend.tunnels.written(link, bytes);
+                }
+                self.peer_input(input);
+            }
             None => self.input(input),
         }
         self.settle();
@@ -166,6 +171,7 @@ impl Shard {
         self.store.journals.update_eligibility(&mut self.core, self.shutdown.has_begun());
         self.core.host.tick(now.mono);
         self.tick_cluster();
+        self.frontend.tunnels.fill_links(&mut self.core);
         self.drain_tunnels();
         self.forward();
         self.replicas.collect(&mut self.core);

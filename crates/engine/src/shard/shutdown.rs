@@ -157,7 +157,13 @@ impl Shard {
         self.run_groups();
         self.settle();
         let flush_ms = self.shutdown.ends_by.ms_since(self.core.now.mono).max(LAST_FRAMES_MS);
-        self.sessions.close_all(&mut self.core, u32::try_from(flush_ms).unwrap_or(u32::MAX));
+        let flush_ms = u32::try_from(flush_ms).unwrap_or(u32::MAX);
+        self.sessions.close_all(&mut self.core, flush_ms);
+        self.settle();
+        if let Some(peers) = &mut self.peers {
+            self.frontend.tunnels.flush_links(&mut self.core);
+            peers.close_inbound_forward_links(&mut self.core, flush_ms);
+        }
         self.store.journals.end(&mut self.core);
         self.shutdown.step = Step::Ending;
         self.store.journals.start_writes(&mut self.core, &mut self.replicas);

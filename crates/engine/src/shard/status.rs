@@ -68,7 +68,7 @@ impl Shard {
     pub fn impairments(&self) -> Vec<String> {
         let core = &self.core;
         if let Some(poison) = core.poison() {
-            return vec![format!("shard {} takes no writes: {poison}", core.shard)];
+            return vec![format!("shard {} rejects writes: {poison}", core.shard)];
         }
         let mut all = self.store.impairments(core, &self.replicas);
         all.extend(self.frontend.connections.impairments(core, &self.sessions));

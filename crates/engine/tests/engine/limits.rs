@@ -98,7 +98,7 @@ fn at_the_bound_of_publish_memory_publishers_are_not_read_and_readers_are() {
 
 /// What a shard says of publishers that wait, in the log so far and now.
 fn told_of_waits(node: &Node) -> (Vec<String>, Vec<String>) {
-    let logged = node.logs.iter().filter(|line| line.contains("does not read publishers"));
+    let logged = node.logs.iter().filter(|line| line.contains("is applying backpressure to publishers"));
     (logged.cloned().collect(), node.shards[0].impairments())
 }
 
@@ -122,8 +122,8 @@ fn publishers_that_wait_at_the_publish_memory_are_told_of_with_the_bound_and_how
     node.advance(WAIT_TOLD_AFTER_MS - 100);
     assert_eq!(told_of_waits(&node), (Vec::new(), Vec::new()), "so far they are only slowed down");
     node.advance(200);
-    let words = "shard 0 does not read publishers (connections: 2): the shard's share of limits.publish_bytes is \
-         reached, 10000 bytes; they go on by themselves as requests are answered";
+    let words = "shard 0 is applying backpressure to publishers (connections: 2): the shard's share of \
+         limits.publish_bytes is reached, 10000 bytes; reading resumes as requests complete";
     let (logged, impaired) = told_of_waits(&node);
     assert!(logged.len() == 1 && logged[0].contains(words), "{logged:?}");
     assert_eq!(impaired, [words]);
