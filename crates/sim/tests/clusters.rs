@@ -10,7 +10,7 @@ use lockgate_sim::{Counts, shrink};
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults of disks and around the processes, those that strike while something is copied or on the ways to nodes, what comes when all has healed, and
 /// what only some clusters have: each of them has to be there in some of the seeds.
-const AROUND: [&str; 16] = [
+const AROUND: [&str; 19] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -27,6 +27,9 @@ const AROUND: [&str; 16] = [
     "rolling restarts",
     "topics with few replicas",
     "rushes",
+    "private brokers",
+    "shared addresses",
+    "forced gateways",
 ];
 
 #[test]
@@ -131,8 +134,9 @@ fn every_fault_of_a_cluster_can_be_left_out() {
     for seed in 1..9 {
         let quiet = run_reduced(seed, &nothing, false);
         assert_eq!(quiet.violation, None, "seed {seed}");
-        // How topics are made is no fault.
+        // How topics are made and how brokers are reached is no fault.
         let told = quiet.faults.to_string();
-        assert!(["no faults", "1 topics with few replicas"].contains(&told.as_str()), "seed {seed}: {told}");
+        let harmless = ["no faults", "few replicas", "private brokers", "shared addresses", "forced gateways"];
+        assert!(told.split(", ").all(|one| harmless.iter().any(|name| one.ends_with(name))), "seed {seed}: {told}");
     }
 }

@@ -92,8 +92,12 @@ impl Cluster {
 
     fn connect(&mut self, client: usize, line: Line, to: Option<NodeId>) {
         let some = self.rng.below(self.machines.len() as u64) as usize;
-        let wanted = self.board.posts.get(&(client as ClientNo)).copied().or(to);
-        let node = wanted.map_or(some, |node| node.0 as usize - 1);
+        let index = |node: NodeId| node.0 as usize - 1;
+        // A client that is posted at a node is on the internal network.
+        let node = match self.board.posts.get(&(client as ClientNo)) {
+            Some(post) => index(*post),
+            None => self.plan.layout.reached(to.map_or(some, index), &mut self.rng),
+        };
         let link = self.attempt(Party::Client(client, line), node, Default::default());
         self.clients[client].links.insert(line, link);
     }

@@ -164,6 +164,7 @@ impl Cluster {
                 if !self.plan.replicas.is_empty() {
                     self.faults.count("topics with few replicas");
                 }
+                self.plan.layout.name.into_iter().for_each(|layout| self.faults.count(layout));
                 let first = self.clients.len() as ClientNo;
                 let nodes = self.machines.len() as u32;
                 let crew = crew(&mut self.board, nodes, first, self.now, &mut self.rng);

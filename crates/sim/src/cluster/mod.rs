@@ -8,6 +8,8 @@
 mod clients;
 mod faults;
 mod finale;
+mod forwarding;
+mod layout;
 mod logs;
 mod machine;
 mod network;
@@ -32,7 +34,7 @@ use lockgate_wire::PartitionId;
 use crate::history::{ClientNo, Event, WORLD, What};
 use crate::invariants::committed_logs_agree::Committed;
 use crate::invariants::only_the_given_up_is_removed::FirstReplicas;
-use crate::invariants::{Judge, NOTHING_PANICS};
+use crate::invariants::{Judge, NOTHING_PANICS, forwarding_is_faithful};
 use crate::oracle::{Board, Phase, founder};
 use crate::queue::Queue;
 use crate::reduction::{Reduction, Source};
@@ -171,6 +173,7 @@ struct Cluster {
     board: Board,
     events: Vec<Event>,
     judge: Judge,
+    forwarding: forwarding_is_faithful::Observer,
     stage: Stage,
     stage_began: Time,
     /// When a node last took a publish from a connection.
@@ -230,6 +233,7 @@ impl Cluster {
             board,
             events: Vec::new(),
             judge: Judge::default(),
+            forwarding: Default::default(),
             stage: Stage::Founding,
             stage_began: 0,
             published_at: 0,

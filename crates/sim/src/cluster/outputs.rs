@@ -15,7 +15,7 @@ use crate::world::secrets::work_on_secret;
 
 /// What a start says of a replica that was replaced after a failure of the disk, if the process died while its files went. By then the disk may
 /// be sound, and what the others have is copied.
-const ENDED_WHILE_REMOVING: &str = "the process before ended while it removed the files of an older replica";
+const ENDED_WHILE_REMOVING: &str = "the previous process exited while removing the files of an older replica";
 
 impl Cluster {
     /// Carries the outputs of one shard out, in order.
@@ -26,6 +26,7 @@ impl Cluster {
                 Output::Send { connection, frame } => {
                     let (link, side) = side_of(connection);
                     self.look_for_leaders(place, &frame);
+                    self.check_forwarding(place, connection, &frame);
                     if is_of(&frame, Op::Replicate) {
                         self.look_for_votes(place, (link, side), &frame);
                     }
@@ -166,7 +167,7 @@ fn has_snapshot(frame: &OutFrame) -> bool {
     said.iter().any(|envelope| matches!(envelope.message, Message::Snapshot { .. }))
 }
 
-fn is_of(frame: &OutFrame, op: Op) -> bool {
+pub(super) fn is_of(frame: &OutFrame, op: Op) -> bool {
     frame.head.get(6..8) == Some(&op.number().to_le_bytes()[..])
 }
 

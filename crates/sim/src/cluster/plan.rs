@@ -9,6 +9,7 @@ use lockgate_engine::{
 use lockgate_storage::journal::BLOCK_BYTES;
 use lockgate_wire::{HostPort, NodeId, Uid};
 
+use super::layout::Layout;
 use crate::history::TopicFacts;
 use crate::oracle::{TopicPlan, admin_key, full_name, passing_topics};
 use crate::rng::Rng;
@@ -41,10 +42,12 @@ const ROLLING: u64 = 0x72_6f6c_6c69_6e67;
 const FEW_REPLICAS: u64 = 0x66_6577;
 const RUSHES: u64 = 0x7275_7368_6573;
 const APPEND_TIMES: u64 = 0x7374_616d_7073;
+const LAYOUTS: u64 = 0x6c61_796f_7574;
 
 /// Everything that a seed fixes.
 pub(super) struct Plan {
     pub(super) nodes: Vec<NodeConfig>,
+    pub(super) layout: Layout,
     pub(super) topics: Vec<TopicPlan>,
     /// With how many replicas some topics are made, by full name; empty: all get as many as they do by themselves.
     pub(super) replicas: BTreeMap<String, u32>,
@@ -124,6 +127,7 @@ impl Plan {
         }
         let mut plan = Self {
             nodes,
+            layout: Layout::default(),
             topics,
             replicas: BTreeMap::new(),
             link: rng.coin().then(|| LinkSpeed::draw(rng)),
@@ -145,6 +149,7 @@ impl Plan {
                 node.limits = Limits { seal_after_ms: node.limits.seal_after_ms, ..limits.clone() };
             }
         }
+        plan.layout = Layout::draw(&mut plan.nodes, &mut Rng::new(seed ^ LAYOUTS));
         if plan.faults.rots.is_none() && plan.faults.loses_disk.is_none() {
             plan.draw_few_replicas(&mut Rng::new(seed ^ FEW_REPLICAS));
         }

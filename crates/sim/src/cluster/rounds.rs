@@ -190,6 +190,7 @@ impl Cluster {
                 Ok(Some(frame)) => {
                     if frame.op() == Some(Op::Publish) {
                         self.published_at = self.now;
+                        self.forwarding.client_sent(connection, &frame);
                     }
                     Input::FrameReceived { connection, frame }
                 }

@@ -299,6 +299,11 @@ pub enum What {
         /// The node.
         node: NodeId,
     },
+    /// A node forwards requests, so its responses may come from other nodes' replicas.
+    Forwards {
+        /// The gateway.
+        node: NodeId,
+    },
     /// A node says that it leads a partition, or the catalog, which is topic 0.
     Leads {
         /// What it leads.

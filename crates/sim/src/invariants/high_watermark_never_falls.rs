@@ -31,7 +31,7 @@ pub(super) struct HighWatermarkNeverFalls {
     partitions: BTreeMap<(PartitionId, u32), (Floor, Floor)>,
     /// Where replicas begin that take away what is old by themselves.
     replicas: BTreeMap<(PartitionId, NodeId), Floor>,
-    /// Nodes whose replicas may have begun anew.
+    /// Nodes whose replicas may have begun anew, or that respond for other replicas.
     hurt: BTreeSet<NodeId>,
 }
 
@@ -59,7 +59,7 @@ impl Invariant for HighWatermarkNeverFalls {
                 first.raise(event.at, *earliest);
                 end.raise(event.at, *high_watermark);
             }
-            What::DiskHurt { node } => {
+            What::DiskHurt { node } | What::Forwards { node } => {
                 self.hurt.insert(*node);
             }
             What::Purged { partition, earliest } => {

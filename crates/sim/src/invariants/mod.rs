@@ -10,6 +10,7 @@ mod every_node_has_the_same;
 pub mod every_replica_is_back;
 mod fences_keep_versions_apart;
 mod filters_leave_out_nothing_that_fits;
+pub mod forwarding_is_faithful;
 mod high_watermark_never_falls;
 pub mod journals_keep_their_bound;
 mod keys_keep_their_order;
