@@ -445,6 +445,21 @@ fn register(node: u32, disk: u8) -> Command {
     }
 }
 
+#[test]
+fn finalized_features_accumulate_and_are_kept_in_snapshots_with_visibility() {
+    let mut log = Log::of_one_node();
+    for features in [1, 2, 0] {
+        assert_eq!(log.apply(&Command::FinalizeFeatures { features, time: WallMs(9) }), Ok(Outcome::FeaturesFinalized));
+    }
+    let mut private = register(2, 2);
+    if let Command::RegisterNode { is_private, .. } = &mut private {
+        *is_private = true;
+    }
+    log.apply(&private).unwrap();
+    let view = Catalog::restore(&log.catalog.snapshot()).unwrap().view();
+    assert_eq!((view.features, view.nodes[&NodeId(2)].is_private), (3, true));
+}
+
 /// Three nodes, and a topic `a` with one partition on these.
 fn on_nodes<const N: usize>(nodes: [u32; N]) -> Log {
     let mut log = Log::of_one_node();

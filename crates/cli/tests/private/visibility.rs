@@ -101,6 +101,15 @@ fn an_internal_listener_gives_the_direct_address_of_a_private_broker_and_a_clien
     cluster.round_trip(&private_follower.client, "redirected to the gateway");
     cluster.wait_until_forwarded();
     assert_eq!(private_follower.metric_sum(FORWARDED_REQUESTS), 0.0);
+    for metric in [
+        "lockgate_forward_bytes_total",
+        "lockgate_forward_confirm_seconds_count",
+        "lockgate_forward_operations_total",
+        "lockgate_forward_session_events_total",
+        "lockgate_public_brokers",
+    ] {
+        wait_until(metric, || cluster.brokers[0].metric_sum(metric) > 0.0);
+    }
 }
 
 #[test]

@@ -40,6 +40,14 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_replicas_lag_entries", "cluster.rs"),
     ("lockgate_replicas_copied_bytes_total", "cluster.rs"),
     ("lockgate_elections_won_total", "cluster.rs"),
+    ("lockgate_forward_bytes_total", "private/visibility.rs"),
+    ("lockgate_forward_confirm_seconds", "private/visibility.rs"),
+    ("lockgate_forward_operations_total", "private/visibility.rs"),
+    ("lockgate_forward_requests_total", "private/visibility.rs"),
+    ("lockgate_forward_session_events_total", "private/visibility.rs"),
+    ("lockgate_public_brokers", "private/visibility.rs"),
+    ("lockgate_forward_sessions", "private/faults.rs"),
+    ("lockgate_forwarded_sessions", "private/faults.rs"),
     ("lockgate_accept_failures_total", "process/descriptors.rs"),
     ("lockgate_drain_forced_total", "process/ending.rs"),
     ("lockgate_recovery_findings", "recovery_table/node.rs"),
@@ -51,6 +59,9 @@ const NOT_MOVED: &[(&str, &str)] = &[
     ("lockgate_mesh_misrouted_total", "it counts bugs"),
     ("lockgate_partitions_unsynced", "a sync fails only on a device that fails; the engine's tests have one"),
     ("lockgate_journal_stalled", "it takes a device that does not answer; the engine's tests have one"),
+    ("lockgate_forward_in_flight_bytes", "it takes an owner that withholds responses; the engine's tests have one"),
+    ("lockgate_forward_rejections_total", "it takes a gateway at a routing limit; the engine's tests have one"),
+    ("lockgate_forward_second_attempts_total", "it takes a leader change mid-request; the engine's tests have one"),
     ("lockgate_log_lines_lost_total", "it takes megabytes that nobody reads; the tests of the log have them"),
     (
         "lockgate_mesh_requests_parked",
@@ -172,7 +183,7 @@ fn every_metric_of_the_page_is_moved_by_a_real_broker() {
 
     let not_moved: Vec<&String> = watched.all.difference(&watched.moved).collect();
     let excused = |series: &str| {
-        let name = series.split('{').next().unwrap();
+        let name = series.split('{').next().unwrap().trim_end_matches("_count");
         let is_named = |list: &[(&str, &str)]| list.iter().any(|(what, _)| *what == series || *what == name);
         is_named(MOVED_ELSEWHERE) || is_named(NOT_MOVED)
     };

@@ -11,6 +11,7 @@ mod cursors;
 mod damaged_replicas;
 mod external;
 mod failing_disks;
+mod forwarding;
 mod founding;
 mod growth;
 mod idempotence;

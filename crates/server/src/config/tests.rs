@@ -285,6 +285,27 @@ fn a_node_of_a_cluster_knows_the_others_by_their_numbers() {
 }
 
 #[test]
+fn a_private_broker_needs_a_cluster() {
+    let private = [("LOCKGATE_BROKER_VISIBILITY", "private")];
+    assert!(refusals("", &private, &[])[0].contains("this node is standalone"));
+    let variables = [&OF_A_CLUSTER[..], &private, &[("LOCKGATE_PEER_LISTEN", "0.0.0.0:7401")]].concat();
+    assert!(Config::load(&sources("", &variables, &[])).unwrap().cluster.unwrap().is_private);
+}
+
+#[test]
+fn the_advertised_peer_address_must_be_dialable_and_listed() {
+    let with = |address| {
+        let own = [("LOCKGATE_PEER_LISTEN", "0.0.0.0:7401"), ("LOCKGATE_BROKER_PEER_ADVERTISE", address)];
+        [&OF_A_CLUSTER[..], &own].concat()
+    };
+    assert!(Config::load(&sources("", &with("n1:7401"), &[])).is_ok());
+    for (address, problem) in [("0.0.0.0:7401", "wildcard"), ("127.0.0.1:7401", "loopback"), ("n2:7401", "differs")] {
+        let errors = refusals("", &with(address), &[]);
+        assert!(errors.len() == 1 && errors[0].contains(problem), "{errors:?}");
+    }
+}
+
+#[test]
 fn a_cluster_that_makes_no_sense_is_told_with_what_to_do() {
     assert_eq!(
         refusals("", &OF_A_CLUSTER[..1], &[]),

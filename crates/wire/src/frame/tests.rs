@@ -161,3 +161,12 @@ proptest! {
         prop_assert_eq!(frame.payload, pieces.concat());
     }
 }
+
+#[test]
+fn a_nested_frame_must_fill_its_envelope_exactly() {
+    let bytes = publish(vec![Bytes::from_static(b"batch")]).to_bytes();
+    let frame = Frame::nested(bytes.clone()).unwrap();
+    assert_eq!((frame.request_id, &frame.payload[..]), (77, &b"batch"[..]));
+    assert!((0..bytes.len()).all(|length| Frame::nested(bytes.slice(..length)).is_err()));
+    assert!(Frame::nested([&bytes[..], &[0]].concat().into()).is_err());
+}

@@ -13,6 +13,10 @@ use super::{Node, publish, records};
 impl Node {
     /// A connection on this shard that has not said Hello.
     pub fn connect_raw(&mut self, shard: usize) -> ConnectionId {
+        self.connect_to_listener(shard, "")
+    }
+
+    pub fn connect_to_listener(&mut self, shard: usize, listener: &str) -> ConnectionId {
         self.next_connection += 1;
         let connection = ConnectionId(self.next_connection);
         self.homes.insert(connection.0, shard);
@@ -23,7 +27,7 @@ impl Node {
                 connection,
                 peer: "test:1".into(),
                 endpoints: Arc::default(),
-                listener: "".into(),
+                listener: listener.into(),
             },
         );
         self.run();

@@ -11,7 +11,7 @@ use lockgate_wire::{
     ConnectionId, Error, ErrorKind, Frame, HostPort, MonoTime, NodeId, Now, Op, ShardId, Uid, WallMs, proto,
 };
 
-use super::{FaultyDisk, Node, config};
+use super::{FaultyDisk, ForwardLinks, Node, config};
 
 /// Connections between nodes have numbers from here on.
 pub const FIRST_PEER: u64 = 1 << 40;
@@ -51,6 +51,7 @@ pub struct Cluster {
     pub wrong_clock: Option<(usize, i64)>,
     /// A node to which nobody can open a connection. It can to others, and is answered.
     pub closed: Option<usize>,
+    pub forward: ForwardLinks,
 }
 
 impl Default for Cluster {
@@ -106,6 +107,7 @@ impl Cluster {
             cut_behind: None,
             wrong_clock: None,
             closed: None,
+            forward: ForwardLinks::default(),
         }
     }
 
@@ -135,14 +137,16 @@ impl Cluster {
         }
     }
 
-    fn carry_out(&mut self, number: usize, wish: Wish) {
+    pub(super) fn carry_out(&mut self, number: usize, wish: Wish) {
         if let (Wish::Send { .. }, Some(late)) = (&wish, self.late.get_mut(&number)) {
             return late.push(wish);
         }
         match wish {
             Wish::Dial { shard, link, to } => {
                 let other = link.node.0 as usize - 1;
-                if self.cut.contains(&(number, other)) || self.closed == Some(other) || self.nodes[other].is_none() {
+                let is_forward = link.class == proto::LinkClass::Forward;
+                let is_cut = if is_forward { self.forward.refuses_dials } else { self.cut.contains(&(number, other)) };
+                if is_cut || self.closed == Some(other) || self.nodes[other].is_none() {
                     let input = Input::DialFailed { link, why: "nobody is there".into() };
                     return self.node(number).input(shard, input);
                 }
@@ -151,14 +155,20 @@ impl Cluster {
                 self.next += 2;
                 let ends = ((number, shard, one), (other, there, two));
                 self.ends.extend([(one, ends), (two, (ends.1, ends.0))]);
+                if is_forward {
+                    self.forward.ends.extend([(one, (number, other, true)), (two, (other, number, false))]);
+                }
                 let opened =
                     |id, dialled| Input::PeerOpened { connection: ConnectionId(id), peer: "peer:1".into(), dialled };
                 self.node(other).input(there, opened(two, None));
                 self.node(number).input(shard, opened(one, Some(link)));
             }
-            Wish::Send { connection, bytes } => {
+            Wish::Send { connection, mut bytes } => {
                 let Some((_, (other, shard, id))) = self.ends.get(&connection).copied() else { return };
-                if self.cut.contains(&(number, other)) {
+                if self.forward.ends.contains_key(&connection) {
+                    let Some(passed) = self.forward.pass(connection, bytes) else { return };
+                    bytes = passed;
+                } else if self.cut.contains(&(number, other)) {
                     self.torn.insert(connection);
                     return;
                 }
@@ -187,10 +197,11 @@ impl Cluster {
         }
     }
 
-    fn break_off(&mut self, connection: u64) {
+    pub(super) fn break_off(&mut self, connection: u64) {
         let Some((own, other)) = self.ends.remove(&connection) else { return };
         self.ends.remove(&other.2);
         for (number, shard, id) in [own, other] {
+            self.forward.ends.remove(&id);
             if let Some(node) = &mut self.nodes[number] {
                 node.input(shard, Input::ConnectionClosed { connection: ConnectionId(id) });
             }

@@ -5,6 +5,7 @@
 mod client;
 mod cluster;
 mod disk;
+mod forward;
 mod rig;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,6 +25,7 @@ use lockgate_wire::{ConnectionId, Frame, MonoTime, NodeId, Now, OutFrame, ShardI
 pub use client::*;
 pub use cluster::*;
 pub use disk::FaultyDisk;
+pub use forward::ForwardLinks;
 pub use rig::Rig;
 
 pub struct Node {
@@ -344,7 +346,8 @@ impl Node {
             let gauges = [m.charged_bytes, m.unanswered_requests, m.publish_in_flight_bytes, m.mesh_requests];
             assert_eq!(gauges, [0; 4], "shard {shard}: charged, unanswered, publishing, mesh");
             assert_eq!((m.mesh_parked, m.outgoing_bytes, m.connections_paused), (0, 0, 0), "shard {shard}");
-            assert!(m.connections > 0 || m.subscriptions == 0, "shard {shard}: {} subscriptions", m.subscriptions);
+            let sessions = m.connections + m.forward.owned_sessions;
+            assert!(sessions > 0 || m.subscriptions == 0, "shard {shard}: {} subscriptions", m.subscriptions);
             assert_eq!((m.internal_errors, m.mesh_misrouted), (0, 0), "shard {shard}");
         }
     }
