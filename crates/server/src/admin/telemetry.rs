@@ -2,6 +2,7 @@
 //!
 //! A report that is not taken is counted and not sent again: the next one has all numbers anew, as they only grow.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -69,13 +70,15 @@ async fn send(collector: &str, body: Value) -> Result<(), String> {
         .header(header::CONTENT_TYPE, "application/json")
         .body(Body::from(body.to_string()))
         .map_err(|error| error.to_string())?;
-    tokio::select! {
-        answer = requests.send_request(request) => match answer {
-            Ok(answer) if answer.status().is_success() => Ok(()),
-            Ok(answer) => Err(format!("it responded with {}", answer.status())),
-            Err(error) => Err(error.to_string()),
-        },
-        ended = connection => Err(ended.err().map_or("it closed the connection".into(), |error| error.to_string())),
+    let mut response = pin!(requests.send_request(request));
+    let response = tokio::select! {
+        response = &mut response => response,
+        // After `Connection: close` the connection ends first. It has delivered the response, or its error, by then.
+        _ = connection => response.await,
+    };
+    match response.map_err(|error| error.to_string())?.status() {
+        status if status.is_success() => Ok(()),
+        status => Err(format!("it responded with {status}")),
     }
 }
 
@@ -116,7 +119,8 @@ fn encode_one(metric: &Metric, snapshot: &Snapshot, time: &Value) -> Value {
     let unit = match name.strip_suffix("_total").unwrap_or(name) {
         name if name.ends_with("_seconds") => "s",
         name if name.ends_with("_bytes") => "By",
-        _ => "1",
+        // Not "1": Prometheus's OTLP translator would append `_ratio` to the name of a gauge.
+        _ => "",
     };
     let (kind, data) = match metric.kind {
         MetricKind::Counter => {
