@@ -8,6 +8,8 @@ use crate::failure::Failure;
 
 /// How long the admin port may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of response headers.
+const MAX_HEADERS: usize = 32;
 
 /// All counters as of a moment.
 pub(crate) struct Metrics(String);
@@ -20,7 +22,7 @@ impl Metrics {
             write!(stream, "GET /metrics HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\r\n")?;
             let mut text = String::new();
             stream.read_to_string(&mut text)?;
-            Ok(text)
+            body_of(&text).map(str::to_owned)
         };
         get().map(Self).map_err(Failure::io(format!("the metrics at http://{admin}/metrics cannot be read")))
     }
@@ -36,5 +38,17 @@ impl Metrics {
         let series =
             self.0.lines().filter_map(|line| line.strip_prefix(name)).filter(|rest| rest.starts_with([' ', '{']));
         series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    }
+}
+
+/// The body of a successful response. An error page would otherwise read as all counters being zero.
+fn body_of(response: &str) -> io::Result<&str> {
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut head = httparse::Response::new(&mut headers);
+    let parsed = head.parse(response.as_bytes()).map_err(|error| io::Error::other(error.to_string()))?;
+    match (parsed, head.code) {
+        (httparse::Status::Complete(length), Some(200)) => Ok(&response[length..]),
+        (httparse::Status::Complete(_), Some(code)) => Err(io::Error::other(format!("HTTP status {code}"))),
+        _ => Err(io::ErrorKind::UnexpectedEof.into()),
     }
 }

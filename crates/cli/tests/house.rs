@@ -26,8 +26,8 @@ const PURE: &[(&str, &[&str])] = &[
     ("wire", &["bytes", "crc32c", "flate2", "lz4_flex", "prost", "prost-build", "protox", "snap", "zstd"]),
     ("storage", &["bytes", "crc32c", "rustc-hash"]),
     ("consensus", &["bytes", "raft", "rustc-hash", "slog"]),
-    ("catalog", &["bytes", "prost", "sha2"]),
-    ("engine", &["bytes", "hmac", "prost", "rustc-hash", "sha2"]),
+    ("catalog", &["bytes", "prost", "sha2", "subtle"]),
+    ("engine", &["bytes", "hmac", "prost", "rustc-hash", "sha2", "subtle"]),
 ];
 
 /// Pure sources beside the pure crates: the client's decisions.

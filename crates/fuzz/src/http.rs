@@ -16,7 +16,7 @@ pub(crate) fn run(bytes: &[u8]) {
     match taken {
         Some(taken) => {
             assert!(head.starts_with("HTTP/1.1 101 ") && body.is_empty(), "{answer}");
-            assert!(bytes[..taken].ends_with(b"\r\n\r\n"), "the WebSocket begins behind the request");
+            assert!(bytes[..taken].ends_with(b"\n"), "the WebSocket begins behind the request");
             // What follows makes no difference, and nothing is answered before the end.
             assert_eq!(http(&bytes[..taken], &origins).map(|(_, taken)| taken), Some(Some(taken)));
             assert_eq!(http(&bytes[..taken - 1], &origins), None);

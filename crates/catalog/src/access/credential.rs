@@ -4,6 +4,7 @@ use std::fmt;
 
 use lockgate_wire::name::check_principal_name;
 use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
 
 /// What every key begins with, so that a key that got lost is known for what it is.
 const PREFIX: &str = "lg_";
@@ -67,7 +68,7 @@ impl Credential {
     /// Whether they are the same, in the same time wherever they differ.
     pub fn is(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Key(one), Self::Key(other)) => one.iter().zip(other).fold(0, |seen, (a, b)| seen | (a ^ b)) == 0,
+            (Self::Key(one), Self::Key(other)) => one.ct_eq(other).into(),
             _ => false,
         }
     }

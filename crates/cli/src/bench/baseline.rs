@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use rustix::fs::{Advice, OFlags, fadvise};
+use lockgate_server::disk::DIRECT_DSYNC;
+use rustix::fs::{Advice, fadvise};
 
 use super::recorder::Recorder;
 use super::stop;
@@ -59,8 +60,7 @@ pub(super) fn direct(directory: &Path, size: usize, duration: Duration) -> io::R
         file.write_all(&zeros)?;
     }
     file.sync_all()?;
-    let flags = (OFlags::DIRECT | OFlags::DSYNC).bits() as i32;
-    let result = match OpenOptions::new().write(true).custom_flags(flags).open(&path) {
+    let result = match direct_options().open(&path) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(None),
         Err(error) => Err(error),
         Ok(file) => {
@@ -84,8 +84,7 @@ pub(super) fn direct_appends(
     duration: Duration,
 ) -> io::Result<Option<Baseline>> {
     let path = directory.join("bench-direct");
-    let flags = (OFlags::DIRECT | OFlags::DSYNC).bits() as i32;
-    let create = || OpenOptions::new().write(true).create(true).truncate(true).custom_flags(flags).open(&path);
+    let create = || direct_options().create(true).truncate(true).open(&path);
     let mut file = match create() {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(None),
         opened => opened?,
@@ -105,6 +104,13 @@ pub(super) fn direct_appends(
     });
     fs::remove_file(&path)?;
     result.map(Some)
+}
+
+/// Opens files with the same flags as the broker's synced journal.
+fn direct_options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).custom_flags(DIRECT_DSYNC);
+    options
 }
 
 fn repeat(size: usize, duration: Duration, mut once: impl FnMut(u64) -> io::Result<()>) -> io::Result<Baseline> {
@@ -196,4 +202,21 @@ fn files(directory: &Path, ending: &str) -> io::Result<Vec<PathBuf>> {
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::{OFlags, fcntl_getfl};
+
+    use super::*;
+
+    #[test]
+    fn direct_baselines_use_o_dsync_and_not_o_sync() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = direct_options().create(true).open(directory.path().join("file")).unwrap();
+        let flags = fcntl_getfl(&file).unwrap();
+        assert!(flags.contains(OFlags::DIRECT), "{flags:?}");
+        // O_SYNC is O_DSYNC plus one more bit.
+        assert!(flags.intersects(OFlags::SYNC) && !flags.contains(OFlags::SYNC), "{flags:?}");
+    }
 }

@@ -29,3 +29,4 @@ mod stopped;
 mod turned_bit;
 mod under_load;
 mod unread_log;
+mod write_flags;

@@ -8,6 +8,7 @@ use lockgate_catalog::view::{ClusterView, NodeView};
 use lockgate_wire::{Error, ErrorKind, NodeId, Uid, proto};
 use prost::Message;
 use sha2::Sha256;
+use subtle::ConstantTimeEq;
 
 use crate::config::PeerSettings;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
@@ -229,8 +230,7 @@ pub(super) struct Proof(Vec<u8>);
 impl Proof {
     /// Compares in constant time.
     pub(super) fn matches(&self, presented: &[u8]) -> bool {
-        let differ = self.0.iter().zip(presented).fold(0, |all, (one, other)| all | (one ^ other));
-        self.0.len() == presented.len() && differ == 0
+        self.0.ct_eq(presented).into()
     }
 }
 

@@ -16,6 +16,7 @@ use std::path::{Component, PathBuf};
 
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry, write_zeros};
+use rustix::fs::{AtFlags, StatxFlags};
 
 use handles::Handles;
 
@@ -31,6 +32,9 @@ const PAGE_BYTES: u64 = 64 * 1024;
 const FREED_AT_ONCE_BYTES: u64 = 4 * 1024 * 1024;
 /// Only the owner reads what brokers store.
 pub(crate) const DIRECTORY_MODE: u32 = 0o700;
+/// Open flags for direct writes that are durable on return. They come from `libc` because rustix defines `OFlags::DSYNC`
+/// as `O_SYNC`, which also flushes timestamps and so costs a second device flush per write.
+pub const DIRECT_DSYNC: i32 = libc::O_DIRECT | libc::O_DSYNC;
 
 /// A directory of the machine as a [`Disk`].
 #[derive(Debug)]
@@ -117,6 +121,17 @@ pub(crate) fn error(stage: &'static str, path: &str, error: &io::Error) -> DiskE
     let words = error.to_string();
     let message = words.split(" (os error").next().unwrap_or_default().to_owned();
     DiskError { stage, path: path.into(), errno: error.raw_os_error().unwrap_or(0), message }
+}
+
+/// Whether an open file has been deleted.
+///
+/// Requests only the link count: since Linux 6.13, reading a file's timestamps makes the next write update its inode.
+pub(crate) fn is_unlinked(file: &File) -> bool {
+    match rustix::fs::statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK) {
+        Ok(status) => status.stx_nlink == 0,
+        // Old seccomp profiles block statx.
+        Err(_) => file.metadata().is_ok_and(|status| status.nlink() == 0),
+    }
 }
 
 /// Writes all of the pieces from `offset`.

@@ -3,14 +3,23 @@
 #[cfg(test)]
 mod tests;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use httparse::{EMPTY_HEADER, Header, Status};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 /// The most that a request may have, with its empty line.
 pub(super) const MAX_HEAD_BYTES: usize = 8 * 1024;
 /// What makes an answer to a key, by the protocol.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+/// Length of a decoded `Sec-WebSocket-Key`.
+const KEY_BYTES: usize = 16;
+/// Maximum number of request headers.
+const MAX_HEADERS: usize = 128;
+const TOO_LARGE: &str = "431 Request Header Fields Too Large";
+const WRONG_PORT: &str = "this port serves Lockgate clients, over the native protocol or WebSocket; probes and metrics are \
+                          on the admin port (admin.listen)";
 
 /// What is to be done about a request.
 #[derive(PartialEq, Eq, Debug)]
@@ -36,44 +45,81 @@ pub(super) enum Request {
 impl Request {
     /// Reads a request. Pages of these origins may open a WebSocket; whoever names no origin is no browser and may, too.
     pub(super) fn read(bytes: &[u8], origins: &[String]) -> Self {
-        let head = &bytes[..bytes.len().min(MAX_HEAD_BYTES)];
-        let Some(end) = head.windows(4).position(|four| four == b"\r\n\r\n") else {
-            return match bytes.len() {
-                ..MAX_HEAD_BYTES => Self::Unfinished,
-                _ => refused("431 Request Header Fields Too Large", "", "the request is too long"),
-            };
+        let mut headers = [EMPTY_HEADER; MAX_HEADERS];
+        let mut request = httparse::Request::new(&mut headers);
+        let length = match request.parse(&bytes[..bytes.len().min(MAX_HEAD_BYTES)]) {
+            Ok(Status::Complete(length)) => length,
+            Ok(Status::Partial) if bytes.len() < MAX_HEAD_BYTES => return Self::Unfinished,
+            Ok(Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+                let why =
+                    format!("the request is too long: the limit is {MAX_HEAD_BYTES} bytes and {MAX_HEADERS} headers");
+                return refused(TOO_LARGE, "", &why);
+            }
+            Err(error) => return refused("400 Bad Request", "", &format!("malformed request ({error}); {WRONG_PORT}")),
         };
-        let head = String::from_utf8_lossy(&bytes[..end]);
-        let field = |name: &str| {
-            let fields = head.split("\r\n").skip(1).filter_map(|line| line.split_once(':'));
-            fields.into_iter().find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+        let key = match validate(&request, origins) {
+            Ok(key) => key,
+            Err(refusal) => return refusal,
         };
-        let asks = field("Upgrade").is_some_and(|what| what.eq_ignore_ascii_case("websocket"));
-        let (Some(key), true, true) = (field("Sec-WebSocket-Key"), asks, head.starts_with("GET ")) else {
-            return refused(
-                "426 Upgrade Required",
-                "Upgrade: websocket\r\n",
-                "this port serves Lockgate clients, over the native protocol or WebSocket; probes and metrics are on \
-                 the admin port (admin.listen)",
-            );
-        };
-        if field("Sec-WebSocket-Version") != Some("13") {
-            let version = "Sec-WebSocket-Version: 13\r\n";
-            return refused("426 Upgrade Required", version, "only WebSocket version 13 is supported");
-        }
-        if let Some(origin) = field("Origin")
-            && !origins.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(origin))
-        {
-            let why =
-                format!("origin {} is not allowed; websocket.origins lists the allowed origins", origin.escape_debug());
-            return refused("403 Forbidden", "", &why);
-        }
-        let accept = base64(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{KEY_SUFFIX}").as_bytes()).as_ref());
+        let accept = BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, KEY_SUFFIX.as_bytes()].concat()));
         let answer = format!(
             "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {accept}\r\n\r\n"
         );
-        Self::WebSocket { bytes: end + 4, answer: answer.into() }
+        Self::WebSocket { bytes: length, answer: answer.into() }
     }
+}
+
+/// Checks an opening handshake against RFC 6455, section 4.2.1, and returns its key.
+fn validate<'a>(request: &httparse::Request<'_, 'a>, origins: &[String]) -> Result<&'a [u8], Request> {
+    let headers = &*request.headers;
+    let invalid = |why: &str| Err(refused("400 Bad Request", "", &format!("invalid WebSocket handshake: {why}")));
+    if request.method != Some("GET") || !has_token(headers, "Upgrade", "websocket") {
+        return Err(refused("426 Upgrade Required", "Upgrade: websocket\r\n", WRONG_PORT));
+    }
+    if request.version != Some(1) {
+        return invalid("HTTP/1.1 is required");
+    }
+    if single(headers, "Host").is_none() {
+        return invalid("exactly one Host header is required");
+    }
+    if !has_token(headers, "Connection", "upgrade") {
+        return invalid("the Connection header must include Upgrade; a proxy may have removed it");
+    }
+    if single(headers, "Sec-WebSocket-Version") != Some(b"13") {
+        let version = "Sec-WebSocket-Version: 13\r\n";
+        return Err(refused("426 Upgrade Required", version, "only WebSocket version 13 is supported"));
+    }
+    let is_valid = |key: &&[u8]| BASE64.decode(key).is_ok_and(|key| key.len() == KEY_BYTES);
+    let Some(key) = single(headers, "Sec-WebSocket-Key").filter(is_valid) else {
+        return invalid("exactly one Sec-WebSocket-Key is required, with 16 bytes in Base64");
+    };
+    let is_allowed =
+        |origin: &[u8]| origins.iter().any(|allowed| allowed == "*" || allowed.as_bytes().eq_ignore_ascii_case(origin));
+    if let Some(origin) = values(headers, "Origin").find(|origin| !is_allowed(origin)) {
+        let why = format!(
+            "origin {} is not allowed; add it to websocket.origins or, outside a browser, omit the Origin header (in \
+             Python's websocket-client: suppress_origin=True)",
+            origin.escape_ascii()
+        );
+        return Err(refused("403 Forbidden", "", &why));
+    }
+    Ok(key)
+}
+
+fn values<'a>(headers: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {
+    headers.iter().filter(move |header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value.trim_ascii())
+}
+
+/// The value of a header that occurs exactly once.
+fn single<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a [u8]> {
+    let mut values = values(headers, name);
+    values.next().filter(|_| values.next().is_none())
+}
+
+/// Whether a comma-separated header includes `token`.
+fn has_token(headers: &[Header<'_>], name: &str, token: &str) -> bool {
+    let mut tokens = values(headers, name).flat_map(|value| value.split(|byte| *byte == b','));
+    tokens.any(|found| found.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
 }
 
 /// The answer to somebody who is wrong here.
@@ -83,15 +129,4 @@ pub(super) fn refused(status: &str, fields: &str, why: &str) -> Request {
         why.len() + 1
     );
     Request::Refused { answer: answer.into(), why: format!("HTTP: {why}") }
-}
-
-fn base64(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for three in bytes.chunks(3) {
-        let bits = three.iter().fold(0, |bits, byte| bits << 8 | usize::from(*byte)) << (8 * (3 - three.len()));
-        let letters = (0..4).map(|n| char::from(BASE64[bits >> (18 - 6 * n) & 63]));
-        text.extend(letters.take(three.len() + 1));
-        text.extend(std::iter::repeat_n('=', 3 - three.len()));
-    }
-    text
 }

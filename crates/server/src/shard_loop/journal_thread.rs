@@ -7,7 +7,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use super::aligned::{ALIGNMENT, AlignedBuffer};
 use super::parts::{PART_BYTES, PartsWriter};
 use crate::cpus::Placement;
 use crate::data_dir::LOCK_FILE;
-use crate::disk::{RealDisk, error, write_all_at};
+use crate::disk::{DIRECT_DSYNC, RealDisk, error, is_unlinked, write_all_at};
 
 /// From this size on a write of the buffered journal goes past the page cache.
 const LARGE_BYTES: usize = 256 * 1024;
@@ -80,7 +80,7 @@ pub(crate) fn probe(disk: &RealDisk) -> DiskResult<WriteMode> {
 }
 
 /// Past the page cache, durable on return.
-const DURABLE: OFlags = OFlags::DIRECT.union(OFlags::DSYNC);
+const DURABLE: OFlags = OFlags::from_bits_retain(DIRECT_DSYNC.cast_unsigned());
 
 /// Opens a file for writing, and for what the options say besides.
 fn open(disk: &RealDisk, path: &str, flags: OFlags, options: &mut OpenOptions) -> DiskResult<File> {
@@ -197,7 +197,7 @@ impl JournalFiles {
     /// Somebody may have removed the file, alone or with the whole data directory. Writes would succeed all the same, and be lost once it
     /// is closed. Some file systems do not count names: there this one is looked for.
     fn check_is_there(&self, path: &Path, file: &File) -> DiskResult<()> {
-        if file.metadata().is_ok_and(|facts| facts.nlink() == 0) {
+        if is_unlinked(file) {
             self.disk.size(path).map_err(|e| DiskError { stage: "write", ..e })?;
         }
         Ok(())
@@ -278,7 +278,7 @@ mod tests {
         {
             let data = DataWrite { path: "f".into(), offset: 0, pieces: Vec::new(), bytes, is_whole, is_new: false };
             let way = DataWay::of(&data);
-            assert_ne!(way.flags().contains(OFlags::DSYNC), way.syncs(), "{way:?}: the write itself, by one of both");
+            assert_ne!(way.flags().contains(DURABLE), way.syncs(), "{way:?}: the write itself, by one of both");
             assert!(is_whole || way.syncs(), "{way:?}: what is before it");
         }
     }

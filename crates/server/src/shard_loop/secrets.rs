@@ -6,7 +6,9 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use hmac::{Hmac, KeyInit, Mac};
 use lockgate_engine::access::{PasswordHash, ScramVerifier, Verifiers};
 use lockgate_engine::{SecretJob, SecretResult};
+use pbkdf2::pbkdf2_hmac_array;
 use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
 
 use crate::data_dir::random;
 
@@ -64,19 +66,14 @@ fn argon2id(password: &str, like: &PasswordHash) -> Result<[u8; HASH_BYTES], Str
     made.map(|()| hash).map_err(|error| format!("the password cannot be hashed: {error}"))
 }
 
-/// In the same time wherever they differ.
+/// Compares in constant time.
 fn same(one: &[u8], other: &[u8]) -> bool {
-    one.len() == other.len() && one.iter().zip(other).fold(0, |seen, (a, b)| seen | (a ^ b)) == 0
+    one.ct_eq(other).into()
 }
 
 /// What a server keeps of a password for SCRAM-SHA-256 (RFC 5802, section 3; RFC 7677).
 fn scram(password: &str, salt: Vec<u8>, iterations: u32) -> ScramVerifier {
-    let mut round = hmac(password.as_bytes(), &[&salt, &1_u32.to_be_bytes()]);
-    let mut salted = round;
-    for _ in 1..iterations {
-        round = hmac(password.as_bytes(), &[&round]);
-        salted.iter_mut().zip(round).for_each(|(sum, byte)| *sum ^= byte);
-    }
+    let salted = pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), &salt, iterations);
     let stored_key = Sha256::digest(hmac(&salted, &[b"Client Key"])).to_vec();
     let server_key = hmac(&salted, &[b"Server Key"]).to_vec();
     ScramVerifier { iterations, salt, stored_key, server_key }

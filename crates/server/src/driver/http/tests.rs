@@ -18,9 +18,6 @@ fn a_key_is_answered_as_the_protocols_own_example_says() {
     let Request::WebSocket { bytes, answer } = read(ASKS, &[]) else { panic!("no WebSocket") };
     assert_eq!(bytes, ASKS.len() + 2);
     assert!(std::str::from_utf8(&answer).unwrap().contains("Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
-    for (bytes, text) in [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foobar", "Zm9vYmFy")] {
-        assert_eq!(base64(bytes.as_bytes()), text);
-    }
 }
 
 #[test]
