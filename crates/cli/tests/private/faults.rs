@@ -31,7 +31,7 @@ impl<'a> Scenario<'a> {
     fn start(network: &'a Network, public: &[usize]) -> Self {
         let capture = Capture::start(network);
         let deployment = Deployment::start(network, public);
-        let topic = topic_led_by(|arguments| deployment.run_as_admin(arguments), |leader| leader != GATEWAY);
+        let topic = topic_led_by(|arguments| deployment.run_as_admin(arguments), "3", |leader| leader != GATEWAY);
         let mut workload = Workload::start(&deployment.clients, &topic, &|arguments| deployment.client(arguments));
         workload.wait_for_progress("no faults");
         Self { network, capture, workload, deployment, topic }

@@ -4,6 +4,7 @@ mod capture;
 mod commands;
 mod deployment;
 mod faults;
+mod metrics;
 mod network;
 mod visibility;
 
@@ -12,9 +13,9 @@ use serde_json::Value;
 /// Creates single-partition topics until one is led by a node that `is_wanted` accepts, and returns its name.
 ///
 /// Placement spreads preferred leaders over the nodes, and no command chooses one. `run` runs a client command.
-fn topic_led_by(run: impl Fn(&[&str]) -> String, is_wanted: impl Fn(usize) -> bool) -> String {
+fn topic_led_by(run: impl Fn(&[&str]) -> String, replicas: &str, is_wanted: impl Fn(usize) -> bool) -> String {
     let is_led_as_wanted = |topic: &String| {
-        run(&["topic", "create", topic, "--replicas", "3"]);
+        run(&["topic", "create", topic, "--replicas", replicas]);
         let mut leader = None;
         crate::support::wait_until("the new topic has a leader", || {
             let description: Value = serde_json::from_str(&run(&["topic", "describe", topic, "--json"])).unwrap();

@@ -31,7 +31,7 @@ impl Cluster {
             ];
             NodeOptions { settings, ..NodeOptions::default() }
         });
-        let topic = topic_led_by(|arguments| nodes[0].run(&brokers[0], arguments), |leader| leader != 1);
+        let topic = topic_led_by(|arguments| nodes[0].run(&brokers[0], arguments), "3", |leader| leader != 1);
         Self { brokers, nodes, topic }
     }
 

@@ -46,6 +46,8 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_forward_requests_total", "private/visibility.rs"),
     ("lockgate_forward_session_events_total", "private/visibility.rs"),
     ("lockgate_public_brokers", "private/visibility.rs"),
+    ("lockgate_forward_in_flight_bytes", "private/metrics.rs"),
+    ("lockgate_forward_rejections_total", "private/metrics.rs"),
     ("lockgate_forward_sessions", "private/faults.rs"),
     ("lockgate_forwarded_sessions", "private/faults.rs"),
     ("lockgate_accept_failures_total", "process/descriptors.rs"),
@@ -59,8 +61,6 @@ const NOT_MOVED: &[(&str, &str)] = &[
     ("lockgate_mesh_misrouted_total", "it counts bugs"),
     ("lockgate_partitions_unsynced", "a sync fails only on a device that fails; the engine's tests have one"),
     ("lockgate_journal_stalled", "it takes a device that does not answer; the engine's tests have one"),
-    ("lockgate_forward_in_flight_bytes", "it takes an owner that withholds responses; the engine's tests have one"),
-    ("lockgate_forward_rejections_total", "it takes a gateway at a routing limit; the engine's tests have one"),
     ("lockgate_forward_second_attempts_total", "it takes a leader change mid-request; the engine's tests have one"),
     ("lockgate_log_lines_lost_total", "it takes megabytes that nobody reads; the tests of the log have them"),
     (
