@@ -87,12 +87,15 @@ impl Tls {
 /// `--ack`, as users write it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
 pub(crate) enum AckArg {
-    /// A majority of the replicas has the records
+    /// A majority of the replicas has the records; `all` is an alias
     #[default]
+    #[value(alias = "all", alias = "-1")]
     Quorum,
     /// The leader has the records; not idempotent, so a retried batch may be reordered
+    #[value(alias = "1")]
     Leader,
     /// No acknowledgement; not idempotent
+    #[value(alias = "0")]
     None,
 }
 
@@ -118,10 +121,18 @@ pub(crate) enum Format {
     Raw,
 }
 
+/// `--key-separator`: one or more bytes, with backslash escapes.
+pub(crate) fn parse_separator(text: &str) -> Result<bytes::Bytes, String> {
+    if text.is_empty() {
+        return Err(r"the separator is empty; use at least one character, such as : or \t".into());
+    }
+    crate::escape::unescape(text).map(Into::into)
+}
+
 /// `k=v`, split at the first equals sign.
 pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err(format!("`{text}` is not of the form name=value")),
+        _ => Err(format!("{} is not of the form name=value", crate::escape::quoted(text))),
     }
 }

@@ -52,11 +52,7 @@ impl Failure {
         if matches!(self, Self::OutputClosed) {
             return ExitCode::SUCCESS;
         }
-        let text = if global.json {
-            json!({ "error": { "kind": self.kind(), "message": self.to_string() } }).to_string()
-        } else {
-            format!("error: {self}")
-        };
+        let text = self.text(global);
         // A broker says it in its log, which may have a reader that takes nothing.
         if !lockgate_server::log::say(&text) {
             output::complain(text);
@@ -64,7 +60,16 @@ impl Failure {
         ExitCode::from(self.exit_code())
     }
 
-    fn exit_code(&self) -> u8 {
+    /// The message for standard error.
+    pub(crate) fn text(&self, global: &Global) -> String {
+        if global.json {
+            json!({ "error": { "kind": self.kind(), "message": self.to_string() } }).to_string()
+        } else {
+            format!("error: {}", crate::escape::message(&self.to_string()))
+        }
+    }
+
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) | Self::Client(ClientError::InvalidArgument(_)) => USAGE,
             Self::Config(errors)

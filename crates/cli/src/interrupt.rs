@@ -1,8 +1,21 @@
 //! The user's wish to end a command that runs on: SIGINT and SIGTERM.
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use std::time::Duration;
 
-use crate::failure::{FAILED, Failure};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::args::Global;
+use crate::failure::Failure;
+use crate::output;
+
+/// How long an interrupted command waits for the responses to its in-flight requests.
+pub(crate) const GRACE: Duration = Duration::from_secs(2);
+/// The grace period plus time to close the connections.
+const DEADLINE: Duration = Duration::from_millis(3_500);
+/// How long a forced exit waits for its error message to be written.
+const MESSAGE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Listens as long as it lives; the signals do not end the process by themselves any more.
 pub(crate) struct Interrupt {
@@ -16,16 +29,38 @@ impl Interrupt {
         Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })
     }
 
-    /// From here on the third signal ends the process, whatever it does: it may wait for somebody who does not read what it prints.
-    pub(crate) fn end_at_third() -> Result<(), Failure> {
-        let mut interrupt = Self::listen()?;
+    /// Listens, and exits with `failure` if the command still runs [`DEADLINE`] after the first signal, or at the third
+    /// signal. A command cannot react while it is blocked in a write to a full pipe.
+    pub(crate) fn with_deadline(global: &Global, failure: &Failure) -> Result<Self, Failure> {
+        let (text, code) = (failure.text(global), failure.exit_code());
+        let mut watchdog = Self::listen()?;
         tokio::spawn(async move {
-            for _ in 0..3 {
-                interrupt.next().await;
-            }
-            std::process::exit(FAILED.into());
+            watchdog.next().await;
+            let third = async {
+                watchdog.next().await;
+                watchdog.next().await;
+            };
+            let _ = timeout(DEADLINE, third).await;
+            // Standard error may be the same full pipe.
+            let _ = timeout(MESSAGE_TIMEOUT, spawn_blocking(|| output::complain(text))).await;
+            std::process::exit(code.into());
         });
-        Ok(())
+        Self::listen()
+    }
+
+    /// Runs a step that needs no cleanup, unless a signal arrives first. `consequence` completes the error message.
+    pub(crate) async fn or_abort<T>(
+        &mut self,
+        consequence: &str,
+        step: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            signal = self.next() => {
+                Err(Failure::Incomplete { what: format!("interrupted by {signal}: {consequence}"), unknown: false })
+            }
+            result = step => result,
+        }
     }
 
     /// Waits for the next signal; cancel-safe. Gives its name.

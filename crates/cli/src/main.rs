@@ -15,6 +15,7 @@ mod consume;
 mod cursor;
 mod demo;
 mod encoding;
+mod escape;
 mod failover;
 mod failure;
 mod interrupt;
@@ -26,6 +27,7 @@ mod scrape;
 mod server;
 mod settings;
 mod storage;
+mod time;
 mod topic;
 
 use std::process::ExitCode;
@@ -42,7 +44,7 @@ use crate::failure::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let Cli { global, command } = Cli::parse();
+    let Cli { global, command } = Cli::try_parse().unwrap_or_else(|error| escape::usage_error(error).exit());
     match run(command, &global) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(&global),

@@ -1,11 +1,15 @@
-//! A position in a topic as users write it: `earliest`, `latest`, `offset:N`, `time:T`, `last:N`, `cursor:NAME`.
+//! A position in a topic as users write it: `earliest`, `latest`, `offset:N`, `time:T`, `last:N`, `cursor:NAME`, and
+//! the forms that kcat and rpk use.
 
 use std::str::FromStr;
 
 use lockgate_client::{Start, Topic};
 use lockgate_wire::Offset;
 
+use crate::args::Global;
+use crate::escape::quoted;
 use crate::failure::Failure;
+use crate::{output, time};
 
 /// See the module.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,6 +34,15 @@ impl Position {
             Self::Cursor(name) => Start::Cursor(name.clone()),
         }
     }
+
+    /// Warns if this is a time that appears not to be in milliseconds.
+    pub(crate) fn warn_about_unit(&self, global: &Global) {
+        if let Self::Time(ms) = self
+            && let Some(warning) = time::unit_warning(*ms)
+        {
+            output::note(global, format_args!("warning: time {warning}"));
+        }
+    }
 }
 
 impl FromStr for Position {
@@ -37,14 +50,22 @@ impl FromStr for Position {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |digits: &str| {
-            digits.parse::<u64>().map_err(|_| format!("`{digits}` in `{text}` is not a non-negative integer"))
+            let invalid = |_| format!("{} in {} is not a non-negative integer", quoted(digits), quoted(text));
+            digits.parse::<u64>().map_err(invalid)
         };
+        let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        if let Some(time) = text.strip_prefix('@').or_else(|| text.strip_prefix("s@")) {
+            return time::parse(time).map(Self::Time);
+        }
         match text.split_once(':') {
-            None if text == "earliest" => Ok(Self::Earliest),
-            None if text == "latest" => Ok(Self::Latest),
+            None if matches!(text, "earliest" | "beginning" | "start") => Ok(Self::Earliest),
+            None if matches!(text, "latest" | "end") => Ok(Self::Latest),
+            None if is_number(text) => Ok(Self::Offset(number(text)?)),
+            None if text.strip_prefix('-').is_some_and(is_number) => Ok(Self::Last(number(&text[1..])?)),
+            None if text.starts_with('-') => time::parse(text).map(Self::Time),
             Some(("offset", offset)) => Ok(Self::Offset(number(offset)?)),
             Some(("last", records)) => Ok(Self::Last(number(records)?)),
-            Some(("time", time)) => time_ms(time).map(Self::Time),
+            Some(("time", time)) => time::parse(time).map(Self::Time),
             Some(("cursor", name)) if !name.is_empty() => Ok(Self::Cursor(name.to_owned())),
             _ => Err("it must be earliest, latest, offset:N, time:T, last:N or cursor:NAME".into()),
         }
@@ -60,63 +81,6 @@ pub(crate) fn means_one_partition(topic: &Topic) -> Result<(), Failure> {
     Err(Failure::Usage(format!(
         "an offset applies to one partition, but {name} has {partitions}; select one with --partition"
     )))
-}
-
-/// Milliseconds since 1970, or a date with or without a time of day, in UTC: `2026-11-29`, `2026-11-29T18:30:00Z`.
-fn time_ms(text: &str) -> Result<i64, String> {
-    let wrong = || {
-        format!(
-            "`{text}` is not a time: use Unix time in milliseconds, a UTC time such as 2026-11-29T18:30:00Z, or a date"
-        )
-    };
-    if let Ok(ms) = text.parse::<i64>() {
-        return if ms >= 0 { Ok(ms) } else { Err(wrong()) };
-    }
-    let (date, time) = match text.split_once('T') {
-        Some((date, time)) => (date, time.strip_suffix('Z').ok_or_else(wrong)?),
-        None => (text, "00:00:00"),
-    };
-    let [year, month, day] = numbers(date, '-').ok_or_else(wrong)?;
-    let [hour, minute, second] = numbers(time, ':').ok_or_else(wrong)?;
-    let month_days = if month == 2 && is_leap(year) { 29 } else { *MONTH_DAYS.get(month as usize).unwrap_or(&0) };
-    let in_bounds = (1970..=9999).contains(&year) && (1..=month_days).contains(&day) && hour < 24 && minute < 60;
-    if !in_bounds || second >= 60 {
-        return Err(wrong());
-    }
-    let year_days: u64 = (1970..year).map(|year| 365 + u64::from(is_leap(year))).sum();
-    let leap_day = u64::from(month > 2 && is_leap(year));
-    let days = year_days + MONTH_DAYS[..month as usize].iter().sum::<u64>() + leap_day + day - 1;
-    let seconds = ((days * 24 + hour) * 60 + minute) * 60 + second;
-    i64::try_from(seconds * 1000).map_err(|_| wrong())
-}
-
-/// A time to the second, as [`time_ms`] takes it.
-pub(crate) fn time_text(ms: i64) -> String {
-    let seconds = u64::try_from(ms).unwrap_or_default() / 1000;
-    // Counted from a 1 March, so that a leap day is the last of its year: `civil_from_days` of Howard Hinnant's date algorithms.
-    let days = seconds / 86_400 + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = if month < 10 { (year, month + 3) } else { (year + 1, month - 9) };
-    let (year, hour, minute, second) = (400 * era + year, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
-}
-
-/// Days of each month of a common year, by the month's number.
-const MONTH_DAYS: [u64; 13] = [0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-
-fn is_leap(year: u64) -> bool {
-    year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-}
-
-/// Exactly three numbers of digits alone.
-fn numbers(text: &str, separator: char) -> Option<[u64; 3]> {
-    let number = |part: &str| part.bytes().all(|b| b.is_ascii_digit()).then(|| part.parse().ok())?;
-    let numbers: Vec<u64> = text.split(separator).map(number).collect::<Option<_>>()?;
-    numbers.try_into().ok()
 }
 
 #[cfg(test)]
@@ -140,13 +104,6 @@ mod tests {
         ];
         for (text, position) in cases {
             assert_eq!(text.parse(), Ok(position), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_time_is_written_as_it_is_read() {
-        for text in ["1970-01-01T00:00:00Z", "2000-02-29T23:59:59Z", "2023-12-31T00:00:01Z", "2100-03-01T18:30:00Z"] {
-            assert_eq!(time_text(time_ms(text).unwrap()), text);
         }
     }
 

@@ -1,16 +1,41 @@
 //! How a record is written.
 
 use std::io::{self, Write};
-use std::str;
+use std::str::{self, FromStr};
 
 use bytes::Bytes;
-use lockgate_client::{ReceivedRecord, RecordHeader};
+use lockgate_client::{ReceivedRecord, RecordHeader, Topic};
+use lockgate_wire::Offset;
+use lockgate_wire::partitioner::partition_of_key;
 
-use crate::args::Format;
+use super::template::Template;
 use crate::encoding::to_base64;
 
+/// The value of `consume --format`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Format {
+    Text,
+    Json,
+    Raw,
+    Template(Template),
+}
+
+impl FromStr for Format {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            "raw" => Ok(Self::Raw),
+            _ if text.contains('%') => text.parse().map(Self::Template),
+            _ => Err(r"it must be text, json, raw or a format string such as '%k %v\n'".into()),
+        }
+    }
+}
+
 /// Writes one record.
-pub(super) fn write(out: &mut impl Write, format: Format, record: &ReceivedRecord) -> io::Result<()> {
+pub(super) fn write(out: &mut impl Write, format: &Format, topic: &Topic, record: &ReceivedRecord) -> io::Result<()> {
     let value = record.value.as_deref().unwrap_or_default();
     match format {
         Format::Raw => out.write_all(value),
@@ -19,16 +44,34 @@ pub(super) fn write(out: &mut impl Write, format: Format, record: &ReceivedRecor
             out.write_all(b"\n")
         }
         Format::Json => {
-            json(out, record)?;
+            json(out, topic, record)?;
             out.write_all(b"\n")
         }
+        Format::Template(template) => template.write(out, &topic.name, record),
     }
 }
 
+/// The current partition of the record's key, if a partition expansion has moved the key since the record was written.
+///
+/// A copy of the topic has no fences to order such a record before the key's later ones, so they must share a partition.
+fn key_partition(topic: &Topic, record: &ReceivedRecord) -> Option<u32> {
+    let key = record.key.as_deref()?;
+    let came_later =
+        |fences: &&Vec<Offset>| fences.get(record.partition as usize).is_some_and(|at| record.offset < *at);
+    let partitions_then = topic.fences.iter().find(came_later)?.len() as u32;
+    // A record that was sent to an explicit partition stays there.
+    let was_placed_by_key = partition_of_key(key, partitions_then) == record.partition;
+    let current = partition_of_key(key, topic.partitions);
+    (was_placed_by_key && current != record.partition).then_some(current)
+}
+
 /// One object, its members in this order.
-fn json(out: &mut impl Write, record: &ReceivedRecord) -> io::Result<()> {
+fn json(out: &mut impl Write, topic: &Topic, record: &ReceivedRecord) -> io::Result<()> {
     let ReceivedRecord { partition, offset, timestamp_ms, .. } = record;
     write!(out, r#"{{"partition":{partition},"offset":{offset},"timestamp":{timestamp_ms},"#)?;
+    if let Some(current) = key_partition(topic, record) {
+        write!(out, r#""key_partition":{current},"#)?;
+    }
     member(out, "key", record.key.as_ref())?;
     out.write_all(br#","headers":["#)?;
     for (n, RecordHeader { name, value }) in record.headers.iter().enumerate() {
@@ -57,7 +100,7 @@ fn member(out: &mut impl Write, name: &str, bytes: Option<&Bytes>) -> io::Result
 
 #[cfg(test)]
 mod tests {
-    use lockgate_wire::Offset;
+    use lockgate_wire::TopicId;
 
     use super::*;
 
@@ -78,7 +121,16 @@ mod tests {
 
     fn written(format: Format, value: Option<&'static [u8]>) -> String {
         let mut out = Vec::new();
-        write(&mut out, format, &record(value)).unwrap();
+        let topic = Topic {
+            name: "t".into(),
+            id: TopicId(1),
+            cluster: Bytes::new(),
+            partitions: 2,
+            partitioning_version: 1,
+            max_batch_bytes: 1024,
+            fences: Vec::new(),
+        };
+        write(&mut out, &format, &topic, &record(value)).unwrap();
         String::from_utf8(out).unwrap()
     }
 

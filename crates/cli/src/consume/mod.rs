@@ -2,19 +2,23 @@
 
 mod commits;
 mod format;
+mod template;
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
-use lockgate_client::{ClientError, Item, Reader, ReaderConfig};
+use lockgate_client::{ClientError, Item, Reader, ReaderConfig, Topic};
 
 use self::commits::Commits;
-use crate::args::{Format, Global, parse_pair};
+use self::format::Format;
+use self::template::Template;
+use crate::args::{Global, parse_pair, parse_separator};
 use crate::connect::connect;
 use crate::failure::Failure;
-use crate::interrupt::Interrupt;
+use crate::interrupt::{GRACE, Interrupt};
 use crate::output;
 use crate::position::{Position, means_one_partition};
 
@@ -26,11 +30,18 @@ pub(crate) struct Consume {
     /// Topic name
     topic: String,
     /// Start position: earliest, latest, offset:N, time:T, last:N, or cursor:NAME, which also commits the cursor after
-    /// printing
-    #[arg(long, value_name = "POSITION", default_value = "earliest")]
+    /// printing. T is Unix time in milliseconds, an RFC 3339 time, a date, or a relative time such as -1h
+    #[arg(
+        short = 'o',
+        long,
+        alias = "offset",
+        value_name = "POSITION",
+        default_value = "earliest",
+        allow_hyphen_values = true
+    )]
     from: Position,
     /// Only this partition; defaults to all
-    #[arg(long, value_name = "P")]
+    #[arg(short, long, value_name = "P")]
     partition: Option<u32>,
     /// Only records whose named header matches the pattern (* matches any text, ? any byte); repeatable
     #[arg(long, value_name = "HEADER=PATTERN", value_parser = parse_pair)]
@@ -38,31 +49,28 @@ pub(crate) struct Consume {
     /// Keep waiting for new records until interrupted
     #[arg(long)]
     follow: bool,
+    /// Exit at the end of the topic; this is the default
+    #[arg(short, long, conflicts_with = "follow")]
+    exit: bool,
     /// Stop after this many records
-    #[arg(long, value_name = "N")]
+    #[arg(short = 'n', visible_short_alias = 'c', long, alias = "num", value_name = "N")]
     max: Option<u64>,
-    /// text: one value per line; json: one object per line; raw: values without separators. --json requires json
-    #[arg(long, value_enum)]
+    /// text: one value per line; json: one object per line; raw: values without separators; or a format string with
+    /// %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %K and %V their lengths, %h headers, and
+    /// escapes such as \n. --json requires json
+    #[arg(short, long)]
     format: Option<Format>,
+    /// Print each record's key and this separator before its value; escapes such as \t are allowed
+    #[arg(short = 'K', long, value_name = "SEP", value_parser = parse_separator)]
+    key_separator: Option<Bytes>,
 }
 
 pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> {
     let format = args.format(global)?;
-    let mut interrupt = Interrupt::listen()?;
-    Interrupt::end_at_third()?;
-    let client = connect(global).await?;
-    let config = ReaderConfig {
-        from: args.from.start(),
-        partitions: args.partition.map(|partition| vec![partition]),
-        stop_at_end: !args.follow,
-        filter: args.filter()?,
-        ..ReaderConfig::default()
-    };
-    if matches!(args.from, Position::Offset(_)) && args.partition.is_none() {
-        means_one_partition(&client.topology(&args.topic).await?)?;
-    }
-    let reader = client.reader(&args.topic, config).await;
-    let mut reader = reader.inspect_err(|error| args.tell_way_on(global, error))?;
+    args.from.warn_about_unit(global);
+    let what = "interrupted while the output was blocked: the last record may be incomplete".into();
+    let mut interrupt = Interrupt::with_deadline(global, &Failure::Incomplete { what, unknown: false })?;
+    let mut reader = interrupt.or_abort("no records were read", args.open(global)).await?;
     let mut printing = Printing::new(args, global, format, &reader);
     let mut closed = std::pin::pin!(output::closed());
     let mut interrupted = None;
@@ -75,13 +83,17 @@ pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> 
             done = printing.step(&mut reader) => if done? { break },
         }
     }
+    let give_up = async {
+        let Some(first) = interrupted else { return interrupt.next().await };
+        tokio::time::timeout(GRACE, interrupt.next()).await.unwrap_or(first)
+    };
     tokio::select! {
         biased;
-        signal = interrupt.next() => {
+        done = printing.finish(&reader) => done?,
+        signal = give_up => {
             let what = format!("interrupted by {signal}: the cursor may be behind what was printed");
             return Err(Failure::Incomplete { what, unknown: true });
         }
-        done = printing.finish(&reader) => done?,
     }
     match interrupted {
         // A script that goes on must not take this for everything.
@@ -94,6 +106,22 @@ pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> 
 }
 
 impl Consume {
+    async fn open(&self, global: &Global) -> Result<Reader, Failure> {
+        let client = connect(global).await?;
+        let config = ReaderConfig {
+            from: self.from.start(),
+            partitions: self.partition.map(|partition| vec![partition]),
+            stop_at_end: self.exit || !self.follow,
+            filter: self.filter()?,
+            ..ReaderConfig::default()
+        };
+        if matches!(self.from, Position::Offset(_)) && self.partition.is_none() {
+            means_one_partition(&client.topology(&self.topic).await?)?;
+        }
+        let reader = client.reader(&self.topic, config).await;
+        Ok(reader.inspect_err(|error| self.tell_way_on(global, error))?)
+    }
+
     /// A cursor stays where it is when its records go, and nobody could begin there again.
     fn tell_way_on(&self, global: &Global, error: &ClientError) {
         if let (Position::Cursor(name), ClientError::OffsetOutOfRange { partition, .. }) = (&self.from, error) {
@@ -115,10 +143,20 @@ impl Consume {
     }
 
     fn format(&self, global: &Global) -> Result<Format, Failure> {
-        match (self.format, global.json) {
-            (None | Some(Format::Json), true) => Ok(Format::Json),
-            (Some(_), true) => Err(Failure::Usage("--json conflicts with this --format; omit one of them".into())),
-            (format, false) => Ok(format.unwrap_or_default()),
+        let format = match (&self.format, global.json) {
+            (None | Some(Format::Json), true) => Format::Json,
+            (Some(_), true) => {
+                return Err(Failure::Usage("--json conflicts with this --format; omit one of them".into()));
+            }
+            (format, false) => format.clone().unwrap_or(Format::Text),
+        };
+        match (format, &self.key_separator) {
+            (format, None) => Ok(format),
+            (Format::Text, Some(separator)) => Ok(Format::Template(Template::keyed(separator, b"\n"))),
+            (Format::Raw, Some(separator)) => Ok(Format::Template(Template::keyed(separator, b""))),
+            (Format::Json | Format::Template(_), Some(_)) => {
+                Err(Failure::Usage("--key-separator requires the text or raw format; omit one of the options".into()))
+            }
         }
     }
 }
@@ -128,6 +166,7 @@ struct Printing<'a> {
     global: &'a Global,
     out: BufWriter<io::StdoutLock<'static>>,
     format: Format,
+    topic: Topic,
     /// How many more may be printed.
     left: u64,
     commits: Option<Commits>,
@@ -145,6 +184,7 @@ impl<'a> Printing<'a> {
             global,
             out: BufWriter::with_capacity(OUT_BUFFER_BYTES, io::stdout().lock()),
             format,
+            topic: reader.topic().clone(),
             left: args.max.unwrap_or(u64::MAX),
             commits,
             failed: None,
@@ -182,7 +222,7 @@ impl<'a> Printing<'a> {
         match item {
             Item::Record(_) if self.left == 0 => {}
             Item::Record(record) => {
-                format::write(&mut self.out, self.format, record).map_err(output::write_failed)?;
+                format::write(&mut self.out, &self.format, &self.topic, record).map_err(output::write_failed)?;
                 self.left -= 1;
                 if let Some(commits) = &mut self.commits {
                     commits.read(record.partition, record.offset);

@@ -1,7 +1,8 @@
 //! `lockgate cursor get`.
 
-use lockgate_client::Client;
+use lockgate_client::{Client, Offsets};
 
+use super::view::Progress;
 use super::{CursorArgs, partitions, view};
 use crate::args::Global;
 use crate::failure::Failure;
@@ -11,7 +12,11 @@ pub(crate) async fn run(args: &CursorArgs, client: &Client, global: &Global) -> 
     let cursors = client.cursors(&args.topic).await?;
     let mut positions = Vec::new();
     for partition in partitions(cursors.topic(), args.partition) {
-        positions.push((partition, cursors.get(&args.name, partition).await?));
+        let offset = cursors.get(&args.name, partition).await?;
+        let Offsets { earliest, high_watermark, .. } = client.list_offsets(cursors.topic(), partition, None).await?;
+        // Deleted records cannot be read, so they are not lag.
+        let lag = offset.map(|offset| high_watermark.0.saturating_sub(offset.max(earliest).0));
+        positions.push(Progress { partition, offset, high_watermark, lag });
     }
-    output::print(global, || view::positions_text(&positions), || view::positions_json(&args.name, &positions))
+    output::print(global, || view::progress_text(&positions), || view::progress_json(&args.name, &positions))
 }

@@ -13,7 +13,7 @@ pub(crate) struct List {
     /// Topic name
     topic: String,
     /// Only this partition; defaults to all
-    #[arg(long, value_name = "P")]
+    #[arg(short, long, value_name = "P")]
     partition: Option<u32>,
 }
 

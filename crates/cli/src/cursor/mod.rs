@@ -17,7 +17,7 @@ use crate::failure::Failure;
 pub(crate) enum CursorCommand {
     /// List a topic's cursors
     List(list::List),
-    /// Show a cursor's position
+    /// Show a cursor's position and lag
     Get(CursorArgs),
     /// Move a cursor
     Set(set::Set),
@@ -33,7 +33,7 @@ pub(crate) struct CursorArgs {
     /// Cursor name
     name: String,
     /// Only this partition; defaults to all
-    #[arg(long, value_name = "P")]
+    #[arg(short, long, value_name = "P")]
     partition: Option<u32>,
 }
 

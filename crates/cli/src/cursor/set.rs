@@ -15,7 +15,7 @@ pub(crate) struct Set {
     #[command(flatten)]
     cursor: CursorArgs,
     /// New position: earliest, latest, offset:N, time:T, last:N or cursor:NAME
-    #[arg(long, value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: Position,
     /// Allow moving the cursor backwards
     #[arg(long)]
@@ -24,6 +24,7 @@ pub(crate) struct Set {
 
 pub(crate) async fn run(args: &Set, client: &Client, global: &Global) -> Result<(), Failure> {
     let Set { cursor, to, force } = args;
+    to.warn_about_unit(global);
     let cursors = client.cursors(&cursor.topic).await?;
     let chosen = partitions(cursors.topic(), cursor.partition);
     if matches!(to, Position::Offset(_)) && cursor.partition.is_none() {

@@ -13,6 +13,8 @@ use lockgate_client::{ClientError, Delivery, Receipt, Record};
 /// See the module.
 pub(super) struct Ledger {
     pending: VecDeque<Pending>,
+    /// The line that was settled last.
+    settled: u64,
     pub(super) acknowledged: Ranges,
     /// Known not to be applied.
     pub(super) refused: Ranges,
@@ -48,15 +50,17 @@ pub(super) struct Tally {
 pub(super) struct Ranges(pub(super) Vec<(u64, u64)>);
 
 impl Ranges {
-    pub(super) fn push(&mut self, number: u64) {
+    /// Adds a line. `previous` is the line of the preceding record: a range spans the blank lines in between, so that
+    /// double-spaced input does not need a range per record.
+    fn push(&mut self, previous: u64, line: u64) {
         match self.0.last_mut() {
-            Some((_, last)) if *last + 1 == number => *last = number,
-            _ => self.0.push((number, number)),
+            Some((_, last)) if *last == previous => *last = line,
+            _ => self.0.push((line, line)),
         }
     }
 
-    pub(super) fn count(&self) -> u64 {
-        self.0.iter().map(|(first, last)| last - first + 1).sum()
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
@@ -64,6 +68,7 @@ impl Ledger {
     pub(super) fn new(acks: Option<BufWriter<File>>) -> Self {
         Self {
             pending: VecDeque::new(),
+            settled: 0,
             acknowledged: Ranges::default(),
             refused: Ranges::default(),
             unknown: Ranges::default(),
@@ -80,6 +85,11 @@ impl Ledger {
         let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
         let bytes = (length(&record.key) + length(&record.value)) as u64;
         self.pending.push_back(Pending { line, bytes, delivery });
+    }
+
+    /// The number of acknowledged records.
+    pub(super) fn records(&self) -> u64 {
+        self.partitions.values().map(|tally| tally.records).sum()
     }
 
     /// Lines that are not settled.
@@ -112,11 +122,19 @@ impl Ledger {
         self.write_acks(Write::flush);
     }
 
+    /// Waits for the responses to all lines. Cancel-safe.
+    pub(super) async fn settle_all(&mut self) {
+        while !self.is_empty() {
+            self.settle_some().await;
+        }
+    }
+
     fn settle(&mut self, line: u64, bytes: u64, answer: Result<Receipt, ClientError>) {
+        let previous = std::mem::replace(&mut self.settled, line);
         match answer {
             Ok(receipt) => {
                 let offset = receipt.offset.map(|offset| offset.0);
-                self.acknowledged.push(line);
+                self.acknowledged.push(previous, line);
                 self.bytes += bytes;
                 let tally = self.partitions.entry(receipt.partition).or_default();
                 tally.records += 1;
@@ -128,7 +146,7 @@ impl Ledger {
             }
             Err(error) => {
                 let lines = if error.outcome_unknown() { &mut self.unknown } else { &mut self.refused };
-                lines.push(line);
+                lines.push(previous, line);
                 self.first_error.get_or_insert((line, error));
             }
         }
@@ -168,7 +186,7 @@ mod tests {
         assert_eq!(ledger.acknowledged, Ranges(vec![(1, 2), (5, 5)]));
         assert_eq!(ledger.refused, Ranges(vec![(3, 3)]));
         assert_eq!(ledger.unknown, Ranges(vec![(4, 4)]));
-        assert_eq!((ledger.bytes, ledger.acknowledged.count()), (30, 3));
+        assert_eq!((ledger.bytes, ledger.records()), (30, 3));
         let tally = Tally { records: 2, first_offset: Some(5), last_offset: Some(6) };
         assert_eq!(ledger.partitions[&0], tally);
         assert_eq!(ledger.first_error, Some((3, ClientError::Closed)));

@@ -7,6 +7,8 @@ use std::vec;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
+use super::text;
+
 /// Bytes asked of the input at once.
 const READ_BYTES: usize = 64 * 1024;
 /// Blocks that are read ahead.
@@ -22,7 +24,7 @@ pub(super) struct Block {
 /// Why the input cannot be read on.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// This line is longer than any batch may be.
+    /// This line is too long to describe a record that fits in a batch.
     LineTooLong { line: u64, limit: usize },
     /// The input failed after this line.
     Io { line: u64, error: io::Error },
@@ -38,16 +40,25 @@ impl Iterator for Block {
     }
 }
 
-/// Starts to read. `limit` is the longest line that makes sense; `keep_ends` leaves the line ends on.
+/// Starts to read. `limit` is the longest line that makes sense; `is_raw` keeps every byte, including a BOM
+/// and the line endings.
 pub(super) fn start(
     input: impl Read + Send + 'static,
     limit: usize,
-    keep_ends: bool,
+    is_raw: bool,
 ) -> io::Result<Receiver<Result<Block, ReadError>>> {
     let (sender, receiver) = channel(BLOCKS_AHEAD);
-    let reader = LineReader { input, limit, keep_ends, buffer: BytesMut::new(), next_line: 1 };
+    let read = move || {
+        if is_raw {
+            return read_all(LineReader::new(input, limit, true), &sender);
+        }
+        match text::decode(input) {
+            Ok(text) => read_all(LineReader::new(text, limit, false), &sender),
+            Err(error) => drop(sender.blocking_send(Err(ReadError::Io { line: 0, error }))),
+        }
+    };
     // It ends with the input, or with the process while it waits for input.
-    std::thread::Builder::new().name("lines".into()).spawn(move || read_all(reader, &sender))?;
+    std::thread::Builder::new().name("lines".into()).spawn(read)?;
     Ok(receiver)
 }
 
@@ -72,6 +83,10 @@ struct LineReader<R> {
 }
 
 impl<R: Read> LineReader<R> {
+    fn new(input: R, limit: usize, keep_ends: bool) -> Self {
+        Self { input, limit, keep_ends, buffer: BytesMut::new(), next_line: 1 }
+    }
+
     /// The next lines, as soon as there is one; `None` at the end of the input.
     fn next_block(&mut self) -> Result<Option<Block>, ReadError> {
         loop {
@@ -109,8 +124,13 @@ impl<R: Read> LineReader<R> {
         let mut begin = 0;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             let end = begin + line.len();
-            let without_end = if line.ends_with(b"\n") && !self.keep_ends { end - 1 } else { end };
-            lines.push(bytes.slice(begin..without_end));
+            let ending = match line {
+                _ if self.keep_ends => 0,
+                [.., b'\r', b'\n'] => 2,
+                [.., b'\n'] => 1,
+                _ => 0,
+            };
+            lines.push(bytes.slice(begin..end - ending));
             begin = end;
         }
         let block = Block { next_line: self.next_line, lines: lines.into_iter() };
@@ -138,7 +158,7 @@ mod tests {
 
     fn reader(pieces: &[&[u8]], limit: usize, keep_ends: bool) -> LineReader<Pieces> {
         let pieces = pieces.iter().map(|piece| piece.to_vec()).collect();
-        LineReader { input: Pieces(pieces), limit, keep_ends, buffer: BytesMut::new(), next_line: 1 }
+        LineReader::new(Pieces(pieces), limit, keep_ends)
     }
 
     fn all(mut reader: LineReader<impl Read>) -> Vec<(u64, Vec<u8>)> {
@@ -152,8 +172,7 @@ mod tests {
     #[test]
     fn lines_are_numbered_from_one_wherever_the_reads_cut_them() {
         let text = b"one\n\ntwo\r\nlast without an end";
-        let expected =
-            [(1, b"one".to_vec()), (2, vec![]), (3, b"two\r".to_vec()), (4, b"last without an end".to_vec())];
+        let expected = [(1, b"one".to_vec()), (2, vec![]), (3, b"two".to_vec()), (4, b"last without an end".to_vec())];
         for size in 1..=text.len() {
             let pieces: Vec<&[u8]> = text.chunks(size).collect();
             assert_eq!(all(reader(&pieces, 100, false)), expected, "reads of {size} bytes");

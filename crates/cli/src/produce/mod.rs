@@ -7,25 +7,28 @@
 mod ledger;
 mod lines;
 mod record;
+mod text;
 mod view;
 
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use clap::Args;
-use lockgate_client::{Ack, Client, ClientError, MAX_IDEMPOTENT_IN_FLIGHT, Producer, ProducerConfig, Record};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use lockgate_client::{Ack, Client, ClientError, Codec, MAX_IDEMPOTENT_IN_FLIGHT, Producer, ProducerConfig, Record};
 use tokio::sync::mpsc::Receiver;
 
 use self::ledger::Ledger;
 use self::lines::{Block, ReadError};
 use self::record::Maker;
-use crate::args::{AckArg, Format, Global, parse_pair};
+use crate::args::{AckArg, Format, Global, parse_pair, parse_separator};
 use crate::connect::connect;
 use crate::failure::Failure;
-use crate::interrupt::Interrupt;
-use crate::output;
+use crate::interrupt::{GRACE, Interrupt};
+use crate::{output, time};
 
 /// Most lines that wait for their turn in the report: beyond it, no more are read. The producer's buffer bounds the lines
 /// without an answer; this bounds those that are answered and stand behind one that is not.
@@ -40,23 +43,32 @@ pub(crate) struct Produce {
     /// Topic name
     topic: String,
     /// Input file; defaults to standard input
-    #[arg(long, value_name = "F")]
+    #[arg(short = 'l', long, value_name = "F")]
     file: Option<PathBuf>,
     /// text: each line is a value; json: each line is an object with only key, value, headers, timestamp and partition,
     /// as consume prints them; raw: each line, including its line ending, is a value
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(short, long, value_enum, default_value_t)]
     format: Format,
     /// Key for every record
-    #[arg(long, value_name = "K", conflicts_with = "key_separator")]
+    #[arg(short, long, value_name = "K", conflicts_with = "key_separator")]
     key: Option<String>,
-    /// Use the text before the first C on each line as its key
-    #[arg(long, value_name = "C")]
-    key_separator: Option<char>,
+    /// Use the text before the first SEP on each line as its key; escapes such as \t are allowed
+    #[arg(short = 'K', long, value_name = "SEP", value_parser = parse_separator)]
+    key_separator: Option<Bytes>,
+    /// Send every record to this partition, regardless of its key and its JSON fields
+    #[arg(short, long, value_name = "P")]
+    partition: Option<u32>,
+    /// Ignore the partitions in JSON input and partition by key
+    #[arg(long, conflicts_with = "partition")]
+    repartition: bool,
+    /// Compression codec for batches
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = codec_parser())]
+    compression: Codec,
     /// Header for every record; repeatable
-    #[arg(long = "header", value_name = "K=V", value_parser = parse_pair)]
+    #[arg(short = 'H', long = "header", value_name = "K=V", value_parser = parse_pair)]
     headers: Vec<(String, String)>,
     /// Acknowledgement level
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t, allow_negative_numbers = true)]
     ack: AckArg,
     /// Maximum batch size, in bytes
     #[arg(long, value_name = "B", default_value_t = 64 * 1024)]
@@ -71,6 +83,11 @@ pub(crate) struct Produce {
     /// Write `LINE PARTITION OFFSET` to this file for each input line as soon as it is acknowledged
     #[arg(long, value_name = "F")]
     acks: Option<PathBuf>,
+}
+
+fn codec_parser() -> impl TypedValueParser<Value = Codec> {
+    let codec = |name: String| Codec::ALL.into_iter().find(|codec| codec.name() == name).ok_or("unknown codec");
+    PossibleValuesParser::new(Codec::ALL.map(Codec::name)).try_map(codec)
 }
 
 /// Why the loop ended.
@@ -89,29 +106,42 @@ enum End {
 }
 
 pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> {
-    let maker = Maker::new(args.format, args.key.as_deref(), args.key_separator, &args.headers);
-    let acks = args.acks.as_deref().map(|path| {
-        let what = format!("cannot create the acknowledgements file {}", path.display());
-        File::create(path).map(BufWriter::new).map_err(Failure::io(what))
-    });
-    let input = open(args, global)?;
-    let client = connect(global).await?;
-    let producer = client.producer(&args.topic, args.config()).await?;
-    let limit = producer.topic().max_batch_bytes as usize;
+    args.warn(global);
+    let maker = Maker::new(args.format, args.key.as_deref(), args.key_separator.clone(), &args.headers);
+    let what = "interrupted while the output was blocked: the report is incomplete".into();
+    let mut interrupt = Interrupt::with_deadline(global, &Failure::Incomplete { what, unknown: true })?;
+    let setup = async {
+        let acks = create_acks(args).await;
+        let input = open(args, global).await?;
+        Ok((input, args.connect(global).await?, acks?))
+    };
+    let (input, (client, producer), acks) = interrupt.or_abort("no records were sent", setup).await?;
+    let limit = maker.line_limit(producer.topic().max_batch_bytes as usize);
     let mut lines =
         lines::start(input, limit, args.format == Format::Raw).map_err(Failure::io("starting the input thread"))?;
-    let mut interrupt = Interrupt::listen()?;
 
     let started = Instant::now();
-    let mut ledger = Ledger::new(acks.transpose()?);
-    let end = pass(&producer, &mut lines, &maker, &mut ledger, &mut interrupt).await;
+    let mut ledger = Ledger::new(acks);
+    let mut has_warned = false;
+    let parse = |line, text| {
+        if maker.is_blank(&text) {
+            return Ok(None);
+        }
+        let (partition, record) = maker.record(text)?;
+        if !has_warned && let Some(warning) = record.timestamp_ms.and_then(time::unit_warning) {
+            output::note(global, format_args!("warning: line {line}: timestamp {warning}"));
+            has_warned = true;
+        }
+        Ok(Some((args.partition(partition), record)))
+    };
+    let mut end = pass(&producer, &mut lines, parse, &mut ledger, &mut interrupt).await;
     if !matches!(end, End::Input) && !ledger.is_empty() {
         output::note(
             global,
             format_args!("stopping: waiting for the acknowledgement of {}", output::count(ledger.len() as u64, "line")),
         );
     }
-    settle_all(&client, &mut ledger, &mut interrupt).await;
+    settle_all(&client, &mut ledger, &mut interrupt, &mut end).await;
     let report =
         view::Report { topic: &args.topic, ledger: &ledger, end: &end, took: started.elapsed(), ack: args.ack };
     output::print(global, || report.text(), || report.json())?;
@@ -119,9 +149,40 @@ pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> 
 }
 
 impl Produce {
+    /// Warns about options that have no effect or probably not the intended one. Scripts may pass them, so they are not
+    /// errors.
+    fn warn(&self, global: &Global) {
+        if self.format == Format::Json && self.key_separator.is_some() {
+            output::note(global, "warning: --key-separator has no effect with --format json; use the key field");
+        }
+        if self.acks.is_some() && self.ack == AckArg::None {
+            output::note(global, "warning: the --acks file stays empty with --ack none");
+        }
+        if let Some(level @ ("all" | "0" | "1" | "-1")) = self.acks.as_deref().and_then(Path::to_str) {
+            output::note(global, format_args!("warning: --acks names a file; for the level, use --ack {level}"));
+        }
+    }
+
+    /// The partition for a record whose line names `requested`; `None` leaves the choice to the producer.
+    fn partition(&self, requested: Option<u32>) -> Option<u32> {
+        self.partition.or(requested.filter(|_| !self.repartition))
+    }
+
+    async fn connect(&self, global: &Global) -> Result<(Client, Producer), Failure> {
+        let client = connect(global).await?;
+        let producer = client.producer(&self.topic, self.config()).await?;
+        let last = producer.topic().partitions - 1;
+        if let Some(partition) = self.partition.filter(|partition| *partition > last) {
+            let topic = &self.topic;
+            return Err(Failure::Usage(format!("--partition is {partition}, but {topic} has partitions 0 to {last}")));
+        }
+        Ok((client, producer))
+    }
+
     fn config(&self) -> ProducerConfig {
         ProducerConfig {
             batch_bytes: self.batch_bytes,
+            compression: self.compression,
             ack: self.ack.level(),
             idempotent: self.ack.level() == Ack::Quorum,
             in_flight: self.in_flight,
@@ -132,22 +193,34 @@ impl Produce {
     }
 }
 
-fn open(args: &Produce, global: &Global) -> Result<Box<dyn io::Read + Send>, Failure> {
+/// Opens a file on another thread, because opening a FIFO blocks until its other end is opened.
+async fn open_file(path: &Path, open: fn(PathBuf) -> io::Result<File>) -> io::Result<File> {
+    let path = path.to_owned();
+    tokio::task::spawn_blocking(move || open(path)).await?
+}
+
+async fn create_acks(args: &Produce) -> Result<Option<BufWriter<File>>, Failure> {
+    let Some(path) = &args.acks else { return Ok(None) };
+    let what = format!("cannot create the acknowledgements file {}", path.display());
+    Ok(Some(BufWriter::new(open_file(path, File::create).await.map_err(Failure::io(what))?)))
+}
+
+async fn open(args: &Produce, global: &Global) -> Result<Box<dyn io::Read + Send>, Failure> {
     let Some(path) = &args.file else {
         if io::stdin().is_terminal() {
             output::note(global, "each line is a record; press Ctrl-D to finish");
         }
         return Ok(Box::new(io::stdin()));
     };
-    let file = File::open(path).map_err(Failure::io(format!("{} cannot be read", path.display())))?;
+    let file = open_file(path, File::open).await.map_err(Failure::io(format!("{} cannot be read", path.display())))?;
     Ok(Box::new(file))
 }
 
-/// Hands the lines over until there is a reason to end.
+/// Hands the lines over until there is a reason to end. `parse` returns no record for a line that is skipped.
 async fn pass(
     producer: &Producer,
     lines: &mut Receiver<Result<Block, ReadError>>,
-    maker: &Maker,
+    mut parse: impl FnMut(u64, Bytes) -> Result<Option<(Option<u32>, Record)>, String>,
     ledger: &mut Ledger,
     interrupt: &mut Interrupt,
 ) -> End {
@@ -160,8 +233,9 @@ async fn pass(
                 Some(waiting) => waiting,
                 None => match block.next() {
                     None => break,
-                    Some((line, text)) => match maker.record(text) {
-                        Ok((partition, record)) => (line, partition, record),
+                    Some((line, text)) => match parse(line, text) {
+                        Ok(Some((partition, record))) => (line, partition, record),
+                        Ok(None) => continue,
                         Err(problem) => return End::Refused { line, problem },
                     },
                 },
@@ -193,13 +267,24 @@ async fn pass(
     }
 }
 
-/// Waits for all answers. Each comes within the producer's timeout; a signal makes the rest unknown at once.
-async fn settle_all(client: &Client, ledger: &mut Ledger, interrupt: &mut Interrupt) {
-    while !ledger.is_empty() {
+/// Waits for all responses, each within the producer's timeout. A signal limits the wait to [`GRACE`], and a second one
+/// ends it; the outcome of the batches still in flight is then unknown.
+async fn settle_all(client: &Client, ledger: &mut Ledger, interrupt: &mut Interrupt, end: &mut End) {
+    let mut signal = None;
+    if !matches!(end, End::Interrupted(_)) {
         tokio::select! {
             biased;
-            _ = interrupt.next() => client.close(),
-            () = ledger.settle_some() => {}
+            () = ledger.settle_all() => return,
+            name = interrupt.next() => signal = Some(name),
         }
+    }
+    tokio::select! {
+        biased;
+        () = ledger.settle_all() => return,
+        _ = tokio::time::timeout(GRACE, interrupt.next()) => client.close(),
+    }
+    ledger.settle_all().await;
+    if let Some(signal) = signal.filter(|_| ledger.first_error.is_some()) {
+        *end = End::Interrupted(signal);
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Report<'a> {
 impl Report<'_> {
     pub(super) fn text(&self) -> String {
         let ledger = self.ledger;
-        let count = ledger.acknowledged.count();
+        let count = ledger.records();
         let done = if self.ack == AckArg::None { "sent without acknowledgement" } else { "acknowledged" };
         let per_second = self.per_second(count);
         let mut text = format!(
@@ -45,7 +45,7 @@ impl Report<'_> {
                 ("not applied", &ledger.refused),
                 ("unknown", &ledger.unknown),
             ];
-            for (what, lines) in lines.into_iter().filter(|(what, lines)| *what == "acknowledged" || lines.count() > 0)
+            for (what, lines) in lines.into_iter().filter(|(what, lines)| *what == "acknowledged" || !lines.is_empty())
             {
                 let _ = write!(text, "\n  input lines {what}: {}", ranges_text(lines));
             }
@@ -61,7 +61,7 @@ impl Report<'_> {
                 "first_offset": tally.first_offset, "last_offset": tally.last_offset,
             })
         });
-        let count = ledger.acknowledged.count();
+        let count = ledger.records();
         json!({
             "topic": self.topic,
             "acknowledged": count,
@@ -80,6 +80,9 @@ impl Report<'_> {
     pub(super) fn failure(&self) -> Option<Failure> {
         let ledger = self.ledger;
         let what = match (self.end, &ledger.first_error, &ledger.acks_error) {
+            (End::Interrupted(signal), Some((line, error)), _) => {
+                format!("interrupted by {signal}: line {line} was not acknowledged: {error}")
+            }
             (_, Some((line, error)), _) => format!("line {line} was not acknowledged: {error}"),
             (_, None, Some(error)) => format!("cannot write the acknowledgements file: {error}"),
             (End::Input | End::NotAcknowledged, None, None) => return None,
@@ -89,7 +92,7 @@ impl Report<'_> {
             (End::Unreadable(error), None, None) => unreadable(error),
             (End::Refused { line, problem }, None, None) => format!("line {line} was not sent: {problem}"),
         };
-        Some(Failure::Incomplete { what, unknown: ledger.unknown.count() > 0 })
+        Some(Failure::Incomplete { what, unknown: !ledger.unknown.is_empty() })
     }
 
     fn per_second(&self, count: u64) -> f64 {
@@ -100,7 +103,8 @@ impl Report<'_> {
 fn unreadable(error: &ReadError) -> String {
     match error {
         ReadError::LineTooLong { line, limit } => format!(
-            "line {line} was not sent: it exceeds the topic's max_batch_bytes, {limit}; split it, or raise the setting"
+            "line {line} was not sent: it is longer than {limit} bytes, so its record exceeds the topic's \
+             max_batch_bytes; split it, or raise the setting"
         ),
         ReadError::Io { line, error } => format!("the input cannot be read after line {line}: {error}"),
     }

@@ -5,7 +5,7 @@ use lockgate_wire::proto::{DescribeTopicOk, PartitionDescription, Setting, Setti
 use serde_json::{Value, json};
 
 use crate::output;
-use crate::position::time_text;
+use crate::time::time_text;
 
 pub(super) fn list_text(topics: &[TopicSummary]) -> String {
     if topics.is_empty() {
