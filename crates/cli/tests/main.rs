@@ -17,6 +17,7 @@ mod kill;
 mod orderly;
 mod private;
 mod process;
+mod records;
 mod recovery_table;
 mod storage_tool;
 mod tour;

@@ -425,7 +425,10 @@ fn the_cursor_of_a_filtered_reader_comes_to_the_end_of_the_partition() {
     }
     let consume = |kind: &str| scratch.run(&broker, &["consume", "t", "--from", "cursor:c", "--filter", kind]);
     assert_eq!(consume("type=a"), "1\n");
-    assert_eq!(scratch.run(&broker, &["cursor", "get", "t", "c"]), "PARTITION  OFFSET\n0          3\n");
+    assert_eq!(
+        scratch.run(&broker, &["cursor", "get", "t", "c"]),
+        "PARTITION  OFFSET  END  LAG\n0          3       3    0\n"
+    );
     assert_eq!(consume("type=b"), "");
 }
 
@@ -438,7 +441,10 @@ fn a_cursor_goes_on_where_the_printing_ended() {
     scratch.run(&broker, &["produce", "t", "--file", "input"]);
     assert_eq!(scratch.run(&broker, &["consume", "t", "--from", "cursor:c", "--max", "2"]), "1\n2\n");
     assert_eq!(scratch.run(&broker, &["consume", "t", "--from", "cursor:c", "--max", "2"]), "3\n4\n");
-    assert_eq!(scratch.run(&broker, &["cursor", "get", "t", "c"]), "PARTITION  OFFSET\n0          4\n");
+    assert_eq!(
+        scratch.run(&broker, &["cursor", "get", "t", "c"]),
+        "PARTITION  OFFSET  END  LAG\n0          4       5    1\n"
+    );
     let back = scratch.lockgate(&broker, &["cursor", "set", "t", "c", "--to", "earliest"]).output().unwrap();
     assert_eq!(back.status.code(), Some(1), "not backwards without being forced: {}", shown(&back));
     scratch.run(&broker, &["cursor", "set", "t", "c", "--to", "offset:1", "--force"]);
@@ -476,6 +482,6 @@ fn a_cursor_that_one_partition_does_not_take_follows_the_printing_in_the_others(
     scratch.run(&broker, &["produce", "t", "--file", "input", "--format", "json"]);
     let mut consumer = scratch.lockgate(&broker, &["consume", "t", "--from", "cursor:c", "--follow"]);
     let _consumer = Running(consumer.stdout(Stdio::null()).spawn().unwrap());
-    let position = || scratch.run(&broker, &["cursor", "get", "t", "c", "--partition", "1"]);
-    wait_until("the cursor follows", || position().ends_with(" 1\n"));
+    let position = || scratch.run(&broker, &["cursor", "get", "t", "c", "--partition", "1", "--json"]);
+    wait_until("the cursor follows", || position().contains(r#""offset":1,"#));
 }

@@ -91,7 +91,7 @@ fn on_a_full_disk_writes_are_refused_with_the_reason_reads_go_on_and_all_resumes
     publisher.check(&small.scratch, &broker);
     // Cursors, which are small and let others go on, have room where publishes have none.
     small.scratch.run(&broker, &["cursor", "set", "t", "billing", "--to", "offset:7"]);
-    assert!(small.scratch.run(&broker, &["cursor", "get", "t", "billing"]).contains('7'));
+    assert!(small.scratch.run(&broker, &["cursor", "get", "t", "billing", "--json"]).contains(r#""offset":7,"#));
     assert_eq!(broker.get("/v1/system/live").0, 200);
     assert_eq!(broker.ended(), None);
 

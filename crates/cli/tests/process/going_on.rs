@@ -238,12 +238,12 @@ fn a_consumer_whose_commit_was_never_answered_prints_on_and_commits_later() {
         scratch.run(broker, &["produce", "t", "--file", "input"]);
         wait_until("it is printed", || printed().ends_with(value));
     };
-    let committed = |broker: &Broker| scratch.run(broker, &["cursor", "get", "t", "c"]);
+    let committed = |broker: &Broker| scratch.run(broker, &["cursor", "get", "t", "c", "--json"]);
     let output = File::create(scratch.file("printed")).unwrap();
     let mut consumer = scratch.lockgate(&broker, &["consume", "t", "--from", "cursor:c", "--follow"]);
     let mut consumer = Running(consumer.stdout(output).spawn().unwrap());
     publish(&broker, "one\n");
-    wait_until("the cursor follows", || committed(&broker).ends_with("1\n"));
+    wait_until("the cursor follows", || committed(&broker).contains(r#""offset":1,"#));
     // The next commit is due within a second, and meets a broker that takes it and says nothing.
     publish(&broker, "two\n");
     broker.signal(Signal::STOP);
@@ -251,7 +251,7 @@ fn a_consumer_whose_commit_was_never_answered_prints_on_and_commits_later() {
     broker.kill();
     let broker = broker.start_again(&scratch);
     publish(&broker, "three\n");
-    wait_until("the cursor follows", || committed(&broker).ends_with("3\n"));
+    wait_until("the cursor follows", || committed(&broker).contains(r#""offset":3,"#));
     kill_process(Pid::from_child(&consumer.0), Signal::TERM).unwrap();
     assert_eq!(consumer.0.wait().unwrap().code(), Some(0));
     assert_eq!(printed(), "one\ntwo\nthree\n");

@@ -67,7 +67,7 @@ fn at_the_journals_bound_publishes_get_507_reads_go_on_a_restart_serves_and_all_
         publisher = Publisher::again(&scratch, &broker, publisher.acknowledged);
         publisher.check(&scratch, &broker);
         assert_eq!(publish_until_refused(&mut publisher).kind, ErrorKind::StorageFull);
-        assert!(scratch.run(&broker, &["cursor", "get", "t", "billing"]).contains('7'));
+        assert!(scratch.run(&broker, &["cursor", "get", "t", "billing", "--json"]).contains(r#""offset":7,"#));
     }
 
     scratch.run(&broker, &["topic", "delete", "holds"]);
