@@ -184,7 +184,8 @@ impl<'a> Printing<'a> {
             global,
             out: BufWriter::with_capacity(OUT_BUFFER_BYTES, io::stdout().lock()),
             format,
-            topic: reader.topic().clone(),
+            // `%t` prints the name as the user wrote it, not the fully qualified one.
+            topic: Topic { name: args.topic.clone(), ..reader.topic().clone() },
             left: args.max.unwrap_or(u64::MAX),
             commits,
             failed: None,
