@@ -40,7 +40,7 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
     let replication_factor =
         if replication_factor == 0 { default_replication_factor(view) } else { replication_factor };
     let placement = place(view, name.as_str(), kind, partitions, replication_factor)?;
-    settings::parse(kind, &settings, limits)?;
+    let settings = settings::parse(kind, &settings, limits)?.canonical(settings);
     let name = name.to_string();
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
 }
@@ -56,7 +56,7 @@ pub fn alter_topic(
 ) -> Result<Command, Error> {
     let name = users_topic(name)?;
     let topic = find(view, &name)?;
-    settings::alter(topic.kind, &topic.config, &set, limits)?;
+    let set = settings::alter(topic.kind, &topic.config, &set, limits)?.canonical(set);
     Ok(Command::AlterTopic { name: name.to_string(), set, if_version, time })
 }
 

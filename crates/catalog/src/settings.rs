@@ -129,6 +129,13 @@ fn batch_problem(config: &TopicConfig, limits: &TopicLimits) -> String {
 }
 
 impl TopicConfig {
+    /// Respells the values of `set`, which produced this config, in canonical form. Commands must contain only that form:
+    /// every replica parses them again, and older versions accept fewer spellings.
+    pub(crate) fn canonical(&self, set: BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let mut own = self.own_settings();
+        set.into_keys().map(|name| own.remove_entry(&name).unwrap_or((name, String::new()))).collect()
+    }
+
     /// The settings that the topic gives itself, in canonical form: [`parse`] makes the same config of them.
     pub fn own_settings(&self) -> BTreeMap<String, String> {
         let own = SETTINGS.iter().filter(|setting| self.own.contains(setting.name));

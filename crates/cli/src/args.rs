@@ -8,30 +8,37 @@ use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
 use lockgate_client::{Ack, Client, HostPort, TlsConfig};
 
+use crate::flags::Flags;
+
+/// The help heading of the options that describe a connection.
+const CONNECTION: &str = "Connection options";
+
 /// Options common to all commands.
 #[derive(Args)]
 pub(crate) struct Global {
     /// Brokers to connect to, separated by commas; one reachable broker is enough
     #[arg(
+        short = 'b',
         long,
         global = true,
         env = "LOCKGATE_SERVER",
+        help_heading = CONNECTION,
         value_name = "H:P",
         value_delimiter = ',',
         default_value = lockgate_client::DEFAULT_ADDRESS
     )]
     pub(crate) server: Vec<HostPort>,
     /// API key; prefer the environment variable, which other users cannot see
-    #[arg(long, global = true, env = "LOCKGATE_API_KEY", hide_env_values = true, value_name = "KEY")]
+    #[arg(long, global = true, env = "LOCKGATE_API_KEY", help_heading = CONNECTION, hide_env_values = true, value_name = "KEY")]
     pub(crate) api_key: Option<String>,
     /// File containing the API key
-    #[arg(long, global = true, env = "LOCKGATE_API_KEY_FILE", value_name = "F")]
+    #[arg(long, global = true, env = "LOCKGATE_API_KEY_FILE", help_heading = CONNECTION, value_name = "F")]
     pub(crate) api_key_file: Option<OsString>,
     /// User name; requires --password-file
-    #[arg(long, global = true, env = "LOCKGATE_USER", value_name = "NAME")]
+    #[arg(short, long, global = true, env = "LOCKGATE_USER", help_heading = CONNECTION, value_name = "NAME")]
     pub(crate) user: Option<String>,
     /// File containing the user's password
-    #[arg(long, global = true, env = "LOCKGATE_PASSWORD_FILE", value_name = "F")]
+    #[arg(long, global = true, env = "LOCKGATE_PASSWORD_FILE", help_heading = CONNECTION, value_name = "F")]
     pub(crate) password_file: Option<OsString>,
     #[command(flatten)]
     pub(crate) tls: Tls,
@@ -39,8 +46,11 @@ pub(crate) struct Global {
     #[arg(long, global = true)]
     pub(crate) json: bool,
     /// Print results and errors only
-    #[arg(long, global = true)]
+    #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
+    /// The options given on the command line.
+    #[arg(skip)]
+    pub(crate) flags: Flags,
     /// The command's client, once it is connected.
     #[arg(skip)]
     pub(crate) client: OnceLock<Client>,
@@ -50,22 +60,22 @@ pub(crate) struct Global {
 #[derive(Debug, Args)]
 pub(crate) struct Tls {
     /// Connect with TLS; implied by the other TLS options
-    #[arg(long, global = true, env = "LOCKGATE_TLS", value_parser = FalseyValueParser::new())]
-    tls: bool,
+    #[arg(long, global = true, env = "LOCKGATE_TLS", help_heading = CONNECTION, value_parser = FalseyValueParser::new())]
+    pub(crate) tls: bool,
     /// CA certificates for verifying brokers, in PEM; replaces the system's trust store
-    #[arg(long, global = true, env = "LOCKGATE_TLS_CA", value_name = "F")]
-    tls_ca: Option<OsString>,
+    #[arg(long, global = true, env = "LOCKGATE_TLS_CA", help_heading = CONNECTION, value_name = "F")]
+    pub(crate) tls_ca: Option<OsString>,
     /// Client certificate for brokers that require one, in PEM
-    #[arg(long, global = true, env = "LOCKGATE_TLS_CERT", value_name = "F")]
-    tls_cert: Option<OsString>,
+    #[arg(long, global = true, env = "LOCKGATE_TLS_CERT", help_heading = CONNECTION, value_name = "F")]
+    pub(crate) tls_cert: Option<OsString>,
     /// Private key of the client certificate, in PEM
-    #[arg(long, global = true, env = "LOCKGATE_TLS_KEY", value_name = "F")]
-    tls_key: Option<OsString>,
+    #[arg(long, global = true, env = "LOCKGATE_TLS_KEY", help_heading = CONNECTION, value_name = "F")]
+    pub(crate) tls_key: Option<OsString>,
     /// Connect over QUIC, which always uses TLS
-    #[arg(long, global = true, env = "LOCKGATE_QUIC", value_parser = FalseyValueParser::new())]
-    quic: bool,
+    #[arg(long, global = true, env = "LOCKGATE_QUIC", help_heading = CONNECTION, value_parser = FalseyValueParser::new())]
+    pub(crate) quic: bool,
     /// Name to verify broker certificates against, instead of the host connected to
-    #[arg(long, global = true, env = "LOCKGATE_TLS_SERVER_NAME", value_name = "N")]
+    #[arg(long, global = true, env = "LOCKGATE_TLS_SERVER_NAME", help_heading = CONNECTION, value_name = "N")]
     tls_server_name: Option<String>,
 }
 

@@ -1,14 +1,13 @@
 //! The way to a broker: the runtime that the client library runs in, and the client that the global options describe.
 
-use std::ffi::OsString;
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use lockgate_client::{Client, ClientConfig, Credentials};
+use lockgate_client::{Client, ClientConfig, ClientError, HostPort};
+use lockgate_wire::ErrorKind;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::args::Global;
+use crate::credentials::{self, Login};
 use crate::failure::Failure;
 
 /// When nobody answers, a command ends within two seconds; half a second of that is for everything else.
@@ -37,52 +36,32 @@ pub(crate) fn runtime() -> Result<Runtime, Failure> {
 
 /// A client of the brokers that the command line names.
 pub(crate) async fn connect(global: &Global) -> Result<Client, Failure> {
-    let client = Client::connect(client_config(global)?).await?;
+    let (client, _) = log_in(global).await?;
     Ok(global.client.get_or_init(|| client).clone())
 }
 
-/// The client's configuration that the command line asks for.
-pub(crate) fn client_config(global: &Global) -> Result<ClientConfig, Failure> {
-    Ok(ClientConfig {
-        seeds: global.server.clone(),
-        client_id: format!("lockgate-cli-{}", std::process::id()),
-        credentials: credentials(global)?,
-        connect_timeout: CONNECT_TIMEOUT,
-        tls: global.tls.config(),
-        ..ClientConfig::default()
-    })
-}
-
-/// Who the command line, or the environment, says we are. What is blank is not there.
-fn credentials(global: &Global) -> Result<Option<Credentials>, Failure> {
-    let present = |text: &String| !text.trim().is_empty();
-    let file = |given: &Option<OsString>| given.clone().filter(|name| !name.is_empty()).map(PathBuf::from);
-    let key = match (global.api_key.clone().filter(present), &file(&global.api_key_file)) {
-        (None, Some(file)) => secret_of(file)?,
-        (key, _) => key.map(|key| key.trim().to_owned()),
-    };
-    match (key, global.user.clone().filter(present)) {
-        (None, None) => Ok(None),
-        (Some(key), None) => Ok(Some(Credentials::ApiKey(key))),
-        (None, Some(user)) => {
-            let file = file(&global.password_file)
-                .ok_or_else(|| Failure::Usage(format!("--user {user} requires --password-file")))?;
-            let password = secret_of(&file)?;
-            let password =
-                password.ok_or_else(|| Failure::Usage(format!("{} contains no password", file.display())))?;
-            Ok(Some(Credentials::Password { user, password }))
+/// Connects as the global options describe. Also returns the accepted configuration, for further connections.
+pub(crate) async fn log_in(global: &Global) -> Result<(Client, ClientConfig), Failure> {
+    let Login { credentials, fallback } = credentials::select(global)?;
+    let mut config = ClientConfig { credentials, tls: global.tls.config(), ..client_config(global.server.clone()) };
+    let client = match Client::connect(config.clone()).await {
+        Err(ClientError::Refused(error)) if error.kind == ErrorKind::Unauthenticated && fallback.is_some() => {
+            config.credentials = fallback;
+            Client::connect(config.clone()).await
         }
-        (Some(_), Some(user)) => Err(Failure::Usage(format!(
-            "both an API key and the user {user} are set, by options or by LOCKGATE_API_KEY, LOCKGATE_API_KEY_FILE \
-             and LOCKGATE_USER; use only one"
-        ))),
-    }
+        result => result,
+    };
+    Ok((client?, config))
 }
 
-/// What a file holds, without the line's end and blanks around it.
-pub(crate) fn secret_of(file: &Path) -> Result<Option<String>, Failure> {
-    let text = fs::read_to_string(file).map_err(Failure::io(format!("reading {}", file.display())))?;
-    Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty()))
+/// The configuration for a connection without TLS and credentials.
+pub(crate) fn client_config(seeds: Vec<HostPort>) -> ClientConfig {
+    ClientConfig {
+        seeds,
+        client_id: format!("lockgate-cli-{}", std::process::id()),
+        connect_timeout: CONNECT_TIMEOUT,
+        ..ClientConfig::default()
+    }
 }
 
 #[cfg(test)]

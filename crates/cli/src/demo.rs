@@ -13,6 +13,7 @@ use crate::failover::{End, Outcome, Stall, Trial};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::output;
+use crate::watchdog;
 
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
@@ -39,6 +40,7 @@ enum Scenario {
 pub(crate) fn run(args: &Demo, global: &Global) -> Result<(), Failure> {
     runtime()?.block_on(async {
         let mut interrupt = Interrupt::listen()?;
+        watchdog::start(watchdog::CLEANUP, || {}, || drop(std::fs::remove_dir_all(crate::failover::Nodes::place())))?;
         let scenario = async {
             match args.scenario {
                 Scenario::Failover => show(args.kills.unwrap_or(3), args.rate, global).await,

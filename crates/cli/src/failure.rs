@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use lockgate_client::{ClientError, HostPort};
 use lockgate_server::{ConfigError, ServerError};
 use lockgate_storage::disk::DiskError;
+use lockgate_wire::ErrorKind;
 use serde_json::json;
 
 use crate::args::Global;
@@ -96,6 +97,18 @@ impl Failure {
             Self::Incomplete { .. } => "incomplete",
             Self::OutputClosed => "output_closed",
         }
+    }
+}
+
+/// Turns an error of this `kind` into `None` if it is `tolerated`, for `--if-exists` and `--if-not-exists`.
+pub(crate) fn tolerate<T>(
+    result: Result<T, ClientError>,
+    tolerated: bool,
+    kind: ErrorKind,
+) -> Result<Option<T>, Failure> {
+    match result {
+        Err(ClientError::Refused(error) | ClientError::NotFound(error)) if tolerated && error.kind == kind => Ok(None),
+        result => Ok(Some(result?)),
     }
 }
 

@@ -12,12 +12,14 @@ mod completions;
 mod config;
 mod connect;
 mod consume;
+mod credentials;
 mod cursor;
 mod demo;
 mod encoding;
 mod escape;
 mod failover;
 mod failure;
+mod flags;
 mod interrupt;
 mod node;
 mod output;
@@ -29,14 +31,17 @@ mod settings;
 mod storage;
 mod time;
 mod topic;
+mod units;
+mod watchdog;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 
 use crate::args::Global;
 use crate::command_line::{Cli, Command};
 use crate::failure::Failure;
+use crate::flags::Flags;
 
 /// With thousands of partitions a shard mostly waits for memory. This one keeps what is used together close, in huge pages
 /// (docs/internals/architecture.md).
@@ -44,16 +49,33 @@ use crate::failure::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let Cli { global, command } = Cli::try_parse().unwrap_or_else(|error| escape::usage_error(error).exit());
+    let Cli { global, command } = parse().unwrap_or_else(|error| escape::usage_error(error).exit());
+    for warning in global.flags.warnings() {
+        output::note(&global, warning);
+    }
     match run(command, &global) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(&global),
     }
 }
 
+fn parse() -> Result<Cli, clap::Error> {
+    let matches = Cli::command().try_get_matches()?;
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    cli.global.flags = Flags::of(&matches);
+    Ok(cli)
+}
+
 fn run(command: Command, global: &Global) -> Result<(), Failure> {
+    let handles_signals = matches!(
+        command,
+        Command::Server(_) | Command::Demo(_) | Command::Bench(_) | Command::Produce(_) | Command::Consume(_)
+    );
+    if !handles_signals {
+        watchdog::start_if_init()?;
+    }
     match command {
-        Command::Server(args) => server::run(args),
+        Command::Server(args) => server::run(args, global),
         Command::Cluster(command) => cluster::run(command, global),
         Command::Config(command) => config::run(command, global),
         Command::Completions(args) => completions::run(&args, Cli::command()),

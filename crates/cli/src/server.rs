@@ -7,10 +7,17 @@ use clap::Args;
 use lockgate_server::data_dir::ADMIN_KEY_FILE;
 use lockgate_server::{Addresses, Config, Sources};
 
+use crate::args::Global;
 use crate::failure::{FAILED, Failure};
 use crate::output;
 
+/// Explains the global options whose meaning differs for a server.
+const GLOBAL_OPTIONS: &str = "For this command, --tls-cert and --tls-key are the broker's certificate and key, --tls-ca \
+     requires client certificates signed by that CA, --quic also serves QUIC, and --tls fails without a certificate. \
+     Their environment variables apply only to clients. --json logs JSON, and --quiet logs only errors.";
+
 #[derive(Debug, Args)]
+#[command(after_help = GLOBAL_OPTIONS)]
 pub(crate) struct ServerArgs {
     /// Configuration file; defaults to ./lockgate.toml if it exists
     #[arg(long, value_name = "F")]
@@ -51,7 +58,7 @@ pub(crate) struct ServerArgs {
 }
 
 /// Runs the node. Prints one line once clients can connect; everything else is logged to standard error.
-pub(crate) fn run(args: ServerArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: ServerArgs, global: &Global) -> Result<(), Failure> {
     if args.end_with_stdin {
         end_with_stdin()?;
     }
@@ -67,9 +74,13 @@ pub(crate) fn run(args: ServerArgs) -> Result<(), Failure> {
         ("broker.visibility", args.visibility),
         ("broker.peer_advertise", args.peer_advertise),
     ];
-    let flags = flags.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let flags =
+        flags.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(global_settings(global)?).collect();
     let sources = Sources::gather(args.config.as_deref(), flags).map_err(|error| Failure::Config(vec![error]))?;
     let config = Config::load(&sources).map_err(Failure::Config)?;
+    if global.flags.has("tls") && config.tls.is_none() {
+        return Err(Failure::Usage("--tls requires a certificate; add --tls-cert and --tls-key".into()));
+    }
     let data_dir = config.data_dir.display().to_string();
     let key_file = config.data_dir.join(ADMIN_KEY_FILE);
     let is_first_start = !key_file.exists();
@@ -82,6 +93,40 @@ pub(crate) fn run(args: ServerArgs) -> Result<(), Failure> {
         }
     };
     lockgate_server::run(config, ready).map_err(Failure::Server)
+}
+
+/// Maps the global options to settings, and rejects those that only a client can use.
+fn global_settings(global: &Global) -> Result<Vec<(&'static str, String)>, Failure> {
+    const CREDENTIALS: &str = "the broker creates an admin key at its first start; add others with `lockgate key create` \
+                               or `lockgate user create`";
+    let client_only = [
+        ("server", "set the broker's address with --listen"),
+        ("tls_server_name", "the broker's names are those in its certificate"),
+        ("api_key", CREDENTIALS),
+        ("api_key_file", CREDENTIALS),
+        ("user", CREDENTIALS),
+        ("password_file", CREDENTIALS),
+    ];
+    let flag = |id: &str| format!("--{}", id.replace('_', "-"));
+    if let Some((id, remedy)) = client_only.into_iter().find(|(id, _)| global.flags.has(id)) {
+        return Err(Failure::Usage(format!("{} applies only to clients; {remedy}", flag(id))));
+    }
+    let mut settings = Vec::new();
+    for (id, setting, path) in [
+        ("tls_cert", "tls.cert_file", &global.tls.tls_cert),
+        ("tls_key", "tls.key_file", &global.tls.tls_key),
+        ("tls_ca", "tls.client_ca_file", &global.tls.tls_ca),
+    ] {
+        let Some(path) = path.as_ref().filter(|_| global.flags.has(id)) else { continue };
+        // An empty path, as from an unset shell variable, would disable TLS.
+        let path = path.to_str().filter(|path| !path.trim().is_empty());
+        let path = path.ok_or_else(|| Failure::Usage(format!("{} requires a non-empty UTF-8 path", flag(id))))?;
+        settings.push((setting, path.to_owned()));
+    }
+    let switches = [("quic", "tls.quic", "on"), ("json", "log.format", "json"), ("quiet", "log.level", "error")];
+    let given = switches.into_iter().filter(|(id, ..)| global.flags.has(id));
+    settings.extend(given.map(|(_, setting, value)| (setting, value.to_owned())));
+    Ok(settings)
 }
 
 /// The other end of standard input goes with whoever started this process, however that ends: also with its terminal, or by -9.

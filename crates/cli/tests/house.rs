@@ -23,7 +23,10 @@ const ARROWS: &[(&str, &[&str])] = &[
 /// The crates without I/O, clock, threads, chance and async, and all third-party crates that each may use; those of
 /// build scripts too. To add one here is a decision: it must keep the crate pure.
 const PURE: &[(&str, &[&str])] = &[
-    ("wire", &["bytes", "crc32c", "flate2", "lz4_flex", "prost", "prost-build", "protox", "snap", "zstd"]),
+    (
+        "wire",
+        &["bytes", "crc32c", "encoding_rs", "flate2", "lz4_flex", "prost", "prost-build", "protox", "snap", "zstd"],
+    ),
     ("storage", &["bytes", "crc32c", "rustc-hash"]),
     ("consensus", &["bytes", "raft", "rustc-hash", "slog"]),
     ("catalog", &["bytes", "prost", "sha2", "subtle"]),

@@ -14,6 +14,7 @@ mod docs;
 mod failover;
 mod house;
 mod kill;
+mod options;
 mod orderly;
 mod private;
 mod process;

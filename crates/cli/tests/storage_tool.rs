@@ -201,6 +201,7 @@ fn repair_refuses_while_a_server_runs() {
 fn verify_finds_nothing_wrong_after_a_stop_nor_after_a_kill() {
     let scratch = stopped(3_000);
     let report = json(&scratch, &["verify"]);
+    assert_eq!(report["verdict"], "ok", "{report}");
     assert_eq!(report["shards"][0]["ended_cleanly"], true, "{report}");
     assert_eq!((&report["next_start"], &report["node"]), (&2.into(), &1.into()));
     let mut broker = scratch.broker_with(SETTINGS);
@@ -225,6 +226,7 @@ fn verify_reads_what_a_start_trusts_and_finds_a_turned_bit_in_a_sealed_segment()
     assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
     let report = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(report.contains(&format!("DAMAGED: {path} is sealed, and damaged at byte ")), "{report}");
+    assert!(report.contains("\nverdict: damaged: "), "{report}");
 }
 
 #[test]
@@ -240,4 +242,5 @@ fn verify_tells_a_checkpoint_that_is_not_used() {
     assert!(output.status.success(), "an older one and the journal stand in: {}", shown(&output));
     let report = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(report.contains(&format!("{path} is not used: ")), "{report}");
+    assert!(report.contains("\nverdict: recoverable: "), "{report}");
 }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::Path;
 
 use lockgate_engine::ClusterSecret;
@@ -85,10 +85,13 @@ impl ClusterKey {
 
     /// Reads the file that has the text.
     pub(crate) fn read(file: &Path) -> Result<Self, ClusterKeyError> {
-        let mut bytes = Vec::new();
-        let read = File::open(file).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
-        read.map_err(ClusterKeyError::Unreadable)?;
-        Self::parse(std::str::from_utf8(&bytes).map_err(|_| ClusterKeyError::Other)?)
+        match File::open(file).and_then(|file| lockgate_wire::text::read(file, MAX_FILE_BYTES)) {
+            Ok(text) => Self::parse(&text),
+            Err(error) if matches!(error.kind(), io::ErrorKind::FileTooLarge | io::ErrorKind::InvalidData) => {
+                Err(ClusterKeyError::Other)
+            }
+            Err(error) => Err(ClusterKeyError::Unreadable(error)),
+        }
     }
 }
 

@@ -87,6 +87,9 @@ fn events(config: &Config) -> Events {
 /// Runs a node until it is told to stop by a signal. `on_ready` is called once clients can connect.
 pub fn run(config: Config, on_ready: impl FnOnce(Addresses)) -> Result<(), ServerError> {
     crate::log::start(&config).map_err(ServerError::Thread)?;
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
     let on_ready = |addresses| {
         // Whoever hears of it finds in the log what the start has said.
         crate::log::flush();

@@ -5,7 +5,6 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::Read;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -235,15 +234,8 @@ fn certificates(file: &TlsFile, pem: &[u8]) -> Result<Vec<CertificateDer<'static
 }
 
 fn read(file: &TlsFile) -> Result<Vec<u8>, TlsError> {
-    let mut bytes = Vec::new();
-    let opened = File::open(&file.path).and_then(|opened| opened.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
-    match opened {
-        Err(error) => Err(wrong(file, error)),
-        Ok(_) if bytes.len() as u64 > MAX_FILE_BYTES => {
-            Err(wrong(file, format!("the file exceeds {MAX_FILE_BYTES} bytes")))
-        }
-        Ok(_) => Ok(bytes),
-    }
+    let pem = File::open(&file.path).and_then(|opened| lockgate_wire::text::read_pem(opened, MAX_FILE_BYTES));
+    pem.map_err(|error| wrong(file, error))
 }
 
 fn digest_of(contents: &Result<Contents, TlsError>) -> Vec<u8> {

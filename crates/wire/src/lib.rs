@@ -14,6 +14,8 @@ pub mod op;
 pub mod partitioner;
 pub mod replication;
 mod secret;
+pub mod text;
+pub mod value;
 
 pub use address::HostPort;
 pub use error::{Error, ErrorKind};

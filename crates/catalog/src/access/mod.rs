@@ -65,8 +65,8 @@ impl fmt::Display for Principal {
 /// Somebody in messages, whether there is one or not.
 pub(crate) fn in_words(kind: PrincipalKind, name: &str) -> String {
     match kind {
-        PrincipalKind::User => format!("user {name}"),
-        PrincipalKind::ApiKey => format!("API key {name}"),
+        PrincipalKind::User => format!("user {}", name.escape_debug()),
+        PrincipalKind::ApiKey => format!("API key {}", name.escape_debug()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! How one setting is read, checked, shown, and where in the config it lives.
 
 use lockgate_wire::name::TopicName;
+use lockgate_wire::value;
 
 use super::config::{Fsync, TopicConfig};
 use super::value::Unit;
@@ -38,10 +39,10 @@ impl Field {
         match self {
             Self::Fsync(at) => (at.set)(config, fsync(text)?),
             Self::Number { unit, min, max, at } => (at.set)(config, number(*unit, text, *min, *max)?),
-            Self::Optional { at, .. } if is_none(text) => (at.set)(config, None),
+            Self::Optional { at, .. } if value::is_unlimited(text) => (at.set)(config, None),
             Self::Optional { unit, min, max, at } => (at.set)(config, Some(number(*unit, text, *min, *max)?)),
-            Self::Choice { set, .. } => {
-                if !set(config, text) {
+            Self::Choice { words, set, .. } => {
+                if !value::choice(text, words).is_some_and(|word| set(config, word)) {
                     return Err("not one of the allowed values".into());
                 }
             }
@@ -101,6 +102,7 @@ fn number(unit: Unit, text: &str, min: u64, max: u64) -> Result<u64, String> {
 }
 
 fn fsync(text: &str) -> Result<Fsync, String> {
+    let text = text.trim().to_ascii_lowercase();
     if text == "always" {
         return Ok(Fsync::Always);
     }

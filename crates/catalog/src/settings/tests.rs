@@ -107,7 +107,7 @@ fn a_bound_can_be_taken_away() {
 fn all_that_is_wrong_is_reported_at_once() {
     let bad = [
         ("fsync", "often"),
-        ("retention_ms", "5 days"),
+        ("retention_ms", "5 months"),
         ("segment_bytes", "1KiB"),
         ("lease_ms", "1s"),
         ("colour", "red"),
@@ -115,7 +115,7 @@ fn all_that_is_wrong_is_reported_at_once() {
     let message = read_stream(&bad).unwrap_err().message;
     for part in [
         "fsync = \"often\"",
-        "retention_ms = \"5 days\"",
+        "retention_ms = \"5 months\"",
         "1s to 36500d, or none",
         "segment_bytes = \"1KiB\": too small; allowed: 1MiB to 1GiB",
         "\"lease_ms\": a stream has no such setting",

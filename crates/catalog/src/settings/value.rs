@@ -1,4 +1,6 @@
-//! How numbers of settings are written: `500ms`, `12h`, `7d`; `64KiB`, `1MiB`; or the bare number.
+//! The units of topic settings and their canonical spelling, which every released version reads.
+
+use lockgate_wire::value;
 
 /// What a number counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,22 +28,19 @@ impl Unit {
     /// What such a value looks like, for error messages.
     pub(crate) fn form(self) -> &'static str {
         match self {
-            Unit::Duration => "a whole number of ms, s, m, h or d (500ms, 12h, 7d; a bare number is milliseconds)",
-            Unit::Size => "a whole number of B, KiB, MiB, GiB, TiB or PiB (64KiB, 1MiB; a bare number is bytes)",
+            Unit::Duration => "a duration in ms, s, m, h, d or w (500ms, 1h30m, 7d; a bare number is milliseconds)",
+            Unit::Size => "a size (64KiB, 1Gi, 1GB; a bare number is bytes)",
             Unit::Count => "a whole number",
         }
     }
 
     /// Reads a number; `None` when it is not one, or above 64 bits.
     pub(crate) fn parse(self, text: &str) -> Option<u64> {
-        let digits_end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-        let (digits, suffix) = text.split_at(digits_end);
-        let number: u64 = digits.parse().ok()?;
-        if suffix.is_empty() {
-            return Some(number);
+        match self {
+            Unit::Duration => value::count(text).or_else(|| value::duration_ms(text)),
+            Unit::Size => value::size(text),
+            Unit::Count => value::count(text),
         }
-        let (_, factor) = self.suffixes().iter().find(|(name, _)| *name == suffix)?;
-        number.checked_mul(*factor)
     }
 
     /// Writes a number in the largest unit that keeps it whole; [`Unit::parse`] reads it back.
@@ -75,11 +74,11 @@ mod tests {
     #[test]
     fn what_is_no_whole_number_of_a_known_unit_is_refused() {
         for text in
-            ["", "ms", "-1", "+1", "1.5h", "1 h", "1H", "1d2h", "7days", "18446744073709551616", "213503982335d", "٣"]
+            ["", "ms", "-1", "1.5", "0.5ms", "1M", "2h1d", "1h30", "1y", "18446744073709551616", "213503982335d", "٣"]
         {
             assert_eq!(Unit::Duration.parse(text), None, "{text}");
         }
-        for text in ["1KB", "1kib", "1M", "16384PiB"] {
+        for text in ["1KBB", "1iB", "1,5GB", "0.1KiB", "1MiB1KiB", "16384PiB"] {
             assert_eq!(Unit::Size.parse(text), None, "{text}");
         }
         assert_eq!(Unit::Count.parse("1s"), None);

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use lockgate_client::Access;
+use lockgate_wire::ErrorKind;
 use lockgate_wire::proto::{Principal, PrincipalKind};
 use serde_json::json;
 
 use crate::args::Global;
 use crate::connect::connect;
-use crate::failure::Failure;
+use crate::failure::{Failure, tolerate};
 use crate::output;
 
 /// What is written in a list of grants.
@@ -28,6 +29,9 @@ pub(crate) enum UserCommand {
         grants: Grants,
         #[command(flatten)]
         password: NewPassword,
+        /// Succeed without changes if the user exists, even with another password or other permissions
+        #[arg(long)]
+        if_not_exists: bool,
     },
     /// List users and their permissions
     List,
@@ -35,6 +39,9 @@ pub(crate) enum UserCommand {
     Delete {
         /// User name
         name: String,
+        /// Succeed if the user does not exist
+        #[arg(long)]
+        if_exists: bool,
     },
     /// Set a user's password; sessions that used the old one must authenticate again
     Password {
@@ -57,6 +64,9 @@ pub(crate) enum KeyCommand {
         name: String,
         #[command(flatten)]
         grants: Grants,
+        /// Succeed without changes, and print no key, if the API key exists
+        #[arg(long)]
+        if_not_exists: bool,
     },
     /// List API keys and their permissions
     List,
@@ -64,6 +74,9 @@ pub(crate) enum KeyCommand {
     Delete {
         /// API key name
         name: String,
+        /// Succeed if the API key does not exist
+        #[arg(long)]
+        if_exists: bool,
     },
     /// Grant permissions to an API key
     Grant(Change),
@@ -97,10 +110,12 @@ pub(crate) struct NewPassword {
 pub(crate) async fn user(command: UserCommand, global: &Global) -> Result<(), Failure> {
     const KIND: PrincipalKind = PrincipalKind::User;
     match command {
-        UserCommand::Create { name, grants, password } => {
+        UserCommand::Create { name, grants, password, if_not_exists } => {
             let password = password::read(&name, password.file.as_deref())?;
-            connect(global).await?.access().create_user(&name, &password, grants.grants).await?;
-            done(global, &name, format!("created user {name}"))
+            let result = connect(global).await?.access().create_user(&name, &password, grants.grants).await;
+            let created = tolerate(result, if_not_exists, ErrorKind::PrincipalExists)?.is_some();
+            let text = || if created { format!("created user {name}") } else { format!("user {name} already exists") };
+            output::confirm(global, text, || json!({ "name": name, "created": created }))
         }
         UserCommand::Password { name, password } => {
             let password = password::read(&name, password.file.as_deref())?;
@@ -108,7 +123,7 @@ pub(crate) async fn user(command: UserCommand, global: &Global) -> Result<(), Fa
             done(global, &name, format!("changed the password of user {name}"))
         }
         UserCommand::List => list(KIND, &connect(global).await?.access(), global).await,
-        UserCommand::Delete { name } => delete(KIND, &name, global).await,
+        UserCommand::Delete { name, if_exists } => delete(KIND, &name, if_exists, global).await,
         UserCommand::Grant(Change { name, grants }) => change(KIND, &name, grants, Vec::new(), global).await,
         UserCommand::Revoke(Change { name, grants }) => change(KIND, &name, Vec::new(), grants, global).await,
     }
@@ -117,21 +132,29 @@ pub(crate) async fn user(command: UserCommand, global: &Global) -> Result<(), Fa
 pub(crate) async fn key(command: KeyCommand, global: &Global) -> Result<(), Failure> {
     const KIND: PrincipalKind = PrincipalKind::ApiKey;
     match command {
-        KeyCommand::Create { name, grants } => {
-            let key = connect(global).await?.access().create_api_key(&name, grants.grants).await?;
+        KeyCommand::Create { name, grants, if_not_exists } => {
+            let result = connect(global).await?.access().create_api_key(&name, grants.grants).await;
+            let Some(key) = tolerate(result, if_not_exists, ErrorKind::PrincipalExists)? else {
+                // Scripts capture standard output as the key, so the notice goes to standard error.
+                output::note(global, format!("API key {name} already exists"));
+                return if global.json { output::line(json!({ "name": name, "created": false })) } else { Ok(()) };
+            };
             output::note(global, format!("created API key {name}; it cannot be shown again:"));
-            output::print(global, || key.clone(), || json!({ "name": name, "api_key": key }))
+            output::print(global, || key.clone(), || json!({ "name": name, "api_key": key, "created": true }))
         }
         KeyCommand::List => list(KIND, &connect(global).await?.access(), global).await,
-        KeyCommand::Delete { name } => delete(KIND, &name, global).await,
+        KeyCommand::Delete { name, if_exists } => delete(KIND, &name, if_exists, global).await,
         KeyCommand::Grant(Change { name, grants }) => change(KIND, &name, grants, Vec::new(), global).await,
         KeyCommand::Revoke(Change { name, grants }) => change(KIND, &name, Vec::new(), grants, global).await,
     }
 }
 
-async fn delete(kind: PrincipalKind, name: &str, global: &Global) -> Result<(), Failure> {
-    connect(global).await?.access().delete(kind, name).await?;
-    done(global, name, format!("deleted {} {name}", word(kind)))
+async fn delete(kind: PrincipalKind, name: &str, if_exists: bool, global: &Global) -> Result<(), Failure> {
+    let result = connect(global).await?.access().delete(kind, name).await;
+    let deleted = tolerate(result, if_exists, ErrorKind::PrincipalNotFound)?.is_some();
+    let kind = word(kind);
+    let text = || if deleted { format!("deleted {kind} {name}") } else { format!("{kind} {name} does not exist") };
+    output::confirm(global, text, || json!({ "name": name, "deleted": deleted }))
 }
 
 async fn change(

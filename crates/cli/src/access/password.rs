@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-use crate::connect::secret_of;
+use crate::credentials::secret_of;
 use crate::failure::{FAILED, Failure};
 use crate::interrupt::Interrupt;
 
@@ -30,10 +30,21 @@ fn typed(user: &str) -> Result<String, Failure> {
         eprint!("new password for {user}: ");
         unseen(&input, before, &mut line)
     } else {
-        input.lock().take(INPUT_BYTES_MAX).read_line(&mut line).map(drop)
+        first_line(input.lock().take(INPUT_BYTES_MAX)).map(|text| line = text)
     };
     read.map_err(Failure::io("reading the password"))?;
     Ok(line.trim().to_owned())
+}
+
+/// Decodes the first line, without waiting for the end of the input.
+fn first_line(mut input: impl BufRead) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    input.read_until(b'\n', &mut bytes)?;
+    // In UTF-16, a newline byte may be part of another character.
+    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
+        input.read_to_end(&mut bytes)?;
+    }
+    Ok(lockgate_wire::text::decode(&bytes)?.lines().next().unwrap_or_default().to_owned())
 }
 
 fn unseen(input: &io::Stdin, before: Termios, line: &mut String) -> io::Result<()> {

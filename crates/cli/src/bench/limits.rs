@@ -12,14 +12,15 @@ use super::report::{latency_json, latency_text};
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::output;
+use crate::units;
 
 #[derive(Debug, Args)]
 pub(crate) struct Limits {
     /// Bytes per write
-    #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024, value_parser = clap::value_parser!(u32).range(1..=64 << 20))]
+    #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024, value_parser = units::bytes::<u32>(1..=64 << 20))]
     size: u32,
     /// Duration of each loop, in seconds
-    #[arg(long, value_name = "S", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "S", default_value_t = 3, value_parser = units::seconds(1..=units::MAX_SECONDS))]
     seconds: u64,
     /// Directory for the test files; defaults to the temporary directory
     #[arg(long, value_name = "D")]

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::args::AckArg;
 use crate::failure::Failure;
+use crate::units;
 
 /// How long to publish when neither records nor seconds are given.
 const DEFAULT_SECONDS: u64 = 10;
@@ -21,13 +22,13 @@ pub(super) struct Load {
     #[arg(long, value_name = "T")]
     pub(super) topic: Option<String>,
     /// Size of a record's value, in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=16 << 20))]
+    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = units::bytes::<u32>(1..=16 << 20))]
     pub(super) size: u32,
     /// Stop after this many records
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) records: Option<u64>,
     /// Stop after this many seconds; defaults to 10 unless --records is given
-    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "S", value_parser = units::seconds(1..=units::MAX_SECONDS))]
     pub(super) seconds: Option<u64>,
     /// In-flight requests per producer; an idempotent producer sends at most 5 per partition
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -55,7 +56,7 @@ pub(super) struct Load {
     #[arg(long, value_name = "F", default_value = "always")]
     pub(super) fsync: String,
     /// Warm-up time before measuring
-    #[arg(long, value_name = "S", default_value_t = 1)]
+    #[arg(long, value_name = "S", default_value_t = 1, value_parser = units::seconds(0..=units::MAX_SECONDS))]
     pub(super) warmup: u64,
     /// Total records per second across all producers; unlimited by default
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
@@ -71,7 +72,9 @@ pub(super) struct Load {
 /// `on` or `off`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum Switch {
+    #[value(aliases = ["true", "yes", "1"])]
     On,
+    #[value(aliases = ["false", "no", "0"])]
     Off,
 }
 

@@ -7,7 +7,7 @@ use tokio::runtime::Runtime;
 use super::options::Load;
 use super::own::OwnServer;
 use crate::args::Global;
-use crate::connect::client_config;
+use crate::connect::{client_config, log_in};
 use crate::failover::Nodes;
 use crate::failure::Failure;
 
@@ -41,20 +41,18 @@ impl Target {
             1 => (Some(OwnServer::start(settings)?), None),
             _ => (None, Some(runtime()?.block_on(Nodes::start(settings))?)),
         };
-        let mut config = client_config(global)?;
-        if load.own {
-            config.credentials = None;
-        }
-        if let Some(own) = &own {
-            config.seeds = vec![HostPort::parse(&own.client).map_err(|error| Failure::Usage(error.to_string()))?];
-        }
-        if let Some(nodes) = &cluster {
-            config.seeds = nodes.clients();
-        }
+        let seeds = match &own {
+            Some(own) => Some(vec![HostPort::parse(&own.client).map_err(|error| Failure::Usage(error.to_string()))?]),
+            None => cluster.as_ref().map(Nodes::clients),
+        };
+        let dedicated = seeds.map(client_config);
         let name = load.topic.clone().unwrap_or_else(|| format!("bench-{}", std::process::id()));
         let made = load.topic.is_none();
-        let topic = runtime()?.block_on(async {
-            let client = Client::connect(config.clone()).await?;
+        let (config, topic) = runtime()?.block_on(async {
+            let (client, config) = match dedicated {
+                Some(config) => (Client::connect(config.clone()).await?, config),
+                None => log_in(global).await?,
+            };
             if made {
                 let settings = [
                     ("fsync".to_owned(), load.fsync.clone()),
@@ -70,7 +68,7 @@ impl Target {
                 };
                 client.admin().create_topic(spec).await?;
             }
-            client.topology(&name).await
+            Ok::<_, Failure>((config, client.topology(&name).await?))
         })?;
         Ok(Self { config, topic, made, own, cluster })
     }

@@ -8,6 +8,8 @@ use crate::failure::Failure;
 use crate::output;
 
 pub(crate) fn run(file: &FileArgs, global: &Global) -> Result<(), Failure> {
-    file.load()?;
+    for warning in file.load()?.warnings {
+        output::note(global, format!("warning: {warning}"));
+    }
     output::confirm(global, || "the configuration is valid".into(), || json!({ "ok": true }))
 }

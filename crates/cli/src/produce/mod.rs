@@ -28,6 +28,7 @@ use crate::args::{AckArg, Format, Global, parse_pair, parse_separator};
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::interrupt::{GRACE, Interrupt};
+use crate::units;
 use crate::{output, time};
 
 /// Most lines that wait for their turn in the report: beyond it, no more are read. The producer's buffer bounds the lines
@@ -70,15 +71,15 @@ pub(crate) struct Produce {
     /// Acknowledgement level
     #[arg(long, value_enum, default_value_t, allow_negative_numbers = true)]
     ack: AckArg,
-    /// Maximum batch size, in bytes
-    #[arg(long, value_name = "B", default_value_t = 64 * 1024)]
+    /// Maximum batch size, such as 65536 or 64KiB
+    #[arg(long, value_name = "B", default_value_t = 64 * 1024, value_parser = units::bytes::<usize>(0..=u32::MAX.into()))]
     batch_bytes: usize,
     /// Maximum in-flight batches per partition: 1 to 5, or 1 to 1000 with --ack leader or none
     #[arg(long, value_name = "N", default_value_t = MAX_IDEMPOTENT_IN_FLIGHT)]
     in_flight: usize,
-    /// Seconds that a record may wait for its acknowledgement. The first connection must succeed; after that, the
+    /// How long a record may wait for its acknowledgement, such as 30 (seconds) or 2m. The first connection must succeed; after that, the
     /// client retries for this long
-    #[arg(long, value_name = "S", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=24 * 60 * 60))]
+    #[arg(long, value_name = "S", default_value_t = 30, value_parser = units::seconds(1..=24 * 60 * 60))]
     timeout: u64,
     /// Write `LINE PARTITION OFFSET` to this file for each input line as soon as it is acknowledged
     #[arg(long, value_name = "F")]

@@ -86,6 +86,22 @@ fn sealed_damage(
     Ok(wrong.then(|| format!("{path} is sealed up to offset {}, but its frames end elsewhere", seal.end_offset)))
 }
 
+/// The overall result: its name in JSON, and its explanation.
+fn verdict(rehearsal: &Rehearsal, reading: &Reading) -> (&'static str, &'static str) {
+    let mut reports = rehearsal.shards.iter().filter_map(|shard| shard.report.as_ref());
+    if !reading.damage.is_empty() || rehearsal.shards.iter().any(|shard| !shard.refused.is_empty()) {
+        ("damaged", "some data cannot be served; see docs/backup-and-repair.md")
+    } else if rehearsal.identity.is_none() {
+        ("empty", "there is no data to verify")
+    } else if !reading.findings.is_empty()
+        || reports.any(|report| !report.findings.is_empty() || !report.damage.is_empty())
+    {
+        ("recoverable", "the broker can start; review the findings above")
+    } else {
+        ("ok", "no damage found")
+    }
+}
+
 fn text(rehearsal: &Rehearsal, reading: &Reading) -> String {
     let mut lines = Vec::new();
     match &rehearsal.identity {
@@ -114,6 +130,8 @@ fn text(rehearsal: &Rehearsal, reading: &Reading) -> String {
     lines.extend(reading.findings.iter().cloned());
     lines.extend(reading.damage.iter().map(|what| format!("DAMAGED: {what}")));
     lines.push(format!("{} files, {} read", reading.files, output::bytes(reading.bytes as f64)));
+    let (name, explanation) = verdict(rehearsal, reading);
+    lines.push(format!("verdict: {name}: {explanation}"));
     lines.join("\n")
 }
 
@@ -131,6 +149,7 @@ fn json(rehearsal: &Rehearsal, reading: &Reading) -> Value {
         "node": rehearsal.identity.as_ref().map(|identity| identity.node.0),
         "cluster": rehearsal.identity.as_ref().map(|identity| identity.cluster.to_string()),
         "next_start": rehearsal.identity.as_ref().map(|identity| identity.incarnation),
+        "verdict": verdict(rehearsal, reading).0,
         "moves_to_shards": rehearsal.moves_to, "shards": shards.collect::<Value>(),
         "findings": reading.findings, "damage": reading.damage, "files": reading.files, "bytes": reading.bytes,
     })

@@ -13,10 +13,10 @@ pub(crate) struct Alter {
     /// Topic name
     name: String,
     /// New value of a setting; an empty value (`K=`) restores the default
-    #[arg(long = "set", value_name = "K=V", value_parser = parse_pair, required_unless_present = "partitions")]
+    #[arg(short = 'c', long = "set", value_name = "K=V", value_parser = parse_pair, required_unless_present = "partitions")]
     settings: Vec<(String, String)>,
     /// New partition count: more than the current one, up to 1024. Keys may map to different partitions afterwards
-    #[arg(long, value_name = "N")]
+    #[arg(short, long, value_name = "N")]
     partitions: Option<u32>,
 }
 

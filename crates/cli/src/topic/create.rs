@@ -1,12 +1,13 @@
 //! `lockgate topic create`.
 
 use clap::{Args, ValueEnum};
-use lockgate_client::{Admin, TopicSpec};
+use lockgate_client::{Client, TopicSpec};
+use lockgate_wire::ErrorKind;
 use lockgate_wire::proto::TopicKind;
 use serde_json::json;
 
 use crate::args::{Global, parse_pair};
-use crate::failure::Failure;
+use crate::failure::{Failure, tolerate};
 use crate::output;
 
 #[derive(Debug, Args)]
@@ -17,14 +18,17 @@ pub(crate) struct Create {
     #[arg(long, value_enum, value_name = "K", default_value_t)]
     kind: Kind,
     /// Number of partitions, 1 to 1024; records are ordered within a partition
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    #[arg(short, long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     partitions: u32,
     /// Number of replicas, 1 to 7; defaults to 3, or the number of brokers if lower
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
     replicas: Option<u32>,
     /// A topic setting; `topic describe` lists all of them
-    #[arg(long = "set", value_name = "K=V", value_parser = parse_pair)]
+    #[arg(short = 'c', long = "set", value_name = "K=V", value_parser = parse_pair)]
     settings: Vec<(String, String)>,
+    /// Succeed without changes if the topic exists, even with other settings
+    #[arg(long)]
+    if_not_exists: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
@@ -38,14 +42,15 @@ enum Kind {
     Cache,
 }
 
-pub(crate) async fn run(args: Create, admin: &Admin, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn run(args: Create, client: &Client, global: &Global) -> Result<(), Failure> {
     let kind = match args.kind {
         Kind::Stream => TopicKind::Stream,
         Kind::Queue => TopicKind::Queue,
         Kind::Cache => TopicKind::Cache,
     };
     let (name, partitions) = (args.name.clone(), args.partitions);
-    let id = admin
+    let created = client
+        .admin()
         .create_topic(TopicSpec {
             name: args.name,
             kind,
@@ -53,10 +58,20 @@ pub(crate) async fn run(args: Create, admin: &Admin, global: &Global) -> Result<
             replication_factor: args.replicas.unwrap_or(0),
             settings: args.settings.into_iter().collect(),
         })
-        .await?;
+        .await;
+    let Some(id) = tolerate(created, args.if_not_exists, ErrorKind::TopicExists)? else {
+        let topic = client.topology(&name).await?;
+        let json =
+            || json!({ "topic": name, "topic_id": topic.id.0, "partitions": topic.partitions, "created": false });
+        return output::confirm(global, || format!("topic {name} already exists"), json);
+    };
     let text = || {
         let plural = if partitions == 1 { "" } else { "s" };
         format!("created topic {name} with {partitions} partition{plural}")
     };
-    output::confirm(global, text, || json!({ "topic": name, "topic_id": id.0, "partitions": partitions }))
+    output::confirm(
+        global,
+        text,
+        || json!({ "topic": name, "topic_id": id.0, "partitions": partitions, "created": true }),
+    )
 }

@@ -34,7 +34,7 @@ pub(crate) async fn run(command: TopicCommand, global: &Global) -> Result<(), Fa
     let client = connect(global).await?;
     let admin = client.admin();
     match command {
-        TopicCommand::Create(args) => create::run(args, &admin, global).await,
+        TopicCommand::Create(args) => create::run(args, &client, global).await,
         TopicCommand::List => list::run(&admin, global).await,
         TopicCommand::Describe(args) => describe::run(&args, &admin, global).await,
         TopicCommand::Alter(args) => alter::run(args, &admin, global).await,

@@ -16,7 +16,7 @@ pub(crate) struct Purge {
     /// Topic name
     name: String,
     /// Only this partition; defaults to all
-    #[arg(long, value_name = "P")]
+    #[arg(short, long, value_name = "P")]
     partition: Option<u32>,
     /// Delete the records before this offset; defaults to all current records
     #[arg(long, value_name = "OFFSET")]

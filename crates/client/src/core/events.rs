@@ -79,6 +79,10 @@ impl Core {
                 self.lose_link(way, reason, true);
             }
             Received::Broken(reason) => self.lose_link(way, reason, true),
+            Received::Busy(reason) => {
+                self.connect_is_retriable = true;
+                self.lose_link(way, reason, true);
+            }
             Received::Ignored => {}
         }
     }
@@ -284,7 +288,10 @@ impl Core {
         match event {
             LinkEvent::Down(reason) => self.link_down(way, &reason),
             LinkEvent::Unreachable(attempts) => {
-                self.tell_connected(Err(ClientError::Connect { attempts }));
+                let is_retriable = std::mem::take(&mut self.connect_is_retriable);
+                if !is_retriable || self.context.now.mono >= self.connect_deadline {
+                    self.tell_connected(Err(ClientError::Connect { attempts }));
+                }
                 let Context { brokers, topology, now, .. } = &mut self.context;
                 // Home has looked everywhere, and all that is left is another cluster.
                 let is_another = way == brokers.home() && brokers.home_link().has_met_others();

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use lockgate_wire::error::Advice;
 use lockgate_wire::op::Body;
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, HostPort, MonoTime, OutFrame, proto};
 
@@ -30,7 +31,7 @@ pub const MISSED_HEARTBEATS: u64 = 3;
 /// An address gets at least this long to answer, however many share the connect timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 /// How long credentials may be checked: hashing a password takes time, and a refusal is slow on purpose.
-const AUTHENTICATION: Duration = Duration::from_secs(10);
+pub(super) const AUTHENTICATION: Duration = Duration::from_secs(10);
 /// A connection that lived for so long was a good one: what follows its end is no failure of before.
 pub(super) const STEADY_MS: u64 = 1_000;
 /// A broker that was lost may be back at any moment for so long, and is asked often.
@@ -419,7 +420,11 @@ impl Link {
         if matches!(error.kind, ErrorKind::Overloaded | ErrorKind::LimitReached) {
             self.returns_by = MonoTime(0);
         }
-        Received::Broken(error.to_string())
+        if error.advice() == Advice::Retry {
+            Received::Busy(error.to_string())
+        } else {
+            Received::Broken(error.to_string())
+        }
     }
 
     fn is_let_in(&mut self, up: UpState) -> Received {
@@ -560,6 +565,8 @@ pub(super) enum Received {
     Refused(Error),
     /// The connection is of no use any more.
     Broken(String),
+    /// The broker rejected the handshake with a retriable error.
+    Busy(String),
     /// Of a connection that no longer counts, or on the way to one that does.
     Ignored,
 }

@@ -74,6 +74,10 @@ pub struct Core {
     /// later, too.
     grown: BTreeMap<TopicId, Topic>,
     connect_told: bool,
+    /// A seed returned a retriable error in the current round of attempts.
+    connect_is_retriable: bool,
+    /// The first connection is not retried after this time.
+    connect_deadline: MonoTime,
     /// When it was looked for connections that nobody needs.
     looked_at: MonoTime,
     closed: bool,
@@ -90,6 +94,8 @@ impl Core {
             readers: BTreeMap::new(),
             grown: BTreeMap::new(),
             connect_told: false,
+            connect_is_retriable: false,
+            connect_deadline: now.mono.plus_ms(milliseconds(config.connect_timeout + link::AUTHENTICATION)),
             looked_at: now.mono,
             closed: false,
         })

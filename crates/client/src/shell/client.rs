@@ -82,7 +82,7 @@ impl Client {
     /// Connects to the first seed that responds. Requires a tokio runtime with I/O and time enabled.
     ///
     /// # Errors
-    /// [`ClientError::Connect`] within `connect_timeout`, listing every address and why it failed;
+    /// [`ClientError::Connect`] after [`ClientConfig::connect_timeout`], listing every address and why it failed;
     /// [`ClientError::Refused`] if the credentials are invalid; [`ClientError::InvalidArgument`] for an invalid
     /// configuration or unusable TLS files.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {

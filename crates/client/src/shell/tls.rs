@@ -1,6 +1,7 @@
 //! TLS to a broker: whom to trust, what to show, and in words what went wrong.
 
 use std::fmt;
+use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,6 +24,9 @@ const SYSTEM_CA_FILES: [&str; 4] = [
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
+
+/// Maximum size of a PEM file; system trust stores are below 1 MiB.
+const MAX_PEM_BYTES: u64 = 16 * 1024 * 1024;
 
 /// What all connections of a client have in common.
 pub(super) struct Tls {
@@ -57,7 +61,7 @@ impl Tls {
         let config_of_session = match (&config.cert_file, &config.key_file) {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
-                let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(key, error))?;
+                let secret = PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(|error| wrong(key, error))?;
                 builder.with_client_auth_cert(certificates(cert)?, secret).map_err(|error| wrong(cert, error))?
             }
             _ => return Err(invalid("a client certificate requires both cert_file and key_file")),
@@ -111,6 +115,14 @@ pub(super) fn in_words(error: &Error) -> String {
             let hours = time.as_secs().saturating_sub(not_after.as_secs()) / 3600;
             format!("its certificate expired {hours} hours ago; the broker needs a new one")
         }
+        // rustls has no variant for this error of its verifier.
+        Error::InvalidCertificate(CertificateError::Other(cause))
+            if format!("{cause:?}").contains("CaUsedAsEndEntity") =>
+        {
+            "its certificate is a CA certificate, which cannot identify a server; issue the broker one with CA:FALSE \
+             (openssl req -x509 -addext basicConstraints=critical,CA:FALSE)"
+                .into()
+        }
         Error::InvalidCertificate(why) => format!("its certificate was rejected: {why}"),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
             "it requires a client certificate (cert_file and key_file, --tls-cert and --tls-key)".into()
@@ -129,8 +141,13 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
-    let found = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
+    let found = CertificateDer::pem_slice_iter(&read_pem(file)?).collect::<Result<_, _>>();
     found.map_err(|error| wrong(file, error))
+}
+
+fn read_pem(file: &Path) -> Result<Vec<u8>, ClientError> {
+    let pem = File::open(file).and_then(|opened| lockgate_wire::text::read_pem(opened, MAX_PEM_BYTES));
+    pem.map_err(|error| wrong(file, error))
 }
 
 fn wrong(file: &Path, problem: impl fmt::Display) -> ClientError {

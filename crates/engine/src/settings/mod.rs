@@ -14,7 +14,7 @@ use lockgate_catalog::view::ClusterSettings;
 use lockgate_wire::name::shown;
 use lockgate_wire::{Error, ErrorKind, proto};
 
-pub use self::value::{Plain, PlainValue, size};
+pub use self::value::{BARE_MS_MIN, Plain, PlainValue, size};
 use crate::config::NodeConfig;
 
 /// A setting that may change while the node runs.
@@ -120,7 +120,7 @@ pub const SETTINGS: &[RuntimeSetting] = &[
     },
     number!(
         "routing.forward_timeout_ms",
-        Plain::Count { min: 100, max: 600_000 },
+        Plain::Millis { min: 100, max: 600_000 },
         "30000",
         limits.routing.forward_timeout_ms: u64,
         "How long an owner may take to respond to a forwarded request; then the client gets 504 and the upstream session is closed."
@@ -149,14 +149,14 @@ pub const SETTINGS: &[RuntimeSetting] = &[
     ),
     number!(
         "routing.upstream_connect_timeout_ms",
-        Plain::Count { min: 100, max: 600_000 },
+        Plain::Millis { min: 100, max: 600_000 },
         "5000",
         limits.routing.upstream_connect_timeout_ms: u64,
         "How long a request waits for its upstream session; then it gets 503, and requests for that owner fail at once for a second."
     ),
     number!(
         "routing.upstream_idle_close_ms",
-        Plain::Count { min: 100, max: 86_400_000 },
+        Plain::Millis { min: 100, max: 86_400_000 },
         "30000",
         limits.routing.upstream_idle_close_ms: u64,
         "An upstream session without requests or subscriptions is closed after this long."

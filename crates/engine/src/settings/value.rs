@@ -1,5 +1,7 @@
 //! Numbers and words of settings: what is allowed, how they are written and read.
 
+use lockgate_wire::value;
+
 /// A type with its bounds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Plain {
@@ -26,6 +28,13 @@ pub enum Plain {
         /// Most, in milliseconds.
         max_ms: u64,
     },
+    /// A duration whose setting is named `*_ms`, so that any bare number is milliseconds.
+    Millis {
+        /// The minimum.
+        min: u64,
+        /// The maximum.
+        max: u64,
+    },
     /// One of a few words.
     Choice(&'static [&'static str]),
 }
@@ -40,10 +49,8 @@ pub enum PlainValue {
 }
 
 const DAY_MS: u64 = 24 * 3_600_000;
-/// The units of times, in milliseconds.
-const TIMES: &[(&str, u64)] = &[("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", DAY_MS)];
-/// The units of sizes, in bytes.
-const SIZES: &[(&str, u64)] = &[("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("B", 1), ("", 1)];
+/// The smallest bare number, other than 0, that is read as milliseconds. A smaller one probably means seconds.
+pub const BARE_MS_MIN: u64 = 1_000;
 
 impl Plain {
     /// What is allowed, in words.
@@ -64,20 +71,26 @@ impl Plain {
             Self::Duration { min_ms, max_ms } => {
                 format!("a duration from {} to {} with a unit, like 250ms, 10s or 5m", time(*min_ms), time(*max_ms))
             }
+            Self::Millis { min, max } => format!("{min} to {max} milliseconds, or a duration like 10s"),
             Self::Choice(words) => format!("one of {}", words.join(", ")),
         }
     }
 
     /// Reads a value; `None` when it is not what is [allowed](Plain::allowed).
     pub fn parse(&self, text: &str) -> Option<PlainValue> {
-        let text = text.trim();
         let number = match *self {
-            Self::Count { min, max } => number(text).filter(|n| (min..=max).contains(n)),
-            Self::Bytes { min, max, multiple_of } => {
-                with_unit(text, SIZES).filter(|n| (min..=max).contains(n) && n % multiple_of == 0)
+            Self::Count { min, max } => value::count(text).filter(|n| (min..=max).contains(n)),
+            Self::Bytes { min, max, multiple_of } => value::size(text)
+                // Few decimal sizes are a multiple of a block.
+                .map(|n| if value::is_decimal_size(text) { n - n % multiple_of } else { n })
+                .filter(|n| (min..=max).contains(n) && n % multiple_of == 0),
+            Self::Duration { min_ms, max_ms } => value::duration_ms(text)
+                .or_else(|| value::count(text).filter(|n| !(1..BARE_MS_MIN).contains(n)))
+                .filter(|n| (min_ms..=max_ms).contains(n)),
+            Self::Millis { min, max } => {
+                value::count(text).or_else(|| value::duration_ms(text)).filter(|n| (min..=max).contains(n))
             }
-            Self::Duration { min_ms, max_ms } => with_unit(text, TIMES).filter(|n| (min_ms..=max_ms).contains(n)),
-            Self::Choice(words) => return words.iter().find(|word| **word == text).map(|word| PlainValue::Word(word)),
+            Self::Choice(words) => return value::choice(text, words).map(PlainValue::Word),
         };
         number.map(PlainValue::Number)
     }
@@ -91,16 +104,6 @@ impl Plain {
             (_, PlainValue::Word(word)) => word.to_owned(),
         }
     }
-}
-
-fn number(text: &str) -> Option<u64> {
-    text.replace('_', "").parse().ok()
-}
-
-/// A number followed by one of the units; the first unit that ends the text counts.
-fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let (unit, factor) = units.iter().find(|(unit, _)| text.ends_with(unit))?;
-    number(text.strip_suffix(unit)?.trim_end())?.checked_mul(*factor)
 }
 
 /// Bytes in the largest unit that keeps them whole.

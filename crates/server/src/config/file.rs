@@ -46,6 +46,7 @@ fn scalar(value: &DeValue<'_>) -> Result<String, String> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),
         DeValue::Integer(number) if number.radix() == 10 => Ok(number.as_str().to_owned()),
+        DeValue::Boolean(value) => Ok(value.to_string()),
         DeValue::Array(entries) => {
             let texts = entries.iter().map(|entry| entry.get_ref().as_str().map(str::to_owned));
             texts
@@ -53,7 +54,10 @@ fn scalar(value: &DeValue<'_>) -> Result<String, String> {
                 .map(|texts| texts.join(","))
                 .ok_or_else(|| "a list may contain only strings".into())
         }
-        other => Err(format!("a {} is not a valid setting value; use a string or an integer", other.type_str())),
+        other => Err(format!(
+            "a {} is not a valid setting value; use a string, a decimal integer or a boolean",
+            other.type_str()
+        )),
     }
 }
 

@@ -12,6 +12,7 @@ pub mod table;
 mod tests;
 mod value;
 mod values;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -146,6 +147,8 @@ pub struct Config {
     pub log_format: &'static str,
     /// Every setting's value with its origin, in the table's order, for `config show`.
     pub origins: Vec<(String, Value, Place)>,
+    /// Probable mistakes that do not prevent startup.
+    pub warnings: Vec<String>,
 }
 
 /// The system calls by which clients' sockets are driven.
@@ -187,7 +190,10 @@ impl Sources {
                     found.len()
                 )));
             }
-            _ => Some(std::fs::read_to_string(path).map_err(|error| problem(format!("cannot be read: {error}")))?),
+            _ => {
+                let text = std::fs::File::open(path).and_then(|file| lockgate_wire::text::read(file, MAX_FILE_BYTES));
+                Some(text.map_err(|error| problem(format!("cannot be read: {error}")))?)
+            }
         };
         Ok(Self {
             file: text.map(|text| (path.to_owned(), text)),
@@ -240,7 +246,8 @@ impl Config {
             errors.sort_by(|a, b| a.place.cmp(&b.place));
             return Err(errors);
         }
-        Ok(Config { cluster, ..Config::from_values(values, placement, listeners) })
+        let warnings = warnings::collect(&values, &sources.environment);
+        Ok(Config { cluster, warnings, ..Config::from_values(values, placement, listeners) })
     }
 
     /// Whether other machines can reach any of the listeners.
@@ -294,6 +301,7 @@ impl Config {
             listeners,
             admin_listen: values.address("admin.listen"),
             cluster: None,
+            warnings: Vec::new(),
             tls: values.tls(["tls.cert_file", "tls.key_file", "tls.client_ca_file"]),
             websocket_origins: values.list("websocket.origins"),
             quic_connections: values.number("limits.quic_connections") as usize,
@@ -375,7 +383,7 @@ impl fmt::Display for Place {
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.setting {
-            Some(setting) => write!(f, "{}: {setting}: {}", self.place, self.problem),
+            Some(setting) => write!(f, "{}: {}: {}", self.place, setting.escape_debug(), self.problem),
             None => write!(f, "{}: {}", self.place, self.problem),
         }
     }

@@ -272,24 +272,33 @@ pub const SETTINGS: &[Setting] = &[
     runtime("routing.forward_timeout_ms"),
     runtime("routing.upstream_connect_timeout_ms"),
     runtime("routing.upstream_idle_close_ms"),
-    setting(
-        "tls.cert_file",
-        Kind::File,
-        "",
-        "The broker's certificate chain, in PEM; if set, clients must use TLS. Reloaded on renewal.",
+    with_flag(
+        "--tls-cert",
+        setting(
+            "tls.cert_file",
+            Kind::File,
+            "",
+            "The broker's certificate chain, in PEM; if set, clients must use TLS. Reloaded on renewal.",
+        ),
     ),
-    setting("tls.key_file", Kind::File, "", "Private key of the broker's certificate, in PEM."),
-    setting(
-        "tls.client_ca_file",
-        Kind::File,
-        "",
-        "CA certificates for clients, in PEM; if set, every client must present a certificate signed by one of them.",
+    with_flag("--tls-key", setting("tls.key_file", Kind::File, "", "Private key of the broker's certificate, in PEM.")),
+    with_flag(
+        "--tls-ca",
+        setting(
+            "tls.client_ca_file",
+            Kind::File,
+            "",
+            "CA certificates for clients, in PEM; if set, every client must present a certificate signed by one of them.",
+        ),
     ),
-    setting(
-        "tls.quic",
-        Kind::Plain(Plain::Choice(&["off", "on"])),
-        "off",
-        "Whether the default listener also accepts QUIC, on the same port number over UDP; requires a certificate.",
+    with_flag(
+        "--quic",
+        setting(
+            "tls.quic",
+            Kind::Plain(Plain::Choice(&["off", "on"])),
+            "off",
+            "Whether the default listener also accepts QUIC, on the same port number over UDP; requires a certificate.",
+        ),
     ),
     setting(
         "websocket.origins",
@@ -431,17 +440,20 @@ pub const SETTINGS: &[Setting] = &[
         "Host and port of an OTLP/HTTP metrics collector, such as localhost:4318; if unset, nothing is exported.",
     ),
     setting("telemetry.every", duration(1_000, 3_600_000), "15s", "Interval between exports to the collector."),
-    runtime("log.level"),
+    with_flag("--quiet", runtime("log.level")),
     setting(
         "sessions.reconnect_grace",
         duration(0, 600_000),
         "5s",
         "How long a session can be resumed after its connection is lost; 0 ends the session with the connection.",
     ),
-    setting(
-        "log.format",
-        Kind::Plain(Plain::Choice(&["text", "json"])),
-        "text",
-        "Format of log lines on standard error.",
+    with_flag(
+        "--json",
+        setting(
+            "log.format",
+            Kind::Plain(Plain::Choice(&["text", "json"])),
+            "text",
+            "Format of log lines on standard error.",
+        ),
     ),
 ];

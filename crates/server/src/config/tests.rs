@@ -125,7 +125,7 @@ fn all_errors_come_at_once_with_file_and_line_and_what_is_allowed() {
             "lockgate.toml:4: journal.file_bytes: \"5000\" is not allowed: bytes from 8MiB to 4GiB, a multiple of 4KiB, like 64KiB or 4MiB",
             "lockgate.toml:5: journal.max_write_byte: unknown setting; did you mean journal.max_write_bytes?",
             "lockgate.toml:7: shards.count: \"0\" is not allowed: a whole number from 1 to 256",
-            "lockgate.toml:9: log.level: a boolean is not a valid setting value; use a string or an integer",
+            "lockgate.toml:9: log.level: \"true\" is not allowed: one of error, warn, info, debug",
             "LOCKGATE_NODE_ID: node.id: \"0\" is not allowed: a whole number from 1 to 4294967295",
             "shutdown.drain_timeout: shutdown.drain_timeout: \"0s\" is not allowed: a duration from 1ms to 600s with \
              a unit, like 250ms, 10s or 5m",
@@ -415,7 +415,7 @@ fn units_are_read_exactly() {
     for (text, expected) in [("1024", 1024), ("1KiB", 1024), ("2 MiB", 2 << 20), ("1GiB", 1 << 30), ("1_000B", 1000)] {
         assert_eq!(bytes.parse(text), Some(Value::Number(expected)), "{text}");
     }
-    for text in ["", "KiB", "1KB", "1.5MiB", "-1", "1 TiB", "18446744073709551615KiB"] {
+    for text in ["", "KiB", "1XB", "0.1KiB", "-1", "18446744073709551615KiB"] {
         assert_eq!(bytes.parse(text), None, "{text}");
     }
     let duration = Kind::Plain(Plain::Duration { min_ms: 0, max_ms: u64::MAX });

@@ -15,6 +15,8 @@ use crate::cluster_key::ClusterKey;
 pub const FILE: &str = "admin-key";
 /// The key's name.
 const NAME: &str = "admin";
+/// Maximum size of the file.
+const MAX_FILE_BYTES: u64 = 4096;
 
 /// Makes the key and keeps it durably. Nodes of one cluster have the same one, whichever of them is asked first. What a start that was cut short has left is replaced: nobody was told of it.
 pub(super) fn make(directory: &Path, cluster: Option<&ClusterKey>) -> Result<ApiKey, DataDirError> {
@@ -40,5 +42,6 @@ pub(super) fn make(directory: &Path, cluster: Option<&ClusterKey>) -> Result<Api
 
 /// The key, if its file is there. It is needed no more once the catalog has it.
 pub(super) fn read(directory: &Path) -> Option<ApiKey> {
-    ApiKey::parse(fs::read_to_string(directory.join(FILE)).ok()?.trim())
+    let file = fs::File::open(directory.join(FILE)).ok()?;
+    ApiKey::parse(lockgate_wire::text::read(file, MAX_FILE_BYTES).ok()?.trim())
 }

@@ -174,6 +174,10 @@ pub(crate) fn refused(error: Error, other: Other) -> Refused {
 /// What is wrong with a certificate that has to be of these authorities.
 fn flaw(error: &CertificateError, ca: &str) -> String {
     match error {
+        // rustls has no variant for this error of its verifier.
+        CertificateError::Other(cause) if format!("{cause:?}").contains("CaUsedAsEndEntity") => {
+            "it is a CA certificate; issue one with basicConstraints=CA:FALSE".into()
+        }
         // The second: an authority of the same name, with another key.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             format!("it is not signed by a CA in {ca}")

@@ -19,6 +19,7 @@ use crate::args::Global;
 use crate::failover::{GATEWAY, Layout, Nodes, create_topic_led_by, leader_of};
 use crate::failure::Failure;
 use crate::output;
+use crate::units;
 
 const BROKER_SETTINGS: [(&str, &str); 3] = [
     ("LOCKGATE_SHARDS_COUNT", "1"),
@@ -32,7 +33,7 @@ const RETENTION_BYTES: &str = "256MiB";
 #[derive(Debug, Args)]
 pub(crate) struct Forward {
     /// Duration of each throughput measurement
-    #[arg(long, value_name = "S", default_value_t = 3, value_parser = value_parser!(u64).range(1..=60))]
+    #[arg(long, value_name = "S", default_value_t = 3, value_parser = units::seconds(1..=60))]
     seconds: u64,
     /// Rounds of measurements, in rotating order; the median is reported
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
@@ -41,7 +42,7 @@ pub(crate) struct Forward {
     #[arg(long, value_name = "N", default_value_t = 5000, value_parser = value_parser!(u32).range(1..=8000))]
     sessions: u32,
     /// Size of a record's value
-    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = value_parser!(u32).range(64..=1 << 20))]
+    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = units::bytes::<u32>(64..=1 << 20))]
     size: u32,
     /// Records per publish request
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=100_000))]

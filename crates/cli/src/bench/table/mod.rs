@@ -18,11 +18,12 @@ use super::target::Target;
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::output;
+use crate::units;
 
 #[derive(Debug, Args)]
 pub(crate) struct All {
     /// Seconds to measure each workload
-    #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "S", default_value_t = 10, value_parser = units::seconds(1..=units::MAX_SECONDS))]
     seconds: u64,
     /// Smoke test with one second per workload and little data; the figures are not meaningful
     #[arg(long)]

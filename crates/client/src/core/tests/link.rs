@@ -53,11 +53,17 @@ fn a_server_that_takes_the_connection_and_never_answers_hello_is_left() {
 #[test]
 fn a_refused_hello_is_told_in_the_brokers_words() {
     let mut world = World::new(&["a:1"]);
-    world.advance(0);
-    let (link, _) = world.dials.remove(0);
-    world.input(Input::Connected { link });
-    let hello = world.next_sent(Op::Hello).unwrap();
-    world.refuse(link, &hello, &Error::new(ErrorKind::LimitReached, "10000 connections, the limit is 10000"));
+    while world.connected.is_none() {
+        while world.dials.is_empty() {
+            world.advance_to_deadline();
+        }
+        let (link, _) = world.dials.remove(0);
+        world.input(Input::Connected { link });
+        let hello = world.next_sent(Op::Hello).unwrap();
+        world.refuse(link, &hello, &Error::new(ErrorKind::LimitReached, "10000 connections, the limit is 10000"));
+    }
+    let retried_ms = world.now.mono.ms_since(MonoTime(0));
+    assert!((12_000..=14_000).contains(&retried_ms), "a retriable error is retried until the timeout: {retried_ms}");
     let Some(Err(error)) = &world.connected else { panic!("{:?}", world.connected) };
     assert!(error.to_string().contains("10000 connections"), "{error}");
 }

@@ -1,0 +1,72 @@
+//! Tracks which options were given on the command line, and reports those that a command cannot honour.
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
+/// The options that only a connection to a broker uses, by argument id.
+const CONNECTION: [&str; 11] = [
+    "server",
+    "api_key",
+    "api_key_file",
+    "user",
+    "password_file",
+    "tls",
+    "tls_ca",
+    "tls_cert",
+    "tls_key",
+    "tls_server_name",
+    "quic",
+];
+
+/// The invoked command and its explicit options; environment variables and defaults are not included.
+#[derive(Debug, Default)]
+pub(crate) struct Flags {
+    command: Vec<String>,
+    ids: Vec<String>,
+}
+
+impl Flags {
+    pub(crate) fn of(mut matches: &ArgMatches) -> Self {
+        let mut command = Vec::new();
+        // Global options are propagated to the innermost subcommand.
+        while let Some((name, inner)) = matches.subcommand() {
+            command.push(name.to_owned());
+            matches = inner;
+        }
+        let is_explicit = |id: &String| matches.value_source(id) == Some(ValueSource::CommandLine);
+        Self { command, ids: matches.ids().map(ToString::to_string).filter(is_explicit).collect() }
+    }
+
+    pub(crate) fn has(&self, id: &str) -> bool {
+        self.ids.iter().any(|given| given == id)
+    }
+
+    /// One warning for each option without effect. These are not errors, because wrapper scripts pass the same options
+    /// to every command.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let command: Vec<&str> = self.command.iter().map(String::as_str).collect();
+        let mut warnings = Vec::new();
+        let mut unused = |ids: &[&str], reason: &str| {
+            let given = ids.iter().filter(|id| self.has(id));
+            warnings.extend(given.map(|id| format!("warning: --{} has no effect: {reason}", id.replace('_', "-"))));
+        };
+        let name = command.join(" ");
+        match command[..] {
+            ["bench", "produce" | "consume" | "e2e"] if self.has("own") => {
+                unused(&CONNECTION, "--own starts a dedicated broker");
+            }
+            ["bench", "produce" | "consume" | "e2e"] if self.has("topic") => {
+                unused(&["partitions", "replicas", "fsync"], "--topic selects an existing topic");
+            }
+            ["bench", "produce" | "consume" | "e2e"] => {}
+            ["bench" | "demo" | "cluster" | "config" | "storage" | "completions", ..] => {
+                unused(&CONNECTION, &format!("`lockgate {name}` does not connect to a running broker"));
+            }
+            _ => {}
+        }
+        if matches!(command[..], ["completions"] | ["config", "docs"]) {
+            unused(&["json"], &format!("`lockgate {name}` has no JSON output"));
+        }
+        warnings
+    }
+}
