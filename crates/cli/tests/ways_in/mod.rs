@@ -4,3 +4,4 @@ mod listeners;
 mod other_languages;
 mod quic;
 mod tls;
+mod websocket;

@@ -21,7 +21,6 @@ use super::incoming::{Incoming, SHARED_BUFFER_BYTES};
 use super::outgoing::Flushed;
 use super::socket::Socket;
 use super::way_in::WaysIn;
-use super::websocket;
 use crate::listen::Listener;
 use connection::{Connection, State};
 pub(super) use receiving::MAX_CONNECTION_BYTES;
@@ -243,8 +242,8 @@ impl<S: Socket> Connections<S> {
         }
         connection.state = State::Flushing(deadline);
         connection.incoming = Incoming::default();
-        if connection.transport.web.is_some() {
-            connection.outgoing.push_between(websocket::CLOSE);
+        if let Some(web) = &connection.transport.web {
+            connection.outgoing.push_between(web.close_frame());
         }
         self.deadlines.insert((deadline, id));
         match connection.has_to_send() {

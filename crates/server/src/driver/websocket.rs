@@ -13,10 +13,16 @@ use lockgate_wire::frame::FrameError;
 const MAX_HEADER_BYTES: usize = 14;
 /// The most that a control frame may hold.
 const MAX_CONTROL_BYTES: u64 = 125;
-/// Says that the connection ends as it should (1000).
-pub(super) const CLOSE: Bytes = Bytes::from_static(&[0x88, 2, 0x03, 0xe8]);
+
+// Close codes (RFC 6455, section 7.4.1).
+const NORMAL_CLOSURE: u16 = 1000;
+const PROTOCOL_ERROR: u16 = 1002;
+const UNSUPPORTED_DATA: u16 = 1003;
+const INVALID_PAYLOAD: u16 = 1007;
+const MESSAGE_TOO_BIG: u16 = 1009;
 
 const CONTINUATION: u8 = 0;
+const TEXT: u8 = 1;
 const BINARY: u8 = 2;
 const END: u8 = 8;
 const PING: u8 = 9;
@@ -31,11 +37,13 @@ pub(super) struct WebSocket {
     part: Option<Part>,
     /// A message has begun and not ended.
     in_message: bool,
-    /// What the ping that comes now holds.
-    ping: Vec<u8>,
+    /// Payload of the ping or close frame being received.
+    control: Vec<u8>,
     /// The answer to the newest ping. Older ones need none.
     pong: Option<Bytes>,
     has_ended: bool,
+    /// Close code of the first error, or the client's own code to echo.
+    close_code: Option<u16>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,11 +77,11 @@ impl WebSocket {
                     bytes.copy_within(from..from + count, to);
                     to += count;
                 }
-                PING => self.ping.extend_from_slice(payload),
+                PING | END => self.control.extend_from_slice(payload),
                 _ => {}
             }
             from += count;
-            self.end_part();
+            self.end_part()?;
         }
         bytes.truncate(to);
         Ok(())
@@ -82,6 +90,10 @@ impl WebSocket {
     /// Takes the header if it is whole.
     fn begin_part(&mut self) -> Result<(), FrameError> {
         let [first, second, ref rest @ ..] = self.header[..] else { return Ok(()) };
+        // Checked first, because a short unmasked frame never completes a masked header.
+        if second & 0x80 == 0 {
+            return self.fail(PROTOCOL_ERROR, "an unmasked WebSocket frame from a client");
+        }
         let length_bytes = match second & 0x7f {
             126 => 2,
             127 => 8,
@@ -96,16 +108,16 @@ impl WebSocket {
         let (is_last, opcode) = (first & 0x80 != 0, first & 0x0f);
         let problem = match opcode {
             _ if first & 0x70 != 0 => Some("a WebSocket extension that was not negotiated"),
-            _ if second & 0x80 == 0 => Some("an unmasked WebSocket frame from a client"),
+            _ if left >> 63 != 0 => Some("a WebSocket frame length with its highest bit set"),
             CONTINUATION if !self.in_message => Some("a WebSocket continuation frame without a first frame"),
             BINARY if self.in_message => Some("a WebSocket message that starts inside another"),
             END | PING | PONG if !is_last || left > MAX_CONTROL_BYTES => Some("a fragmented WebSocket control frame"),
             CONTINUATION | BINARY | END | PING | PONG => None,
-            1 => Some("a WebSocket text message; send frames in binary messages"),
+            TEXT => return self.fail(UNSUPPORTED_DATA, "a WebSocket text message; send frames in binary messages"),
             _ => Some("a WebSocket frame with an unknown opcode"),
         };
         if let Some(problem) = problem {
-            return Err(FrameError::Malformed(problem));
+            return self.fail(PROTOCOL_ERROR, problem);
         }
         if opcode < END {
             self.in_message = !is_last;
@@ -113,21 +125,52 @@ impl WebSocket {
         let mask = mask.try_into().expect("four bytes are left behind the length");
         self.part = Some(Part { opcode, left, mask });
         self.header.clear();
-        self.end_part();
-        Ok(())
+        self.end_part()
     }
 
     /// Ends the part if all of it came.
-    fn end_part(&mut self) {
-        let Some(part) = self.part.take_if(|part| part.left == 0) else { return };
+    fn end_part(&mut self) -> Result<(), FrameError> {
+        let Some(part) = self.part.take_if(|part| part.left == 0) else { return Ok(()) };
+        let payload = std::mem::take(&mut self.control);
         match part.opcode {
-            PING => {
-                let payload = std::mem::take(&mut self.ping);
-                self.pong = Some([&[0x80 | PONG, payload.len() as u8], &payload[..]].concat().into());
-            }
-            END => self.has_ended = true,
+            PING => self.pong = Some([&[0x80 | PONG, payload.len() as u8], &payload[..]].concat().into()),
+            END => self.receive_close(&payload)?,
             _ => {}
         }
+        Ok(())
+    }
+
+    /// Validates a close frame's payload: empty, or a code and a UTF-8 reason.
+    fn receive_close(&mut self, payload: &[u8]) -> Result<(), FrameError> {
+        match payload.split_first_chunk().map(|(code, reason)| (u16::from_be_bytes(*code), reason)) {
+            None if payload.is_empty() => {}
+            Some((code @ (1000..=1003 | 1007..=1014 | 3000..=4999), reason)) => {
+                if std::str::from_utf8(reason).is_err() {
+                    return self.fail(INVALID_PAYLOAD, "a WebSocket close reason that is not UTF-8");
+                }
+                self.close_code = Some(code);
+            }
+            _ => return self.fail(PROTOCOL_ERROR, "a WebSocket close frame with an invalid code"),
+        }
+        self.has_ended = true;
+        Ok(())
+    }
+
+    fn fail(&mut self, code: u16, problem: &'static str) -> Result<(), FrameError> {
+        self.close_code = Some(code);
+        Err(FrameError::Malformed(problem))
+    }
+
+    /// Records that the messages held an invalid Lockgate frame.
+    pub(super) fn reject_frame(&mut self, error: &FrameError) {
+        let is_too_large = matches!(error, FrameError::TooLarge { .. });
+        self.close_code.get_or_insert(if is_too_large { MESSAGE_TOO_BIG } else { PROTOCOL_ERROR });
+    }
+
+    /// The close frame that ends this connection.
+    pub(super) fn close_frame(&self) -> Bytes {
+        let [high, low] = self.close_code.unwrap_or(NORMAL_CLOSURE).to_be_bytes();
+        Bytes::copy_from_slice(&[0x80 | END, 2, high, low])
     }
 
     /// The other side has said that nothing follows.

@@ -119,6 +119,9 @@ impl<S: Socket> Connections<S> {
                 Ok(None) => {}
                 Err(error) => {
                     connection.state = State::Bad;
+                    if let Some(web) = &mut connection.transport.web {
+                        web.reject_frame(&error);
+                    }
                     handler.bad_bytes(id, error);
                     return false;
                 }
