@@ -102,17 +102,6 @@ fn a_server_on_a_taken_address_ends_naming_it() {
 }
 
 #[test]
-fn the_admin_port_does_not_listen_where_other_machines_could_reach_it() {
-    let scratch = Scratch::new();
-    let output = scratch.command(&["server", "--data-dir", "data", "--admin", "[::]:0"]).output().unwrap();
-    assert!(!output.status.success(), "{}", shown(&output));
-    let error = error_of(&output);
-    assert_says(&error, "A is reachable from other machines, and this port has no authentication …");
-    assert!(error.contains("[::]:0"), "{error}");
-    assert!(!scratch.file("data").exists(), "nothing is made");
-}
-
-#[test]
 fn without_a_broker_every_command_ends_within_two_seconds_and_says_what_to_do() {
     let scratch = Scratch::new();
     // Nobody listens on the first, and the second takes connections and never answers.

@@ -237,7 +237,7 @@ impl NodeConfig {
 }
 
 /// Whether a name in the data directory is that of a set of journals.
-pub(crate) fn is_journals_directory(name: &str) -> bool {
+pub fn is_journals_directory(name: &str) -> bool {
     match name.strip_prefix(SHARDS_DIRECTORY) {
         Some("") => true,
         Some(rest) => rest.strip_prefix('-').is_some_and(|number| number.parse::<u32>().is_ok()),

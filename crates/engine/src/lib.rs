@@ -37,7 +37,7 @@ mod turns;
 pub use api::mesh::MeshFrame;
 pub use config::{
     AccessSettings, ClusterSecret, Exposure, Features, JournalSettings, METADATA_DIRECTORY, NodeConfig, PeerSettings,
-    ScrubSettings,
+    ScrubSettings, is_journals_directory,
 };
 pub use input::Input;
 pub use latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};

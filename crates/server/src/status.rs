@@ -10,6 +10,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use lockgate_engine::{LATENCY_BOUNDS_US, Latencies, NodeConfig, ShardMetrics, Standing, latency_bucket};
 use lockgate_wire::{ConnectionId, NodeId, ShardId};
 
+use crate::admin::access::Access;
 use crate::config::IoDriver;
 use crate::driver::way_in::WaysIn;
 use crate::events::Events;
@@ -60,6 +61,8 @@ pub(crate) struct NodeStatus {
     /// Those by QUIC that did not come to have streams.
     pub(crate) quic_ways_in: Mutex<WaysIn>,
     pub(crate) certificates: Certificates,
+    /// Access policy of the admin port.
+    pub(crate) admin_access: Access,
     /// How the cluster's other nodes stand with this one, and the words for it.
     peers: Mutex<BTreeMap<NodeId, (Standing, String)>>,
 }
@@ -128,6 +131,7 @@ impl NodeStatus {
             quic_connections: AtomicUsize::new(0),
             quic_ways_in: Mutex::default(),
             certificates: Certificates::default(),
+            admin_access: Access::default(),
             peers: Mutex::default(),
         }
     }

@@ -3,7 +3,9 @@
 //! Some of it needs root, for mounts and other users' files: `./test` lists what does not run without.
 
 mod access;
+mod admin_access;
 mod blocked;
+mod copy_on_write;
 mod descriptors;
 mod ending;
 mod events;
@@ -14,8 +16,10 @@ mod io_driver;
 mod journal_bound;
 mod load;
 mod memory;
+mod memory_limits;
 mod metrics;
 mod other_owner;
+mod otlp;
 mod out_of_the_way;
 mod processors;
 mod publisher;
@@ -24,6 +28,7 @@ mod removed_files;
 mod retention;
 mod reused_files;
 mod settings;
+mod signals;
 mod starting;
 mod stopped;
 mod turned_bit;

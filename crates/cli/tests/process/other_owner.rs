@@ -66,3 +66,28 @@ fn a_journal_file_that_may_not_be_read_is_named_and_left_alone() {
     let broker = begin_under(&scratch, AS_NOBODY, settings).wait_ready();
     publisher.check(&scratch, &broker);
 }
+
+#[test]
+fn a_kubernetes_fs_group_volume_is_accepted_for_members_of_its_group() {
+    if !is_root("an fsGroup volume") {
+        return;
+    }
+    let scratch = Scratch::new();
+    fs::set_permissions(scratch.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir(scratch.file("data")).unwrap();
+    chown(scratch.file("data"), Some(0), Some(2000)).unwrap();
+    fs::set_permissions(scratch.file("data"), fs::Permissions::from_mode(0o2775)).unwrap();
+    let (_, log) = begin_under(&scratch, AS_NOBODY, &[]).outcome().err().unwrap();
+    assert!(log.contains("belongs to user id 0") && log.contains("fsGroup"), "{log}");
+
+    let as_member = ["setpriv", "--reuid", "65534", "--regid", "65534", "--groups", "2000"];
+    let mut broker = begin_under(&scratch, &as_member, &[]).wait_ready();
+    let mut publisher = Publisher::new(&scratch, &broker);
+    publisher.publish_many(5, 100);
+    broker.kill();
+    assert_eq!(fs::metadata(scratch.file("data/admin-key")).unwrap().permissions().mode() & 0o777, 0o600);
+    let repair = scratch.command(&["storage", "repair", "--data-dir", "data"]).output().unwrap();
+    let said = String::from_utf8_lossy(&repair.stderr);
+    assert!(said.contains(&format!("belongs to user id {NOBODY}")), "root must not add its files: {said}");
+    publisher.check(&scratch, &broker.start_again(&scratch));
+}

@@ -259,7 +259,7 @@ impl Starting {
     fn spawn(scratch: &Scratch, port: &str, launcher: Vec<String>, settings: Vec<(String, String)>) -> Self {
         let log = scratch.file("broker.log");
         let log_file = File::options().create(true).append(true).open(&log).unwrap();
-        // The admin port must be on loopback, also for a broker in its own network namespace.
+        // The admin port needs no token on loopback, also for a broker in its own network namespace.
         let admin_host = if scratch.host.starts_with("127.") { &scratch.host } else { "127.0.0.1" };
         let (listen, admin) = (format!("{}:{port}", scratch.host), format!("{admin_host}:0"));
         let words = ["server", "--data-dir", "data", "--listen", &listen, "--admin", &admin].map(str::to_owned);

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A mounted tmpfs.
+/// A mounted file system.
 pub(crate) struct Mount {
     place: PathBuf,
 }
@@ -15,6 +15,18 @@ impl Mount {
         let mount = Self { place: place.to_owned() };
         mount.run("mount", &["-t", "tmpfs", "-o", &format!("size={bytes},mode=700"), "lockgate-test"]);
         mount
+    }
+
+    /// Creates the directory and mounts a new file system of this type, backed by a sparse image file next to it.
+    /// `None` if this machine cannot mount it.
+    pub(crate) fn image(place: &Path, file_system: &str, bytes: u64) -> Option<Self> {
+        let image = place.with_extension("image");
+        std::fs::create_dir(place).unwrap();
+        std::fs::File::create(&image).unwrap().set_len(bytes).unwrap();
+        let formatted = Command::new(format!("mkfs.{file_system}")).arg("-q").arg(&image).output().unwrap();
+        assert!(formatted.status.success(), "{}", super::shown(&formatted));
+        let mounted = Command::new("mount").args(["-o", "loop"]).args([&image, place]).output().unwrap();
+        mounted.status.success().then(|| Self { place: place.to_owned() })
     }
 
     pub(crate) fn read_only(&self, wanted: bool) {

@@ -1,6 +1,7 @@
 //! The admin thread: probes and metrics over HTTP, reports to a collector, and the process's signals. The one place with an async runtime.
 //! Nothing on the hot path waits for it; it reads what shards publish.
 
+pub(crate) mod access;
 mod bounded;
 mod following;
 pub mod metrics;
@@ -10,24 +11,24 @@ pub(crate) mod telemetry;
 mod tests;
 
 use std::io;
-use std::net::{IpAddr, TcpListener};
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::uri::Authority;
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::{Next, from_fn};
-use axum::response::{IntoResponse, Response};
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::middleware::from_fn_with_state;
+use axum::response::IntoResponse;
 use axum::routing::get;
+use axum::{Extension, Router};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use self::access::ShowDetails;
 use self::bounded::Bounded;
 use self::telemetry::Telemetry;
 use crate::status::{NodeStatus, Phase, WAITS_FOR_PEERS};
@@ -35,6 +36,13 @@ use crate::tls::{Certificate, Certificates, LOOK_EVERY};
 
 /// The name of the signal that service managers send.
 pub(crate) const SIGTERM: &str = "SIGTERM";
+
+const SIGHUP_IGNORED: &str = "SIGHUP ignored: certificates reload automatically; send SIGTERM or SIGINT to shut down";
+
+const LIVE_PATH: &str = "/v1/system/live";
+const READY_PATH: &str = "/v1/system/ready";
+const STARTING_PATH: &str = "/v1/system/starting";
+const METRICS_PATH: &str = "/metrics";
 
 /// How long the node's end may wait for a collector to take the last report.
 const LAST_REPORT: Duration = Duration::from_secs(2);
@@ -62,19 +70,25 @@ impl Admin {
         let guard = runtime.enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let signals = match on_signal {
-            Some(on_signal) => Some((signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, on_signal)),
+            Some(on_signal) => {
+                let [interrupt, terminate, hangup] =
+                    [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal);
+                Some((interrupt?, terminate?, hangup?, on_signal))
+            }
             None => None,
         };
         drop(guard);
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("admin".into()).spawn(move || {
             runtime.block_on(async {
-                if let Some((mut interrupt, mut terminate, on_signal)) = signals {
+                if let Some((mut interrupt, mut terminate, mut hangup, on_signal)) = signals {
                     tokio::spawn(async move {
                         loop {
                             tokio::select! {
                                 _ = interrupt.recv() => on_signal("SIGINT"),
                                 _ = terminate.recv() => on_signal(SIGTERM),
+                                // Not a shutdown: log rotation and reload hooks send it, and `nohup` expects it ignored.
+                                _ = hangup.recv() => tracing::info!("{SIGHUP_IGNORED}"),
                             }
                         }
                     });
@@ -128,30 +142,13 @@ async fn watch(certificate: Arc<Certificate>) {
 
 fn routes(status: Arc<NodeStatus>) -> Router {
     Router::new()
-        .route("/v1/system/live", get(|| async { answer(StatusCode::OK, r#"{"live":true}"#.into()) }))
-        .route("/v1/system/ready", get(ready))
-        .route("/v1/system/starting", get(starting))
+        .route(LIVE_PATH, get(|| async { answer(StatusCode::OK, r#"{"live":true}"#.into()) }))
+        .route(READY_PATH, get(ready))
+        .route(STARTING_PATH, get(starting))
         .route("/v1/events", get(following::events))
-        .route("/metrics", get(metrics_text))
-        .layer(from_fn(refuse_names))
+        .route(METRICS_PATH, get(metrics_text))
+        .layer(from_fn_with_state(status.admin_access, access::enforce))
         .with_state(status)
-}
-
-/// Whoever is on this machine asks by address, or for `localhost`. A browser that asks by another name was sent here by the name's
-/// owner, whose page would read the answer.
-async fn refuse_names(request: Request, next: Next) -> Response {
-    let is_here = |host: &HeaderValue| {
-        let authority = host.to_str().ok().and_then(|host| host.parse::<Authority>().ok());
-        authority.is_some_and(|authority| {
-            let name = authority.host().trim_matches(['[', ']']);
-            name == "localhost" || name.parse::<IpAddr>().is_ok()
-        })
-    };
-    if request.headers().get(header::HOST).is_none_or(is_here) {
-        return next.run(request).await;
-    }
-    let what = "this port only serves requests whose Host is localhost or an IP address\n";
-    (StatusCode::MISDIRECTED_REQUEST, what).into_response()
 }
 
 fn answer(code: StatusCode, body: String) -> impl IntoResponse {
@@ -160,13 +157,19 @@ fn answer(code: StatusCode, body: String) -> impl IntoResponse {
 
 /// 200 when clients are served and the node has what it missed, so that the next one may be restarted; else 503 with the reasons. Draining is
 /// answered before anything else is asked. What a node that serves cannot do at the moment is named too; that alone takes no readers away from it.
-async fn ready(State(status): State<Arc<NodeStatus>>) -> impl IntoResponse {
+async fn ready(
+    State(status): State<Arc<NodeStatus>>,
+    Extension(ShowDetails(details)): Extension<ShowDetails>,
+) -> impl IntoResponse {
     let reasons: Vec<String> = match status.phase() {
         Phase::Ready => status.shards.iter().filter_map(|shard| shard.published.load().catching_up.clone()).collect(),
         Phase::Draining => vec!["draining".to_owned()],
         Phase::Starting => missing(&status),
     };
     let code = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    if !details {
+        return answer(code, json!({ "ready": code == StatusCode::OK }).to_string());
+    }
     let impaired: Vec<String> =
         status.shards.iter().flat_map(|shard| shard.published.load().impairments.clone()).collect();
     let body = json!({ "ready": code == StatusCode::OK, "reasons": reasons, "impaired": impaired });
@@ -192,10 +195,16 @@ fn missing(status: &NodeStatus) -> Vec<String> {
 
 /// 200 once the start is over, however the node is now, or waits for other nodes only; 503 while it still recovers. A start-up probe
 /// waits for the 200 and leaves the process alone meanwhile. It must not end who waits for a node that starts later.
-async fn starting(State(status): State<Arc<NodeStatus>>) -> impl IntoResponse {
+async fn starting(
+    State(status): State<Arc<NodeStatus>>,
+    Extension(ShowDetails(details)): Extension<ShowDetails>,
+) -> impl IntoResponse {
     let is_starting = status.phase() == Phase::Starting && status.awaited_peers().is_empty();
     let recovered = status.shards.iter().filter(|shard| shard.recovered.load(Ordering::Acquire)).count();
-    let body = format!(r#"{{"starting":{is_starting},"shards":{},"recovered":{recovered}}}"#, status.shards.len());
+    let body = match details {
+        true => format!(r#"{{"starting":{is_starting},"shards":{},"recovered":{recovered}}}"#, status.shards.len()),
+        false => format!(r#"{{"starting":{is_starting}}}"#),
+    };
     answer(if is_starting { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK }, body)
 }
 

@@ -6,6 +6,7 @@
 mod cluster;
 mod file;
 mod listeners;
+mod memory;
 mod relations;
 pub mod table;
 #[cfg(test)]
@@ -111,6 +112,10 @@ pub struct Config {
     pub listeners: Vec<ListenerConfig>,
     /// Where probes and metrics are served.
     pub admin_listen: SocketAddr,
+    /// File with the admin port's bearer token.
+    pub admin_token_file: Option<PathBuf>,
+    /// Whether metrics are served without the token.
+    pub admin_public_metrics: bool,
     /// The cluster that it is part of; `None`: it stands alone.
     pub cluster: Option<ClusterConfig>,
     /// The certificate under which clients are served, if they are to speak TLS.
@@ -211,13 +216,7 @@ impl Machine {
     pub fn here() -> Self {
         let assumed = Self::default();
         let cores = std::thread::available_parallelism().map_or(assumed.cores, |n| n.get() as u64);
-        let physical = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| {
-            let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-            line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
-        });
-        let group =
-            std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok().and_then(|text| text.trim().parse::<u64>().ok());
-        let memory_bytes = physical.into_iter().chain(group).min().unwrap_or(assumed.memory_bytes);
+        let memory_bytes = memory::available_bytes().unwrap_or(assumed.memory_bytes);
         Self { cores, topology: Topology::here(), memory_bytes }
     }
 }
@@ -300,6 +299,8 @@ impl Config {
             },
             listeners,
             admin_listen: values.address("admin.listen"),
+            admin_token_file: values.file("admin.token_file").cloned(),
+            admin_public_metrics: values.word("admin.public_metrics") == "on",
             cluster: None,
             warnings: Vec::new(),
             tls: values.tls(["tls.cert_file", "tls.key_file", "tls.client_ca_file"]),

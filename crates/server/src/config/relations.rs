@@ -78,18 +78,6 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
     if values.word("tls.quic") == "on" && values.file("tls.cert_file").is_none() {
         errors.push(error(values, &["tls.quic"], QUIC_WITHOUT_CERTIFICATE.into()));
     }
-    let address = values.address("admin.listen");
-    if !address.ip().is_loopback() {
-        errors.push(error(
-            values,
-            &["admin.listen"],
-            format!(
-                "{address} is reachable from other machines, and this port has no authentication; bind a loopback \
-                 address such as 127.0.0.1:{}",
-                address.port()
-            ),
-        ));
-    }
     let (client, admin) = (values.address("listen"), values.address("admin.listen"));
     if client == admin && client.port() != 0 {
         errors.push(error(

@@ -179,6 +179,19 @@ pub const SETTINGS: &[Setting] = &[
             "HTTP address for health probes and metrics; port 0 selects a free port.",
         ),
     ),
+    setting(
+        "admin.token_file",
+        Kind::File,
+        "",
+        "File with a bearer token that the admin port requires for metrics, events and probe details. Without it, they \
+         are served only if admin.listen is a loopback address.",
+    ),
+    setting(
+        "admin.public_metrics",
+        Kind::Plain(Plain::Choice(&["off", "on"])),
+        "off",
+        "Whether /metrics is served without a token, on any address.",
+    ),
     with_flag(
         "--node-id",
         setting(

@@ -261,13 +261,6 @@ fn an_address_that_two_listeners_want_is_told_before_anything_starts() {
     );
 }
 
-#[test]
-fn the_port_that_asks_for_no_credentials_stays_on_this_machine() {
-    let errors = refusals("", &[], &[("listen", "0.0.0.0:7400"), ("admin.listen", "[::]:7480")]);
-    assert_eq!(errors.len(), 1);
-    assert!(errors[0].contains("admin.listen") && errors[0].contains("bind a loopback address"), "{errors:?}");
-}
-
 /// What a node of a cluster of three is told, but for its number.
 const OF_A_CLUSTER: [(&str, &str); 2] =
     [("LOCKGATE_CLUSTER_NODES", "n1:7401,n2:7401,[fd00::3]:7411"), ("LOCKGATE_CLUSTER_SECRET_FILE", "secret")];

@@ -10,7 +10,7 @@ use lockgate_wire::{NodeId, Uid};
 use rustix::rand::{GetRandomFlags, getrandom};
 
 /// The file.
-const FILE: &str = "identity";
+pub(super) const FILE: &str = "identity";
 /// The format that this build writes, and the only one it knows.
 const FORMAT: u64 = 1;
 /// What the file says of something that is so, or is not.

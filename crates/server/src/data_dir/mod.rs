@@ -5,38 +5,40 @@
 
 mod admin_key;
 mod identity;
+mod lock;
 mod reading;
 mod resume_key;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::fs::{self, File, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lockgate_engine::ResumeKey;
 use lockgate_engine::access::ApiKey;
 use lockgate_wire::NodeId;
-use rustix::fs::{FlockOperation, flock};
+use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::cluster_key::ClusterKey;
 use crate::disk::{DIRECTORY_MODE, RealDisk};
 pub use admin_key::FILE as ADMIN_KEY_FILE;
 pub(crate) use identity::random;
 pub use identity::{Identity, IdentityError};
+pub(crate) use lock::Lock;
 pub use reading::ReadDir;
 
-/// The file that tells which process has locked the directory.
+/// The lock file, which also names the process that holds it.
 pub(crate) const LOCK_FILE: &str = "LOCK";
 /// Names that a directory may hold that is not yet anybody's: leavings of a first start that was interrupted, and what
 /// a fresh file system has.
 const INNOCENT: &[&str] = &[LOCK_FILE, "identity.new", admin_key::FILE, "lost+found"];
 
 /// A locked data directory with its identity for this start.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct DataDir {
     /// Its files.
     pub disk: Arc<RealDisk>,
@@ -104,7 +106,7 @@ impl DataDir {
     pub fn open(path: &Path, node: NodeId, shards: u16, cluster: Option<&ClusterKey>) -> Result<DataDir, DataDirError> {
         let id = cluster.map(|key| key.cluster);
         make_or_check(path)?;
-        let disk = Arc::new(RealDisk::locked(path, lock(path)?));
+        let disk = Arc::new(RealDisk::locked(path, Lock::for_server(path)?));
         let failed = |error| DataDirError::Identity { path: path.into(), error };
         let found = Identity::read(&*disk).map_err(failed)?;
         let is_new = found.is_none();
@@ -151,16 +153,32 @@ fn make_or_check(path: &Path) -> Result<(), DataDirError> {
         return Err(DataDirError::NotADirectory(path.into()));
     }
     check_owner(path, &facts)?;
-    if facts.mode() & 0o777 != DIRECTORY_MODE {
+    if facts.uid() != geteuid().as_raw() {
+        // Only the owner can change a volume's mode. The files inside are private regardless.
+        if facts.mode() & 0o002 != 0 {
+            tracing::warn!("the data directory {} is writable by all users; use a subdirectory of it", path.display());
+        }
+    } else if facts.mode() & 0o777 != DIRECTORY_MODE {
         fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
             .map_err(|error| failed("restricting permissions of", error))?;
     }
     Ok(())
 }
 
-/// Refuses a directory of another user: its owner could not open the files that this process would make there.
+/// Rejects another user's directory, because its owner could not open the files that this process would create. The
+/// exception is a volume that root shares with one of this process's groups, as Kubernetes does for `fsGroup`.
 fn check_owner(path: &Path, facts: &Metadata) -> Result<(), DataDirError> {
-    let (owner, user) = (facts.uid(), rustix::process::geteuid().as_raw());
+    let user = geteuid().as_raw();
+    let is_group_volume = facts.uid() == 0 && facts.mode() & 0o070 == 0o070;
+    let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
+    let owner = match is_group_volume {
+        // Root owns such a volume but must not add private files to another user's data.
+        true if user == 0 && facts.gid() != 0 => {
+            fs::metadata(path.join(identity::FILE)).map_or(user, |identity| identity.uid())
+        }
+        true if groups.any(|group| group.as_raw() == facts.gid()) => user,
+        _ => facts.uid(),
+    };
     if owner == user { Ok(()) } else { Err(DataDirError::WrongOwner { path: path.into(), owner, user }) }
 }
 
@@ -169,38 +187,6 @@ fn sync_parent(path: &Path) -> Result<(), DataDirError> {
     let parent = path.join("..");
     let synced = File::open(&parent).and_then(|directory| directory.sync_all());
     synced.map_err(|error| DataDirError::Io { stage: "syncing", path: parent, error })
-}
-
-/// Locks the directory itself for this process: no file in it that could be removed stands for it. The kernel frees the
-/// lock when the process ends, however it ends. The file [`LOCK_FILE`] only tells who holds it.
-fn lock(directory: &Path) -> Result<File, DataDirError> {
-    let path = directory.join(LOCK_FILE);
-    let locked = try_lock(directory, FlockOperation::NonBlockingLockExclusive)?;
-    let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
-    let tell = opened.and_then(|mut file| writeln!(file, "{}", std::process::id()));
-    // Nothing depends on it, and a full disk must not keep a node from starting.
-    if let Err(error) = tell {
-        tracing::warn!("cannot record the process id in {}: {error}", path.display());
-    }
-    Ok(locked)
-}
-
-fn try_lock(directory: &Path, operation: FlockOperation) -> Result<File, DataDirError> {
-    let failed = |stage, error| DataDirError::Io { stage, path: directory.into(), error };
-    let file = File::open(directory).map_err(|error| failed("opening", error))?;
-    match flock(&file, operation) {
-        Ok(()) => Ok(file),
-        Err(rustix::io::Errno::WOULDBLOCK) => {
-            Err(DataDirError::Locked { path: directory.into(), pid: holder(directory) })
-        }
-        Err(error) => Err(failed("locking", error.into())),
-    }
-}
-
-/// Who holds the lock, as far as it told: a tool that reads does not, and the one before it may be gone.
-fn holder(directory: &Path) -> Option<u32> {
-    let pid = fs::read_to_string(directory.join(LOCK_FILE)).ok()?.trim().parse().ok()?;
-    Path::new(&format!("/proc/{pid}")).exists().then_some(pid)
 }
 
 /// A directory that holds something and has no identity is somebody else's, or has lost its identity: both end badly if
@@ -230,7 +216,7 @@ impl fmt::Display for DataDirError {
             Self::WrongOwner { path, owner, user } => write!(
                 f,
                 "the data directory {} belongs to user id {owner}, this process runs as {user}; run it as the owner, \
-                 or use another directory",
+                 use another directory or, on Kubernetes, set fsGroup",
                 path.display()
             ),
             Self::Locked { path, pid: Some(pid) } => {

@@ -1,13 +1,12 @@
 //! A data directory for tools.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
 use lockgate_wire::NodeId;
-use rustix::fs::FlockOperation;
 
-use super::{DataDirError, Identity, check_owner, refuse_foreign, try_lock};
+use super::{DataDirError, Identity, Lock, check_owner, refuse_foreign};
 use crate::disk::RealDisk;
 
 /// A data directory that no server uses meanwhile, unless that was not wanted. Nothing in it is changed, and its files are
@@ -16,7 +15,7 @@ use crate::disk::RealDisk;
 pub struct ReadDir {
     /// Its files.
     pub disk: Arc<RealDisk>,
-    _lock: Option<File>,
+    _lock: Option<Lock>,
 }
 
 impl ReadDir {
@@ -26,9 +25,7 @@ impl ReadDir {
         if !fs::metadata(path).map_err(failed)?.is_dir() {
             return Err(DataDirError::NotADirectory(path.into()));
         }
-        // Keeps servers out, not other readers.
-        let share = || try_lock(path, FlockOperation::NonBlockingLockShared);
-        let lock = if even_if_used { None } else { Some(share()?) };
+        let lock = if even_if_used { None } else { Some(Lock::shared(path)?) };
         Ok(ReadDir { disk: Arc::new(RealDisk::read_only(path)), _lock: lock })
     }
 
@@ -40,7 +37,7 @@ impl ReadDir {
             return Err(DataDirError::NotADirectory(path.into()));
         }
         check_owner(path, &facts)?;
-        let lock = try_lock(path, FlockOperation::NonBlockingLockExclusive)?;
+        let lock = Lock::exclusive(path)?;
         Ok(ReadDir { disk: Arc::new(RealDisk::new(path)), _lock: Some(lock) })
     }
 

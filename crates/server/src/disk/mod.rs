@@ -3,6 +3,7 @@
 //! One instance per node, shared by all threads that touch files, because it keeps files open: whoever renames or
 //! removes must go through it, or somebody else would write on through a handle whose name has gone to another file.
 
+pub(crate) mod copy_on_write;
 mod handles;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry, write_zeros};
 use rustix::fs::{AtFlags, StatxFlags};
 
+use crate::data_dir::Lock;
 use handles::Handles;
 
 /// Slices given to the kernel at once; its own limit (`IOV_MAX`) is 1024.
@@ -42,7 +44,7 @@ pub struct RealDisk {
     root: PathBuf,
     handles: Handles,
     /// What keeps others out of the directory.
-    _lock: Option<File>,
+    _lock: Option<Lock>,
 }
 
 impl RealDisk {
@@ -53,7 +55,7 @@ impl RealDisk {
 
     /// The same for a directory that this process has locked. It stays so until the last thread has let go of the disk: one
     /// that is stuck, so that nobody waits for it any more, may still write.
-    pub(crate) fn locked(root: impl Into<PathBuf>, lock: File) -> Self {
+    pub(crate) fn locked(root: impl Into<PathBuf>, lock: Lock) -> Self {
         Self { _lock: Some(lock), ..Self::new(root) }
     }
 
@@ -102,6 +104,7 @@ impl RealDisk {
                     Err(e) if e.kind() == io::ErrorKind::AlreadyExists && self.root.join(&made).is_dir() => {}
                     result => result.map_err(|e| error("create", &made, &e))?,
                 }
+                copy_on_write::disable_in(&self.root, &made);
             }
         }
         holders.iter().try_for_each(|holder| self.sync_directory(holder))

@@ -60,6 +60,13 @@ pub enum ServerError {
         /// Why not.
         error: ClusterKeyError,
     },
+    /// The admin port's token cannot be used.
+    AdminToken {
+        /// Its file.
+        file: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
     /// The machine does not let this process have `io_uring`, or not all of it that is needed.
     NoUring(io::Error),
     /// The admin thread or the signal handlers could not be set up.
@@ -115,6 +122,9 @@ impl fmt::Display for ServerError {
             Self::Tls(error) => error.fmt(f),
             Self::ClusterKey { file, error } => {
                 write!(f, "the cluster secret file {} (cluster.secret_file): {error}", file.display())
+            }
+            Self::AdminToken { file, error } => {
+                write!(f, "cannot use the token file {} (admin.token_file): {error}", file.display())
             }
             Self::NoUring(error) => write!(
                 f,

@@ -14,6 +14,7 @@ use super::{Failure, ServerError, moving, panic_text};
 use crate::clock::{Clock, boot};
 use crate::config::{Config, IoDriver};
 use crate::data_dir::random;
+use crate::disk::copy_on_write;
 use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
 use crate::driver::uring::UringDriver;
@@ -32,7 +33,12 @@ impl Node {
         gate: Option<Gate>,
         events: &Sender<Event>,
     ) -> Result<(), ServerError> {
-        moving::follow_shard_count(&mut self.data, config)?;
+        let (mut data, wanted) = (self.data.clone(), config.clone());
+        self.data = self.run_interruptibly("startup", move || {
+            moving::follow_shard_count(&mut data, &wanted)?;
+            copy_on_write::prepare_journals(&data.disk);
+            Ok(data)
+        })?;
         let shards = match config.io_driver {
             IoDriver::Epoll => self.set_up(EpollDriver::new, config, gate, events)?,
             IoDriver::Uring => self.set_up(UringDriver::new, config, gate, events)?,

@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, select};
 use lockgate_engine::Level;
 use lockgate_wire::ShardId;
 
 use super::untold::{RETRY, Untold};
-use super::{Failure, ServerError};
+use super::{Failure, ServerError, panic_text};
+use crate::admin::access::Access;
 use crate::admin::{Admin, OnSignal, SIGTERM};
 use crate::cluster_key::ClusterKey;
 use crate::config::Config;
@@ -27,6 +28,9 @@ use crate::tls::Certificates;
 
 /// What a shard is given beyond the drain timeout before it counts as stuck.
 const STOP_GRACE_MS: u64 = 10_000;
+/// How long a shutdown requested during recovery waits for shards. Recovery cannot be cancelled, but it is crash-safe
+/// and no client has been admitted, so the process exits without it.
+const RECOVERY_GRACE: Duration = Duration::from_secs(1);
 /// What connections by QUIC are given beyond the drain timeout to take what shards have sent last.
 const QUIC_GRACE: Duration = Duration::from_secs(2);
 /// How soon a start that takes long says what it waits for…
@@ -71,6 +75,8 @@ pub(super) struct Node {
     /// By number; a shard that could not be started and those after it are missing.
     threads: Vec<JoinHandle<()>>,
     running: BTreeSet<ShardId>,
+    /// Shutdown was requested before all shards had recovered.
+    interrupts_recovery: bool,
     events: Receiver<Event>,
 }
 
@@ -85,6 +91,7 @@ impl Node {
         told: &Sender<Event>,
         events: Receiver<Event>,
     ) -> Result<Self, ServerError> {
+        let admin_access = Access::load(config)?;
         let admin_address = admin.address;
         let listener =
             admin.listen().map_err(|error| ServerError::Bind { what: "admin", address: admin_address, error })?;
@@ -101,6 +108,7 @@ impl Node {
         let mut status = NodeStatus::new(config.shards, identity.incarnation);
         status.io_driver = config.io_driver;
         status.certificates = certificates;
+        status.admin_access = admin_access;
         let status = Arc::new(status);
         let signals = told.clone();
         let on_signal: Option<OnSignal> =
@@ -123,6 +131,7 @@ impl Node {
             peers: None,
             threads: Vec::new(),
             running: BTreeSet::new(),
+            interrupts_recovery: false,
             events,
         })
     }
@@ -131,6 +140,30 @@ impl Node {
     pub(super) fn add_shard(&mut self, thread: JoinHandle<()>) {
         self.running.insert(ShardId(self.threads.len() as u16));
         self.threads.push(thread);
+    }
+
+    /// Runs a startup step on its own thread, so that a signal need not wait for it. The step must be crash-safe: after
+    /// a signal it runs until the process exits.
+    pub(super) fn run_interruptibly<T: Send + 'static>(
+        &mut self,
+        name: &str,
+        step: impl FnOnce() -> Result<T, ServerError> + Send + 'static,
+    ) -> Result<T, ServerError> {
+        let (sender, outcome) = bounded(1);
+        let thread = std::thread::Builder::new().name(name.into()).spawn(move || drop(sender.send(step())));
+        let thread = thread.map_err(ServerError::Thread)?;
+        loop {
+            let event = select! {
+                recv(outcome) -> outcome => {
+                    thread.join().map_err(|panic| Failure::of(name, format!("it panicked: {}", panic_text(&*panic))))?;
+                    return outcome.map_err(|_| lost_channel())?;
+                }
+                recv(self.events) -> event => event.map_err(|_| lost_channel())?,
+            };
+            if let Some(failures) = self.reason_to_stop(event) {
+                return Err(aborted_start(failures));
+            }
+        }
     }
 
     /// Waits until all shards serve.
@@ -142,10 +175,7 @@ impl Node {
                 Ok(Event::ShardReady(shard)) => drop(waiting.remove(&shard)),
                 Ok(event) => {
                     if let Some(failures) = self.reason_to_stop(event) {
-                        return Err(match failures.is_empty() {
-                            true => ServerError::StoppedWhileStarting,
-                            false => ServerError::Failed(failures),
-                        });
+                        return Err(aborted_start(failures));
                     }
                 }
                 Err(RecvTimeoutError::Timeout) => {
@@ -173,7 +203,10 @@ impl Node {
     }
 
     /// Ends a start that failed. Gives why, with all that went wrong on the way down.
-    pub(super) fn give_up(self, error: ServerError) -> ServerError {
+    pub(super) fn give_up(mut self, error: ServerError) -> ServerError {
+        let is_recovering = |shard: &ShardId| !self.status.shard(*shard).recovered.load(Ordering::Acquire);
+        self.interrupts_recovery =
+            matches!(error, ServerError::StoppedWhileStarting) && self.running.iter().any(is_recovering);
         match error {
             ServerError::Failed(failures) => self.stop(failures).err().unwrap_or(ServerError::StoppedWhileStarting),
             error => self.stop(Vec::new()).err().unwrap_or(error),
@@ -282,7 +315,9 @@ impl Node {
         }
         self.admin.stop();
         let waited_ms = begin.elapsed().as_millis() as u64;
-        if !stuck.is_empty() {
+        if !stuck.is_empty() && self.interrupts_recovery {
+            tracing::info!("recovery was interrupted; the next start repeats it");
+        } else if !stuck.is_empty() {
             let shards = stuck.into_iter().collect();
             return Err(ServerError::NotStopped { shards, waited_ms, failures });
         }
@@ -294,7 +329,10 @@ impl Node {
     fn stop_shards(&mut self, begin: Instant, failures: &mut Vec<Failure>) {
         let mut untold = Untold::default();
         self.running.iter().for_each(|shard| untold.push(*shard, Message::Stop));
-        let patience = Duration::from_millis(self.drain_timeout_ms() + STOP_GRACE_MS);
+        let patience = match self.interrupts_recovery {
+            true => RECOVERY_GRACE,
+            false => Duration::from_millis(self.drain_timeout_ms() + STOP_GRACE_MS),
+        };
         while !self.running.is_empty() || self.quic.is_some() {
             untold.tell(&self.inboxes);
             let left = patience.saturating_sub(begin.elapsed());
@@ -338,6 +376,10 @@ impl Progress {
         self.next = elapsed + elapsed.clamp(PROGRESS_EVERY, PROGRESS_EVERY_MAX);
         true
     }
+}
+
+fn aborted_start(failures: Vec<Failure>) -> ServerError {
+    if failures.is_empty() { ServerError::StoppedWhileStarting } else { ServerError::Failed(failures) }
 }
 
 fn noticed(status: &NodeStatus, failure: Failure) -> Failure {
