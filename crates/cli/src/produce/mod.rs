@@ -124,9 +124,14 @@ pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> 
     let started = Instant::now();
     let mut ledger = Ledger::new(acks);
     let mut has_warned = false;
-    let parse = |line, text| {
+    let parse = |line, text: Bytes| {
         if maker.is_blank(&text) {
             return Ok(None);
+        }
+        if line == 1
+            && let Some(warning) = maker.encoding_warning(&text)
+        {
+            output::note(global, format_args!("warning: line 1 {warning}"));
         }
         let (partition, record) = maker.record(text)?;
         if !has_warned && let Some(warning) = record.timestamp_ms.and_then(time::unit_warning) {

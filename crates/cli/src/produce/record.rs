@@ -59,6 +59,18 @@ impl Maker {
         }
     }
 
+    /// A warning if the first line of text suggests an unsupported file format. Such bytes are also valid in a value.
+    pub(super) fn encoding_warning(&self, line: &[u8]) -> Option<&'static str> {
+        match line {
+            _ if self.format != Format::Text => None,
+            [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..] => {
+                Some("looks like UTF-16 without a byte order mark and is not decoded; convert the input to UTF-8")
+            }
+            _ if line.contains(&b'\r') => Some("contains a carriage return; only LF and CRLF end a record"),
+            _ => None,
+        }
+    }
+
     /// The line's record, and the partition that it asks for. `Err` says what is wrong with the line.
     pub(super) fn record(&self, line: Bytes) -> Result<(Option<u32>, Record), String> {
         if self.format == Format::Json {

@@ -60,6 +60,14 @@ fn malformed_utf_16_stops_after_the_last_valid_line() {
 }
 
 #[test]
+fn carriage_returns_and_utf_16_without_a_bom_cause_a_warning() {
+    let fixture = Fixture::new(1);
+    assert_contains(&fixture.stderr("produce t", "a\rb\r", 0), "only LF and CRLF end a record");
+    assert_contains(&fixture.stderr("produce t", "a\0b\0", 0), "UTF-16 without a byte order mark");
+    assert_eq!(fixture.stderr("produce t", "a\r\n", 0) + &fixture.stderr("produce t -f raw", "a\rb\r", 0), "");
+}
+
+#[test]
 fn blank_lines_are_skipped_in_json_and_keyed_input_and_keep_their_numbers() {
     let fixture = Fixture::new(1);
     for (options, input) in
