@@ -6,12 +6,17 @@
 /// Request forwarding between brokers, and private brokers.
 pub const FORWARDING: u64 = 1;
 
+/// The log entry that evicts idle producers.
+pub const PRODUCER_EVICTION: u64 = 1 << 1;
+
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 = FORWARDING;
+pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
-    let known = [(FORWARDING, "forwarding")].into_iter().filter(|(bit, _)| features & bit != 0);
+    let known = [(FORWARDING, "forwarding"), (PRODUCER_EVICTION, "producer eviction")]
+        .into_iter()
+        .filter(|(bit, _)| features & bit != 0);
     let unknown = Some(features & !SUPPORTED).filter(|bits| *bits != 0).map(|bits| format!("{bits:#x}"));
     known.map(|(_, name)| name.to_owned()).chain(unknown).collect::<Vec<_>>().join(", ")
 }

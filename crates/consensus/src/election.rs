@@ -14,8 +14,9 @@ pub(crate) const HEARTBEAT_TICKS: usize = 5;
 
 /// The time between two ticks, at least.
 pub const TICK_MS: u64 = 20;
-/// By how much the clocks of two nodes may go apart: one part in so many.
-const DRIFT_PARTS: u64 = 100;
+/// By how much the rates of two nodes' clocks may differ: one part in so many. chrony slews a clock by up to 8.3 %, and
+/// two nodes may slew in opposite directions.
+const DRIFT_PARTS: u64 = 6;
 /// How long a leader may rely on a heartbeat that a majority answered, from its sending. Who answered votes for nobody else
 /// for the shortest election timeout; the first of its ticks may have come at once.
 pub const LEASE_MS: u64 = (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * (DRIFT_PARTS - 1) / DRIFT_PARTS;

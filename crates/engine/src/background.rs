@@ -161,6 +161,9 @@ impl<D> Background<D> {
             Err(error) => error,
         };
         core.metrics.file_failures += 1;
+        if error.is_full() {
+            core.shrink_journals();
+        }
         if self.queue.front().is_some_and(|planned| !planned.again) {
             core.tell(Level::Error, self.about(&error), format!("{error}; the journal still holds the data"));
             while let Some(planned) = self.queue.pop_front() {

@@ -137,11 +137,19 @@ pub struct JournalSettings {
     /// From so many bytes on, what a write brings for one partition goes straight into its segments: with
     /// `fsync = always`, or while most of its batches are so large.
     pub external_min_bytes: u64,
+    /// See [`JournalConfig::allocates_on_demand`].
+    pub allocates_on_demand: bool,
 }
 
 impl Default for JournalSettings {
     fn default() -> Self {
-        Self { file_bytes: 64 << 20, max_write_bytes: 4 << 20, max_bytes: 1 << 30, external_min_bytes: 256 << 10 }
+        Self {
+            file_bytes: 64 << 20,
+            max_write_bytes: 4 << 20,
+            max_bytes: 1 << 30,
+            external_min_bytes: 256 << 10,
+            allocates_on_demand: false,
+        }
     }
 }
 
@@ -229,6 +237,7 @@ impl NodeConfig {
         config.file_bytes = self.journal.file_bytes;
         config.max_write_bytes = self.journal.max_write_bytes;
         config.max_bytes = self.journal.max_bytes;
+        config.allocates_on_demand = self.journal.allocates_on_demand;
         if kind == JournalKind::Synced {
             config.external_min_bytes = self.journal.external_min_bytes;
         }

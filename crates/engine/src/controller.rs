@@ -369,7 +369,10 @@ impl Controller {
         if gives(command) {
             self.gives_at = proposed.index;
         }
-        if shuts_out(command) {
+        // The first user or key shuts out anonymous clients.
+        let is_first = matches!(command, Command::CreatePrincipal { is_founding: false, .. })
+            && !self.catalog.access().is_required;
+        if shuts_out(command) || (is_first && !core.node.access.is_exposed) {
             self.shuts_out_at = proposed.index;
         }
         Ok(())

@@ -30,6 +30,10 @@ pub(crate) struct Core {
     /// Whether this node's view of topic settings may be stale: it may have used a newer view before it restarted, or
     /// it cannot decode later catalog entries.
     pub(crate) is_behind: bool,
+    /// The finalized cluster features.
+    pub(crate) features: u64,
+    /// Checkpoints started during the shutdown.
+    pub(crate) shutdown_checkpoints: u32,
     pub(crate) shard: ShardId,
     /// Read before the input that is being handled.
     pub(crate) now: Now,
@@ -96,6 +100,8 @@ impl Core {
             own: node.clone(),
             node,
             is_behind: false,
+            features: 0,
+            shutdown_checkpoints: 0,
             shard,
             now,
             host,
@@ -118,6 +124,17 @@ impl Core {
             tail_share_bytes,
             catching_up: Arc::default(),
         }
+    }
+
+    /// The disk is full, so both journals give back their old files.
+    pub(crate) fn shrink_journals(&mut self) {
+        self.journals.synced.shrink();
+        self.journals.buffered.shrink();
+    }
+
+    /// Whether these features may be used. A standalone node has no peer to wait for.
+    pub(crate) fn has_features(&self, features: u64) -> bool {
+        self.node.peers.is_none() || self.features & features == features
     }
 
     /// The read size for each subscription that reads from segments.

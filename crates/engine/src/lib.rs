@@ -52,7 +52,7 @@ pub use lockgate_catalog::settings as topic_settings;
 pub use lockgate_catalog::view::ClusterView;
 /// How far a replica is.
 pub use lockgate_consensus::GroupStatus;
-pub use metrics::{ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, ShardMetrics};
+pub use metrics::{ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, ShardMetrics, TopicMetrics};
 pub use moving::{FollowError, MoveError, Moved, follow_shard_count};
 pub use output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};
 pub use recovery::{RecoveredShard, RecoveryError, RecoveryReport, recover};

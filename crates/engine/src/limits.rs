@@ -38,9 +38,12 @@ pub struct Limits {
     pub send_stall_ms: u64,
     /// Cursors of a partition. A commit under a new name is refused with `limit_reached`.
     pub cursors_per_partition: u32,
-    /// Idempotent producers that a partition remembers. A new one takes the place of one that was silent for
-    /// [`FORGET_PRODUCERS_AFTER_MS`]; if there is none, it is refused with `limit_reached`.
+    /// Idempotent producers that a partition remembers. If none can be evicted, a new one is rejected with `limit_reached`.
     pub producers_per_partition: u32,
+    /// Eviction keeps one part in so many of that limit free for new producers.
+    pub producers_headroom_part: u32,
+    /// A producer is evicted only after it has been idle for this long.
+    pub evict_producers_after_ms: u64,
     /// An idempotent producer that published nothing for this long is forgotten.
     pub producer_expiry_ms: u64,
     /// Batches a partition's log has applied and not yet written to segments. At the bound publishes wait.
@@ -62,6 +65,8 @@ pub struct Limits {
     pub routing: RoutingLimits,
     /// Features are not finalized, so that an upgrade can still be rolled back.
     pub hold_features: bool,
+    /// Whether metrics have series per topic.
+    pub per_topic_metrics: bool,
 }
 
 /// The `routing.*` settings of a broker. Each shard enforces an equal share of the counts and bytes.
@@ -118,6 +123,8 @@ impl Default for Limits {
             send_stall_ms: 30_000,
             cursors_per_partition: 10_000,
             producers_per_partition: 10_000,
+            producers_headroom_part: 10,
+            evict_producers_after_ms: 5_000,
             producer_expiry_ms: 24 * 3_600_000,
             unflushed_bytes_per_partition: 64 << 20,
             tail_bytes_per_shard: 64 << 20,
@@ -128,6 +135,7 @@ impl Default for Limits {
             drain_ms: 10_000,
             routing: RoutingLimits::default(),
             hold_features: false,
+            per_topic_metrics: false,
         }
     }
 }
@@ -156,8 +164,14 @@ pub const REFUSED_PRODUCERS: usize = 1_000;
 /// clock may be ahead by days, and who waits for an answer has to find what it sent. That is over long before: clients try for half a
 /// minute unless told otherwise. So who was silent for so long may also make room for others.
 pub const FORGET_PRODUCERS_AFTER_MS: u64 = 3_600_000;
-/// One part in so many of the producers that a partition may remember is kept free for new ones, as far as idle ones can go.
-pub const PRODUCERS_ROOM_PART: usize = 10;
+/// A published batch is decompressed up to this multiple of its size, to check its timestamps.
+pub const CHECKED_COMPRESSION_RATIO: usize = 100;
+/// A small batch is decompressed up to this size.
+pub const CHECKED_DECOMPRESSED_BYTES_MIN: usize = 1 << 20;
+/// A shard logs at most one failed login in this time, with the number of the others.
+pub const FAILED_LOGIN_LOG_EVERY_MS: u64 = 10_000;
+/// The checkpoints that a shard writes during a graceful shutdown. Each costs two syncs and only shortens the next start.
+pub const SHUTDOWN_CHECKPOINTS: u32 = 128;
 /// Names in one page of a listing.
 pub const PAGE: usize = 1_000;
 /// Producer ids that the catalog hands out at once.

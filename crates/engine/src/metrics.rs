@@ -1,5 +1,7 @@
 //! A shard's counters and gauges: plain numbers, copied out whole. The server gives them names and merges shards.
 
+use std::collections::BTreeMap;
+
 use lockgate_storage::journal::JournalCounters;
 use lockgate_wire::proto::Ack;
 use lockgate_wire::{ErrorKind, MonoTime, Op};
@@ -9,6 +11,8 @@ use crate::latencies::Latencies;
 /// A snapshot of what a shard has counted. Fields without another word count since the start.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ShardMetrics {
+    /// Gauges by full topic name; empty unless `metrics.per_topic` is on.
+    pub topics: BTreeMap<String, TopicMetrics>,
     /// Publishes taken, by level, in the order of [`Ack`]. So are the next two.
     pub publish_requests: [u64; 3],
     /// Records answered as appended.
@@ -269,6 +273,19 @@ pub struct ForwardMetrics {
     pub owned_sessions: u64,
     /// Gauge: public brokers that are reachable and not draining; on shard 0.
     pub public_brokers: u64,
+}
+
+/// One topic's replicas on a shard.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct TopicMetrics {
+    /// The size of all of them.
+    pub size_bytes: u64,
+    /// How many are leaders. The other fields cover only those.
+    pub leaders: u64,
+    /// The sum of their high watermarks.
+    pub end_offsets: u64,
+    /// The records that they retain.
+    pub records: u64,
 }
 
 impl ForwardMetrics {

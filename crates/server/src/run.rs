@@ -63,6 +63,7 @@ fn live(
     let cluster = gate.as_ref().map(Gate::cluster);
     let certificates = Certificates { clients: door.tls.clone(), nodes: gate.as_ref().and_then(Gate::certificate) };
     let mut node = Node::begin(config, cluster, admin, certificates, with_signals, &told, heard)?;
+    let config = &config.fitted_to_volume();
     let (client, peer) = (door.address(), gate.as_ref().map(Gate::address));
     let started = node
         .start_shards(config, gate, &told)

@@ -136,7 +136,14 @@ fn every_fault_of_a_cluster_can_be_left_out() {
         assert_eq!(quiet.violation, None, "seed {seed}");
         // How topics are made and how brokers are reached is no fault.
         let told = quiet.faults.to_string();
-        let harmless = ["no faults", "few replicas", "private brokers", "shared addresses", "forced gateways"];
+        let harmless = [
+            "no faults",
+            "few replicas",
+            "private brokers",
+            "shared addresses",
+            "forced gateways",
+            "evicting clusters",
+        ];
         assert!(told.split(", ").all(|one| harmless.iter().any(|name| one.ends_with(name))), "seed {seed}: {told}");
     }
 }

@@ -13,7 +13,7 @@ use super::load::Load;
 use super::publisher::{Publisher, encoded};
 use crate::support::raw::Raw;
 use crate::support::says::assert_says;
-use crate::support::{Broker, Scratch, bound, shown, wait_until};
+use crate::support::{Broker, JOURNAL_AHEAD, Scratch, bound, shown, wait_until};
 
 const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1")];
 
@@ -223,9 +223,15 @@ fn a_client_that_takes_nothing_is_waited_for_until_the_drain_is_over_and_told_of
 #[test]
 fn what_does_not_stop_in_time_is_named_and_the_process_fails() {
     let scratch = Scratch::new();
-    let settings =
-        [SETTINGS, &[("LOCKGATE_SHUTDOWN_DRAIN_TIMEOUT", "100ms"), ("LOCKGATE_JOURNAL_EXTERNAL_MIN_BYTES", "64MiB")]]
-            .concat();
+    let settings = [
+        SETTINGS,
+        &[
+            ("LOCKGATE_SHUTDOWN_DRAIN_TIMEOUT", "100ms"),
+            ("LOCKGATE_JOURNAL_EXTERNAL_MIN_BYTES", "64MiB"),
+            JOURNAL_AHEAD,
+        ],
+    ]
+    .concat();
     let mut broker = scratch.broker_with(&settings);
     let mut publisher = Publisher::new(&scratch, &broker);
     publisher.publish(100).unwrap();

@@ -206,6 +206,21 @@ fn what_other_tests_move_is_looked_at_there_and_is_a_metric_of_the_page() {
     }
 }
 
+#[test]
+fn per_topic_metrics_are_exported_only_on_request() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker();
+    scratch.run(&broker, &["topic", "create", "orders", "--partitions", "3"]);
+    fs::write(scratch.file("input"), "a\nb\nc\nd\n").unwrap();
+    scratch.run(&broker, &["produce", "orders", "--file", "input"]);
+    assert!(!broker.get("/metrics").1.contains("default/default/orders"));
+    scratch.run(&broker, &["settings", "set", "metrics.per_topic=on"]);
+    let values =
+        || ["leaders", "records", "end_offsets"].map(|name| broker.metric_sum(&format!("lockgate_topic_{name}")));
+    wait_until("the topic has its series", || values() == [3.0, 4.0, 4.0]);
+    assert!(broker.metric("lockgate_topic_size_bytes{topic=\"default/default/orders\"}") > 0.0);
+}
+
 /// Each level, a batch sent twice, one that is lost, a reader at the end with and without credit.
 fn publish_and_read(watched: &mut Watched, topic_id: u64) {
     let mut raw = Raw::hello(&watched.broker.client);

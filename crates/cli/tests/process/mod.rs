@@ -14,6 +14,7 @@ mod full_disk;
 mod going_on;
 mod io_driver;
 mod journal_bound;
+mod journal_size;
 mod load;
 mod memory;
 mod memory_limits;

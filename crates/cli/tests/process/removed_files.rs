@@ -65,6 +65,7 @@ fn a_journal_file_that_is_removed_while_it_is_written_is_missed_at_the_next_star
 #[test]
 fn a_prepared_file_that_is_removed_stops_the_journal_with_the_reason_and_a_restart_recovers() {
     let (scratch, mut broker, mut publisher) = running();
+    publisher.publish_many(10, 100_000);
     wait_until("a file is prepared", || {
         files(&scratch, "shards/0/journal", "").iter().any(|path| path.to_str().unwrap().contains("free-"))
     });

@@ -10,13 +10,13 @@ use std::time::Instant;
 use rustix::process::Signal;
 
 use super::journal::JournalFile;
-use crate::support::{Broker, Scratch, begin, bound, shown, terminal, wait_until};
+use crate::support::{Broker, JOURNAL_AHEAD, Scratch, begin, bound, shown, terminal, wait_until};
 
 /// One shard: every record is in one journal.
-pub(crate) const ONE_SHARD: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1")];
+pub(crate) const ONE_SHARD: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1"), JOURNAL_AHEAD];
 
 /// Two, to move partitions between.
-pub(crate) const TWO_SHARDS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "2")];
+pub(crate) const TWO_SHARDS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "2"), JOURNAL_AHEAD];
 
 /// What makes a node, of the records of each start.
 pub(crate) type Make = fn(&[&[&str]], End) -> Node;

@@ -25,6 +25,8 @@ use rustix::pty::{self, OpenptFlags};
 pub(crate) const LOCKGATE: &str = env!("CARGO_BIN_EXE_lockgate");
 /// Small journal files, so that many starts stay cheap.
 const SMALL_JOURNAL: (&str, &str) = ("LOCKGATE_JOURNAL_FILE_BYTES", "8MiB");
+/// For tests that need a prepared journal file, or the files of earlier starts.
+pub(crate) const JOURNAL_AHEAD: (&str, &str) = ("LOCKGATE_JOURNAL_ALLOCATION", "ahead");
 /// Nobody sends clients to a test's broker but the test.
 const NO_PRE_DRAIN: (&str, &str) = ("LOCKGATE_SHUTDOWN_PRE_DRAIN", "0ms");
 
@@ -129,7 +131,12 @@ pub(crate) fn begin(scratch: &Scratch, settings: &[(&str, &str)]) -> Starting {
     begin_under(scratch, &[], settings)
 }
 
-/// The same, started by another command, which becomes the broker: `prlimit` and its like.
+/// A ready broker with the product's default journal sizes.
+pub(crate) fn launch_with_defaults(scratch: &Scratch, settings: &[(&str, &str)]) -> Broker {
+    begin_under(scratch, &["env", "-u", SMALL_JOURNAL.0], settings).wait_ready()
+}
+
+/// Like [`begin`], started by another command, which becomes the broker: `prlimit` and its like.
 pub(crate) fn begin_under(scratch: &Scratch, wrapper: &[&str], settings: &[(&str, &str)]) -> Starting {
     launch(scratch, &[wrapper, &[LOCKGATE]].concat(), settings)
 }

@@ -31,7 +31,7 @@ pub(crate) struct Stamp {
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub(crate) change: Option<Change>,
 }
 
@@ -52,6 +52,18 @@ pub(crate) enum Change {
     Fence(u32),
     #[prost(message, tag = "6")]
     Boot(Boot),
+    /// Needs the feature [`PRODUCER_EVICTION`](lockgate_catalog::features::PRODUCER_EVICTION).
+    #[prost(message, tag = "7")]
+    EvictProducers(EvictProducers),
+}
+
+/// Evicts the producers that were last seen before this time and have a lower id.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct EvictProducers {
+    #[prost(int64, tag = "1")]
+    pub(crate) before_ms: i64,
+    #[prost(int64, tag = "2")]
+    pub(crate) below_id: i64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

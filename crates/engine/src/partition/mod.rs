@@ -10,6 +10,7 @@ mod cursors;
 pub(crate) mod entry;
 mod external;
 mod fence;
+mod forgetting;
 mod late;
 pub(crate) mod log;
 pub(crate) mod loss;
@@ -56,6 +57,7 @@ use self::upkeep::Upkeep;
 use crate::api::NO_LEADER_ADVICE;
 use crate::api::Origin;
 use crate::core::Core;
+use crate::metrics::TopicMetrics;
 use crate::output::{About, EventKind, Level};
 
 /// What a replica can do at the moment.
@@ -441,9 +443,20 @@ impl Partition {
                 }
             }
             Change::ExpireProducers(before_ms) => self.state.producers.expire(WallMs(before_ms)),
+            Change::EvictProducers(eviction) => self.evict_producers(core, &eviction),
             Change::Fence(version) => self.fenced(core, version),
             Change::Purge(before) => self.purged(core, Offset(before), waiting),
             Change::Boot(boot) => self.booted(term, boot),
+        }
+    }
+
+    /// Adds this replica to its topic's gauges.
+    pub(crate) fn gauge(&self, topic: &mut TopicMetrics) {
+        topic.size_bytes += self.log.size_bytes();
+        if self.is_serving() {
+            topic.leaders += 1;
+            topic.end_offsets += self.log.end().0;
+            topic.records += self.log.end().0.saturating_sub(self.log.start().0);
         }
     }
 

@@ -48,6 +48,9 @@ pub(crate) struct Producers {
     /// A new one of which everything was refused stays with nothing under way: what it sent behind that is ahead, not of
     /// somebody unknown.
     overlay: BTreeMap<ProducerId, VecDeque<Taken>>,
+    /// The highest evicted id. The first batch of an unknown producer up to it may be a resend. Ids are issued in
+    /// ascending order, so a new id is above it.
+    pub(crate) evicted_up_to: Option<ProducerId>,
 }
 
 /// What to do with a numbered batch.
@@ -108,6 +111,14 @@ impl Producers {
     }
 
     fn check_unknown(&self, producer: &Producer, max: u32) -> Check {
+        if self.evicted_up_to.is_some_and(|evicted| producer.id <= evicted) {
+            let message = format!(
+                "producer {} may have been evicted at limits.producers_per_partition = {max}, so its batch cannot be \
+                 checked for a duplicate; get a new producer id",
+                producer.id
+            );
+            return Check::Refused(Error::new(ErrorKind::ProducerUnknown, message));
+        }
         if producer.base_sequence != 0 && self.overlay.contains_key(&producer.id) {
             return Check::Refused(ahead(producer, 0));
         }
@@ -123,8 +134,8 @@ impl Producers {
         let new = under_way.filter(|(id, _)| !self.applied.contains_key(id)).count();
         if self.applied.len() + new >= max as usize {
             let message = format!(
-                "the partition is at its limit of {max} producers, and any of them may still retry; retry once one \
-                 has been idle for an hour, or raise limits.producers_per_partition"
+                "the partition is at its limit of {max} producers, and none can be evicted yet; retry, or raise \
+                 limits.producers_per_partition"
             );
             return Check::Refused(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
@@ -202,6 +213,20 @@ impl Producers {
         {
             self.by_age.remove(&(seen, id));
             self.applied.remove(&id);
+        }
+    }
+
+    /// The producers that an eviction removes.
+    pub(crate) fn evictable(&self, before: WallMs, below: ProducerId) -> impl Iterator<Item = (WallMs, ProducerId)> {
+        self.by_age.iter().copied().take_while(move |(seen, _)| *seen < before).filter(move |(_, id)| *id < below)
+    }
+
+    /// Applies an eviction.
+    pub(crate) fn evict(&mut self, before: WallMs, below: ProducerId) {
+        for (seen, id) in self.evictable(before, below).collect::<Vec<_>>() {
+            self.by_age.remove(&(seen, id));
+            self.applied.remove(&id);
+            self.evicted_up_to = self.evicted_up_to.max(Some(id));
         }
     }
 

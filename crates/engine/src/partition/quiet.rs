@@ -1,11 +1,11 @@
 //! When a partition is looked after in which nothing happens. Of thousands most are quiet, and a look at one of these costs as much as at a
 //! busy one. Time alone changes only what retention keeps and which producers are remembered, and that may be a little late.
 
-use lockgate_wire::{MonoTime, WallMs};
+use lockgate_wire::MonoTime;
 
 use super::Partition;
 use crate::core::Core;
-use crate::limits::{PRODUCERS_ROOM_PART, QUIET_LATE_PART, QUIET_LOOK_MS_MAX, RETENTION_EVERY_MS};
+use crate::limits::{QUIET_LATE_PART, QUIET_LOOK_MS_MAX, RETENTION_EVERY_MS};
 
 /// When the next look is.
 #[derive(Clone, Copy, Default)]
@@ -49,12 +49,5 @@ impl Partition {
         let kept_ms = self.placed.as_ref().and_then(|(_, topic)| topic.config.retention_ms);
         let shortest_ms = kept_ms.unwrap_or(u64::MAX).min(core.node.limits.producer_expiry_ms);
         (shortest_ms / QUIET_LATE_PART).clamp(RETENTION_EVERY_MS, QUIET_LOOK_MS_MAX)
-    }
-
-    /// The time before which those producers were last seen who have to go before their time, so that new ones find room, also those that come
-    /// before the next look. `None` if none has to.
-    pub(super) fn crowded_out(&self, core: &Core) -> Option<WallMs> {
-        let most = core.node.limits.producers_per_partition as usize;
-        self.state.producers.expiry_that_leaves(most - most.div_ceil(PRODUCERS_ROOM_PART))
     }
 }

@@ -51,6 +51,8 @@ struct Chunk {
     boot: u64,
     #[prost(message, optional, tag = "8")]
     loss: Option<LossItem>,
+    #[prost(int64, optional, tag = "9")]
+    evicted_up_to: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -116,6 +118,7 @@ impl State {
             fence_offset: self.fence.offset.0,
             boot: self.boot,
             loss: self.loss.map(loss_item),
+            evicted_up_to: self.producers.evicted_up_to.map(|id| id.0),
             ..Chunk::default()
         };
         let mut chunks: Vec<Bytes> = Vec::new();
@@ -146,6 +149,7 @@ impl State {
             }
             state.boot = state.boot.max(chunk.boot);
             state.loss = chunk.loss.map(possible_loss).or(state.loss);
+            state.producers.evicted_up_to = state.producers.evicted_up_to.max(chunk.evicted_up_to.map(ProducerId));
             for item in chunk.producers {
                 let epoch = i16::try_from(item.epoch).ok()?;
                 let batches = item.batches.into_iter().map(remembered).collect();

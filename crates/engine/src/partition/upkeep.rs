@@ -5,18 +5,17 @@ use lockgate_catalog::settings::TopicConfig;
 use lockgate_consensus::Base;
 use lockgate_storage::checkpoint::{self, CheckpointHeader};
 use lockgate_storage::disk::{DiskError, DiskResult, FileOp, Path};
-use lockgate_storage::journal::{Purpose, Sequence};
+use lockgate_storage::journal::Sequence;
 use lockgate_storage::segment::{LogPoint, Retention};
-use lockgate_wire::{LogIndex, MonoTime, Offset, PartitionId, Term, WallMs};
+use lockgate_wire::{LogIndex, MonoTime, Offset, PartitionId, Term};
 
-use super::entry::{self, Change};
 use super::log::Flush;
 use super::state::State;
 use super::{Partition, Phase};
 use crate::background::Background;
 use crate::config::partition_directory;
 use crate::core::{Core, FileOwner};
-use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_ENTRIES, FLUSH_BYTES, FORGET_PRODUCERS_AFTER_MS, RETRY_FILE_MS};
+use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_ENTRIES, FLUSH_BYTES, RETRY_FILE_MS, SHUTDOWN_CHECKPOINTS};
 use crate::output::{About, Level};
 
 /// What a finished plan completes.
@@ -66,7 +65,7 @@ pub(super) struct Upkeep {
     /// The journal was at its bound as the disk refused the partition's files.
     is_given_up: bool,
     /// The newest expiry of producers that was proposed, and the term: with another one it may be lost.
-    expired_at: Option<(Term, LogIndex)>,
+    pub(super) expired_at: Option<(Term, LogIndex)>,
     /// Since when a rolled segment waits for its seal, and what the journal has to make durable first.
     rolled: Option<(MonoTime, Sequence)>,
     /// The record that says that the buffered journal is used.
@@ -317,7 +316,7 @@ impl Partition {
             self.choose_journal(core);
             self.retain(core);
             self.seal(core);
-            self.expire_producers(core);
+            self.forget_producers(core);
             self.checkpoint(core, stopping);
             self.follow_assignment(core);
             let would_leave = self.would_leave(core);
@@ -448,37 +447,20 @@ impl Partition {
         }
     }
 
-    fn expire_producers(&mut self, core: &mut Core) {
-        let Phase::Serving(term) = self.phase else { return };
-        let expiry_ms = core.node.limits.producer_expiry_ms;
-        let needed_ms = expiry_ms.min(FORGET_PRODUCERS_AFTER_MS);
-        if core.now.mono < self.upkeep.leads_since.plus_ms(needed_ms) {
-            return;
-        }
-        // Nothing is added to a journal that has no room, and one such change is under way at a time.
-        let is_under_way = self.upkeep.expired_at.is_some_and(|(of, at)| of == term && at > self.state.index);
-        if is_under_way || core.room_refusal(self.journal(), Purpose::Change).is_some() {
-            return;
-        }
-        let now = self.clock.for_ages(core.now);
-        let ago = |ms: u64| WallMs(now.0.saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX)));
-        let crowded_out = self.crowded_out(core);
-        let before = crowded_out.map_or(ago(expiry_ms), |before| before.min(ago(needed_ms)).max(ago(expiry_ms)));
-        if self.state.producers.oldest().is_some_and(|seen| seen < before) {
-            let (context, data) = entry::command(Change::ExpireProducers(before.0));
-            // Refused now, it is tried again at the next look.
-            let proposed = core.host.propose(self.group, context, data).ok();
-            self.upkeep.expired_at = proposed.map(|proposed| (proposed.term, proposed.index));
-        }
-    }
-
-    fn checkpoint(&mut self, core: &Core, stopping: bool) {
+    fn checkpoint(&mut self, core: &mut Core, stopping: bool) {
         let entries = self.upkeep.entries_since_checkpoint;
         let grown = entries >= CHECKPOINT_ENTRIES || self.upkeep.bytes_since_checkpoint >= CHECKPOINT_BYTES;
         let due = grown || (stopping && entries > 0);
-        if due && self.upkeep.checkpoint.is_none() {
-            self.plan_checkpoint(core, None);
+        if !due || self.upkeep.checkpoint.is_some() {
+            return;
         }
+        if stopping && core.shutdown_checkpoints >= SHUTDOWN_CHECKPOINTS {
+            // The next start replays these entries from the journal.
+            (self.upkeep.entries_since_checkpoint, self.upkeep.bytes_since_checkpoint) = (0, 0);
+            return;
+        }
+        core.shutdown_checkpoints += u32::from(stopping);
+        self.plan_checkpoint(core, None);
     }
 
     fn plan_checkpoint(&mut self, core: &Core, base: Option<Base>) {

@@ -31,6 +31,12 @@ impl Replicas {
         metrics.damaged_places = partitions.clone().map(|p| p.damaged_places().0 as u64).sum();
         metrics.tail_bytes = partitions.clone().map(Partition::tail_bytes).sum();
         metrics.unflushed_bytes = partitions.clone().map(Partition::unflushed_bytes).sum();
+        metrics.topics.clear();
+        for partition in partitions.clone().filter(|_| core.node.limits.per_topic_metrics) {
+            if let Some(topic) = view.topic(partition.id.topic) {
+                partition.gauge(metrics.topics.entry(topic.name.clone()).or_default());
+            }
+        }
         (metrics.replicas_in_sync, metrics.replicas_lagging, metrics.replicas_lag_entries) = (0, 0, 0);
         let led = partitions.filter(|partition| partition.is_serving()).filter_map(|p| view.assignment(p.id));
         let led = led.map(|one| (one.group, one.replicas.iter().map(|placed| placed.replica).collect::<Vec<_>>()));

@@ -6,8 +6,9 @@ mod access;
 
 use bytes::Bytes;
 use lockgate_catalog::access::{Action, PrincipalKind};
+use lockgate_catalog::settings::Timestamps;
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::batch::validate;
+use lockgate_wire::batch::{BatchHeader, Codec, MAX_DECOMPRESSED_BYTES, RecordRef, find_record, validate};
 use lockgate_wire::filter::Filter;
 use lockgate_wire::name::{TopicName, check_cursor_name};
 use lockgate_wire::proto::{self, Ack, start_position::At};
@@ -16,7 +17,9 @@ use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, SubscriptionI
 use super::identity::{Identity, find_partition};
 use crate::api::{ControllerRequest, PartitionRequest, Request, SecretRequest, Start};
 use crate::config::NodeConfig;
-use crate::limits::{FIRST_FORWARDED_SUBSCRIPTION, Limits, PAGE};
+use crate::limits::{
+    CHECKED_COMPRESSION_RATIO, CHECKED_DECOMPRESSED_BYTES_MIN, FIRST_FORWARDED_SUBSCRIPTION, Limits, PAGE,
+};
 
 /// The payload of a fetch that names no limit.
 const DEFAULT_FETCH_BYTES: u32 = 1 << 20;
@@ -218,6 +221,10 @@ impl Admission<'_> {
             let message = "producer id 0 is invalid; use -1 for a non-idempotent batch, or the id from InitProducer";
             return Err(Error::new(ErrorKind::BadBatch, message));
         }
+        // A gateway has already checked a forwarded batch.
+        if !self.is_forwarded && topic.config.timestamps != Timestamps::Append {
+            check_compressed_timestamps(&header, batch)?;
+        }
         if ack != Ack::Quorum && header.producer().is_some() {
             return Err(invalid("a batch from an idempotent producer requires acknowledgement level quorum"));
         }
@@ -300,4 +307,24 @@ fn start(start: Option<&proto::StartPosition>) -> Result<Start, Error> {
         Some(At::Last(count)) => Start::Last(*count),
         Some(At::Cursor(name)) => Start::Cursor(cursor_name(name)?),
     })
+}
+
+/// A lookup by time trusts a batch's max timestamp, and would miss a later record. `validate` checks that only for
+/// uncompressed batches. The work here is bounded by the batch's size; what exceeds that, or cannot be decoded, passes.
+fn check_compressed_timestamps(header: &BatchHeader, batch: &Bytes) -> Result<(), Error> {
+    if header.codec() == Ok(Codec::None) {
+        return Ok(());
+    }
+    let mut budget =
+        (batch.len() * CHECKED_COMPRESSION_RATIO).clamp(CHECKED_DECOMPRESSED_BYTES_MIN, MAX_DECOMPRESSED_BYTES);
+    let is_later = |record: &RecordRef<'_>| {
+        (record.timestamp_ms > header.max_timestamp).then_some((record.index, record.timestamp_ms))
+    };
+    let Ok(Some((index, timestamp))) = find_record(batch, &mut budget, is_later) else { return Ok(()) };
+    let message = format!(
+        "record {index} has the timestamp {timestamp}, above the batch's max timestamp {}; set that to the latest \
+         record's timestamp",
+        header.max_timestamp
+    );
+    Err(Error::new(ErrorKind::BadBatch, message))
 }

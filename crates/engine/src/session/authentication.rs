@@ -241,6 +241,9 @@ impl Authenticator {
         self.deadline().filter(|at| *at <= core.now.mono)?;
         let (_, (_, origin, login)) = self.rejections.pop_first()?;
         core.metrics.access_invalid += 1;
+        let address =
+            sessions.get(origin.key()).map_or("a closed connection".into(), |session| session.client.address.clone());
+        sessions.audit.login_failed(core, login.principal.as_ref().map(ToString::to_string), &address);
         end_authentication(sessions, origin);
         let message = "invalid API key, user name or password";
         Some((origin, Error::new(ErrorKind::Unauthenticated, message), login.is_current))

@@ -4,6 +4,7 @@
 //! typed messages in an outbox; the frontend encodes them and reports how many bytes are still unsent.
 
 pub(crate) mod admission;
+mod audit;
 mod authentication;
 mod credit;
 mod handshake;
@@ -17,8 +18,10 @@ pub(crate) mod token;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Op, proto};
 
+use self::audit::Audit;
 pub(crate) use self::authentication::{Authenticator, is_authentication_required};
 pub(crate) use self::credit::Bound;
 use self::credit::Totals;
@@ -27,7 +30,7 @@ pub(crate) use self::reconcile::{Continued, reconcile};
 use self::registry::Registry;
 pub(crate) use self::state::{Client, Listener, Phase, Session};
 pub(crate) use self::subscriptions::Delivered;
-use crate::api::{Origin, Outcome, Push, Response, SessionKey};
+use crate::api::{Origin, Outcome, Push, Request, Response, SessionKey};
 use crate::core::Core;
 use crate::limits::CLOSE_FLUSH_MS;
 use crate::metrics::ShardMetrics;
@@ -54,6 +57,7 @@ pub(crate) struct Sessions {
     registry: Registry,
     outbox: VecDeque<(SessionKey, Outgoing)>,
     totals: Totals,
+    audit: Audit,
     /// During a graceful shutdown, new work is rejected and accepted work is completed.
     pub(crate) is_draining: bool,
 }
@@ -139,6 +143,7 @@ impl Sessions {
     /// Releases a request's charge and sends its outcome, if there is one.
     pub(crate) fn complete(&mut self, core: &mut Core, origin: Origin, outcome: Option<Outcome>) {
         self.totals.release(origin);
+        self.audit.completed(core, origin, outcome.as_ref());
         let key = origin.key();
         let Some(session) = self.attached.get_mut(&key) else { return };
         session.credit.release(origin);
@@ -164,6 +169,15 @@ impl Sessions {
             && session.credit.requests == 0
         {
             self.finish_close(core, key, request_id);
+        }
+    }
+
+    /// Arranges for an admitted request to be logged on completion, if it is an administrative change.
+    pub(crate) fn audit(&mut self, view: &ClusterView, origin: Origin, request: &Request) {
+        if !origin.publish
+            && let Some(session) = self.attached.get(&origin.key())
+        {
+            self.audit.requested(view, session, origin, request);
         }
     }
 

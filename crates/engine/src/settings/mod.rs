@@ -88,8 +88,7 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         count(100_000),
         "10000",
         limits.producers_per_partition: u32,
-        "Maximum idempotent producers tracked per partition; at the limit, a new one is rejected unless another has \
-         been idle for an hour."
+        "Maximum idempotent producers tracked per partition; near the limit, the longest idle ones are evicted."
     ),
     number!(
         "limits.subscriptions_per_session",
@@ -117,6 +116,14 @@ pub const SETTINGS: &[RuntimeSetting] = &[
                 node.log_level = word;
             }
         },
+    },
+    RuntimeSetting {
+        name: "metrics.per_topic",
+        kind: Plain::Choice(&["off", "on"]),
+        default: "off",
+        help: "Exports the lockgate_topic_* metrics, which have one series per topic and broker.",
+        get: |node| PlainValue::Word(if node.limits.per_topic_metrics { "on" } else { "off" }),
+        set: |node, value| node.limits.per_topic_metrics = value == PlainValue::Word("on"),
     },
     number!(
         "routing.forward_timeout_ms",

@@ -94,7 +94,7 @@ impl Shard {
             self.apply_settings();
         }
         let (core, view) = (&mut self.core, &*self.view);
-        core.is_behind = view.presumed.is_some();
+        (core.is_behind, core.features) = (view.presumed.is_some(), view.features);
         self.replicas.apply_view(core, view, !before.is_initialised(), self.shutdown.has_drained());
         self.store.journals.intervals_changed(core, &self.replicas);
         self.status.unreported_view = Some(view.version);

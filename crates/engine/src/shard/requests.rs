@@ -97,6 +97,7 @@ impl Shard {
             return Err(Error::new(ErrorKind::ShuttingDown, message));
         }
         let (core, view, sessions, key) = (&mut self.core, &*self.view, &mut self.sessions, origin.key());
+        sessions.audit(view, origin, request);
         match admitted {
             Admitted::Partition(partition, admitted) => {
                 return self.partition_request(origin, partition, request, admitted);

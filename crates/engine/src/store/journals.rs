@@ -164,6 +164,9 @@ impl JournalIo {
             let about = if error.is_full() { about.with_event(EventKind::DiskFull) } else { about };
             core.tell(Level::Error, about, format!("cannot create the next journal file: {error}"));
         }
+        if result.as_ref().is_err_and(|error| error.is_full()) {
+            core.shrink_journals();
+        }
         core.journals.get_mut(kind).prepared(result.map(drop));
         if was_full && !core.journals.get(kind).is_full() {
             let about = About::event(EventKind::DiskHasRoom);

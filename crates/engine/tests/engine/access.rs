@@ -569,3 +569,17 @@ fn who_may_not_read_a_topic_that_grew_is_not_told_of_it_by_listing_it() {
     assert_eq!(answer.subscriptions[0].reason(), CloseReason::Unauthorized);
     assert!(node.push_of::<proto::PartitionsAdded>(c).is_none());
 }
+
+#[test]
+fn an_anonymous_client_cannot_race_the_first_key() {
+    let mut node = Node::new(1);
+    let (owner, other) = (node.connect(0), node.connect(0));
+    let create = |name: &str| proto::CreateApiKey { name: name.into(), grants: texts(EVERYTHING) };
+    node.hold_journal = true;
+    let first = node.send_and_run(owner, &create("root"), Bytes::new());
+    let second = node.send_and_run(other, &create("racer"), Bytes::new());
+    node.release();
+    assert!(node.answer(owner, first).unwrap().is_ok());
+    assert_eq!(node.answer(other, second).unwrap().unwrap_err().kind, ErrorKind::Overloaded);
+    assert_eq!(refusal(node.try_ask::<_, proto::CreateApiKeyOk>(other, &create("racer"))), ErrorKind::Unauthenticated);
+}

@@ -233,6 +233,7 @@ fn a_partition_remembers_so_many_producers_and_no_more() {
 #[test]
 fn a_new_producer_takes_the_place_of_the_one_that_was_silent_for_longest() {
     let mut config = config(1);
+    config.limits.evict_producers_after_ms = u64::MAX;
     config.limits.producers_per_partition = 3;
     let mut node = Node::start(FaultyDisk::default(), config);
     let c = node.connect(0);
@@ -272,4 +273,32 @@ fn a_duplicate_is_known_also_when_the_record_is_gone_by_retention() {
 
 fn list(topic_id: u64) -> proto::ListOffsets {
     proto::ListOffsets { topic_id, partition: 0, timestamp_ms: None }
+}
+
+fn new_producer(node: &mut Node, c: ConnectionId) -> i64 {
+    node.ask::<_, proto::InitProducerOk>(c, &proto::InitProducer {}).producer_id
+}
+
+#[test]
+fn short_lived_producers_never_lock_a_partition_and_an_evicted_one_creates_no_duplicate() {
+    let mut config = config(1);
+    config.limits.producers_per_partition = 50;
+    let mut node = Node::start(FaultyDisk::default(), config);
+    let c = node.connect(0);
+    let topic = node.create_topic(c, "orders", 1, &[]);
+    // An invented id far above the issued ones must not count as evicted.
+    send(&mut node, c, topic, producer(i64::MAX, 0, 0)).unwrap();
+    let ids: Vec<i64> = (0..200).map(|_| new_producer(&mut node, c)).collect();
+    for id in &ids {
+        assert!(!send(&mut node, c, topic, producer(*id, 0, 0)).unwrap().duplicate);
+        node.advance(333);
+    }
+    assert_eq!(node.logs.iter().filter(|line| line.contains("limits.producers_per_partition")).count(), 1);
+    for start in [Node::crash, Node::restart] {
+        node = start(node);
+        let c = node.connect(0);
+        assert_eq!(send(&mut node, c, topic, producer(ids[0], 0, 0)).unwrap_err().kind, ErrorKind::ProducerUnknown);
+        assert!(send(&mut node, c, topic, producer(ids[199], 0, 0)).unwrap().duplicate);
+        assert_eq!(node.ask::<_, proto::ListOffsetsOk>(c, &list(topic)).high_watermark, 201);
+    }
 }

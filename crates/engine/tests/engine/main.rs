@@ -4,6 +4,7 @@
 
 mod access;
 mod assignments;
+mod audit;
 mod bounded_replicas;
 mod cluster;
 mod copies;

@@ -345,3 +345,26 @@ fn while_the_journal_writes_a_partitions_first_publish_is_proposed_and_those_beh
     assert_eq!(after.entries_applied - before.entries_applied, 3);
     assert_eq!(after.journal.writes - before.journal.writes, 2, "who has waited misses no write");
 }
+
+#[test]
+fn a_compressed_batch_with_a_record_after_its_max_timestamp_is_rejected() {
+    use lockgate_wire::batch::{BatchBuilder, Codec, Record};
+    let mut node = Node::new(1);
+    let c = node.connect(0);
+    let topic = node.create_topic(c, "orders", 1, &[]);
+    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let mut builder = BatchBuilder::new(codec);
+        for timestamp_ms in [1_000, 9_000] {
+            let value = Some(bytes::Bytes::from("value".repeat(100)));
+            builder.push(&Record { key: None, value, headers: Vec::new(), timestamp_ms }).unwrap();
+        }
+        let correct = builder.build(None);
+        let mut wrong = correct.to_vec();
+        wrong[35..43].copy_from_slice(&1_000_i64.to_be_bytes());
+        let crc = crc32c::crc32c(&wrong[21..]);
+        wrong[17..21].copy_from_slice(&crc.to_be_bytes());
+        let error = node.publish(c, topic, 0, wrong.into()).unwrap_err();
+        assert!(error.kind == ErrorKind::BadBatch && error.message.contains("9000"), "{error}");
+        node.publish(c, topic, 0, correct).unwrap();
+    }
+}

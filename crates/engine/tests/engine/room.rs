@@ -459,6 +459,7 @@ fn a_partition_that_is_written_down_and_has_no_records_left_forgets_silent_produ
     const EXPIRY_MS: u64 = 60_000;
     let mut config = bounded();
     (config.limits.producers_per_partition, config.limits.producer_expiry_ms) = (1, EXPIRY_MS);
+    config.limits.evict_producers_after_ms = u64::MAX;
     let mut node = Node::start(FaultyDisk::default(), config);
     let c = node.connect(0);
     let quiet = node.create_topic(c, "quiet", 1, &[("max_batch_bytes", "64KiB"), ("retention_ms", "1s")]);

@@ -27,6 +27,7 @@ pub(crate) fn bounded() -> NodeConfig {
         max_write_bytes: 2 << 20,
         max_bytes: 6 * (4 << 20),
         external_min_bytes: 4 << 20,
+        ..JournalSettings::default()
     };
     config
 }

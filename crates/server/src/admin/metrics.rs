@@ -3,10 +3,11 @@
 
 mod table;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use lockgate_engine::{LATENCY_BOUNDS_US, Latencies};
+use lockgate_engine::{LATENCY_BOUNDS_US, Latencies, TopicMetrics};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
@@ -56,6 +57,8 @@ enum Source {
     Least(Read),
     /// A number per value of the label, summed over shards.
     Labelled(&'static [(&'static str, Read)]),
+    /// A number per topic, summed over shards.
+    Topics(fn(&TopicMetrics) -> u64),
     /// A number of the node.
     Node(fn(&Snapshot) -> u64),
     /// One that not every node has.
@@ -126,7 +129,7 @@ impl Snapshot {
     }
 
     /// What a metric says, by the value of its label; "" without one.
-    pub(super) fn read(&self, metric: &Metric) -> Vec<(&'static str, Reading)> {
+    pub(super) fn read(&self, metric: &Metric) -> Vec<(&str, Reading)> {
         let shards = |read: Read| self.shards.iter().map(move |shard| read(shard));
         let one = |reading| vec![("", reading)];
         match &metric.source {
@@ -141,6 +144,13 @@ impl Snapshot {
                         + by_quic.refused(refusal)
                 };
                 values.iter().map(|(value, refusal)| (*value, Reading::Number(refused(*refusal)))).collect()
+            }
+            Source::Topics(read) => {
+                let mut sums = BTreeMap::<&str, u64>::new();
+                for (name, topic) in self.shards.iter().flat_map(|shard| &shard.engine.topics) {
+                    *sums.entry(name).or_default() += read(topic);
+                }
+                sums.into_iter().map(|(name, sum)| (name, Reading::Number(sum))).collect()
             }
             Source::Seconds(read) => one(Reading::Seconds(read(self).as_secs_f64())),
             Source::Is(read) => vec![(read(self), Reading::Number(1))],

@@ -13,6 +13,7 @@ pub mod table;
 mod tests;
 mod value;
 mod values;
+mod volume;
 mod warnings;
 
 use std::collections::BTreeMap;
@@ -316,6 +317,7 @@ impl Config {
                 max_write_bytes: values.number("journal.max_write_bytes") as u32,
                 max_bytes: values.number("journal.max_bytes"),
                 external_min_bytes: values.number("journal.external_min_bytes"),
+                allocates_on_demand: values.word("journal.allocation") == "on_demand",
             },
             scrub: ScrubSettings {
                 bytes_per_second: values.number("scrub.bytes_per_second"),
@@ -348,6 +350,7 @@ impl Config {
                     upstream_connect_timeout_ms: values.number("routing.upstream_connect_timeout_ms"),
                     upstream_idle_close_ms: values.number("routing.upstream_idle_close_ms"),
                 },
+                per_topic_metrics: values.word("metrics.per_topic") == "on",
                 hold_features: values.word("cluster.finalize_features") == "manual",
                 ..Limits::default()
             },

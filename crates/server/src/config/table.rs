@@ -282,6 +282,7 @@ pub const SETTINGS: &[Setting] = &[
     runtime("routing.max_upstream_sessions"),
     runtime("routing.max_upstream_sessions_per_owner"),
     runtime("routing.max_inflight_forward_bytes"),
+    runtime("metrics.per_topic"),
     runtime("routing.forward_timeout_ms"),
     runtime("routing.upstream_connect_timeout_ms"),
     runtime("routing.upstream_idle_close_ms"),
@@ -357,10 +358,18 @@ pub const SETTINGS: &[Setting] = &[
          io_uring.",
     ),
     setting(
+        "journal.allocation",
+        Kind::Plain(Plain::Choice(&["on_demand", "ahead"])),
+        "on_demand",
+        "on_demand keeps an idle journal small and frees old files on a full disk; ahead always has a full-size file \
+         ready, so that the first burst after a start never waits for one.",
+    ),
+    setting(
         "journal.file_bytes",
         blocks(8 * MIB, 4 * GIB),
         "64MiB",
-        "Size of a journal file; new files are zero-filled unless writes are large.",
+        "Size of a journal file; new files are zero-filled unless writes are large. The default shrinks with \
+         journal.max_bytes.",
     ),
     setting(
         "journal.max_write_bytes",
@@ -373,7 +382,7 @@ pub const SETTINGS: &[Setting] = &[
         bytes(32 * MIB, 1024 * GIB),
         "1GiB",
         "Maximum size of each of a shard's two journals, at least four files; at the limit, publishes are rejected \
-         until files are freed.",
+         until files are freed. The default shrinks to a quarter of the volume, divided by the shards.",
     ),
     setting(
         "journal.external_min_bytes",

@@ -164,6 +164,9 @@ impl Cluster {
                 if !self.plan.replicas.is_empty() {
                     self.faults.count("topics with few replicas");
                 }
+                if self.plan.evicts_producers {
+                    self.faults.count("evicting clusters");
+                }
                 self.plan.layout.name.into_iter().for_each(|layout| self.faults.count(layout));
                 let first = self.clients.len() as ClientNo;
                 let nodes = self.machines.len() as u32;

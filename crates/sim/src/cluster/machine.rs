@@ -22,7 +22,7 @@ use crate::world::{Slow, StartError, recover_shards};
 /// How much later than its own bound an orderly stop may be done: others take over first, and the disk takes its time.
 const STOP_SLACK: Time = 10 * SECOND;
 /// How many nanoseconds a clock loses or wins in a millisecond at most: leases allow for a difference of 1 % between two.
-const DRIFT_MAX: u64 = MS / 1000 * 4;
+const DRIFT_MAX: u64 = MS / 1000 * 83;
 
 /// What a node is doing.
 enum State {

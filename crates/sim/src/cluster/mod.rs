@@ -212,7 +212,8 @@ impl Cluster {
         let plan = Plan::draw(seed, &mut rng.fork(), &mut site_rng, &mut occasion_rng);
         let machines = plan.nodes.iter().map(|config| Machine::new(config.clone(), &mut rng)).collect();
         let clients = vec![Member::new(founder(plan.topics.clone(), rng.fork()))];
-        let board = Board::of_cluster(plan.replicas.clone());
+        let mut board = Board::of_cluster(plan.replicas.clone());
+        board.evicts_producers = plan.evicts_producers;
         Self {
             seed,
             reduction,

@@ -14,8 +14,8 @@ use crate::history::TopicFacts;
 use crate::oracle::{TopicPlan, admin_key, full_name, passing_topics};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
-use crate::world::draw_small_limits;
 use crate::world::link::LinkSpeed;
+use crate::world::{allocates_on_demand, draw_small_limits};
 
 /// Shards of a node at most.
 pub(super) const SHARDS_MAX: u64 = 2;
@@ -48,6 +48,7 @@ const LAYOUTS: u64 = 0x6c61_796f_7574;
 pub(super) struct Plan {
     pub(super) nodes: Vec<NodeConfig>,
     pub(super) layout: Layout,
+    pub(super) evicts_producers: bool,
     pub(super) topics: Vec<TopicPlan>,
     /// With how many replicas some topics are made, by full name; empty: all get as many as they do by themselves.
     pub(super) replicas: BTreeMap<String, u32>,
@@ -125,9 +126,11 @@ impl Plan {
         if journals.coin() {
             nodes.iter_mut().for_each(|node| node.journal = draw_small_journal(&mut journals));
         }
+        nodes.iter_mut().for_each(|node| node.journal.allocates_on_demand = allocates_on_demand(seed));
         let mut plan = Self {
             nodes,
             layout: Layout::default(),
+            evicts_producers: false,
             topics,
             replicas: BTreeMap::new(),
             link: rng.coin().then(|| LinkSpeed::draw(rng)),
@@ -148,6 +151,10 @@ impl Plan {
             for node in &mut plan.nodes {
                 node.limits = Limits { seal_after_ms: node.limits.seal_after_ms, ..limits.clone() };
             }
+        }
+        // A rolling restart must fail no write, and a resend after an eviction has an unknown outcome.
+        if plan.rolling.is_none() {
+            plan.nodes.iter_mut().for_each(|node| plan.evicts_producers = draw_eviction(seed, &mut node.limits));
         }
         plan.layout = Layout::draw(&mut plan.nodes, &mut Rng::new(seed ^ LAYOUTS));
         if plan.faults.rots.is_none() && plan.faults.loses_disk.is_none() {
@@ -201,6 +208,15 @@ impl Faults {
             move_per_mille: *site.pick(&[0, 0, 200, 500]),
         }
     }
+}
+
+/// In some runs, producers are evicted as soon as they pause. Returns whether this is one.
+fn draw_eviction(seed: u64, limits: &mut Limits) -> bool {
+    let evicts = Rng::new(seed ^ 0x65_7669_6374).per_mille(150);
+    if evicts {
+        (limits.producers_headroom_part, limits.evict_producers_after_ms) = (1, 2_000);
+    }
+    evicts
 }
 
 /// The stream of a kind of fault that only some clusters know.

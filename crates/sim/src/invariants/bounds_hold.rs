@@ -43,7 +43,7 @@ pub fn check(metrics: &ShardMetrics, connections: &[ConnectionUse], gone: &mut G
     // The last request is taken while there is room for any.
     let charged_max = limits.unanswered_bytes + frame;
     connections.iter().try_for_each(|connection| check_connection(connection, node, requests_max, charged_max))?;
-    gone.follow(connections, (requests_max, charged_max));
+    gone.follow(connections, (requests_max + resubscribes(node, limits.subscriptions_per_session.into()), charged_max));
     let sum = |of: fn(&ConnectionUse) -> u64| connections.iter().map(of).sum::<u64>();
     let requests = metrics.unanswered_requests.checked_sub(sum(|c| c.unanswered_requests.into()));
     let charged = metrics.charged_bytes.checked_sub(sum(|c| c.charged_bytes));
@@ -70,6 +70,11 @@ pub fn check(metrics: &ShardMetrics, connections: &[ConnectionUse], gone: &mut G
     within(&bounds)
 }
 
+/// A gateway turns one Reconcile into a request per forwarded subscription.
+fn resubscribes(node: &NodeConfig, subscriptions: u64) -> u64 {
+    if node.peers.is_some() { subscriptions } else { 0 }
+}
+
 /// A batch has to fit a write of the journal.
 fn batch_max(node: &NodeConfig) -> u64 {
     node.journal.max_write_bytes.into()
@@ -86,7 +91,11 @@ fn check_connection(connection: &ConnectionUse, node: &NodeConfig, requests_max:
     let outgoing_max = windows as u64 + (connection.subscriptions + 1) * delivery + charged_max;
     within(&[
         ("subscriptions", connection.subscriptions, limits.subscriptions_per_session.into()),
-        ("unanswered requests", connection.unanswered_requests.into(), requests_max),
+        (
+            "unanswered requests",
+            connection.unanswered_requests.into(),
+            requests_max + resubscribes(node, connection.subscriptions),
+        ),
         ("charged bytes", connection.charged_bytes, charged_max),
         ("outgoing bytes", connection.outgoing_bytes, outgoing_max),
     ])

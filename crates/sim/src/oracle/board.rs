@@ -68,6 +68,8 @@ pub struct Board {
     pub topics: Vec<TopicInfo>,
     /// There are several nodes: requests go to the one that leads the partition.
     pub is_cluster: bool,
+    /// Brokers evict producers that pause.
+    pub evicts_producers: bool,
     /// With how many replicas some topics are made, by full name. The others get as many as they do by themselves.
     pub replicas: BTreeMap<String, u32>,
     /// Clients that use one partition alone, and go where it is led.

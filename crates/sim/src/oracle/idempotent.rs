@@ -176,7 +176,8 @@ impl Idempotent {
             io.saw(What::Refused { batch, kind: error.kind });
         }
         let lane = &mut self.lanes[at];
-        let may_have_forgotten = io.board.is_weak(lane.partition) && io.life().power > self.id_power;
+        let may_have_forgotten =
+            io.board.evicts_producers || (io.board.is_weak(lane.partition) && io.life().power > self.id_power);
         let is_first = lane.all().any(|numbered| numbered.batch == batch && numbered.base_sequence == 0);
         // Below it everything was acknowledged.
         let settled = lane.unresolved.front().map_or(lane.next_sequence, |numbered| numbered.base_sequence);

@@ -248,6 +248,12 @@ impl LibraryClient {
         let Some((partition, records)) = self.on_their_way.remove(&batch) else { return };
         let offset = match result {
             Ok(Receipt { offset: Some(offset), .. }) => offset.0,
+            // The broker could not tell whether a resent batch was a duplicate.
+            Err(ClientError::OutcomeUnknown { last })
+                if environment.board.evicts_producers && last.contains("producer_unknown") =>
+            {
+                return;
+            }
             other => {
                 return self
                     .unexpected(environment, format!("records {records:?} of partition {partition} end as {other:?}"));

@@ -45,7 +45,7 @@ use life::Node;
 pub(crate) use life::{StartError, recover_shards};
 use link::Link;
 use plan::Plan;
-pub(crate) use plan::draw_small_limits;
+pub(crate) use plan::{allocates_on_demand, draw_small_limits};
 use queue::{Happening, LinkNo};
 
 /// More than any seed takes that moves on: a run that needs more goes in circles.

@@ -67,6 +67,11 @@ pub(super) struct Faults {
     pub(super) by_steps_per_mille: u64,
 }
 
+/// Without it a journal is in its steady state from the start, which a short run would otherwise reach less often.
+pub(crate) fn allocates_on_demand(seed: u64) -> bool {
+    Rng::new(seed ^ 0x6465_6d61_6e64).per_mille(700)
+}
+
 impl Plan {
     pub(super) fn draw(seed: u64, rng: &mut Rng) -> Self {
         let max_write_bytes = *rng.pick(&[72 << 10, 96 << 10, 128 << 10]);
@@ -87,6 +92,7 @@ impl Plan {
                 max_write_bytes,
                 max_bytes: draw_max_bytes(file_bytes, rng),
                 external_min_bytes: draw_external_min_bytes(rng),
+                allocates_on_demand: allocates_on_demand(seed),
             },
             scrub: draw_scrub(rng),
             limits: Limits { seal_after_ms: rng.magnitude(100..=30_000), ..draw_limits(rng) },

@@ -25,6 +25,9 @@ pub struct JournalConfig {
     pub mark_after_ms: u64,
     /// From this size on a record's data will mostly go elsewhere: its checksum waits until that is decided.
     pub external_min_bytes: u64,
+    /// Whether it takes space only as needed: a start's first file holds one write, the next is prepared once that is
+    /// in use, and files of another size, or all old ones on a full disk, are reclaimed without waiting for the bound.
+    pub allocates_on_demand: bool,
 }
 
 /// A setting out of its bounds, or two that do not fit each other.
@@ -80,6 +83,7 @@ impl JournalConfig {
             max_bytes: Self::DEFAULT_MAX_BYTES,
             mark_after_ms: Self::DEFAULT_MARK_AFTER_MS,
             external_min_bytes: u64::MAX,
+            allocates_on_demand: false,
         }
     }
 
@@ -106,6 +110,11 @@ impl JournalConfig {
     /// The largest body of one record: header and record fill one write exactly.
     pub fn max_body_bytes(&self) -> usize {
         (self.max_write_bytes as usize).saturating_sub(WRITE_HEADER_BYTES + RECORD_HEADER_BYTES)
+    }
+
+    /// The smallest file that holds any write.
+    pub(super) fn smallest_file_bytes(&self) -> u64 {
+        u64::from(self.max_write_bytes) + BLOCK
     }
 
     /// How many files there may be.

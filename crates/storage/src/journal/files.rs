@@ -73,6 +73,8 @@ pub(super) struct Files {
     retry_at: Option<MonoTime>,
     /// The size of a file that can be used again.
     file_bytes: u64,
+    /// Files before this one are reclaimed whatever the bound.
+    unwanted_before: u64,
 }
 
 impl Files {
@@ -80,7 +82,11 @@ impl Files {
         let (max, file_bytes) = (config.max_files(), config.file_bytes);
         // A move, or starts one after another, may have left more than the bound, and this start opens one as well.
         let most = max.max(in_use.len() + 1);
+        // An earlier start's first file, or one from before the size was changed.
+        let other_size = in_use.iter().rfind(|file| config.allocates_on_demand && file.bytes != file_bytes);
+        let unwanted_before = other_size.map_or(0, |file| file.sequence + 1);
         Self {
+            unwanted_before,
             in_use,
             max,
             most,
@@ -115,8 +121,13 @@ impl Files {
         self.needed > self.stating
     }
 
-    pub(super) fn opened(&mut self, sequence: u64, path: Path, last: u64) {
-        self.in_use.push_back(InUse { sequence, path, last, bytes: self.file_bytes });
+    pub(super) fn opened(&mut self, sequence: u64, path: Path, last: u64, bytes: u64) {
+        self.in_use.push_back(InUse { sequence, path, last, bytes });
+    }
+
+    /// Reclaims every file before the newest one.
+    pub(super) fn shrink(&mut self) {
+        self.unwanted_before = self.unwanted_before.max(self.in_use.back().map_or(0, |newest| newest.sequence));
     }
 
     /// A record went into the newest file.
@@ -146,10 +157,10 @@ impl Files {
         self.max.saturating_sub(purpose.spared_files()).checked_sub(self.in_use.len())
     }
 
-    /// From half of the bound on, files have to go.
+    /// From half of the bound on, files have to go. Unwanted ones go as soon as there is a newer one.
     pub(super) fn wants_room(&self) -> bool {
         let kept = self.in_use.iter().filter(|file| file.sequence >= self.needed).count();
-        kept >= (self.max / 2).max(RESERVE_FILES)
+        kept >= (self.max / 2).max(RESERVE_FILES) || (kept >= 2 && self.needed < self.unwanted_before)
     }
 
     /// The last record of the oldest file that is not released, unless that is the newest one.
@@ -181,7 +192,8 @@ impl Files {
         let oldest = self.in_use.front().filter(|oldest| oldest.sequence < self.stated)?;
         self.removing = true;
         self.retry_at = None;
-        let has_place = upcoming == 0 || self.in_use.len() + upcoming <= self.max;
+        let has_place =
+            upcoming == 0 || (self.in_use.len() + upcoming <= self.max && oldest.sequence >= self.unwanted_before);
         Some((oldest.path.clone(), has_place && oldest.bytes == self.file_bytes))
     }
 

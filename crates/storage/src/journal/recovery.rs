@@ -77,6 +77,7 @@ pub(super) struct Free {
     pub(super) path: Path,
     /// It had an earlier life.
     pub(super) reused: bool,
+    pub(super) bytes: u64,
 }
 
 /// The file that is being written.

@@ -85,7 +85,7 @@ pub struct JournalWriter {
     /// That failed the last time.
     sparing_failed: bool,
     next_free: u64,
-    preparing: Option<Path>,
+    preparing: Option<Free>,
     /// The next file could not be made; try again then.
     retry_prepare_at: Option<MonoTime>,
     pub(super) in_flight: Option<InFlight>,
@@ -239,14 +239,14 @@ impl JournalWriter {
 
     /// Turns the prepared file into the current one, if there is one.
     fn open_file(&mut self) -> Option<OpenFile> {
-        let Free { path: free, reused } = self.free.take()?;
+        let Free { path: free, reused, bytes } = self.free.take()?;
         let header = FileHeader {
             kind: self.config.kind,
             identity: self.config.identity,
             file_sequence: self.next_file,
             first_sequence: self.written + 1,
             epoch: self.epoch,
-            file_bytes: self.config.file_bytes,
+            file_bytes: bytes,
             synced: self.synced,
             oldest_file: self.files.state(),
             reused,
@@ -254,8 +254,8 @@ impl JournalWriter {
         let header_bytes = header.encode();
         let (_, chain) = FileHeader::decode(&header_bytes).expect("what was encoded is decoded");
         let path = self.config.path(&format::file_name(header.file_sequence, header.first_sequence));
-        self.files.opened(self.next_file, path.clone(), self.written);
-        let (sequence, epoch, bytes) = (self.next_file, self.epoch, self.config.file_bytes);
+        self.files.opened(self.next_file, path.clone(), self.written, bytes);
+        let (sequence, epoch) = (self.next_file, self.epoch);
         self.file = Some(Current { sequence, path, epoch, bytes, offset: BLOCK_BYTES as u64, chain });
         self.last_file = None;
         self.next_file += 1;
@@ -377,6 +377,8 @@ impl JournalWriter {
             return left.checked_sub(spared + self.pending_bytes as u64).filter(|room| *room > 0);
         }
         let files = self.files.left_for(purpose)? as u64;
+        // A small first file is not counted.
+        let files = files.saturating_sub(self.awaits_small_file().into());
         // Two writes one after the other take more than one full one, and each file has room for one at least.
         let max_write = u64::from(self.config.max_write_bytes);
         let in_a_file = (self.config.file_bytes - BLOCK_BYTES as u64 - max_write).max(max_write / 2);

@@ -98,7 +98,7 @@ fn a_forwarded_session_accepts_only_partition_requests() {
     d.publish("a").unwrap();
     let (link, root) = ((GATEWAY, OWNER), acting_principal(&d));
     d.cluster.inject(link, SESSION, &open(1, Some(root)));
-    let delete = OutFrame::request(5, &proto::DeleteTopic { name: "orders".into(), ..Default::default() });
+    let delete = OutFrame::request(5, &proto::DeleteTopic { name: "orders".into() });
     assert!((400..500).contains(&error(&d.cluster.inject(link, SESSION, &delete)).kind.code()));
     assert_eq!(d.stored(), ["a"]);
 }

@@ -78,6 +78,8 @@ fn a_confirmation_overtakes_the_backlog_of_other_sessions_on_a_congested_link() 
         d.subscribe(7, 0);
         clients.push(d.reconnect());
     }
+    // Opens the publisher's upstream session.
+    d.stored();
     d.cluster.forward.delivered.clear();
     d.cluster.node(OWNER).set_hold_peers_written(true);
     clients.iter().for_each(|client| d.cluster.node(GATEWAY).credit(*client, 7, 1 << 30));
@@ -91,7 +93,7 @@ fn a_confirmation_overtakes_the_backlog_of_other_sessions_on_a_congested_link() 
     let from_owner = d.cluster.forward.delivered.iter().filter(|one| one.from == OWNER).map(|one| &one.frame);
     let ahead = from_owner.take_while(|frame| (frame.kind, frame.op()) != (FrameKind::Response, Some(Op::Publish)));
     let ahead: usize = ahead.map(|frame| frame.size()).sum();
-    assert!(ahead <= 4 * FORWARD_UNWRITTEN_BYTES + (4 << 20), "{ahead} bytes");
+    assert!(ahead <= 2 * FORWARD_UNWRITTEN_BYTES, "{ahead} bytes");
     d.cluster.advance(500);
     assert!(clients.iter().all(|client| d.cluster.node(GATEWAY).delivered(*client).len() == records + 1));
 }

@@ -56,6 +56,10 @@ const fn journal_gauge(name: &'static str, help: &'static str, values: &'static 
     Metric { kind: MetricKind::Gauge, ..journal(name, help, values) }
 }
 
+const fn topic(name: &'static str, help: &'static str, read: fn(&lockgate_engine::TopicMetrics) -> u64) -> Metric {
+    Metric { name, kind: MetricKind::Gauge, label: Some("topic"), help, source: Source::Topics(read) }
+}
+
 /// Every metric of a node.
 pub const METRICS: &[Metric] = &[
     publishes(
@@ -521,6 +525,12 @@ pub const METRICS: &[Metric] = &[
             ("connections", |p| p.io.connections_cut_off),
         ]),
     },
+    topic("lockgate_topic_size_bytes", "Size of this broker's replicas. Needs metrics.per_topic.", |t| t.size_bytes),
+    topic("lockgate_topic_leaders", "Partitions led by this broker. Needs metrics.per_topic.", |t| t.leaders),
+    topic("lockgate_topic_records", "Records retained in those partitions.", |t| t.records),
+    topic("lockgate_topic_end_offsets", "Sum of their high watermarks; its slope is the publish rate.", |t| {
+        t.end_offsets
+    }),
     node(MetricKind::Counter, "lockgate_telemetry_failures_total", "Failed exports to `telemetry.collector`.", |s| {
         s.status.reports_failed.load(Ordering::Relaxed)
     }),

@@ -84,7 +84,7 @@ pub(super) fn tidy_free_files(
     zero(disk, &path, last, BLOCK_BYTES as u64)?;
     // One that was only made has no header.
     let reused = disk.read(&path, 0, BLOCK_BYTES)?.iter().any(|byte| *byte != 0);
-    Ok(Some(Free { path, reused }))
+    Ok(Some(Free { path, reused, bytes: config.file_bytes }))
 }
 
 /// One at a time and durably, so that a crash leaves no gap in the files' numbers.

@@ -4,17 +4,46 @@ use lockgate_wire::MonoTime;
 
 use super::{Ending, JournalWriter};
 use crate::disk::{DiskResult, FileOp, Path};
-use crate::journal::JournalKind;
 use crate::journal::format::{self, BLOCK_BYTES, WRITE_HEADER_BYTES};
 use crate::journal::recovery::Free;
+use crate::journal::{JournalKind, Purpose};
 
 /// How long after it could not be made the next file is tried again.
 const PREPARE_RETRY_MS: u64 = 1000;
 /// Where writes are as large as this on average, the room of new files is only reserved. Each write then waits for the file system
 /// to note that the file has these bytes, which takes a slow device about as long as so many zeros.
 const LARGE_WRITE_BYTES: u64 = 128 * 1024;
+/// On demand, a start's second file is prepared once this part of the smallest file is written. An idle broker writes less.
+const DEMAND_PART: u64 = 16;
 
 impl JournalWriter {
+    /// Whether the next file is a start's first one and small. Near the bound it is not, since it may be the reserve.
+    pub(super) fn awaits_small_file(&self) -> bool {
+        match self.free.as_ref().or(self.preparing.as_ref()) {
+            Some(next) => next.bytes < self.config.file_bytes,
+            None => {
+                let is_far_from_bound = self.files.left_for(Purpose::Publish).is_some_and(|files| files >= 2);
+                self.config.allocates_on_demand && self.file.is_none() && is_far_from_bound
+            }
+        }
+    }
+
+    /// Whether so little was written in this start that the next file can wait.
+    fn is_idle(&self) -> bool {
+        let used = self.counters.bytes + self.pending_bytes as u64;
+        self.config.allocates_on_demand
+            && !self.is_full()
+            && used < self.config.smallest_file_bytes() / DEMAND_PART
+            && self.file.as_ref().is_some_and(|file| file.left() >= file.bytes / 2)
+    }
+
+    /// The disk is full: reclaims every file before the newest one, and keeps at most one for reuse.
+    pub fn shrink(&mut self) {
+        if self.config.allocates_on_demand {
+            self.files.shrink();
+        }
+    }
+
     /// Whether one more file may be made: beyond the bound only if the next write has no room in the newest one.
     pub(super) fn may_prepare(&self) -> bool {
         let waits = !self.pending.is_empty();
@@ -37,20 +66,21 @@ impl JournalWriter {
         if self.adopt_spare() {
             return None;
         }
-        if self.retry_prepare_at.is_some_and(|at| at > self.clock) {
+        if self.retry_prepare_at.is_some_and(|at| at > self.clock) || self.is_idle() {
             return None;
         }
+        let bytes = if self.awaits_small_file() { self.config.smallest_file_bytes() } else { self.config.file_bytes };
         let path = self.name_free();
-        self.preparing = Some(path.clone());
+        self.preparing = Some(Free { path: path.clone(), reused: false, bytes });
         let written = self.config.kind == JournalKind::Synced && !self.has_large_writes();
-        Some(FileOp::Zero { path, bytes: self.config.file_bytes, written })
+        Some(FileOp::Zero { path, bytes, written })
     }
 
     /// Takes a spare file for the next one, if there are any and none is ready.
     fn adopt_spare(&mut self) -> bool {
         let may = self.free.is_none() && self.preparing.is_none() && self.may_prepare();
         let Some(path) = self.spares.pop_if(|_| may) else { return false };
-        (self.free, self.retry_prepare_at) = (Some(Free { path, reused: true }), None);
+        (self.free, self.retry_prepare_at) = (Some(Free { path, reused: true, bytes: self.config.file_bytes }), None);
         true
     }
 
@@ -71,10 +101,10 @@ impl JournalWriter {
     /// # Panics
     /// If no file was to be made.
     pub fn prepared(&mut self, result: DiskResult<()>) {
-        let path = self.preparing.take().expect("a file that was to be prepared is reported once");
+        let free = self.preparing.take().expect("a file that was to be prepared is reported once");
         match result {
             Ok(()) => {
-                self.free = Some(Free { path, reused: false });
+                self.free = Some(free);
                 self.retry_prepare_at = None;
             }
             Err(error) if error.is_full() || error.is_want_of_means() => {

@@ -1,0 +1,99 @@
+//! The audit log: one line for each administrative change, with its author, and a bounded number for failed logins.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::{Advice, PrincipalKind};
+use lockgate_wire::{MonoTime, TopicId};
+
+use super::Session;
+use crate::api::{Origin, Outcome, Request, SessionKey};
+use crate::core::Core;
+use crate::limits::FAILED_LOGIN_LOG_EVERY_MS;
+use crate::output::Level;
+
+#[derive(Default)]
+pub(crate) struct Audit {
+    /// The lines of changes in flight, by session and operation. They outlive the session, as the change may.
+    pending: BTreeMap<(SessionKey, u16), VecDeque<(u64, String)>>,
+    next_failed_login: MonoTime,
+    unlogged_failed_logins: u64,
+}
+
+impl Audit {
+    /// Notes an admitted request if it is a change. A forwarded one is logged by its gateway.
+    pub(super) fn requested(&mut self, view: &ClusterView, session: &Session, origin: Origin, request: &Request) {
+        let Some(change) = describe(view, request).filter(|_| !origin.key().is_forwarded()) else { return };
+        let author = session.identity.principal().map_or("an anonymous client".to_owned(), ToString::to_string);
+        let line = format!("{change}, by {author} from {}", session.client.address);
+        self.pending.entry((origin.key(), origin.op)).or_default().push_back((origin.request_id, line));
+    }
+
+    /// Logs a change unless it was rejected.
+    pub(super) fn completed(&mut self, core: &mut Core, origin: Origin, outcome: Option<&Outcome>) {
+        let key = (origin.key(), origin.op);
+        let Some(lines) = self.pending.get_mut(&key) else { return };
+        let at = lines.iter().position(|(request_id, _)| *request_id == origin.request_id);
+        let Some((_, line)) = at.and_then(|at| lines.remove(at)) else { return };
+        if lines.is_empty() {
+            self.pending.remove(&key);
+        }
+        match outcome {
+            Some(Ok(_)) => core.log(Level::Info, format!("audit: {line}")),
+            Some(Err(error)) if error.advice() != Advice::Unknown => {}
+            _ => core.log(Level::Info, format!("audit: {line}; outcome unknown")),
+        }
+    }
+
+    /// `principal` is an existing one's name. An unknown name is not logged, since it may be a misplaced password.
+    pub(super) fn login_failed(&mut self, core: &mut Core, principal: Option<String>, address: &str) {
+        if core.now.mono < self.next_failed_login {
+            self.unlogged_failed_logins += 1;
+            return;
+        }
+        self.next_failed_login = core.now.mono.plus_ms(FAILED_LOGIN_LOG_EVERY_MS);
+        let principal = principal.unwrap_or("an unknown user or API key".into());
+        let others = match std::mem::take(&mut self.unlogged_failed_logins) {
+            0 => String::new(),
+            count => format!(" ({count} more failed since the previous line)"),
+        };
+        core.log(Level::Warn, format!("audit: failed login as {principal} from {address}{others}"));
+    }
+}
+
+/// `None`: the request is no administrative change. Never includes a secret.
+fn describe(view: &ClusterView, request: &Request) -> Option<String> {
+    let list = |items: &[String]| format!("[{}]", items.iter().map(|item| shown(item)).collect::<Vec<_>>().join(", "));
+    let settings = |set: &BTreeMap<String, String>| {
+        list(&set.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>())
+    };
+    let principal = |kind: PrincipalKind, name: &str| {
+        format!("{} {}", if kind == PrincipalKind::User { "user" } else { "API key" }, shown(name))
+    };
+    Some(match request {
+        Request::CreateTopic(body) => format!("create topic {} with {}", shown(&body.name), settings(&body.settings)),
+        Request::DeleteTopic(body) => format!("delete topic {}", shown(&body.name)),
+        Request::AlterTopic(body) => format!("set {} on topic {}", settings(&body.set), shown(&body.name)),
+        Request::AddPartitions(body) => format!("expand topic {} to {} partitions", shown(&body.name), body.partitions),
+        Request::Purge(body) => {
+            let before = body.before.map(|offset| format!(" before offset {offset}")).unwrap_or_default();
+            format!("purge partition {} of topic {}{before}", body.partition, view.topic(TopicId(body.topic_id))?.name)
+        }
+        Request::CreateUser(body) => format!("create user {} with {}", shown(&body.name), list(&body.grants)),
+        Request::CreateApiKey(body) => format!("create API key {} with {}", shown(&body.name), list(&body.grants)),
+        Request::SetPassword(body) => format!("set the password of user {}", shown(&body.user)),
+        Request::DeletePrincipal(body) => format!("delete {}", principal(body.kind(), &body.name)),
+        Request::ChangeGrants(body) => {
+            format!(
+                "grant {} and revoke {} for {}",
+                list(&body.grant),
+                list(&body.revoke),
+                principal(body.kind(), &body.name)
+            )
+        }
+        Request::ChangeSettings(body) => format!("set {}", settings(&body.set)),
+        Request::ReplaceNode(body) => format!("replace node {}", body.node_id),
+        _ => return None,
+    })
+}
