@@ -17,7 +17,7 @@ struct Exposed {
 impl Exposed {
     fn start(settings: &[(&str, &str)]) -> Self {
         let scratch = Scratch::new();
-        fs::write(scratch.file("token"), format!("{TOKEN}\r\n")).unwrap();
+        fs::write(scratch.file("token"), format!("\u{feff}{TOKEN}\r\n")).unwrap();
         let mut command = scratch.program("unshare");
         command.args(["--net", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh", LOCKGATE, "server"]);
         command.args(["--data-dir", "data", "--admin", "0.0.0.0:7480"]).env("LOCKGATE_SHARDS_COUNT", "1");

@@ -4,7 +4,7 @@
 //! arrive from loopback.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -62,11 +62,8 @@ impl Access {
 
 /// Reads a token file and returns the token's digest.
 fn read_token(file: &Path) -> io::Result<[u8; 32]> {
-    let mut text = String::new();
-    if File::open(file)?.take(MAX_TOKEN_FILE_BYTES + 1).read_to_string(&mut text)? as u64 > MAX_TOKEN_FILE_BYTES {
-        return Err(io::Error::other(format!("it is larger than {MAX_TOKEN_FILE_BYTES} bytes")));
-    }
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let text = lockgate_wire::text::read(File::open(file)?, MAX_TOKEN_FILE_BYTES)?;
+    let token = text.trim();
     if token.len() < MIN_TOKEN_BYTES || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(io::Error::other(format!(
             "it must hold one token of at least {MIN_TOKEN_BYTES} ASCII characters without spaces; generate one with \
