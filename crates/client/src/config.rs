@@ -37,8 +37,8 @@ pub struct ClientConfig {
     /// for the response. Default: 30 s.
     pub call_timeout: Duration,
     /// Time limit for `connect`: each seed is tried within its share of this time. Authentication may take up to
-    /// 10 s longer, and a broker that returns a retriable error, such as `overloaded`, is retried for as long.
-    /// Default: 2 s.
+    /// 10 s longer, and a broker that returns a retriable error, such as `overloaded`, is retried for up to
+    /// `call_timeout`. Default: 2 s.
     pub connect_timeout: Duration,
     /// Maximum size of a received frame, 64 KiB to 64 MiB. Default: 8 MiB.
     pub max_frame_bytes: u32,

@@ -17,7 +17,7 @@ pub(crate) struct Get {
 pub(crate) async fn run(args: &Get, admin: &Admin, global: &Global) -> Result<(), Failure> {
     let listed = admin.settings().await?;
     let Some(setting) = listed.settings.iter().find(|setting| setting.name == args.name) else {
-        let message = format!("{} is not a runtime setting; see lockgate settings list", args.name);
+        let message = format!("{} is not a runtime setting; see lockgate settings list", args.name.escape_debug());
         return Err(Failure::Usage(message));
     };
     output::print(global, || setting.value.clone(), || view::setting_json(setting))

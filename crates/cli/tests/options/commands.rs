@@ -71,6 +71,8 @@ fn errors_escape_the_input_that_they_quote() {
         "key delete @",
         "user grant @ view:cluster:*",
         "topic list --user @",
+        "topic list --tls-ca @",
+        "config check --config @",
         "topic list --api-key-file @",
     ] {
         let output = scratch.lockgate(&broker, &words(&line.replace('@', "a\u{1b}[2J\nb"))).output().unwrap();

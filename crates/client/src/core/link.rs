@@ -31,7 +31,7 @@ pub const MISSED_HEARTBEATS: u64 = 3;
 /// An address gets at least this long to answer, however many share the connect timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 /// How long credentials may be checked: hashing a password takes time, and a refusal is slow on purpose.
-pub(super) const AUTHENTICATION: Duration = Duration::from_secs(10);
+const AUTHENTICATION: Duration = Duration::from_secs(10);
 /// A connection that lived for so long was a good one: what follows its end is no failure of before.
 pub(super) const STEADY_MS: u64 = 1_000;
 /// A broker that was lost may be back at any moment for so long, and is asked often.

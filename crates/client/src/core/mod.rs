@@ -95,7 +95,7 @@ impl Core {
             grown: BTreeMap::new(),
             connect_told: false,
             connect_is_retriable: false,
-            connect_deadline: now.mono.plus_ms(milliseconds(config.connect_timeout + link::AUTHENTICATION)),
+            connect_deadline: now.mono.plus_ms(milliseconds(config.call_timeout.max(config.connect_timeout))),
             looked_at: now.mono,
             closed: false,
         })

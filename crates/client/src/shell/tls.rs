@@ -151,7 +151,7 @@ fn read_pem(file: &Path) -> Result<Vec<u8>, ClientError> {
 }
 
 fn wrong(file: &Path, problem: impl fmt::Display) -> ClientError {
-    invalid(format!("{}: {problem}", file.display()))
+    invalid(format!("{}: {problem}", file.to_string_lossy().escape_debug()))
 }
 
 fn invalid(problem: impl fmt::Display) -> ClientError {

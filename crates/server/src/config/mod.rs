@@ -376,8 +376,8 @@ impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
-            Self::File { path, line: 0 } => f.write_str(path),
-            Self::File { path, line } => write!(f, "{path}:{line}"),
+            Self::File { path, line: 0 } => write!(f, "{}", path.escape_debug()),
+            Self::File { path, line } => write!(f, "{}:{line}", path.escape_debug()),
             Self::Environment(variable) => f.write_str(variable),
             Self::Flag(flag) => f.write_str(flag),
         }

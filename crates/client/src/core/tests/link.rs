@@ -63,7 +63,7 @@ fn a_refused_hello_is_told_in_the_brokers_words() {
         world.refuse(link, &hello, &Error::new(ErrorKind::LimitReached, "10000 connections, the limit is 10000"));
     }
     let retried_ms = world.now.mono.ms_since(MonoTime(0));
-    assert!((12_000..=14_000).contains(&retried_ms), "a retriable error is retried until the timeout: {retried_ms}");
+    assert!((30_000..=32_000).contains(&retried_ms), "a retriable error is retried until the timeout: {retried_ms}");
     let Some(Err(error)) = &world.connected else { panic!("{:?}", world.connected) };
     assert!(error.to_string().contains("10000 connections"), "{error}");
 }
