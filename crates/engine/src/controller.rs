@@ -242,6 +242,8 @@ impl Controller {
         self.growths.stepped_down(core);
         let refusal = self.refusal();
         self.producers.drain(..).for_each(|origin| core.refuse(origin, &refusal));
+        // Eviction relies on ascending ids, and the next controller issues higher ones.
+        self.producer_ids = 0..0;
     }
 
     fn refusal(&self) -> Error {
@@ -268,6 +270,8 @@ impl Controller {
         let mut view = self.catalog.view();
         view.away = away;
         let mut wanted = Wanted::Request(origin);
+        // A node's own requests have version 0. So has a client's that was admitted before there was any key.
+        let first_access_version = u64::from(!matches!(request, ControllerRequest::ChangeAccess { .. }));
         let command = match request {
             ControllerRequest::InitProducer => {
                 self.producers.push_back(origin);
@@ -281,7 +285,7 @@ impl Controller {
                 return self.wait(core, origin, told, true);
             }
             // The node that let him ask is behind. Others may have been told since that he may not do this any more.
-            _ if (1..self.catalog.access().version).contains(&origin.access_version) => {
+            _ if (first_access_version..self.catalog.access().version).contains(&origin.access_version) => {
                 let message =
                     "users, API keys or permissions changed, and this broker has not applied the change yet; retry";
                 Err(Error::new(ErrorKind::Recovering, message))
@@ -372,7 +376,7 @@ impl Controller {
         // The first user or key shuts out anonymous clients.
         let is_first = matches!(command, Command::CreatePrincipal { is_founding: false, .. })
             && !self.catalog.access().is_required;
-        if shuts_out(command) || (is_first && !core.node.access.is_exposed) {
+        if shuts_out(command) || is_first {
             self.shuts_out_at = proposed.index;
         }
         Ok(())

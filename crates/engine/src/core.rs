@@ -132,9 +132,9 @@ impl Core {
         self.journals.buffered.shrink();
     }
 
-    /// Whether these features may be used. A standalone node has no peer to wait for.
+    /// Whether these features may be used. A standalone node uses all, unless the operator postpones that.
     pub(crate) fn has_features(&self, features: u64) -> bool {
-        self.node.peers.is_none() || self.features & features == features
+        (self.node.peers.is_none() && !self.node.limits.hold_features) || self.features & features == features
     }
 
     /// The read size for each subscription that reads from segments.

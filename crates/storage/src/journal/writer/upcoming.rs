@@ -37,7 +37,7 @@ impl JournalWriter {
             && self.file.as_ref().is_some_and(|file| file.left() >= file.bytes / 2)
     }
 
-    /// The disk is full: reclaims every file before the newest one, and keeps at most one for reuse.
+    /// The disk is full: reclaims every file before the newest one, and keeps at most one of those for reuse.
     pub fn shrink(&mut self) {
         if self.config.allocates_on_demand {
             self.files.shrink();
