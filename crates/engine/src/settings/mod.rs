@@ -14,7 +14,7 @@ use lockgate_catalog::view::ClusterSettings;
 use lockgate_wire::name::shown;
 use lockgate_wire::{Error, ErrorKind, proto};
 
-pub use self::value::{BARE_MS_MIN, Plain, PlainValue, size};
+pub use self::value::{Plain, PlainValue, size};
 use crate::config::NodeConfig;
 
 /// A setting that may change while the node runs.

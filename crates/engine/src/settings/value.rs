@@ -50,7 +50,7 @@ pub enum PlainValue {
 
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The smallest bare number, other than 0, that is read as milliseconds. A smaller one probably means seconds.
-pub const BARE_MS_MIN: u64 = 1_000;
+const BARE_MS_MIN: u64 = 1_000;
 
 impl Plain {
     /// What is allowed, in words.

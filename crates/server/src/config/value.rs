@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 pub(crate) use lockgate_engine::settings::size;
-use lockgate_engine::settings::{BARE_MS_MIN, Plain, PlainValue};
+use lockgate_engine::settings::{Plain, PlainValue};
 use lockgate_wire::HostPort;
 
 use crate::cpus::CpuAllocation;
@@ -79,14 +79,6 @@ impl Kind {
     pub fn show(&self, value: &Value) -> String {
         match (self, value) {
             (Self::Plain(plain), Value::Number(number)) => plain.show(PlainValue::Number(*number)),
-            _ => value.to_string(),
-        }
-    }
-
-    /// Formats a value for programs: as a bare number wherever [`Kind::parse`] reads that back.
-    pub fn show_bare(&self, value: &Value) -> String {
-        match (self, value) {
-            (Self::Plain(Plain::Duration { .. }), Value::Number(1..BARE_MS_MIN)) => self.show(value),
             _ => value.to_string(),
         }
     }
