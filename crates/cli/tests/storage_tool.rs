@@ -3,13 +3,13 @@
 use std::fs;
 use std::process::Output;
 
-use crate::support::{Broker, Scratch, shown, wait_until};
+use crate::support::{Broker, JOURNAL_AHEAD, Scratch, shown, wait_until};
 use lockgate_server::RealDisk;
 use lockgate_storage::segment::{INDEX_INTERVAL_BYTES, Limit, SegmentConfig, Segments};
 use rustix::process::Signal;
 use serde_json::Value;
 
-const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1")];
+const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1"), JOURNAL_AHEAD];
 /// Small enough that some thousands of records fill several.
 const SMALL_SEGMENTS: &str = "segment_bytes=1048576";
 

@@ -32,8 +32,6 @@ pub(crate) struct Core {
     pub(crate) is_behind: bool,
     /// The finalized cluster features.
     pub(crate) features: u64,
-    /// Checkpoints started during the shutdown.
-    pub(crate) shutdown_checkpoints: u32,
     pub(crate) shard: ShardId,
     /// Read before the input that is being handled.
     pub(crate) now: Now,
@@ -101,7 +99,6 @@ impl Core {
             node,
             is_behind: false,
             features: 0,
-            shutdown_checkpoints: 0,
             shard,
             now,
             host,

@@ -170,8 +170,11 @@ pub const CHECKED_COMPRESSION_RATIO: usize = 100;
 pub const CHECKED_DECOMPRESSED_BYTES_MIN: usize = 1 << 20;
 /// A shard logs at most one failed login in this time, with the number of the others.
 pub const FAILED_LOGIN_LOG_EVERY_MS: u64 = 10_000;
-/// The checkpoints that a shard writes during a graceful shutdown. Each costs two syncs and only shortens the next start.
-pub const SHUTDOWN_CHECKPOINTS: u32 = 128;
+/// A graceful shutdown abandons a longer backlog of file operations after [`SHUTDOWN_BACKLOG_MS`]. The journals have the
+/// data, so those operations only shorten the next start.
+pub const SHUTDOWN_BACKLOG_OPERATIONS: usize = 128;
+/// See [`SHUTDOWN_BACKLOG_OPERATIONS`].
+pub const SHUTDOWN_BACKLOG_MS: u64 = 2_000;
 /// Names in one page of a listing.
 pub const PAGE: usize = 1_000;
 /// Producer ids that the catalog hands out at once.

@@ -83,12 +83,11 @@ fn fsync_is_read_in_all_its_forms_and_shown_in_one() {
     ] {
         assert_eq!(read_stream(&[("fsync", text)]).unwrap().fsync, expected, "{text}");
     }
-    for bad in
-        ["never", "interval", "interval()", "interval(50ms", "interval(0)", "interval(60001)", "interval:61s", "Always"]
-    {
+    for bad in ["never", "interval", "interval()", "interval(50ms", "interval(0)", "interval(60001)", "interval:61s"] {
         let error = read_stream(&[("fsync", bad)]).unwrap_err();
         assert!(error.message.contains("always, or interval(1ms) to interval(1m)"), "{error}");
     }
+    assert!(read_stream(&[("fsync", "Always")]).is_ok());
     let config = read_stream(&[("fsync", "interval:500")]).unwrap();
     assert_eq!(value_of(TopicKind::Stream, &config, "fsync").0, "interval(500ms)");
 }

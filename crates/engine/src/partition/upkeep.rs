@@ -15,7 +15,7 @@ use super::{Partition, Phase};
 use crate::background::Background;
 use crate::config::partition_directory;
 use crate::core::{Core, FileOwner};
-use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_ENTRIES, FLUSH_BYTES, RETRY_FILE_MS, SHUTDOWN_CHECKPOINTS};
+use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_ENTRIES, FLUSH_BYTES, RETRY_FILE_MS};
 use crate::output::{About, Level};
 
 /// What a finished plan completes.
@@ -354,10 +354,12 @@ impl Partition {
     pub(crate) fn is_settled(&self) -> bool {
         let saved = self.upkeep.entries_since_checkpoint == 0 && self.upkeep.checkpoint.is_none();
         let stuck = self.upkeep.error().is_some() || !matches!(self.phase, Phase::Serving(_) | Phase::Following);
-        self.pipeline.is_empty()
-            && self.changes.is_empty()
-            && self.late.is_empty()
-            && ((self.upkeep.background.is_idle() && saved) || stuck)
+        self.has_no_requests() && ((self.upkeep.background.is_idle() && saved) || stuck)
+    }
+
+    /// Whether no write is waiting for its response.
+    pub(crate) fn has_no_requests(&self) -> bool {
+        self.pipeline.is_empty() && self.changes.is_empty() && self.late.is_empty()
     }
 
     /// When the partition has to be looked at again.
@@ -447,20 +449,13 @@ impl Partition {
         }
     }
 
-    fn checkpoint(&mut self, core: &mut Core, stopping: bool) {
+    fn checkpoint(&mut self, core: &Core, stopping: bool) {
         let entries = self.upkeep.entries_since_checkpoint;
         let grown = entries >= CHECKPOINT_ENTRIES || self.upkeep.bytes_since_checkpoint >= CHECKPOINT_BYTES;
         let due = grown || (stopping && entries > 0);
-        if !due || self.upkeep.checkpoint.is_some() {
-            return;
+        if due && self.upkeep.checkpoint.is_none() {
+            self.plan_checkpoint(core, None);
         }
-        if stopping && core.shutdown_checkpoints >= SHUTDOWN_CHECKPOINTS {
-            // The next start replays these entries from the journal.
-            (self.upkeep.entries_since_checkpoint, self.upkeep.bytes_since_checkpoint) = (0, 0);
-            return;
-        }
-        core.shutdown_checkpoints += u32::from(stopping);
-        self.plan_checkpoint(core, None);
     }
 
     fn plan_checkpoint(&mut self, core: &Core, base: Option<Base>) {

@@ -4,7 +4,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::Shard;
 use crate::controller::METADATA_GROUP;
-use crate::limits::LAST_FRAMES_MS;
+use crate::limits::{LAST_FRAMES_MS, SHUTDOWN_BACKLOG_MS, SHUTDOWN_BACKLOG_OPERATIONS};
 use crate::output::{Level, Output};
 use crate::partition::Partition;
 
@@ -25,6 +25,8 @@ pub(super) struct Shutdown {
     next_poll: MonoTime,
     /// Set when the drain starts.
     follows_until: Option<MonoTime>,
+    /// When a long backlog of file operations is abandoned.
+    backlog_until: MonoTime,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -82,7 +84,7 @@ impl Shard {
         let now = self.core.now.mono;
         let (step, ends_by) =
             (Step::Transferring(now.plus_ms(TRANSFER_MS)), now.plus_ms(self.core.node.limits.drain_ms));
-        self.shutdown = Shutdown { step, ends_by, next_poll: now, follows_until: None };
+        self.shutdown = Shutdown { step, ends_by, next_poll: now, ..Shutdown::default() };
         match &mut self.peers {
             Some(peers) => peers.announce_shutdown(&mut self.core),
             None => self.drain(),
@@ -92,6 +94,7 @@ impl Shard {
     fn drain(&mut self) {
         self.shutdown.step = Step::Draining;
         self.shutdown.follows_until = Some(self.core.now.mono.plus_ms(FOLLOW_ON_MS));
+        self.shutdown.backlog_until = self.core.now.mono.plus_ms(SHUTDOWN_BACKLOG_MS);
         self.sessions.drain(&self.core);
         let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down; retry on another one");
         self.with_gateway(|gateway, cx| gateway.cancel_reads(cx, &error));
@@ -124,7 +127,7 @@ impl Shard {
                 if is_late {
                     self.warn_of_drain_timeout();
                 }
-                if is_late || self.is_settled() {
+                if is_late || self.is_settled() || self.has_only_a_backlog() {
                     self.end();
                 }
             }
@@ -167,6 +170,15 @@ impl Shard {
         self.store.journals.end(&mut self.core);
         self.shutdown.step = Step::Ending;
         self.store.journals.start_writes(&mut self.core, &mut self.replicas);
+    }
+
+    /// With thousands of partitions, their checkpoints alone would exceed the drain timeout.
+    fn has_only_a_backlog(&self) -> bool {
+        self.shutdown.backlog_until <= self.core.now.mono
+            && self.core.files.len() > SHUTDOWN_BACKLOG_OPERATIONS
+            && self.replicas.partitions.values().all(Partition::has_no_requests)
+            && self.store.journals.is_settled(&self.core)
+            && self.sessions.are_settled()
     }
 
     fn is_settled(&self) -> bool {

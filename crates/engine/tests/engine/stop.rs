@@ -278,17 +278,19 @@ fn a_node_writes_nothing_down_for_its_next_start_before_others_lead() {
 }
 
 #[test]
-fn a_shutdown_writes_a_bounded_number_of_checkpoints_and_loses_nothing() {
+fn a_shutdown_abandons_a_long_backlog_of_checkpoints_and_loses_nothing() {
     let mut node = Node::new(1);
     let c = node.connect(0);
-    let partitions = 2 * lockgate_engine::limits::SHUTDOWN_CHECKPOINTS;
+    let partitions = 2 * lockgate_engine::limits::SHUTDOWN_BACKLOG_OPERATIONS as u32;
     let topic = node.create_topic(c, "orders", partitions, &[]);
     for partition in 0..partitions {
         node.publish(c, topic, partition, batch(&["a"])).unwrap();
     }
-    let mut node = node.restart();
-    let checkpoints = node.disk.files("partitions/").into_iter().filter(|path| path.contains("/state.")).count();
-    assert_eq!(checkpoints as u32, partitions / 2);
+    node.hold_upkeep = true;
+    node.begin_stop();
+    node.advance(lockgate_engine::limits::SHUTDOWN_BACKLOG_MS + 100);
+    assert_eq!(node.stopped, 1);
+    let mut node = node.crash();
     let c = node.connect(0);
     assert!((0..partitions).all(|partition| node.read_all(c, topic, partition, 0).len() == 1));
 }

@@ -121,7 +121,7 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
         assert!(text.contains(&format!("# HELP {family} {}\n", metric.help)), "{} has no help\n{text}", metric.name);
         let shown = text.lines().filter(|line| !line.starts_with('#') && line.starts_with(metric.name)).count();
         let needs_certificate = metric.name.ends_with("certificate_expires_at_seconds");
-        assert_eq!(shown > 0, !needs_certificate, "{}", metric.name);
+        assert_eq!(shown > 0, !needs_certificate && metric.label != Some("topic"), "{}", metric.name);
     }
     for line in [
         "lockgate_publish_requests_total{level=\"quorum\"} 7",

@@ -38,7 +38,7 @@ fn every_default_is_one_of_its_allowed_values() {
 fn the_engines_defaults_are_the_tables_defaults() {
     let config = Config::load(&sources("", &[], &[])).unwrap();
     assert_eq!(config.limits, Limits::default());
-    assert_eq!(config.journal, JournalSettings::default());
+    assert_eq!(config.journal, JournalSettings { allocates_on_demand: true, ..JournalSettings::default() });
     assert_eq!(config.scrub, ScrubSettings::default());
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Draws a layout and configures the nodes for it. Half of the clusters forward.
-    pub(super) fn draw(nodes: &mut [NodeConfig], rng: &mut Rng) -> Self {
+    pub(super) fn draw(nodes: &mut [NodeConfig], loses_disk: Option<usize>, rng: &mut Rng) -> Self {
         let (name, has_private, is_shared, is_forced) = match rng.below(8) {
             0 => (Some("private brokers"), true, false, false),
             1 => (Some("private brokers"), true, true, false),
@@ -29,7 +29,9 @@ impl Layout {
         };
         let count = nodes.len();
         let public_count = if has_private { rng.within(1..=2) as usize } else { count };
-        let first = rng.below(count as u64) as usize;
+        let mut first = rng.below(count as u64) as usize;
+        // The operator who replaces a lost disk is a client too, and needs a public broker.
+        first += usize::from(public_count == 1 && loses_disk == Some(first));
         let public: Vec<usize> = (0..public_count).map(|step| (first + step) % count).collect();
         let mut private_addresses = Vec::new();
         for (index, node) in nodes.iter_mut().enumerate() {

@@ -156,7 +156,8 @@ impl Plan {
         if plan.rolling.is_none() {
             plan.nodes.iter_mut().for_each(|node| plan.evicts_producers = draw_eviction(seed, &mut node.limits));
         }
-        plan.layout = Layout::draw(&mut plan.nodes, &mut Rng::new(seed ^ LAYOUTS));
+        let loses_disk = plan.faults.loses_disk.map(|(node, _)| node);
+        plan.layout = Layout::draw(&mut plan.nodes, loses_disk, &mut Rng::new(seed ^ LAYOUTS));
         if plan.faults.rots.is_none() && plan.faults.loses_disk.is_none() {
             plan.draw_few_replicas(&mut Rng::new(seed ^ FEW_REPLICAS));
         }
