@@ -100,7 +100,11 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ListSettings ListSettingsOk, ChangeSettings ChangeSettingsOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         PartitionsAdded, AddPartitions AddPartitionsOk, Purge PurgeOk, PeerHello PeerHelloOk, PeerProof PeerProofOk, Replicate,
-        AskController AskControllerOk, Led, DescribePartition DescribePartitionOk, Fenced, Lagging, CopyLog CopyLogOk, Forward, ForwardedSession ForwardedSessionOk
+        AskController AskControllerOk, Led, DescribePartition DescribePartitionOk, Fenced, Lagging, CopyLog CopyLogOk, Forward, ForwardedSession ForwardedSessionOk,
+        Lease LeaseOk, Settle SettleOk, Extend ExtendOk, DescribeWork DescribeWorkOk, ListMessages ListMessagesOk,
+        Discard DiscardOk, ChangeWorkGroup ChangeWorkGroupOk, ListWorkGroups ListWorkGroupsOk, OpenGroups OpenGroupsOk,
+        GroupHeartbeat GroupHeartbeatOk, LeaveGroup LeaveGroupOk, CommitOffsets CommitOffsetsOk,
+        DescribeGroup DescribeGroupOk, ListGroups ListGroupsOk, DeleteGroup DeleteGroupOk, AskLeader AskLeaderOk
     )
 }
 

@@ -118,6 +118,16 @@ kinds! {
     OutcomeUnknown = "outcome_unknown", 504, Unknown;
     /// Free disk space is below the reserve; writes are rejected until space is freed.
     StorageFull = "storage_full", 507, Retry;
+    /// The work group or consumer group does not exist.
+    GroupNotFound = "group_not_found", 404, Terminal;
+    /// The consumer group has members, so it cannot be reset or deleted.
+    GroupNotEmpty = "group_not_empty", 409, Terminal;
+    /// The member has left the consumer group or timed out; it owns nothing and may join again.
+    MemberUnknown = "member_unknown", 412, Terminal;
+    /// A newer instance of this static member has joined the consumer group.
+    MemberFenced = "member_fenced", 412, Terminal;
+    /// The member does not own a partition whose offset it commits.
+    PartitionNotOwned = "partition_not_owned", 412, Terminal;
 }
 
 /// An error as sent on the wire.

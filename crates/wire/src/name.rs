@@ -113,6 +113,16 @@ pub fn check_cursor_name(name: &str) -> Result<(), Error> {
     check_part("cursor name", name, name)
 }
 
+/// A work group's name follows the rules of one part of a topic's name.
+pub fn check_work_group_name(name: &str) -> Result<(), Error> {
+    check_part("work group name", name, name)
+}
+
+/// A consumer group member's id follows the rules of one part of a topic's name.
+pub fn check_member_id(id: &str) -> Result<(), Error> {
+    check_part("member id", id, id)
+}
+
 /// The name of a user or an API key follows the rules of one part of a topic's name.
 pub fn check_principal_name(name: &str) -> Result<(), Error> {
     check_part("name", name, name)

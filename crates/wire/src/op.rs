@@ -75,6 +75,36 @@ ops! {
     DeleteCursor = 58,
     /// Push: partitions were added to a topic.
     PartitionsAdded = 59,
+    /// Leases messages of a work group once.
+    Lease = 64,
+    /// Acknowledges, requeues, retries or fails leased messages.
+    Settle = 65,
+    /// Moves the deadline of leases.
+    Extend = 66,
+    /// Returns a work group's counts in one partition.
+    DescribeWork = 67,
+    /// Lists a work group's unsettled messages in one partition.
+    ListMessages = 68,
+    /// Removes messages from a work group.
+    Discard = 69,
+    /// Creates, configures, pauses, resumes or deletes a work group.
+    ChangeWorkGroup = 70,
+    /// Lists a topic's work groups.
+    ListWorkGroups = 71,
+    /// Creates the system topic of consumer groups.
+    OpenGroups = 80,
+    /// Joins a consumer group, stays in it, and returns the member's assignment.
+    GroupHeartbeat = 81,
+    /// Leaves a consumer group.
+    LeaveGroup = 82,
+    /// Commits a consumer group's offsets.
+    CommitOffsets = 83,
+    /// Returns a consumer group's members and offsets.
+    DescribeGroup = 84,
+    /// Lists a coordinator's consumer groups.
+    ListGroups = 85,
+    /// Deletes an empty consumer group.
+    DeleteGroup = 86,
     /// Creates a topic.
     CreateTopic = 128,
     /// Deletes a topic and its data.
@@ -133,6 +163,8 @@ ops! {
     Forward = 233,
     /// Opens a forwarded session on an owner.
     ForwardedSession = 234,
+    /// Carries a broker's own request to a partition's leader.
+    AskLeader = 235,
 }
 
 /// Ties a message to its operation, so that a body can only be sent under the number it belongs to.
@@ -183,6 +215,21 @@ bodies! {
     SubscriptionClosed: SubscriptionClosed;
     ListCursors: ListCursors @ leader, ListCursorsOk;
     DeleteCursor: DeleteCursor @ leader, DeleteCursorOk;
+    Lease: Lease @ leader, LeaseOk;
+    Settle: Settle @ leader, SettleOk;
+    Extend: Extend @ leader, ExtendOk;
+    DescribeWork: DescribeWork @ leader, DescribeWorkOk;
+    ListMessages: ListMessages @ leader, ListMessagesOk;
+    Discard: Discard @ leader, DiscardOk;
+    ChangeWorkGroup: ChangeWorkGroup, ChangeWorkGroupOk;
+    ListWorkGroups: ListWorkGroups, ListWorkGroupsOk;
+    OpenGroups: OpenGroups, OpenGroupsOk;
+    GroupHeartbeat: GroupHeartbeat @ leader, GroupHeartbeatOk;
+    LeaveGroup: LeaveGroup @ leader, LeaveGroupOk;
+    CommitOffsets: CommitOffsets @ leader, CommitOffsetsOk;
+    DescribeGroup: DescribeGroup @ leader, DescribeGroupOk;
+    ListGroups: ListGroups @ leader, ListGroupsOk;
+    DeleteGroup: DeleteGroup @ leader, DeleteGroupOk;
     CreateTopic: CreateTopic, CreateTopicOk;
     DeleteTopic: DeleteTopic, DeleteTopicOk;
     DescribeTopic: DescribeTopic, DescribeTopicOk;
@@ -213,6 +260,7 @@ bodies! {
     CopyLog: CopyLog, CopyLogOk;
     Forward: Forward;
     ForwardedSession: ForwardedSession, ForwardedSessionOk;
+    AskLeader: AskLeader, AskLeaderOk;
 }
 
 #[cfg(test)]

@@ -224,6 +224,7 @@ fn check_message(v: &FrameVector) {
                 credit_bytes: number(one, "credit_bytes"),
                 partitioning_version: small(one, "partitioning_version"),
                 filter: BTreeMap::new(),
+                work: None,
             };
             let policy = proto::ReconcilePolicy::from_str_name(&text(f, "policy")).expect("a policy").into();
             let subscriptions = f["subscriptions"].as_array().expect("subscriptions").iter().map(listed).collect();
@@ -267,6 +268,7 @@ fn check_message(v: &FrameVector) {
                 high_watermark: number(f, "high_watermark"),
                 append_time_ms: f["append_time_ms"].as_array().expect("times").iter().map(time).collect(),
                 partitioning_version: 0,
+                leases: None,
             },
         ),
         "CommitCursor" => check_body(

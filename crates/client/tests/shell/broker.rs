@@ -480,6 +480,7 @@ impl State {
                     high_watermark: log.next,
                     append_time_ms: vec![1_234],
                     partitioning_version: 1,
+                    leases: None,
                 };
                 self.send(*connection, &OutFrame::new(FrameKind::Push, 0, &deliver, vec![batch.clone()]));
             }

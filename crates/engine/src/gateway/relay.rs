@@ -132,6 +132,7 @@ impl Relays {
                 credit_bytes: relay.credit(),
                 partitioning_version: 0,
                 filter: relay.filter.clone(),
+                work: None,
             })
         };
         let subscriptions = self.by_id.iter_mut().filter_map(list).collect();

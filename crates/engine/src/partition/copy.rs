@@ -178,6 +178,8 @@ impl Partition {
                 term: base.term.0,
                 next_offset: base.next_offset.0,
             }),
+            next_chunk: 0,
+            state_index: 0,
         };
         core.to_nodes.push((source.node, OutFrame::request(request_id(self.id), &question)));
     }
@@ -224,6 +226,8 @@ impl Partition {
                     term: self.state.term.0,
                     next_offset: self.state.next_offset.0,
                     chunk_bytes: chunks.iter().map(|chunk| chunk.len() as u32).collect(),
+                    first_chunk: 0,
+                    more: false,
                 }
             });
             let body = proto::CopyLogOk {

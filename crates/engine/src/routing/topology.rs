@@ -99,6 +99,7 @@ impl Router {
             max_batch_bytes: u32::try_from(topic.config.max_batch_bytes).unwrap_or(u32::MAX),
             partitions: topic.open_partitions().iter().map(partition).collect(),
             growths: topic.growths.iter().filter(|growth| !growth.fences.is_empty()).map(growth).collect(),
+            max_batch_records: 0,
         }
     }
 

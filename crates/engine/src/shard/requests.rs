@@ -278,6 +278,7 @@ impl Shard {
                     credit_bytes: entry.credit_bytes,
                     partitioning_version: 0,
                     filter: entry.filter.clone(),
+                    work: None,
                 });
                 let origin = Origin::internal(session, Op::Subscribe, subscription);
                 self.sessions.charge(origin);

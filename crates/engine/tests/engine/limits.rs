@@ -359,6 +359,7 @@ fn the_largest_requests_that_have_bounds_of_their_own_are_no_larger_than_a_reque
         credit_bytes: u64::MAX,
         partitioning_version: 1,
         filter: filter.clone().collect(),
+        work: None,
     };
     let policy = ReconcilePolicy::Restore as i32;
     let list = proto::Reconcile { policy, subscriptions: (0..1_000).map(listed).collect() };

@@ -31,6 +31,7 @@ fn listed(id: u64, (topic_id, partition): (u64, u32), next_offset: u64) -> proto
         credit_bytes,
         partitioning_version,
         filter: BTreeMap::new(),
+        work: None,
     }
 }
 

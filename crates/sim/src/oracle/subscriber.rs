@@ -117,6 +117,7 @@ impl Subscriber {
             credit_bytes: self.window,
             partitioning_version: 0,
             filter: patterns(least_records),
+            work: None,
         });
         self.asked = Some((request, Asked::Subscribe { at: io.now }));
         let known_end = io.board.known_end(partition);
@@ -167,6 +168,7 @@ impl Subscriber {
             credit_bytes: self.window,
             partitioning_version: 0,
             filter: patterns(reading.least_records),
+            work: None,
         };
         let request = io.ask(&proto::Reconcile { policy: policy as i32, subscriptions: vec![listed] });
         self.asked = Some((request, Asked::Reconcile(policy)));

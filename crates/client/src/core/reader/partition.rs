@@ -148,6 +148,7 @@ impl Partition {
             credit_bytes,
             partitioning_version: terms.topic.partitioning_version,
             filter: terms.patterns(),
+            work: None,
         };
         let frame = OutFrame::request(self.request, &subscribe);
         context.request(way, self.request, Owner::Subscription(terms.key, self.place), frame);
@@ -192,6 +193,7 @@ impl Partition {
             credit_bytes,
             partitioning_version: terms.topic.partitioning_version,
             filter: terms.patterns(),
+            work: None,
         })
     }
 

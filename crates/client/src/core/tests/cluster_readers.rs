@@ -151,6 +151,7 @@ impl Run {
                 high_watermark: HIGH_WATERMARK,
                 append_time_ms: vec![1],
                 partitioning_version: 1,
+                leases: None,
             };
             self.nodes.world.push(link, &push, vec![payload]);
         }

@@ -58,6 +58,7 @@ fn deliver(world: &mut World, subscribe: &proto::Subscribe, base: u64, values: &
         high_watermark,
         append_time_ms: vec![77],
         partitioning_version: subscribe.partitioning_version,
+        leases: None,
     };
     let link = world.link();
     world.push(link, &push, vec![delivered(base, values)]);
@@ -530,6 +531,7 @@ impl Broker {
                 high_watermark: 1 << 40,
                 append_time_ms: vec![1],
                 partitioning_version: 1,
+                leases: None,
             };
             let link = world.link();
             world.push(link, &push, vec![payload]);

@@ -130,6 +130,7 @@ fn send(
         high_watermark: log.end().0,
         append_time_ms: payload.append_times,
         partitioning_version,
+        leases: None,
     };
     let delivery = Delivery { body, payload: payload.pieces };
     core.replies.push_back(Reply::Deliver { session, delivery });

@@ -57,6 +57,7 @@ impl Story {
                     credit_bytes: credit("9batches"),
                     partitioning_version: 0,
                     filter: BTreeMap::new(),
+                    work: None,
                 };
                 let policy = match line.option("policy", String::new()).as_str() {
                     "restore" => proto::ReconcilePolicy::Restore,

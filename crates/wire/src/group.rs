@@ -1,0 +1,28 @@
+//! What clients and brokers agree on about consumer groups: the coordinator's location and the limits.
+
+use std::ops::RangeInclusive;
+
+use crate::name::TopicName;
+use crate::partitioner::partition_of_key;
+
+/// The system topic whose partition leaders are the coordinators.
+pub const GROUPS_TOPIC: &str = "default/default/__groups";
+/// Its partitions. The count never changes, since it locates every group.
+pub const GROUPS_PARTITIONS: u32 = 8;
+/// The most topics that one member reads.
+pub const MAX_TOPICS: usize = 64;
+/// The longest metadata string of a committed offset.
+pub const MAX_METADATA_BYTES: usize = 4_096;
+/// The allowed session and release timeouts.
+pub const TIMEOUT_MS: RangeInclusive<u32> = 1_000..=1_800_000;
+/// The session timeout of a member that names none.
+pub const DEFAULT_SESSION_TIMEOUT_MS: u32 = 10_000;
+/// The release timeout of a member that names none.
+pub const DEFAULT_RELEASE_TIMEOUT_MS: u32 = 60_000;
+/// The longest time that a heartbeat waits for a new assignment.
+pub const MAX_HEARTBEAT_WAIT_MS: u32 = 5_000;
+
+/// The partition of [`GROUPS_TOPIC`] that coordinates a group. Group names have the form of topic names.
+pub fn coordinator_of(group: &TopicName) -> u32 {
+    partition_of_key(group.as_str().as_bytes(), GROUPS_PARTITIONS)
+}

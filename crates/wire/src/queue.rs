@@ -1,0 +1,86 @@
+//! What clients and brokers agree on about work groups: limits and reserved record headers.
+
+use crate::error::{Error, ErrorKind};
+use crate::name::shown;
+
+/// The work group that every topic has from its creation.
+pub const DEFAULT_GROUP: &str = "default";
+/// The most unsettled messages of one member in one partition.
+pub const MAX_PREFETCH: u32 = 65_535;
+/// The unsettled bytes at which a member gets no further message, unless it names a limit.
+pub const DEFAULT_PREFETCH_BYTES: u64 = 16 << 20;
+/// The most tags or offsets in one request.
+pub const MAX_TAGS: usize = 10_000;
+/// The longest lease.
+pub const MAX_LEASE_MS: u32 = 12 * 3_600_000;
+/// The longest relative delay or time to live.
+pub const MAX_DELAY_MS: u64 = 365 * 24 * 3_600_000;
+
+/// Reserved record headers. Numbers are decimal text.
+pub mod header {
+    /// Milliseconds from the append until the first delivery. Queue topics only.
+    pub const DELAY: &str = "lockgate-delay-ms";
+    /// The Unix time in milliseconds before which the message is not delivered. Queue topics only.
+    pub const NOT_BEFORE: &str = "lockgate-not-before";
+    /// Milliseconds from the append until the message expires. Queue topics only.
+    pub const TTL: &str = "lockgate-ttl-ms";
+    /// The Unix time in milliseconds at which the message expires. Queue topics only.
+    pub const EXPIRES: &str = "lockgate-expires";
+    /// The only work group that receives the message. A redrive sets it.
+    pub const GROUP: &str = "lockgate-group";
+    /// The prefix of the headers that a dead letter gets.
+    pub const DEAD_PREFIX: &str = "lockgate-dead-";
+    /// A dead letter's reason: `rejected`, `max_attempts`, `expired` or `malformed`.
+    pub const DEAD_REASON: &str = "lockgate-dead-reason";
+    /// The full name of the topic in which the message died.
+    pub const DEAD_TOPIC: &str = "lockgate-dead-topic";
+    /// Its partition there.
+    pub const DEAD_PARTITION: &str = "lockgate-dead-partition";
+    /// Its offset there.
+    pub const DEAD_OFFSET: &str = "lockgate-dead-offset";
+    /// The work group in which it died.
+    pub const DEAD_GROUP: &str = "lockgate-dead-group";
+    /// Its failed attempts.
+    pub const DEAD_ATTEMPTS: &str = "lockgate-dead-attempts";
+
+    /// Whether a header directs the delivery or describes a dead letter. Dead-lettering removes these.
+    pub fn is_reserved(name: &[u8]) -> bool {
+        name.starts_with(DEAD_PREFIX.as_bytes())
+            || [DELAY, NOT_BEFORE, TTL, EXPIRES, GROUP].iter().any(|reserved| reserved.as_bytes() == name)
+    }
+}
+
+/// When a message may be delivered, as Unix times in milliseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Schedule {
+    /// `i64::MIN`: at once.
+    pub not_before: i64,
+    /// `i64::MAX`: never.
+    pub expires: i64,
+}
+
+impl Default for Schedule {
+    fn default() -> Self {
+        Self { not_before: i64::MIN, expires: i64::MAX }
+    }
+}
+
+impl Schedule {
+    /// Narrows the schedule by one header of a record that was appended at `append_time`. Other headers are ignored.
+    pub fn read(&mut self, name: &[u8], value: Option<&[u8]>, append_time: i64) -> Result<(), Error> {
+        let known = [header::DELAY, header::NOT_BEFORE, header::TTL, header::EXPIRES];
+        let Some(name) = known.into_iter().find(|known| known.as_bytes() == name) else { return Ok(()) };
+        let is_relative = matches!(name, header::DELAY | header::TTL);
+        let (base, max) = if is_relative { (append_time, MAX_DELAY_MS.cast_signed()) } else { (0, i64::MAX) };
+        let text = String::from_utf8_lossy(value.unwrap_or_default());
+        let Some(ms) = text.parse::<i64>().ok().filter(|ms| (0..=max).contains(ms)) else {
+            let message = format!("header {name} is `{}`; expected milliseconds from 0 to {max}", shown(&text));
+            return Err(Error::new(ErrorKind::BadBatch, message).with_limit(max.cast_unsigned()));
+        };
+        match name {
+            header::DELAY | header::NOT_BEFORE => self.not_before = self.not_before.max(base.saturating_add(ms)),
+            _ => self.expires = self.expires.min(base.saturating_add(ms)),
+        }
+        Ok(())
+    }
+}
