@@ -7,6 +7,7 @@
 mod config;
 pub mod core;
 mod error;
+mod group;
 mod record;
 mod shell;
 
@@ -19,8 +20,10 @@ pub use crate::config::{
 };
 pub use crate::core::{CloseReport, Stats, Topic};
 pub use crate::error::{ClientError, ConnectAttempt};
+pub use crate::group::{GroupConfig, GroupItem, TopicPartition};
 pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 pub use crate::shell::{Access, Admin, Client, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, TopicSpec};
+pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 
 /// The examples of the documentation compile.
 #[cfg(doctest)]

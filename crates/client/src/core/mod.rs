@@ -16,6 +16,7 @@ mod brokers;
 mod call;
 mod context;
 mod events;
+pub(crate) mod group;
 mod ids;
 mod io;
 mod link;

@@ -40,7 +40,7 @@ pub struct Client {
 /// Closes the client when the last handle goes.
 pub(super) struct Inner {
     pub(super) shared: Arc<Shared>,
-    config: ClientConfig,
+    pub(super) config: ClientConfig,
     timer: tokio::task::AbortHandle,
 }
 
@@ -176,7 +176,7 @@ impl Client {
         Ok(Topic { cluster, ..Topic::from_proto(topic) })
     }
 
-    fn cluster(&self) -> Bytes {
+    pub(super) fn cluster(&self) -> Bytes {
         self.inner.shared.look(|state| state.core.cluster().clone())
     }
 
@@ -349,7 +349,7 @@ impl Client {
     }
 
     /// A call; gives the answer's body and payload.
-    async fn exchange<B: Body, A: Body>(
+    pub(super) async fn exchange<B: Body, A: Body>(
         &self,
         message: &B,
         payload: Option<Bytes>,
@@ -436,7 +436,7 @@ async fn keep_time(timekeeper: Timekeeper) {
 }
 
 /// A number that no other client has, from what the standard library seeds its maps with.
-fn seed() -> u64 {
+pub(super) fn seed() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     std::collections::hash_map::RandomState::new().build_hasher().finish()
 }

@@ -6,6 +6,7 @@ mod client;
 mod connection;
 mod cursors;
 mod delivery;
+mod group;
 mod producer;
 #[cfg(feature = "quic")]
 mod quic;
@@ -19,5 +20,6 @@ pub use self::admin::{Admin, TopicSpec};
 pub use self::client::{Client, Fetched, Offsets};
 pub use self::cursors::Cursors;
 pub use self::delivery::Delivery;
+pub use self::group::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 pub use self::producer::Producer;
 pub use self::reader::{Item, Reader};

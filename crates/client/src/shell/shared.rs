@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     /// What connections speak, if not plain TCP.
     pub(super) tls: Option<Tls>,
     started: Instant,
-    runtime: Handle,
+    pub(super) runtime: Handle,
 }
 
 /// What the lock guards. The maps are looked up and never iterated.
