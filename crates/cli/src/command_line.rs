@@ -11,6 +11,7 @@ use crate::config::ConfigCommand;
 use crate::consume::Consume;
 use crate::cursor::CursorCommand;
 use crate::demo::Demo;
+use crate::group::GroupCommand;
 use crate::node::NodeCommand;
 use crate::produce::Produce;
 use crate::server::ServerArgs;
@@ -45,6 +46,9 @@ pub(crate) enum Command {
     Produce(Produce),
     /// Print records
     Consume(Consume),
+    /// List, describe, reset and delete consumer groups
+    #[command(subcommand)]
+    Group(GroupCommand),
     /// List, get, set and delete cursors (named read positions)
     #[command(subcommand)]
     Cursor(CursorCommand),

@@ -20,6 +20,7 @@ mod escape;
 mod failover;
 mod failure;
 mod flags;
+mod group;
 mod interrupt;
 mod node;
 mod output;
@@ -89,6 +90,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Settings(command) => connect::run(global, settings::run(command, global)),
         Command::Produce(args) => connect::run(global, produce::run(&args, global)),
         Command::Consume(args) => connect::run(global, consume::run(&args, global)),
+        Command::Group(command) => connect::run(global, group::run(command, global)),
         Command::Cursor(command) => connect::run(global, cursor::run(command, global)),
     }
 }

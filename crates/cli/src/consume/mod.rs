@@ -2,6 +2,7 @@
 
 mod commits;
 mod format;
+mod group;
 mod template;
 
 use std::collections::BTreeMap;
@@ -63,6 +64,8 @@ pub(crate) struct Consume {
     /// Print each record's key and this separator before its value; escapes such as \t are allowed
     #[arg(short = 'K', long, value_name = "SEP", value_parser = parse_separator)]
     key_separator: Option<Bytes>,
+    #[command(flatten)]
+    group: group::GroupArgs,
 }
 
 pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> {
@@ -70,6 +73,9 @@ pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> 
     args.from.warn_about_unit(global);
     let what = "interrupted while the output was blocked: the last record may be incomplete".into();
     let mut interrupt = Interrupt::with_deadline(global, &Failure::Incomplete { what, unknown: false })?;
+    if let Some(name) = &args.group.group {
+        return group::run(args, name, format, global, interrupt).await;
+    }
     let mut reader = interrupt.or_abort("no records were read", args.open(global)).await?;
     let mut printing = Printing::new(args, global, format, &reader);
     let mut closed = std::pin::pin!(output::closed());
@@ -83,29 +89,40 @@ pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> 
             done = printing.step(&mut reader) => if done? { break },
         }
     }
-    let give_up = async {
-        let Some(first) = interrupted else { return interrupt.next().await };
-        tokio::time::timeout(GRACE, interrupt.next()).await.unwrap_or(first)
-    };
-    tokio::select! {
-        biased;
-        done = printing.finish(&reader) => done?,
-        signal = give_up => {
-            let what = format!("interrupted by {signal}: the cursor may be behind what was printed");
-            return Err(Failure::Incomplete { what, unknown: true });
-        }
-    }
-    match interrupted {
-        // A script that goes on must not take this for everything.
-        Some(signal) if !args.follow => Err(Failure::Incomplete {
-            what: format!("interrupted by {signal}: more records may remain"),
-            unknown: false,
-        }),
-        _ => Ok(()),
-    }
+    args.finish(interrupt, interrupted, "the cursor", printing.finish(&reader)).await
 }
 
 impl Consume {
+    /// Waits for the last commit of `position`, only briefly if the command was interrupted.
+    async fn finish(
+        &self,
+        mut interrupt: Interrupt,
+        interrupted: Option<&'static str>,
+        position: &str,
+        commit: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        let give_up = async {
+            let Some(first) = interrupted else { return interrupt.next().await };
+            tokio::time::timeout(GRACE, interrupt.next()).await.unwrap_or(first)
+        };
+        tokio::select! {
+            biased;
+            done = commit => done?,
+            signal = give_up => {
+                let what = format!("interrupted by {signal}: {position} may be behind what was printed");
+                return Err(Failure::Incomplete { what, unknown: true });
+            }
+        }
+        match interrupted {
+            // A script that goes on must not take this for everything.
+            Some(signal) if !self.follow => Err(Failure::Incomplete {
+                what: format!("interrupted by {signal}: more records may remain"),
+                unknown: false,
+            }),
+            _ => Ok(()),
+        }
+    }
+
     async fn open(&self, global: &Global) -> Result<Reader, Failure> {
         let client = connect(global).await?;
         let config = ReaderConfig {

@@ -1,0 +1,88 @@
+//! `lockgate group`: administration of consumer groups.
+
+mod view;
+
+use clap::{Args, Subcommand};
+use lockgate_client::{Groups, Reset};
+use lockgate_wire::ErrorKind;
+use serde_json::json;
+
+use crate::args::Global;
+use crate::connect::connect;
+use crate::failure::{Failure, tolerate};
+use crate::output;
+use crate::position::Position;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupCommand {
+    /// List consumer groups
+    List,
+    /// Show a group's members, committed offsets and lag
+    Describe {
+        /// Group name
+        group: String,
+    },
+    /// Move the committed offsets of a group that has no members
+    Reset(ResetArgs),
+    /// Delete a group that has no members, and its offsets
+    Delete {
+        /// Group name
+        group: String,
+        /// Succeed if the group does not exist
+        #[arg(long)]
+        if_exists: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ResetArgs {
+    /// Group name
+    group: String,
+    /// New position: earliest, latest, offset:N, time:T, last:N or cursor:NAME
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    to: Position,
+    /// Only this topic; repeatable. Defaults to the topics with committed offsets, and is required for a new group
+    #[arg(short, long, value_name = "TOPIC")]
+    topic: Vec<String>,
+    /// Only this partition; defaults to all
+    #[arg(short, long, value_name = "P")]
+    partition: Option<u32>,
+    /// Show the new offsets without committing them
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(crate) async fn run(command: GroupCommand, global: &Global) -> Result<(), Failure> {
+    let groups = connect(global).await?.groups();
+    match command {
+        GroupCommand::List => {
+            let list = groups.list().await?;
+            output::print(global, || view::list_text(&list), || view::list_json(&list))
+        }
+        GroupCommand::Describe { group } => {
+            let group = groups.describe(&group).await?;
+            output::print(global, || view::description_text(&group), || view::description_json(&group))
+        }
+        GroupCommand::Reset(args) => reset(args, &groups, global).await,
+        GroupCommand::Delete { group, if_exists } => {
+            let deleted = tolerate(groups.delete(&group).await, if_exists, ErrorKind::GroupNotFound)?.is_some();
+            let text =
+                || if deleted { format!("deleted group {group}") } else { format!("group {group} does not exist") };
+            output::confirm(global, text, || json!({ "group": group, "deleted": deleted }))
+        }
+    }
+}
+
+async fn reset(args: ResetArgs, groups: &Groups, global: &Global) -> Result<(), Failure> {
+    let ResetArgs { group, to, topic, partition, dry_run } = args;
+    to.warn_about_unit(global);
+    let mut reset = Reset::to(to.start());
+    (reset.topics, reset.partition, reset.dry_run) = (topic, partition, dry_run);
+    let offsets = groups.reset(&group, &reset).await?;
+    let (text, json) = (|| view::offsets_text(&offsets), || view::offsets_json(&group, dry_run, &offsets));
+    if dry_run {
+        output::note(global, "dry run: the offsets are unchanged");
+        return output::print(global, text, json);
+    }
+    output::confirm(global, text, json)
+}
