@@ -9,4 +9,4 @@ mod settings;
 mod topic;
 
 pub(crate) use growth::check_growth;
-pub(crate) use topic::find;
+pub(crate) use topic::{check_dead_letter, find};

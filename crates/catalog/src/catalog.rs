@@ -38,6 +38,8 @@ pub enum Outcome {
         /// The topic's new version.
         version: u64,
     },
+    /// The work group was created, changed or deleted.
+    WorkGroupChanged,
     /// The topic is gone for good.
     TopicDeleted {
         /// The id that it had.
@@ -111,6 +113,7 @@ impl Catalog {
             }
             Command::CreateTopic { .. } => self.create_topic(command),
             Command::AlterTopic { name, set, if_version, .. } => self.alter_topic(name, set, *if_version),
+            Command::ChangeWorkGroup { change, .. } => self.change_work_group(change),
             Command::DeleteTopic { name, .. } => self.delete_topic(name),
             Command::AddPartitions { name, partitions, placement, .. } => {
                 self.add_partitions(name, *partitions, placement)

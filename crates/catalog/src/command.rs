@@ -12,6 +12,7 @@ use lockgate_wire::{NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs
 pub(crate) use self::stored::{Endpoints, restore_listeners, store_listeners, topic_kind, uid};
 use crate::TopicKind;
 use crate::access::{Credential, Grant, PrincipalKind, Verifiers};
+use crate::work_group::WorkGroupChange;
 
 /// A change of the cluster's metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,6 +77,13 @@ pub enum Command {
         set: BTreeMap<String, String>,
         /// Change only if the topic still has this version.
         if_version: Option<u64>,
+        /// When it was decided.
+        time: WallMs,
+    },
+    /// Creates, changes or deletes a work group. Requires [`GROUPS`](crate::features::GROUPS).
+    ChangeWorkGroup {
+        /// The change.
+        change: WorkGroupChange,
         /// When it was decided.
         time: WallMs,
     },
@@ -207,6 +215,7 @@ impl Command {
             | Self::FinalizeFeatures { time, .. }
             | Self::CreateTopic { time, .. }
             | Self::AlterTopic { time, .. }
+            | Self::ChangeWorkGroup { time, .. }
             | Self::DeleteTopic { time, .. }
             | Self::AddPartitions { time, .. }
             | Self::OpenPartitions { time, .. }

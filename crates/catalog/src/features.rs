@@ -9,12 +9,14 @@ pub const FORWARDING: u64 = 1;
 /// The log entry that evicts idle producers.
 pub const PRODUCER_EVICTION: u64 = 1 << 1;
 
+/// Queue topics, work groups, consumer groups, and snapshot transfers of state in several pieces.
+pub const GROUPS: u64 = 1 << 2;
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION;
+pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
-    let known = [(FORWARDING, "forwarding"), (PRODUCER_EVICTION, "producer eviction")]
+    let known = [(FORWARDING, "forwarding"), (PRODUCER_EVICTION, "producer eviction"), (GROUPS, "groups")]
         .into_iter()
         .filter(|(bit, _)| features & bit != 0);
     let unknown = Some(features & !SUPPORTED).filter(|bits| *bits != 0).map(|bits| format!("{bits:#x}"));

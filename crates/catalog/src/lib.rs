@@ -20,6 +20,7 @@ pub mod plan;
 pub mod settings;
 mod snapshot;
 pub mod view;
+pub mod work_group;
 
 pub use access::Access;
 pub use catalog::{Catalog, Outcome};

@@ -15,6 +15,8 @@ pub const MAX_PARTITIONS: usize = 100_000;
 pub const MAX_PARTITIONS_PER_TOPIC: u32 = 1024;
 /// How often a topic may be given partitions. Each time is remembered with a fence for every partition there was.
 pub const MAX_GROWTHS_PER_TOPIC: usize = 16;
+/// Work groups of one topic.
+pub const MAX_WORK_GROUPS: usize = 256;
 /// Replicas of one partition.
 pub const MAX_REPLICATION_FACTOR: u32 = 7;
 /// Replicas of a partition when nobody says otherwise and there are brokers enough.

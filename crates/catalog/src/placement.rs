@@ -55,8 +55,9 @@ fn share_zone(view: &ClusterView, one: &NodeId, other: &NodeId) -> bool {
 
 /// The kinds that this build serves.
 fn check_served(kind: TopicKind) -> Result<(), Error> {
-    if kind != TopicKind::Stream {
-        let message = format!("{} topics are not supported yet; this build supports streams only", kind_word(kind));
+    if kind == TopicKind::Cache {
+        let message =
+            format!("{} topics are not supported yet; this build supports streams and queues", kind_word(kind));
         return Err(Error::new(ErrorKind::NotSupported, message));
     }
     Ok(())

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_wire::group::{GROUPS_PARTITIONS, GROUPS_TOPIC};
 use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
 
@@ -15,6 +16,7 @@ use crate::limits::DEFAULT_REPLICATION_FACTOR;
 use crate::placement::place;
 use crate::settings::{self, TopicLimits};
 use crate::view::{CATALOG, catalog_replica_parts};
+use crate::work_group::{WorkGroupChange, with_overrides};
 use crate::{ClusterView, Command, NodeView, TopicKind};
 
 /// A topic that somebody wants.
@@ -43,6 +45,22 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
     let settings = settings::parse(kind, &settings, limits)?.canonical(settings);
     let name = name.to_string();
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
+}
+
+/// The command that creates the system topic of consumer groups.
+pub fn create_groups_topic(view: &ClusterView, time: WallMs) -> Result<Command, Error> {
+    let (kind, partitions, replication_factor) =
+        (TopicKind::Stream, GROUPS_PARTITIONS, default_replication_factor(view));
+    let placement = place(view, GROUPS_TOPIC, kind, partitions, replication_factor)?;
+    let (name, settings) = (GROUPS_TOPIC.to_owned(), BTreeMap::new());
+    Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
+}
+
+/// The command that creates, changes or deletes a work group.
+pub fn change_work_group(view: &ClusterView, change: WorkGroupChange, time: WallMs) -> Result<Command, Error> {
+    let topic = find(view, &users_topic(&change.topic)?)?;
+    let set = with_overrides(topic, &change.set)?.canonical(change.set);
+    Ok(Command::ChangeWorkGroup { change: WorkGroupChange { topic: topic.name.clone(), set, ..change }, time })
 }
 
 /// The command that changes the topic's settings.

@@ -20,7 +20,7 @@ mod table;
 mod tests;
 mod value;
 
-pub use config::{Eviction, Fsync, Overflow, Timestamps, TopicConfig};
+pub use config::{Eviction, Fsync, Ordering, Overflow, Timestamps, TopicConfig};
 pub use durability::durability_words;
 pub use table::{SEGMENT_BYTES_DEFAULT, SETTINGS, Setting};
 use value::Unit;

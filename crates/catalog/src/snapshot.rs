@@ -17,6 +17,7 @@ use crate::ids::Ids;
 use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_ID};
 use crate::settings::{self, TopicLimits};
 use crate::view::ClusterSettings;
+use crate::work_group::{self, WorkGroup};
 use crate::{
     Access, Assignment, Catalog, CatalogError, ClusterView, Growth, IdRanges, NodeView, ReplicaPlacement, TopicView,
 };
@@ -279,6 +280,15 @@ struct StoredTopic {
     partitions: Vec<StoredAssignment>,
     #[prost(message, repeated, tag = "10")]
     growths: Vec<StoredGrowth>,
+    /// Absent while the topic has only its initial group, unchanged.
+    #[prost(message, optional, tag = "11")]
+    work_groups: Option<StoredWorkGroups>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredWorkGroups {
+    #[prost(btree_map = "string, message", tag = "1")]
+    by_name: BTreeMap<String, WorkGroup>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -304,6 +314,8 @@ impl From<&TopicView> for StoredTopic {
             created: topic.created.0,
             partitions: topic.partitions.iter().map(|assignment| StoredAssignment::from(&**assignment)).collect(),
             growths: topic.growths.iter().map(StoredGrowth::from).collect(),
+            work_groups: (topic.work_groups != work_group::initial())
+                .then(|| StoredWorkGroups { by_name: BTreeMap::clone(&topic.work_groups) }),
         }
     }
 }
@@ -345,7 +357,7 @@ impl StoredTopic {
             let partition = PartitionId { topic: id, partition };
             stored.restore(partition, view).map(Arc::new)
         });
-        Ok(TopicView {
+        let topic = TopicView {
             id,
             name: self.name,
             kind,
@@ -356,7 +368,13 @@ impl StoredTopic {
             created: WallMs(self.created),
             partitions: partitions.collect::<Result<_, _>>()?,
             growths: self.growths.into_iter().map(StoredGrowth::restore).collect(),
-        })
+            work_groups: self.work_groups.map_or_else(work_group::initial, |stored| Arc::new(stored.by_name)),
+        };
+        for group in topic.work_groups.values().filter(|group| !group.overrides.is_empty()) {
+            work_group::with_overrides(&topic, &group.overrides)
+                .map_err(|error| CatalogError::invalid("work group setting", error))?;
+        }
+        Ok(topic)
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs};
 
+use crate::work_group::WorkGroups;
 use crate::{Access, IdRanges, TopicConfig, TopicKind};
 
 /// Stands for the catalog where partitions are named.
@@ -108,6 +109,8 @@ pub struct TopicView {
     pub partitions: Vec<Arc<Assignment>>,
     /// When it was given partitions, oldest first. The last time may not be over.
     pub growths: Vec<Growth>,
+    /// Its work groups.
+    pub work_groups: WorkGroups,
 }
 
 /// Partitions that a topic was given after its creation.
@@ -126,6 +129,16 @@ impl TopicView {
     /// The growth that is not over, if there is one.
     pub fn growing(&self) -> Option<&Growth> {
         self.growths.last().filter(|growth| growth.fences.is_empty())
+    }
+
+    /// Whether it belongs to the system, which keeps no records in it.
+    pub fn is_system(&self) -> bool {
+        self.name == lockgate_wire::group::GROUPS_TOPIC
+    }
+
+    /// The advised number of records per batch, so that a bounded queue can be filled to its limit. 0: any.
+    pub fn max_batch_records(&self) -> u32 {
+        self.config.max_messages.map_or(0, |max| u32::try_from(max / 16).unwrap_or(u32::MAX).max(1))
     }
 
     /// The partitions that take publishes.

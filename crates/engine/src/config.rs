@@ -217,6 +217,11 @@ impl NodeConfig {
         }
     }
 
+    /// A standalone node uses every feature without finalizing it, unless the operator postpones that.
+    pub(crate) fn uses_all_features(&self) -> bool {
+        self.peers.is_none() && !self.limits.hold_features
+    }
+
     /// The directory of all shards' journals.
     pub(crate) fn journals_directory(&self) -> Path {
         match self.journals {

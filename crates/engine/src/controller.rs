@@ -18,8 +18,11 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_catalog::{Catalog, Command, Outcome};
 use lockgate_consensus::{Base, Entry, EntryKind};
 use lockgate_storage::journal::{JournalKind, Purpose};
+use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, NodeId, ReplicaId, ShardId, Term, TopicId, proto};
+use lockgate_wire::{
+    Error, ErrorKind, GroupId, LogIndex, MonoTime, NodeId, Op, ReplicaId, ShardId, Term, TopicId, proto,
+};
 
 pub(crate) use self::checkpoints::catalog_of;
 use self::growth::Growths;
@@ -306,6 +309,11 @@ impl Controller {
             ControllerRequest::AddPartitions { name, partitions } => {
                 plan::add_partitions(&view, &name, partitions, time)
             }
+            ControllerRequest::ChangeWorkGroup(change) => plan::change_work_group(&view, change, time),
+            ControllerRequest::OpenGroups if view.topic_by_name(GROUPS_TOPIC).is_some() => {
+                return self.wait(core, origin, Ok(proto::OpenGroupsOk {}.into()), false);
+            }
+            ControllerRequest::OpenGroups => plan::create_groups_topic(&view, time),
             ControllerRequest::DeleteTopic { name } => plan::delete_topic(&name, time),
             ControllerRequest::ChangeSettings { set, if_version } => {
                 settings::check(set).map(|set| Command::ChangeSettings { set, if_version, time })
@@ -446,6 +454,13 @@ impl Controller {
             (Some(Wanted::Request(origin)), Ok(Outcome::PartitionsAdded { topic })) => {
                 self.growths.wait_for(topic, origin, core.now.mono);
             }
+            // A concurrent request may have created the topic.
+            (Some(Wanted::Request(origin)), _)
+                if origin.op == Op::OpenGroups.number()
+                    && self.catalog.view().topic_by_name(GROUPS_TOPIC).is_some() =>
+            {
+                self.wait(core, origin, Ok(proto::OpenGroupsOk {}.into()), false);
+            }
             (Some(Wanted::Request(origin)), Ok(outcome)) => self.answer_when_taken(core, origin, outcome, command),
             (Some(Wanted::Request(origin) | Wanted::ApiKey(origin, _)), Err(error)) => {
                 self.refuse_when_taken(core, origin, &error)
@@ -476,6 +491,7 @@ impl Controller {
         let told = match (outcome, command) {
             (Outcome::TopicCreated { topic }, _) => Ok(self.created(topic).into()),
             (Outcome::TopicAltered { version }, _) => Ok(proto::AlterTopicOk { version }.into()),
+            (Outcome::WorkGroupChanged, _) => Ok(proto::ChangeWorkGroupOk {}.into()),
             (Outcome::TopicDeleted { .. }, _) => Ok(proto::DeleteTopicOk {}.into()),
             (Outcome::SettingsChanged { version }, _) => Ok(proto::ChangeSettingsOk { version }.into()),
             // Only that it was made counts.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::{Event, Host};
 use lockgate_storage::disk::{DiskError, FileOp};
 use lockgate_storage::journal::{JournalKind, Journals, Poison, Purpose};
@@ -15,6 +16,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, OutFrame, Partition
 use crate::api::mesh::{MeshFrame, Message};
 use crate::api::{Closed, Origin, Outcome, ReaderId, Reply, Response, SessionKey, SessionRef};
 use crate::config::NodeConfig;
+use crate::courier::Courier;
 use crate::inspection::Inspection;
 use crate::limits::{BOUND_TOLD_EVERY_MS, CATCH_UP_BYTES_MIN, CATCH_UP_READS, READ_AHEAD_BYTES};
 use crate::metrics::ShardMetrics;
@@ -32,6 +34,8 @@ pub(crate) struct Core {
     pub(crate) is_behind: bool,
     /// The finalized cluster features.
     pub(crate) features: u64,
+    /// The shard's current view.
+    pub(crate) view: Arc<ClusterView>,
     pub(crate) shard: ShardId,
     /// Read before the input that is being handled.
     pub(crate) now: Now,
@@ -68,6 +72,9 @@ pub(crate) struct Core {
     pub(crate) tail_share_bytes: u64,
     /// Counts the subscriptions that read from segments; each holds a clone.
     pub(crate) catching_up: Arc<()>,
+    /// Likewise counts the partitions that cache records for work groups.
+    pub(crate) caching: Arc<()>,
+    pub(crate) courier: Courier,
 }
 
 /// The component that waits for a file operation.
@@ -83,6 +90,8 @@ pub(crate) enum FileOwner {
     Background(PartitionId),
     /// A read for a reader of a partition.
     Read(PartitionId, ReaderId),
+    /// A read for the work groups of a partition.
+    Messages(PartitionId),
     /// The shard's scrub.
     Scrub,
     /// The background work of the catalog.
@@ -99,6 +108,7 @@ impl Core {
             node,
             is_behind: false,
             features: 0,
+            view: Arc::default(),
             shard,
             now,
             host,
@@ -120,6 +130,8 @@ impl Core {
             metrics: ShardMetrics::default(),
             tail_share_bytes,
             catching_up: Arc::default(),
+            caching: Arc::default(),
+            courier: Courier::default(),
         }
     }
 
@@ -129,9 +141,9 @@ impl Core {
         self.journals.buffered.shrink();
     }
 
-    /// Whether these features may be used. A standalone node uses all, unless the operator postpones that.
+    /// Whether these features may be used.
     pub(crate) fn has_features(&self, features: u64) -> bool {
-        (self.node.peers.is_none() && !self.node.limits.hold_features) || self.features & features == features
+        self.node.uses_all_features() || self.features & features == features
     }
 
     /// The read size for each subscription that reads from segments.

@@ -9,13 +9,18 @@ mod background;
 mod cluster;
 mod config;
 mod controller;
+mod coordinator;
 mod core;
+mod courier;
 mod frontend;
 mod gateway;
 mod input;
 mod inspection;
 mod latencies;
+mod leader;
 pub mod limits;
+mod log;
+mod machine;
 mod metadata;
 mod metrics;
 mod moving;
@@ -33,6 +38,7 @@ pub mod settings;
 mod shard;
 mod store;
 mod turns;
+mod work;
 
 pub use api::mesh::MeshFrame;
 pub use config::{
@@ -52,7 +58,10 @@ pub use lockgate_catalog::settings as topic_settings;
 pub use lockgate_catalog::view::ClusterView;
 /// How far a replica is.
 pub use lockgate_consensus::GroupStatus;
-pub use metrics::{ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, ShardMetrics, TopicMetrics};
+pub use metrics::{
+    ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, GroupMetrics, ShardMetrics, TopicMetrics, WorkGauges,
+    WorkMetrics,
+};
 pub use moving::{FollowError, MoveError, Moved, follow_shard_count};
 pub use output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};
 pub use recovery::{RecoveredShard, RecoveryError, RecoveryReport, recover};

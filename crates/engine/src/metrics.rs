@@ -190,6 +190,79 @@ pub struct ShardMetrics {
     pub requests_cut_off: u64,
     /// Forwarding, as a gateway and as an owner.
     pub forward: ForwardMetrics,
+    /// Work groups on the partitions that this shard leads.
+    pub work: WorkMetrics,
+    /// Consumer groups that this shard coordinates.
+    pub groups: GroupMetrics,
+}
+
+/// See [`ShardMetrics::work`].
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct WorkMetrics {
+    /// The current counts.
+    pub gauges: WorkGauges,
+    /// Messages leased.
+    pub deliveries: u64,
+    /// Of these, marked as redelivered.
+    pub redeliveries: u64,
+    /// Leases settled, in the order of [`SettleAction`](lockgate_wire::proto::SettleAction).
+    pub settles: [u64; 4],
+    /// Tags in settles that were no live lease of the member.
+    pub stale_settles: u64,
+    /// Leases that reached their deadline.
+    pub expired_leases: u64,
+    /// Messages that died: rejected, at `max_attempts`, expired, malformed.
+    pub deaths: [u64; 4],
+    /// Dead messages that their dead-letter topic has committed.
+    pub dead_lettered: u64,
+}
+
+/// Unsettled messages by state, and members. A message counts once per work group, and a member once per partition.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct WorkGauges {
+    /// Deliverable, or not indexed yet.
+    pub ready: u64,
+    /// Waiting for a delay or a retry backoff.
+    pub delayed: u64,
+    /// Leased, or waiting for the commit of their settle.
+    pub leased: u64,
+    /// Waiting for an earlier message with the same key.
+    pub blocked: u64,
+    /// Waiting to be published as dead letters.
+    pub dead: u64,
+    /// Workers.
+    pub members: u64,
+}
+
+impl WorkGauges {
+    /// The sums of both.
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            ready: self.ready + other.ready,
+            delayed: self.delayed + other.delayed,
+            leased: self.leased + other.leased,
+            blocked: self.blocked + other.blocked,
+            dead: self.dead + other.dead,
+            members: self.members + other.members,
+        }
+    }
+}
+
+/// See [`ShardMetrics::groups`].
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct GroupMetrics {
+    /// Gauge: groups with members.
+    pub active: u64,
+    /// Gauge: their members.
+    pub members: u64,
+    /// Gauge: subscribed partitions that wait for their previous owner to release them.
+    pub unowned_partitions: u64,
+    /// Changes of an assignment.
+    pub rebalances: u64,
+    /// Members removed at their session timeout.
+    pub timeouts: u64,
+    /// Offset commits.
+    pub commits: u64,
 }
 
 /// The operations by which forwarded requests are counted.
@@ -286,6 +359,8 @@ pub struct TopicMetrics {
     pub end_offsets: u64,
     /// The records that they retain.
     pub records: u64,
+    /// The sums over their work groups.
+    pub work: WorkGauges,
 }
 
 impl ForwardMetrics {

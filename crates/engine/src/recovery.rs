@@ -28,8 +28,8 @@ use crate::config::{
     METADATA_DIRECTORY, NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory,
 };
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
+use crate::machine::State;
 use crate::partition::loss::Found;
-use crate::partition::state::State;
 use crate::refusals::UNLESS_OTHERS_HAVE_IT;
 use crate::routing::shard_of;
 

@@ -9,7 +9,7 @@ use lockgate_wire::{Error, ErrorKind, Generation, NodeId, PartitionId};
 use crate::ids::Ids;
 use crate::limits::{MAX_PARTITIONS, MAX_TOPICS};
 use crate::settings::{self, TopicConfig, TopicLimits};
-use crate::{Assignment, Catalog, ClusterView, Command, Outcome, ReplicaPlacement, TopicView, placement};
+use crate::{Assignment, Catalog, ClusterView, Command, Outcome, ReplicaPlacement, TopicView, placement, work_group};
 
 impl Catalog {
     /// Takes the whole command: it has as many parts as a topic.
@@ -48,6 +48,7 @@ impl Catalog {
             created: *time,
             partitions,
             growths: Vec::new(),
+            work_groups: work_group::initial(),
         });
         Ok(Outcome::TopicCreated { topic: id })
     }
@@ -149,7 +150,7 @@ pub(super) fn check_partitions_room(view: &ClusterView, partitions: usize) -> Re
 }
 
 /// Dead messages stay within their tenant, and go elsewhere.
-fn check_dead_letter(name: &TopicName, config: &TopicConfig) -> Result<(), Error> {
+pub(crate) fn check_dead_letter(name: &TopicName, config: &TopicConfig) -> Result<(), Error> {
     let Some(target) = &config.dead_letter else { return Ok(()) };
     let target = TopicName::parse(target)?;
     let problem = if target == *name {

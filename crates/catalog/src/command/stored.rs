@@ -10,6 +10,7 @@ use prost::Message;
 use super::Command;
 use crate::access::Verifiers;
 use crate::access::stored::{StoredCredential, principal_kind, restore_grants, store_grants};
+use crate::work_group::WorkGroupChange;
 use crate::{CatalogError, TopicKind};
 
 impl Command {
@@ -31,6 +32,7 @@ impl Command {
                 Change::CreateTopic(CreateTopic { name, kind, partitions, replication_factor, settings, placement })
             }
             Self::AlterTopic { name, set, if_version, .. } => Change::AlterTopic(AlterTopic { name, set, if_version }),
+            Self::ChangeWorkGroup { change, .. } => Change::WorkGroup(change),
             Self::DeleteTopic { name, .. } => Change::DeleteTopic(DeleteTopic { name }),
             Self::AddPartitions { name, partitions, placement, .. } => {
                 let placement = placement.into_iter().map(Nodes::from).collect();
@@ -87,6 +89,7 @@ impl Command {
             Change::AlterTopic(AlterTopic { name, set, if_version }) => {
                 Self::AlterTopic { name, set, if_version, time }
             }
+            Change::WorkGroup(change) => Self::ChangeWorkGroup { change, time },
             Change::DeleteTopic(DeleteTopic { name }) => Self::DeleteTopic { name, time },
             Change::AddPartitions(AddPartitions { name, partitions, placement }) => {
                 let placement = placement.into_iter().map(Vec::from).collect();
@@ -143,7 +146,7 @@ pub(crate) fn topic_kind(number: i32) -> Result<TopicKind, CatalogError> {
 struct StoredCommand {
     #[prost(int64, tag = "1")]
     time: i64,
-    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 16, 17, 18, 19, 25, 26, 30")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 16, 17, 18, 19, 25, 26, 27, 30")]
     change: Option<Change>,
 }
 
@@ -181,6 +184,8 @@ enum Change {
     AddPartitions(AddPartitions),
     #[prost(message, tag = "26")]
     OpenPartitions(OpenPartitions),
+    #[prost(message, tag = "27")]
+    WorkGroup(WorkGroupChange),
     #[prost(message, tag = "30")]
     ChangeSettings(ChangeSettings),
 }

@@ -25,6 +25,16 @@ pub struct TopicConfig {
     pub dead_letter: Option<String>,
     /// How long a message of a queue waits before it expires.
     pub message_ttl_ms: Option<u64>,
+    /// The delay before a failed message's first retry. It doubles with every failure.
+    pub retry_backoff_ms: u64,
+    /// The longest such delay.
+    pub retry_backoff_max_ms: u64,
+    /// Which messages of a work group may be leased at the same time.
+    pub ordering: Ordering,
+    /// Whether only one member of a work group gets a partition's messages.
+    pub exclusive: bool,
+    /// How many messages may wait behind earlier ones with the same key.
+    pub lookahead: u64,
     /// How much a partition holds; `None`: no bound.
     pub max_bytes: Option<u64>,
     /// How many messages a queue's partition holds; `None`: no bound.
@@ -58,6 +68,11 @@ impl TopicConfig {
         max_attempts: 0,
         dead_letter: None,
         message_ttl_ms: None,
+        retry_backoff_ms: 0,
+        retry_backoff_max_ms: 0,
+        ordering: Ordering::None,
+        exclusive: false,
+        lookahead: 0,
         max_bytes: None,
         max_messages: None,
         overflow: Overflow::Reject,
@@ -109,6 +124,16 @@ choice! {
         Append = "append",
     }
 }
+choice! {
+    /// Which messages of a work group may be leased at the same time.
+    Ordering {
+        /// Any.
+        None = "none",
+        /// One per key, in log order.
+        Key = "key",
+    }
+}
+
 choice! {
     /// What a full queue does.
     Overflow {

@@ -29,6 +29,8 @@ pub(super) enum Field {
         get: fn(&TopicConfig) -> &'static str,
         set: fn(&mut TopicConfig, &str) -> bool,
     },
+    /// `true` or `false`.
+    Flag(At<bool>),
     /// A topic's name, or `none`.
     Topic(At<Option<String>>),
 }
@@ -46,6 +48,7 @@ impl Field {
                     return Err("not one of the allowed values".into());
                 }
             }
+            Self::Flag(at) => (at.set)(config, value::boolean(text).ok_or("not a boolean")?),
             Self::Topic(at) if is_none(text) => (at.set)(config, None),
             Self::Topic(at) => {
                 let name = TopicName::parse(text).map_err(|error| error.message)?;
@@ -66,6 +69,7 @@ impl Field {
             Self::Number { unit, at, .. } => unit.show((at.get)(config)),
             Self::Optional { unit, at, .. } => or_none((at.get)(config).map(|number| unit.show(number))),
             Self::Choice { get, .. } => get(config).into(),
+            Self::Flag(at) => (at.get)(config).to_string(),
             Self::Topic(at) => or_none((at.get)(config)),
         }
     }
@@ -81,6 +85,7 @@ impl Field {
             Self::Number { unit, min, max, .. } => format!("{} to {}", unit.show(*min), unit.show(*max)),
             Self::Optional { unit, min, max, .. } => format!("{} to {}, or none", unit.show(*min), unit.show(*max)),
             Self::Choice { words, .. } => words.join(", "),
+            Self::Flag(_) => "true, false".into(),
             Self::Topic(_) => "a topic of the same tenant, or none".into(),
         }
     }

@@ -1,6 +1,6 @@
 //! The one table of topic settings. Reading, checking, defaults, `topic describe` and the documentation come from it.
 
-use super::config::{Eviction, Overflow, Timestamps, TopicConfig};
+use super::config::{Eviction, Ordering, Overflow, Timestamps, TopicConfig};
 use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
@@ -155,6 +155,41 @@ pub static SETTINGS: &[Setting] = &[
         "none",
         optional!(Duration, SECOND, 365 * DAY, message_ttl_ms),
         "time after which a waiting message expires",
+    ),
+    setting(
+        "retry_backoff_ms",
+        QUEUES,
+        "1s",
+        number!(Duration, 0, DAY, retry_backoff_ms),
+        "delay before the first retry of a failed message; doubles with each failure, plus up to a quarter as jitter",
+    ),
+    setting(
+        "retry_backoff_max_ms",
+        QUEUES,
+        "5m",
+        number!(Duration, 0, 7 * DAY, retry_backoff_max_ms),
+        "longest delay before a retry",
+    ),
+    setting(
+        "ordering",
+        QUEUES,
+        "none",
+        choice!(Ordering, ordering),
+        "with key, each key has at most one message leased or awaiting a retry, in log order",
+    ),
+    setting(
+        "exclusive",
+        QUEUES,
+        "false",
+        Field::Flag(at!(exclusive)),
+        "deliver each partition to one worker at a time, while the others stand by",
+    ),
+    setting(
+        "lookahead",
+        QUEUES,
+        "10000",
+        number!(Count, 1, 1_000_000, lookahead),
+        "with key ordering, how many messages per partition may wait behind earlier ones before later keys wait too",
     ),
     setting("max_bytes", BOUNDED, "none", optional!(Size, MIB, PIB, max_bytes), "maximum size per partition"),
     setting(

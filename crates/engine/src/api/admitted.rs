@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use lockgate_catalog::Command;
 use lockgate_catalog::access::{ApiKey, Grant};
+use lockgate_catalog::work_group::WorkGroupChange;
 use lockgate_consensus::Base;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, Ack};
-use lockgate_wire::{NodeId, Offset, PartitionId, ReplicaId, SubscriptionId, WallMs};
+use lockgate_wire::{LogIndex, NodeId, Offset, PartitionId, ReplicaId, SubscriptionId, WallMs};
 
+use super::{GroupRequest, WorkRequest};
 use crate::secrets::Password;
 
 /// Where a reader starts.
@@ -76,6 +78,20 @@ pub(crate) enum PartitionRequest {
     Purge {
         before: Option<Offset>,
     },
+    /// For the work group with this name.
+    Work(String, WorkRequest),
+    Group(Box<GroupRequest>),
+}
+
+impl PartitionRequest {
+    /// The subscription that it starts, and whether that leases messages.
+    pub(crate) fn subscribes(&self) -> Option<(SubscriptionId, bool)> {
+        match self {
+            Self::Subscribe { subscription, .. } => Some((*subscription, false)),
+            Self::Work(_, WorkRequest::Subscribe(work)) => Some((work.subscription, true)),
+            _ => None,
+        }
+    }
 }
 
 /// A subscription of a resumed session, which continues without a Subscribe.
@@ -96,6 +112,8 @@ pub(crate) struct CopyRequest {
     pub(crate) from: Offset,
     /// It has everything up to here durably, and needs no more.
     pub(crate) settled: Option<Base>,
+    /// It has a part of the state at this index, and needs the rest from this chunk on.
+    pub(crate) state: Option<(LogIndex, u64)>,
 }
 
 /// The offset at which a partitioning version starts in a log.
@@ -122,6 +140,8 @@ pub(crate) enum ControllerRequest {
         set: BTreeMap<String, String>,
         if_version: Option<u64>,
     },
+    ChangeWorkGroup(WorkGroupChange),
+    OpenGroups,
     InitProducer,
     /// A metadata refresh: completes when the requesting node has the leader's catalog version.
     Newest,
@@ -138,6 +158,17 @@ pub(crate) enum ControllerRequest {
         command: Command,
         made: Option<ApiKey>,
     },
+}
+
+impl ControllerRequest {
+    /// Whether it needs the cluster feature [`GROUPS`](lockgate_catalog::features::GROUPS).
+    pub(crate) fn needs_groups(&self) -> bool {
+        match self {
+            Self::CreateTopic(topic) => topic.kind() == proto::TopicKind::Queue,
+            Self::ChangeWorkGroup(_) | Self::OpenGroups => true,
+            _ => false,
+        }
+    }
 }
 
 /// A request that needs a hash or random bytes before it can proceed.

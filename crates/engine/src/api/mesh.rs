@@ -11,7 +11,8 @@ use lockgate_wire::replication::Envelope;
 use lockgate_wire::{NodeId, PartitionId, ReplicaId, SubscriptionId, Term, proto};
 
 use super::{
-    ControllerRequest, Fence, Origin, PartitionRequest, Reply, Resubscribe, Serial, SessionKey, Subscriptions,
+    ControllerRequest, Departure, Fence, Origin, PartitionRequest, Reply, Resubscribe, Serial, SessionKey,
+    Subscriptions,
 };
 
 /// Sessions whose permissions changed, each with the subscriptions that it lost. Their fetches stop waiting.
@@ -42,6 +43,7 @@ pub(crate) enum Message {
     /// The session lost its transport: its subscriptions and waiting fetches end.
     Detached {
         key: SessionKey,
+        departure: Departure,
     },
     Resume(Resume),
     /// Answered by the subscription's deliveries or its end.
@@ -128,7 +130,7 @@ impl fmt::Debug for MeshFrame {
             Message::DeliveryTaken { partition, key, subscription } => {
                 write!(f, "{key} subscription {subscription} took its delivery of partition {partition}")
             }
-            Message::Detached { key } => write!(f, "{key} is detached"),
+            Message::Detached { key, .. } => write!(f, "{key} is detached"),
             Message::Resume(step) => write!(f, "{step:?}"),
             Message::Resubscribe { key, resubscribe: Resubscribe { subscription, partition, next, .. } } => {
                 write!(f, "{key} subscription {subscription} continues at {next} of partition {partition}")

@@ -4,6 +4,7 @@
 //! which travels with its [`Origin`]. The result comes back as a [`Reply`].
 
 mod admitted;
+mod groups;
 pub(crate) mod mesh;
 mod origin;
 mod push;
@@ -14,10 +15,20 @@ mod response;
 pub(crate) use self::admitted::{
     ControllerRequest, CopyRequest, Fence, PartitionRequest, Resubscribe, SecretRequest, Start,
 };
-pub(crate) use self::origin::{Origin, ReaderId, ReplyTo, Serial, SessionKey, SessionRef, Subscriptions};
+pub(crate) use self::groups::{GroupOp, GroupRequest, Heartbeat, WorkRequest, WorkSubscription};
+pub(crate) use self::origin::{
+    Departure, Departures, Origin, ReaderId, ReplyTo, Serial, SessionKey, SessionRef, Subscriptions,
+};
 pub(crate) use self::push::{Closed, Delivery, Push, close_reason};
 pub(crate) use self::request::{Incoming, Request, with_requests};
 pub(crate) use self::response::{Outcome, Reply, Response, with_responses};
+
+/// The error for a request that needs the cluster feature "groups" before that is finalized.
+pub(crate) fn groups_not_enabled(kind: lockgate_wire::ErrorKind) -> lockgate_wire::Error {
+    let message = "queues and groups need the cluster feature \"groups\", which is enabled once every node is running \
+                   and upgraded, and cluster.finalize_features is auto";
+    lockgate_wire::Error::new(kind, message)
+}
 
 /// The remedy that errors suggest when a partition or the catalog has no leader.
 pub(crate) const NO_LEADER_ADVICE: &str = "retry shortly; if this persists, a majority is unreachable or impaired, and `lockgate node list` shows the \

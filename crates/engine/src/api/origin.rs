@@ -80,6 +80,18 @@ impl fmt::Display for Serial {
 /// A session's subscriptions. Positions are not kept: the client supplies them when it reconciles.
 pub(crate) type Subscriptions = BTreeMap<SubscriptionId, PartitionId>;
 
+/// How a session has lost its transport.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Departure {
+    /// The client has closed it.
+    Closed,
+    /// The client may resume it.
+    Broken,
+}
+
+/// The sessions that were detached since the last round.
+pub(crate) type Departures = BTreeMap<SessionRef, Departure>;
+
 /// A reader of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum ReaderId {
@@ -94,6 +106,8 @@ pub(crate) enum ReplyTo {
     Session(SessionKey),
     /// Another node, on its replication link. Peers are not charged.
     Peer(ConnectionId),
+    /// The shard's [courier](crate::courier), whose ticket is the request id. It is not charged either.
+    Courier,
 }
 
 /// A request's return address and its charge. It stays with the request wherever the request waits.
@@ -149,7 +163,7 @@ impl Origin {
     pub(crate) fn key(&self) -> SessionKey {
         match self.reply_to {
             ReplyTo::Session(key) => key,
-            ReplyTo::Peer(_) => SessionKey::NONE,
+            ReplyTo::Peer(_) | ReplyTo::Courier => SessionKey::NONE,
         }
     }
 
@@ -160,6 +174,11 @@ impl Origin {
     pub(crate) fn is_peer(&self) -> bool {
         matches!(self.reply_to, ReplyTo::Peer(_))
     }
+
+    /// Whether it holds a mesh slot while it is on another shard.
+    pub(crate) fn holds_slot(&self) -> bool {
+        matches!(self.reply_to, ReplyTo::Session(_)) && !self.has_waited
+    }
 }
 
 impl fmt::Display for Origin {
@@ -167,6 +186,7 @@ impl fmt::Display for Origin {
         match self.reply_to {
             ReplyTo::Session(key) => write!(f, "{key}")?,
             ReplyTo::Peer(connection) => write!(f, "peer c{connection}")?,
+            ReplyTo::Courier => f.write_str("courier")?,
         }
         write!(f, " #{} {}", self.request_id, Op::from_number(self.op).map_or("unknown", Op::name))
     }

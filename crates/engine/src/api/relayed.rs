@@ -24,6 +24,8 @@ impl ControllerRequest {
                 let body = proto::AlterTopic { name: name.clone(), set: set.clone(), if_version: *if_version };
                 (Op::AlterTopic, body.encode_to_vec())
             }
+            Self::ChangeWorkGroup(change) => (Op::ChangeWorkGroup, change.encode_to_vec()),
+            Self::OpenGroups => (Op::OpenGroups, Vec::new()),
             Self::InitProducer => (Op::InitProducer, Vec::new()),
             Self::Newest => (Op::AskController, Vec::new()),
             Self::ReplaceNode(node) => (Op::ReplaceNode, proto::ReplaceNode { node_id: node.0 }.encode_to_vec()),
@@ -68,6 +70,8 @@ impl ControllerRequest {
                 let proto::AlterTopic { name, set, if_version } = read(body)?;
                 Self::AlterTopic { name, set, if_version }
             }
+            Some(Op::ChangeWorkGroup) => Self::ChangeWorkGroup(read(body)?),
+            Some(Op::OpenGroups) => Self::OpenGroups,
             Some(Op::InitProducer) => Self::InitProducer,
             Some(Op::AskController) => Self::Newest,
             Some(Op::ReplaceNode) => {

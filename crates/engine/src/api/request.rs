@@ -10,7 +10,9 @@ macro_rules! with_requests {
             Hello, Auth, Ping, Reconcile, Close, Topology, InitProducer, Subscribe, Credit, Unsubscribe, CommitCursor,
             GetCursor, ListOffsets, Fetch, ListCursors, DeleteCursor, CreateTopic, DeleteTopic, DescribeTopic,
             ListTopics, AlterTopic, AddPartitions, Purge, CreateUser, SetPassword, CreateApiKey, DeletePrincipal,
-            ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode
+            ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode,
+            Lease, Settle, Extend, DescribeWork, ListMessages, Discard, ChangeWorkGroup, ListWorkGroups,
+            OpenGroups, GroupHeartbeat, LeaveGroup, CommitOffsets, DescribeGroup, ListGroups, DeleteGroup
         }
     };
 }
@@ -30,11 +32,21 @@ macro_rules! request {
 with_requests!(request);
 
 impl Request {
-    /// Whether it changes nothing that outlives its session, so that a retry is always safe.
+    /// Whether a retry is always safe: it is idempotent, or changes nothing that outlives its session.
     pub(crate) fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Self::Subscribe(_) | Self::Fetch(_) | Self::ListOffsets(_) | Self::GetCursor(_) | Self::ListCursors(_)
+            Self::Subscribe(_)
+                | Self::Fetch(_)
+                | Self::ListOffsets(_)
+                | Self::GetCursor(_)
+                | Self::ListCursors(_)
+                | Self::Extend(_)
+                | Self::DescribeWork(_)
+                | Self::ListMessages(_)
+                | Self::GroupHeartbeat(_)
+                | Self::DescribeGroup(_)
+                | Self::ListGroups(_)
         )
     }
 
@@ -42,6 +54,8 @@ impl Request {
     pub(crate) fn long_poll_ms(&self) -> u32 {
         match self {
             Self::Fetch(fetch) => fetch.max_wait_ms,
+            Self::Lease(lease) => lease.max_wait_ms,
+            Self::GroupHeartbeat(beat) => beat.max_wait_ms.min(lockgate_wire::group::MAX_HEARTBEAT_WAIT_MS),
             _ => 0,
         }
     }

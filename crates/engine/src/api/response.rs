@@ -19,8 +19,13 @@ macro_rules! with_responses {
             DeletePrincipal(DeletePrincipalOk), ListPrincipals(ListPrincipalsOk), ChangeGrants(ChangeGrantsOk),
             ListSettings(ListSettingsOk), ChangeSettings(ChangeSettingsOk), ListNodes(ListNodesOk),
             ListReplicas(ListReplicasOk), ReplaceNode(ReplaceNodeOk), AskController(AskControllerOk),
-            DescribePartition(DescribePartitionOk), ForwardedSession(ForwardedSessionOk);
-            Fetch(FetchOk), CopyLog(CopyLogOk)
+            DescribePartition(DescribePartitionOk), ForwardedSession(ForwardedSessionOk),
+            Settle(SettleOk), Extend(ExtendOk), DescribeWork(DescribeWorkOk), ListMessages(ListMessagesOk),
+            Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk), ListWorkGroups(ListWorkGroupsOk),
+            OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk), LeaveGroup(LeaveGroupOk),
+            CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
+            DeleteGroup(DeleteGroupOk);
+            Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk)
         }
     };
 }

@@ -26,6 +26,10 @@ pub(crate) enum PeerEvent {
     Asked { by: ConnectionId, request_id: u64, ask: proto::AskController },
     /// The response to a controller request relayed by this shard: the catalog version and the client's outcome.
     Answered { request_id: u64, answer: Result<(u64, Outcome), Error> },
+    /// A request of the peer's [courier](crate::courier).
+    Errand { by: ConnectionId, request_id: u64, frame: Frame },
+    /// The outcome of a request of this shard's courier.
+    ErrandDone { request_id: u64, outcome: Outcome },
     /// The peer leads these partitions.
     Led { by: NodeId, partitions: Vec<(PartitionId, Term)> },
     /// A request to describe a partition that this node leads.

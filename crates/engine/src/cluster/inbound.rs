@@ -169,6 +169,9 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
             PeerEvent::Replicas { from: node, shard, envelopes }
         }
         Some(Op::AskController) => PeerEvent::Asked { by, request_id, ask: frame.message()? },
+        Some(Op::AskLeader) => {
+            PeerEvent::Errand { by, request_id, frame: Frame::nested(frame.payload).map_err(|error| error.to_error())? }
+        }
         Some(Op::Led) => {
             let proto::Led { partitions } = frame.message()?;
             let led = partitions.into_iter().map(|led| (partition(led.topic_id, led.partition), Term(led.term)));

@@ -375,6 +375,10 @@ fn decode_event(from: NodeId, frame: Frame) -> Result<FrameOutcome, Error> {
             let answer = decode_response(Frame::nested(frame.payload).map_err(|error| error.to_error())?)?;
             PeerEvent::Answered { request_id, answer: Ok((version, answer)) }
         }
+        Some(Op::AskLeader) => {
+            let outcome = decode_response(Frame::nested(frame.payload).map_err(|error| error.to_error())?)?;
+            PeerEvent::ErrandDone { request_id, outcome }
+        }
         Some(Op::DescribePartition) if is_error => PeerEvent::Described { request_id, answer: Err(error_of(&frame)) },
         Some(Op::DescribePartition) => {
             let proto::DescribePartitionOk { description } = frame.message()?;

@@ -80,6 +80,9 @@ impl Peers {
         let frame = encode_response(origin.op, origin.request_id, outcome);
         let frame = match Op::from_number(origin.op) {
             Some(Op::DescribePartition) => frame,
+            Some(Op::AskLeader) => {
+                OutFrame::new(FrameKind::Response, origin.request_id, &proto::AskLeaderOk {}, frame.into_pieces())
+            }
             Some(Op::CopyLog) if inbound.unwritten_bytes() < COPIES_UNWRITTEN_BYTES => {
                 core.metrics.replicas_copied_bytes += frame.payload.iter().map(|piece| piece.len() as u64).sum::<u64>();
                 frame

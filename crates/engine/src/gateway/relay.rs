@@ -25,6 +25,8 @@ pub(super) struct Relay {
     pub(super) subscription: SubscriptionId,
     pub(super) partition: PartitionId,
     filter: BTreeMap<String, String>,
+    /// For a work subscription, `next_offset` is a tag, and credit does not apply.
+    work: Option<proto::WorkSubscription>,
     /// The offset after the last delivery; `None` until the owner has confirmed the subscription.
     next_offset: Option<u64>,
     /// Granted by the client and not yet delivered. Negative after a batch that exceeded it.
@@ -55,7 +57,16 @@ impl Relays {
         self.created += 1;
         let (id, subscription) = (FIRST_FORWARDED_SUBSCRIPTION + self.created, SubscriptionId(request.subscription_id));
         let (filter, credit) = (request.filter.clone(), i64::try_from(request.credit_bytes).unwrap_or(i64::MAX));
-        let relay = Relay { subscription, partition, filter, next_offset: None, credit, owed: 0, is_crediting: false };
+        let relay = Relay {
+            subscription,
+            partition,
+            filter,
+            work: request.work.clone(),
+            next_offset: None,
+            credit,
+            owed: 0,
+            is_crediting: false,
+        };
         self.by_id.insert(id, relay);
         self.ids.insert(subscription, id);
         proto::Subscribe { subscription_id: id, ..request.clone() }
@@ -132,7 +143,7 @@ impl Relays {
                 credit_bytes: relay.credit(),
                 partitioning_version: 0,
                 filter: relay.filter.clone(),
-                work: None,
+                work: relay.work.clone(),
             })
         };
         let subscriptions = self.by_id.iter_mut().filter_map(list).collect();

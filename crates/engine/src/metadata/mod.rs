@@ -9,6 +9,7 @@ mod registration;
 use std::collections::BTreeSet;
 
 use lockgate_catalog::Command;
+use lockgate_catalog::features::GROUPS;
 use lockgate_catalog::view::{CATALOG, ClusterView, catalog_replica_parts};
 use lockgate_consensus::Event;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, proto};
@@ -16,7 +17,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, p
 pub(crate) use self::membership::wanted_replicas;
 pub(crate) use self::refresh::{Refresh, in_doubt};
 use self::registration::Registration;
-use crate::api::{ControllerRequest, Fence, Origin};
+use crate::api::{ControllerRequest, Fence, Origin, groups_not_enabled};
 use crate::cluster::Peers;
 use crate::controller::{Controller, METADATA_GROUP, OF_NODE};
 use crate::core::Core;
@@ -83,7 +84,16 @@ impl Metadata {
             );
             return cx.core.refuse(origin, &Error::new(ErrorKind::InvalidRequest, message));
         }
-        let places = matches!(request, ControllerRequest::CreateTopic(_) | ControllerRequest::AddPartitions { .. });
+        if request.needs_groups() && !cx.core.has_features(GROUPS) && self.controller.leads_in().is_some() {
+            let is_imminent = cx.core.node.finalizes_features()
+                && cx.peers.as_ref().is_some_and(|peers| peers.first_without(GROUPS).is_none() && peers.reach_all());
+            let kind = if is_imminent { ErrorKind::Recovering } else { ErrorKind::NotSupported };
+            return cx.core.refuse(origin, &groups_not_enabled(kind));
+        }
+        let places = matches!(
+            request,
+            ControllerRequest::OpenGroups | ControllerRequest::CreateTopic(_) | ControllerRequest::AddPartitions { .. }
+        );
         // Replicas never move, so a client that has seen all nodes ready must get a topic that uses them all.
         if places && self.controller.lacks_word_of_node() {
             let message = "a node is joining or rejoining the cluster; retry shortly";

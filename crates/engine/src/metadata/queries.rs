@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::{Action, PrincipalKind};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, TopicView};
+use lockgate_catalog::work_group::{GROUP_SETTINGS, WorkGroup};
+use lockgate_catalog::{TopicKind, settings};
 use lockgate_wire::{NodeId, PartitionId, proto};
 use prost::Message as _;
 
@@ -40,6 +42,7 @@ impl Queries<'_> {
             Query::Topics { after, limit } => self.topics(after, limit).into(),
             Query::Principals { kind, after, limit } => self.principals(kind, after, limit).into(),
             Query::Settings => crate::settings::list(&self.core.own, &self.view.settings).into(),
+            Query::WorkGroups(ref topic) => work_groups(topic).into(),
             Query::Nodes => self.nodes().into(),
             Query::Replicas { node, after, limit } => self.replicas(node, after, limit).into(),
         }
@@ -50,7 +53,7 @@ impl Queries<'_> {
     }
 
     fn topics(&self, after: &str, limit: usize) -> proto::ListTopicsOk {
-        let mut topics = self.view.topics_after(after).filter(|topic| self.is_visible(topic));
+        let mut topics = self.view.topics_after(after).filter(|topic| !topic.is_system() && self.is_visible(topic));
         let page = topics.by_ref().take(limit).map(|topic| proto::TopicSummary {
             name: topic.name.clone(),
             topic_id: topic.id.0,
@@ -174,4 +177,18 @@ impl Queries<'_> {
         let replicas = page.collect();
         proto::ListReplicasOk { replicas, more: held.next().is_some() }
     }
+}
+
+fn work_groups(topic: &TopicView) -> proto::ListWorkGroupsOk {
+    let describe = |(name, group): (&String, &WorkGroup)| {
+        let settings = settings::describe(TopicKind::Queue, &group.config(topic)).into_iter();
+        let settings = settings.filter(|setting| GROUP_SETTINGS.contains(&setting.name));
+        proto::WorkGroup {
+            name: name.clone(),
+            paused: group.is_paused,
+            settings: settings.map(|setting| (setting.name.to_owned(), setting.value)).collect(),
+            overridden: group.overrides.keys().cloned().collect(),
+        }
+    };
+    proto::ListWorkGroupsOk { groups: topic.work_groups.iter().map(describe).collect() }
 }

@@ -77,5 +77,8 @@ pub(crate) fn in_doubt(error: &Error) -> Error {
 }
 
 fn depends_on_view(error: &Error) -> bool {
-    matches!(error.kind, ErrorKind::TopicNotFound | ErrorKind::PartitionNotFound | ErrorKind::Forbidden)
+    matches!(
+        error.kind,
+        ErrorKind::TopicNotFound | ErrorKind::PartitionNotFound | ErrorKind::GroupNotFound | ErrorKind::Forbidden
+    )
 }

@@ -7,6 +7,9 @@ const RATE: u64 = 2;
 /// Ahead of that rate, so that small corrections of the clock pass at once.
 const SLACK_MS: u64 = 1_000;
 
+/// A steady clock deviates from the monotonic one by at most this fraction, 1/10.
+const STEADY_PART: u64 = 10;
+
 /// The append times of one partition under one leader.
 #[derive(Debug)]
 pub(crate) struct AppendClock {
@@ -14,12 +17,14 @@ pub(crate) struct AppendClock {
     /// A wall clock that was followed, and when. `None` before this process followed any. While a jump is being
     /// caught up with, it stays: otherwise every stamp would get the slack anew.
     followed: Option<(WallMs, MonoTime)>,
+    /// For a steady clock: the last time that was not a correction, and when it was read.
+    anchor: Option<(WallMs, MonoTime)>,
 }
 
 impl AppendClock {
     /// Continues after the newest append time in the log.
     pub(crate) fn after(last: WallMs) -> Self {
-        Self { last, followed: None }
+        Self { last, followed: None, anchor: None }
     }
 
     /// Follows the wall clock from now on, as it is now.
@@ -27,8 +32,25 @@ impl AppendClock {
         self.followed.get_or_insert((now.wall.max(self.last), now.mono));
     }
 
+    /// From now on the clock also measures delays, so it neither stands still nor races after a jump of the wall clock.
+    pub(crate) fn keep_steady(&mut self, now: Now) {
+        if self.anchor.is_none() {
+            self.anchor = Some((self.stamp(now), now.mono));
+        }
+    }
+
     /// The append time for now.
     pub(crate) fn stamp(&mut self, now: Now) -> WallMs {
+        if let Some((anchor, at)) = self.anchor {
+            let elapsed = now.mono.ms_since(at);
+            let (slowest, fastest) = (elapsed - elapsed / STEADY_PART, elapsed + elapsed / STEADY_PART + SLACK_MS);
+            let time = now.wall.clamp(later(anchor, slowest), later(anchor, fastest));
+            if time == now.wall || time < self.last {
+                self.anchor = Some((self.last.max(time), now.mono));
+            }
+            self.last = self.last.max(time);
+            return self.last;
+        }
         let ceiling = match self.followed {
             None => WallMs(i64::MAX),
             Some((wall, at)) => later(wall, now.mono.ms_since(at).saturating_mul(RATE).saturating_add(SLACK_MS)),
@@ -135,6 +157,16 @@ mod tests {
         clock.applied(WallMs(9_000_000_000));
         assert_eq!(clock.for_ages(now(1_000, 11_000)), WallMs(11_000));
         assert_eq!(clock.stamp(now(1_000, 11_000)), WallMs(9_000_000_000), "append times never go back");
+    }
+
+    #[test]
+    fn a_steady_clock_stays_within_a_tenth_of_the_monotonic_rate_after_a_jump_either_way() {
+        for (jump, expected) in [(-3_600_000, 90_000), (3_600_000, 111_000), (0, 100_000), (-5_000, 95_000)] {
+            let mut clock = AppendClock::after(WallMs(0));
+            clock.keep_steady(now(0, 10_000_000));
+            let last = (1..=100_000).map(|ms| clock.stamp(now(ms, 10_000_000 + jump + ms as i64))).last();
+            assert_eq!(last, Some(WallMs(10_000_000 + expected)), "after a jump of {jump} ms");
+        }
     }
 
     #[test]

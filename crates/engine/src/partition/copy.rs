@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_consensus::Base;
-use lockgate_storage::checkpoint::CheckpointHeader;
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::{LogPoint, StoredBatch};
 use lockgate_wire::proto::{self, copy_log_ok};
@@ -20,7 +19,8 @@ use lockgate_wire::{
     Error, ErrorKind, LogIndex, MonoTime, NodeId, Offset, OutFrame, PartitionId, ReplicaId, Term, WallMs,
 };
 
-use super::{Partition, Phase, State};
+use super::transfer::{Incoming, Outgoing, StatePiece};
+use super::{Partition, Phase};
 use crate::api::{CopyRequest, Origin, Response};
 use crate::config::{copying_file, partition_directory};
 use crate::core::Core;
@@ -38,6 +38,7 @@ pub(super) struct Copying {
     is_marked: bool,
     /// When followers may be told again that they lag.
     told: BTreeMap<ReplicaId, MonoTime>,
+    outgoing: Outgoing,
 }
 
 impl Copying {
@@ -52,6 +53,8 @@ struct Source {
     step: Step,
     /// Nothing was heard by then: it is asked again, or given up. `None` while it waits for its disk or its turn, which come.
     deadline: Option<MonoTime>,
+    /// The part of the state that has arrived.
+    state: Option<Box<Incoming>>,
 }
 
 impl Source {
@@ -121,7 +124,7 @@ impl Partition {
             core.log(Level::Info, message);
         }
         // A slow or full disk gets to that in the end. Given up before, it would have one more such file to write each time.
-        self.copying.from = Some(Source { node, step: Step::Marking, deadline: None });
+        self.copying.from = Some(Source { node, step: Step::Marking, deadline: None, state: None });
         self.copying.is_marked = true;
         self.mark_copying(vec![FileOp::Replace {
             path: copying_file(&partition_directory(self.id)),
@@ -168,6 +171,7 @@ impl Partition {
         source.step = settled.map_or(Step::Asking, Step::Settled);
         let patience_ms = if settled.is_none() { COPY_PIECE_MS } else { COPY_STALL_MS };
         source.deadline = Some(core.now.mono.plus_ms(patience_ms));
+        let (state_index, next_chunk) = source.state.as_ref().map(|state| state.next()).unwrap_or_default();
         let question = proto::CopyLog {
             topic_id: self.id.topic.0,
             partition: self.id.partition,
@@ -178,8 +182,8 @@ impl Partition {
                 term: base.term.0,
                 next_offset: base.next_offset.0,
             }),
-            next_chunk: 0,
-            state_index: 0,
+            next_chunk,
+            state_index: state_index.0,
         };
         core.to_nodes.push((source.node, OutFrame::request(request_id(self.id), &question)));
     }
@@ -195,6 +199,17 @@ impl Partition {
                  snapshot transfer must restart";
             return core.refuse(origin, &Error::new(ErrorKind::LeaderUnknown, message));
         }
+        if let Some(at) = request.state {
+            return match self.copying.outgoing.next_piece(core, request.replica, at) {
+                Some(piece) => {
+                    self.send_piece(core, Piece { origin, replica: request.replica, batches: Vec::new() }, Some(piece))
+                }
+                None => {
+                    let message = "the leader no longer has that snapshot; the snapshot transfer must restart";
+                    core.refuse(origin, &Error::new(ErrorKind::LeaderUnknown, message));
+                }
+            };
+        }
         let from = request.from.max(self.log.start());
         self.readers.copy(origin, request.replica, from);
     }
@@ -206,41 +221,37 @@ impl Partition {
             let end = batches.last().map(StoredBatch::end_offset);
             let is_last = is_last_piece(end, self.log.end(), self.state.next_offset);
             // What does not fit goes with the next piece, without these batches.
-            let chunks = is_last.then(|| self.state.chunks()).filter(|chunks| fit_a_frame(&batches, chunks));
-            if is_last && chunks.is_none() && batches.is_empty() {
+            let state = is_last.then(|| self.copying.outgoing.first_piece(core, replica, &self.state));
+            let state = state.filter(|(_, chunks)| fit_a_frame(&batches, chunks));
+            if is_last && state.is_none() && batches.is_empty() {
                 self.refuse_state(core, origin, replica);
                 continue;
             }
-            let meta = |batch: &StoredBatch| copy_log_ok::Batch {
-                index: batch.index.0,
-                term: batch.term.0,
-                append_time_ms: batch.append_time.0,
-                base_offset: batch.base_offset.0,
-                count: batch.count,
-                bytes: batch.batch.len() as u32,
-            };
-            let state = chunks.as_ref().map(|chunks| {
-                core.host.keep_for(self.group, self.state.index);
-                copy_log_ok::State {
-                    index: self.state.index.0,
-                    term: self.state.term.0,
-                    next_offset: self.state.next_offset.0,
-                    chunk_bytes: chunks.iter().map(|chunk| chunk.len() as u32).collect(),
-                    first_chunk: 0,
-                    more: false,
-                }
-            });
-            let body = proto::CopyLogOk {
-                topic_id: self.id.topic.0,
-                partition: self.id.partition,
-                replica: replica.0,
-                batches: batches.iter().map(meta).collect(),
-                state,
-            };
-            let chunks = chunks.into_iter().flatten();
-            let payload: Vec<Bytes> = batches.into_iter().map(|batch| batch.batch).chain(chunks).collect();
-            core.answer(origin, Response::CopyLog(body, payload));
+            self.send_piece(core, Piece { origin, replica, batches }, state);
         }
+    }
+
+    fn send_piece(&self, core: &mut Core, Piece { origin, replica, batches }: Piece, state: Option<StatePiece>) {
+        let meta = |batch: &StoredBatch| copy_log_ok::Batch {
+            index: batch.index.0,
+            term: batch.term.0,
+            append_time_ms: batch.append_time.0,
+            base_offset: batch.base_offset.0,
+            count: batch.count,
+            bytes: batch.batch.len() as u32,
+        };
+        let (state, chunks) = state.unzip();
+        state.iter().for_each(|state| core.host.keep_for(self.group, LogIndex(state.index)));
+        let (topic_id, partition) = (self.id.topic.0, self.id.partition);
+        let body = proto::CopyLogOk {
+            topic_id,
+            partition,
+            replica: replica.0,
+            batches: batches.iter().map(meta).collect(),
+            state,
+        };
+        let payload = batches.into_iter().map(|batch| batch.batch).chain(chunks.into_iter().flatten()).collect();
+        core.answer(origin, Response::CopyLog(body, payload));
     }
 
     /// A replica has all batches, and the state behind them does not fit a frame. After a while it is told again that it lags.
@@ -309,26 +320,26 @@ impl Partition {
             self.look_after_copying(core);
             return Ok(());
         };
-        let mut chunks = Vec::new();
-        for bytes in state.chunk_bytes {
-            if payload.len() < bytes as usize {
-                return Err("its state is truncated".into());
-            }
-            chunks.push(payload.split_to(bytes as usize));
-        }
         let (index, term, next_offset) = (LogIndex(state.index), Term(state.term), Offset(state.next_offset));
         check_place(index, term, state.next_offset)?;
+        let base = Base { index, term, next_offset };
+        let Some(source) = &mut self.copying.from else { return Ok(()) };
+        let incoming = Incoming::add(source.state.take().map(|earlier| *earlier), base, &state, payload)?;
+        if state.more {
+            (source.state, source.step) = (Some(Box::new(incoming)), Step::Flushing);
+            self.look_after_copying(core);
+            return Ok(());
+        }
         if next_offset > self.log.end() {
             self.begin_log_anew(LogPoint { offset: next_offset, index, term })?;
         }
         // A copy that broke off at its very end may have left more than this leader has applied.
         if index > self.state.index {
-            let header = CheckpointHeader { group: self.group, replica: self.replica, index, term, next_offset };
-            self.state = State::from_chunks(&header, &chunks).ok_or("its state cannot be decoded")?;
-            self.log.purge(self.state.purged);
-            self.fencing.put_up(self.state.fence);
+            self.state = incoming.state;
+            self.clock.applied(self.state.stream.append_time);
+            self.log.purge(self.state.stream.purged);
+            self.fencing.put_up(self.state.stream.fence);
         }
-        let base = Base { index, term, next_offset };
         if let Some(source) = &mut self.copying.from {
             source.step = Step::Settling(base);
         }
@@ -392,6 +403,7 @@ impl Partition {
                 source.deadline = Some(now.plus_ms(COPY_STALL_MS));
             }
         }
+        self.copying.outgoing.expire(now);
         self.unmark_copying(core);
     }
 
@@ -455,7 +467,8 @@ pub(crate) fn request_of(copy: &proto::CopyLog) -> CopyRequest {
         term: Term(point.term),
         next_offset: Offset(point.next_offset),
     });
-    CopyRequest { replica: ReplicaId(copy.replica), from: Offset(copy.from_offset), settled }
+    let state = (copy.state_index > 0).then_some((LogIndex(copy.state_index), copy.next_chunk));
+    CopyRequest { state, replica: ReplicaId(copy.replica), from: Offset(copy.from_offset), settled }
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::{LogIndex, Term};
 
 use super::Partition;
-use super::entry::{self, Content, External, Stamp};
 use crate::core::Core;
+use crate::machine::entry::{self, Content, External, Stamp};
 
 /// So many journal writes may wait for a flush and go along with what is written ahead: more than a partition has waiting
 /// at its bound, unless that was raised.

@@ -8,11 +8,11 @@
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
-use super::entry::{self, Change};
 use super::{Partition, Phase};
 use crate::api::Fence;
 use crate::core::Core;
 use crate::limits::FENCE_TOLD_EVERY_MS;
+use crate::machine::entry::{self, Change};
 
 /// How far the newest fence is.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Partition {
     pub(super) fn partitioning_refusal(&self, version: u32) -> Option<Error> {
         let Some((_, topic)) = &self.placed else { return Some(self.not_known_here(version)) };
         let newest = topic.growing().map_or(topic.partitioning_version, |growth| growth.version);
-        let newest = newest.max(self.state.fence.version);
+        let newest = newest.max(self.state.stream.fence.version);
         if version >= newest {
             return (version != topic.partitioning_version).then(|| self.not_known_here(version));
         }
@@ -71,7 +71,7 @@ impl Partition {
     fn wanted_fence(&self) -> Option<u32> {
         let (_, topic) = self.placed.as_ref()?;
         let growth = topic.growing().filter(|growth| self.id.partition < growth.before)?;
-        Some(growth.version).filter(|version| *version > self.state.fence.version)
+        Some(growth.version).filter(|version| *version > self.state.stream.fence.version)
     }
 
     /// Whether a fence waits to be proposed.

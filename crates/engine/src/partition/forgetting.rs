@@ -1,17 +1,17 @@
 //! Bounding a partition's producer state. The leader decides, and every replica applies the same entry.
 //!
 //! Producers that are idle for a day expire. Near the limit, the longest idle ones are evicted. An evicted producer may
-//! still resend a batch, which [`Producers`](super::producers::Producers) then rejects instead of appending it twice.
+//! still resend a batch, which [`Producers`](crate::machine::producers::Producers) then rejects instead of appending it twice.
 
 use lockgate_catalog::features::PRODUCER_EVICTION;
 use lockgate_catalog::limits::PRODUCER_IDS_PER_SECOND;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{ProducerId, WallMs};
 
-use super::entry::{self, Change, EvictProducers};
 use super::{Partition, Phase};
 use crate::core::Core;
 use crate::limits::FORGET_PRODUCERS_AFTER_MS;
+use crate::machine::entry::{self, Change, EvictProducers};
 use crate::output::{About, Level};
 
 fn earlier(time: WallMs, ms: u64) -> WallMs {
@@ -23,7 +23,7 @@ impl Partition {
         let Phase::Serving(term) = self.phase else { return };
         // Nothing is added to a full journal, and one such change is in flight at a time.
         let is_in_flight = self.upkeep.expired_at.is_some_and(|(of, at)| of == term && at > self.state.index);
-        if is_in_flight || self.state.producers.oldest().is_none() {
+        if is_in_flight || self.state.stream.producers.oldest().is_none() {
             return;
         }
         if core.room_refusal(self.journal(), Purpose::Change).is_some() {
@@ -40,7 +40,7 @@ impl Partition {
     /// The time before which producers must have been last seen to leave headroom for new ones. `None`: there is enough.
     pub(super) fn crowded_out(&self, core: &Core) -> Option<WallMs> {
         let (max, part) = (core.node.limits.producers_per_partition, core.node.limits.producers_headroom_part);
-        self.state.producers.expiry_that_leaves((max - max.div_ceil(part)) as usize)
+        self.state.stream.producers.expiry_that_leaves((max - max.div_ceil(part)) as usize)
     }
 
     fn eviction(&self, core: &Core, now: WallMs) -> Option<Change> {
@@ -48,7 +48,7 @@ impl Partition {
         let before = crowded_out.min(earlier(now, core.node.limits.evict_producers_after_ms));
         // Issued ids follow the clock. Evicting a far higher, invented one would lock out every new producer.
         let below_id = (now.0 / 1_000 + 1).saturating_mul(PRODUCER_IDS_PER_SECOND.cast_signed());
-        let has_victim = self.state.producers.evictable(before, ProducerId(below_id)).next().is_some();
+        let has_victim = self.state.stream.producers.evictable(before, ProducerId(below_id)).next().is_some();
         has_victim.then_some(Change::EvictProducers(EvictProducers { before_ms: before.0, below_id }))
     }
 
@@ -60,11 +60,16 @@ impl Partition {
         }
         let (expired, not_needed) = (earlier(now, expiry_ms), earlier(now, needed_ms));
         let before = self.crowded_out(core).map_or(expired, |before| before.min(not_needed).max(expired));
-        self.state.producers.oldest().is_some_and(|seen| seen < before).then_some(Change::ExpireProducers(before.0))
+        self.state
+            .stream
+            .producers
+            .oldest()
+            .is_some_and(|seen| seen < before)
+            .then_some(Change::ExpireProducers(before.0))
     }
 
-    pub(super) fn evict_producers(&mut self, core: &mut Core, eviction: &EvictProducers) {
-        if self.state.producers.evicted_up_to.is_none() && matches!(self.phase, Phase::Serving(_)) {
+    pub(super) fn warn_of_first_eviction(&self, core: &mut Core) {
+        if self.state.stream.producers.evicted_up_to.is_none() && matches!(self.phase, Phase::Serving(_)) {
             let message = format!(
                 "partition {} is near limits.producers_per_partition = {} and from now on evicts its longest idle \
                  producers; reuse producers or raise the limit",
@@ -72,6 +77,5 @@ impl Partition {
             );
             core.tell(Level::Warn, About { partition: Some(self.id), ..About::default() }, message);
         }
-        self.state.producers.evict(WallMs(eviction.before_ms), ProducerId(eviction.below_id));
     }
 }

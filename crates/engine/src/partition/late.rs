@@ -47,14 +47,12 @@ impl Late {
 impl Partition {
     /// A purge was applied.
     pub(super) fn purged(&mut self, core: &mut Core, before: Offset, origin: Option<Origin>) {
-        self.state.purged = self.state.purged.max(before);
         self.once_durable(core, Effect::Purge { before, origin });
     }
 
     /// A fence was applied.
-    pub(super) fn fenced(&mut self, core: &mut Core, version: u32) {
-        self.state.fence = Fence { version, offset: self.state.next_offset };
-        self.once_durable(core, Effect::Fence(self.state.fence));
+    pub(super) fn fenced(&mut self, core: &mut Core) {
+        self.once_durable(core, Effect::Fence(self.state.stream.fence));
     }
 
     fn once_durable(&mut self, core: &mut Core, effect: Effect) {

@@ -10,23 +10,13 @@
 
 use lockgate_catalog::settings::Fsync;
 use lockgate_storage::journal::{JournalKind, Purpose};
-use lockgate_wire::{Offset, Term, WallMs, proto};
+use lockgate_wire::{Term, proto};
 
 use super::Partition;
-use super::entry::{self, Boot, Change};
 use crate::core::Core;
+use crate::machine::PossibleLoss;
+use crate::machine::entry::{self, Boot, Change};
 use crate::output::{About, EventKind, Level};
-
-/// Acknowledged records may be missing, and later ones may have their offsets.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct PossibleLoss {
-    /// The first offset that is concerned.
-    pub(crate) from: Offset,
-    /// When it was found: what came later is not concerned.
-    pub(crate) found: WallMs,
-    /// The term of the leader that found it.
-    pub(crate) term: Term,
-}
 
 impl PossibleLoss {
     pub(super) fn to_proto(self) -> proto::PossibleLoss {
@@ -59,7 +49,7 @@ impl Partition {
             Fsync::Always => 0,
             Fsync::Interval { .. } => core.node.boot,
         };
-        let before = self.said_boot.unwrap_or(self.state.boot);
+        let before = self.said_boot.unwrap_or(self.state.stream.boot);
         let has_news = before != boot || self.found != Found::default();
         if !has_news || !self.is_serving() {
             return;
@@ -71,7 +61,7 @@ impl Partition {
         let Found { is_cut_off, repaired_in } = self.found;
         // Of a topic that has synced always, both are 0.
         let lost_power = is_cut_off && before != boot && before != core.node.boot;
-        let told_in = self.state.loss.map_or(Term(0), |loss| loss.term);
+        let told_in = self.state.stream.loss.map_or(Term(0), |loss| loss.term);
         // With several replicas the others may have what this one gave up.
         let is_repaired = repaired_in > told_in && core.host.is_sole(self.group);
         // A journal that gets nothing ends as it ended the last time. This has it end in order with the next stop, once it goes there.
@@ -92,14 +82,6 @@ impl Partition {
             let why = if lost_power { "the machine lost them before a sync" } else { "a repair discarded them" };
             let message = format!("partition {id} may have lost acknowledged records from offset {from} on: {why}");
             core.tell(Level::Warn, About::event(EventKind::PossibleLoss).of(id), message);
-        }
-    }
-
-    /// The log says so.
-    pub(super) fn booted(&mut self, term: Term, Boot { id, lost_ms }: Boot) {
-        self.state.boot = id;
-        if let Some(found) = lost_ms.map(WallMs) {
-            self.state.loss = Some(PossibleLoss { from: self.state.next_offset, found, term });
         }
     }
 }

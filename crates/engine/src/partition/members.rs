@@ -11,10 +11,10 @@ use lockgate_storage::segment::Segments;
 use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{ErrorKind, GroupId, MonoTime, NodeId, ReplicaId};
 
-use super::state::State;
 use super::{Partition, Phase};
 use crate::core::Core;
 use crate::limits::{COPY_ANEW_MS, HELD_UP_MS, RETURN_APART_MS, RETURN_LEAD_MS};
+use crate::machine::State;
 use crate::recovery::segment_config;
 
 impl Partition {

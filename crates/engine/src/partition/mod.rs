@@ -6,57 +6,53 @@
 
 mod clock;
 pub(crate) mod copy;
-mod cursors;
-pub(crate) mod entry;
 mod external;
 mod fence;
 mod forgetting;
 mod late;
-pub(crate) mod log;
 pub(crate) mod loss;
 pub(crate) mod members;
 mod pipeline;
-mod producers;
 mod quiet;
 mod readers;
 mod scrub;
 mod serve;
-pub(crate) mod state;
+mod services;
+mod transfer;
 pub(crate) mod upkeep;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lockgate_catalog::TopicKind;
 use lockgate_catalog::settings::Fsync;
 use lockgate_catalog::view::{Assignment, TopicView};
 use lockgate_consensus::{Entry, EntryKind};
 use lockgate_storage::disk::DiskError;
 use lockgate_storage::journal::JournalKind;
 use lockgate_storage::segment::{Segments, StoredBatch};
-use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::proto::{self, CloseReason};
 use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, PartitionId, ReplicaId, Term, WallMs};
 
 use self::clock::AppendClock;
 use self::copy::Copying;
-use self::cursors::Position;
-use self::entry::{Change, Content, External, Stamp};
 use self::external::Sizes;
 use self::fence::Fencing;
 use self::late::Late;
-use self::log::Log;
-use self::loss::{Found, PossibleLoss};
+use self::loss::Found;
 use self::pipeline::Pipeline;
-use self::producers::Remembered;
 use self::quiet::Looks;
 use self::readers::Readers;
 use self::scrub::Damaged;
-use self::state::State;
+use self::services::Services;
 use self::upkeep::Upkeep;
 use crate::api::NO_LEADER_ADVICE;
 use crate::api::Origin;
 use crate::core::Core;
+use crate::log::Log;
+use crate::machine::entry::{self, Change, Content, External, Stamp};
+use crate::machine::{PossibleLoss, State};
 use crate::metrics::TopicMetrics;
 use crate::output::{About, EventKind, Level};
 
@@ -91,6 +87,7 @@ pub(crate) struct Partition {
     clock: AppendClock,
     pipeline: Pipeline,
     readers: Readers,
+    services: Services,
     /// It leads, and others may have elected somebody else: nobody is told anything.
     is_unsure: bool,
     /// Changes of cursors and purges that were proposed: index and who waits.
@@ -127,9 +124,9 @@ impl Partition {
         state: State,
     ) -> Self {
         let mut log = Log::new(segments, id.partition);
-        log.purge(state.purged);
-        let fencing = Fencing::after(state.fence);
-        let clock = AppendClock::after(log.last_append_time().max(state.append_time));
+        log.purge(state.stream.purged);
+        let fencing = Fencing::after(state.stream.fence);
+        let clock = AppendClock::after(log.last_append_time().max(state.stream.append_time));
         Self {
             id,
             group,
@@ -143,6 +140,7 @@ impl Partition {
             clock,
             pipeline: Pipeline::default(),
             readers: Readers::default(),
+            services: Services::default(),
             is_unsure: false,
             changes: VecDeque::new(),
             late: Late::default(),
@@ -184,7 +182,7 @@ impl Partition {
         self.fencing.lead();
         self.pipeline.lead_from(self.log.end());
         // It goes on with the wall clock that it has followed: one that jumped makes nothing old because this replica leads now.
-        self.clock.applied(self.log.last_append_time().max(self.state.append_time));
+        self.clock.applied(self.log.last_append_time().max(self.state.stream.append_time));
         self.upkeep.leads_since = core.now.mono;
         // The leader before may have been bringing the members to where the catalog wants them.
         (self.is_changing, self.held_up_since) = (true, None);
@@ -222,7 +220,7 @@ impl Partition {
             }
             Phase::Serving(_) | Phase::Following | Phase::Deposed => self.phase = Phase::Deposed,
         }
-        self.state.producers.forget_overlay();
+        self.state.stream.producers.forget_overlay();
         self.pipeline.lose_proposed(core);
         let refusal = self.refusal();
         self.pipeline.refuse_waiting(core, &refusal);
@@ -231,6 +229,7 @@ impl Partition {
             core.refuse(origin, &unknown);
         }
         self.late.lose(core, &unknown);
+        self.services.end(core, CloseReason::OwnerMoved, &refusal);
         if !core.host.is_sole(self.group) {
             self.readers.end_all(core, CloseReason::OwnerMoved, &refusal);
         }
@@ -288,6 +287,9 @@ impl Partition {
         self.phase = Phase::Failed(error.clone());
         // One that has others makes room for them: it neither leads nor votes any more.
         core.host.withdraw(self.group);
+        if core.host.is_sole(self.group) {
+            self.services.end(core, CloseReason::Error, &error);
+        }
         self.stepped_down(core);
         self.readers.end_all(core, CloseReason::Error, &error);
     }
@@ -306,6 +308,7 @@ impl Partition {
         self.phase = Phase::Failed(error.clone());
         // Before it steps down, which sends readers to another leader.
         self.readers.end_all(core, CloseReason::TopicDeleted, &error);
+        self.services.end(core, CloseReason::TopicDeleted, &error);
         self.stepped_down(core);
     }
 
@@ -335,6 +338,7 @@ impl Partition {
         // Not the state's index: a checkpoint may have it beyond what the log has handed out since the start.
         core.host.applied(self.group, last);
         self.readers.wake_all();
+        self.services.work.wake();
     }
 
     /// Applies one entry. Log and state each take what they do not have yet: after a restart they may have come
@@ -348,7 +352,7 @@ impl Partition {
                 Content::Batches(batches) => {
                     for (stamp, batch) in batches {
                         if is_new {
-                            self.remember(&stamp, &batch)?;
+                            self.state.apply_batch(&stamp, &batch)?;
                         }
                         self.append(core, stamp, batch, entry.index, entry.term)?;
                     }
@@ -356,7 +360,7 @@ impl Partition {
                 Content::External(batches) => {
                     for External { stamp, header, .. } in batches {
                         if is_new {
-                            self.remember(&stamp, &header)?;
+                            self.state.apply_batch(&stamp, &header)?;
                         }
                         if stamp.base_offset.plus(u64::from(stamp.count)) > self.log.end() {
                             return Err("its data is in no segment".into());
@@ -374,21 +378,6 @@ impl Partition {
             (self.state.index, self.state.term) = (entry.index, entry.term);
             self.upkeep.entries_since_checkpoint += 1;
             self.upkeep.bytes_since_checkpoint += bytes;
-        }
-        Ok(())
-    }
-
-    fn remember(&mut self, stamp: &Stamp, batch: &Bytes) -> Result<(), String> {
-        let (base_offset, append_time) = (stamp.base_offset, stamp.append_time);
-        if base_offset != self.state.next_offset {
-            return Err(format!("it starts at offset {base_offset}, but the log ends at {}", self.state.next_offset));
-        }
-        self.state.next_offset = base_offset.plus(u64::from(stamp.count));
-        self.state.append_time = self.state.append_time.max(append_time);
-        let header = BatchHeader::parse(batch).map_err(|error| error.to_string())?;
-        if let Some(producer) = header.producer() {
-            let (first, last) = (producer.base_sequence, header.last_sequence());
-            self.state.producers.apply(&producer, Remembered { first, last, base_offset, append_time });
         }
         Ok(())
     }
@@ -424,29 +413,16 @@ impl Partition {
             }
             _ => None,
         };
-        match change {
-            Change::CommitCursor(commit) => {
-                let position = Position { offset: commit.offset.into(), committed: WallMs(commit.time_ms) };
-                let end = self.state.next_offset;
-                let result = self.state.cursors.commit(&commit.name, position, commit.force, end);
-                if let Some(origin) = waiting {
-                    match result {
-                        Ok(()) => core.answer(origin, proto::CommitCursorOk {}),
-                        Err(error) => core.refuse(origin, &error),
-                    }
-                }
-            }
-            Change::DeleteCursor(delete) => {
-                let existed = self.state.cursors.delete(&delete.name);
-                if let Some(origin) = waiting {
-                    core.answer(origin, proto::DeleteCursorOk { existed });
-                }
-            }
-            Change::ExpireProducers(before_ms) => self.state.producers.expire(WallMs(before_ms)),
-            Change::EvictProducers(eviction) => self.evict_producers(core, &eviction),
-            Change::Fence(version) => self.fenced(core, version),
-            Change::Purge(before) => self.purged(core, Offset(before), waiting),
-            Change::Boot(boot) => self.booted(term, boot),
+        if matches!(change, Change::EvictProducers(_)) {
+            self.warn_of_first_eviction(core);
+        }
+        match (&change, self.state.apply(term, &change), waiting) {
+            (Change::Work(_) | Change::Group(_), result, _) => self.applied_for_services(core, index, &change, result),
+            (Change::Fence(_), ..) => self.fenced(core),
+            (Change::Purge(before), ..) => self.purged(core, Offset(*before), waiting),
+            (_, Ok(Some(response)), Some(origin)) => core.answer(origin, response),
+            (_, Err(error), Some(origin)) => core.refuse(origin, &error),
+            _ => {}
         }
     }
 
@@ -521,6 +497,7 @@ impl Partition {
         self.may_propose(core)
             || self.is_unsure
             || self.readers.is_runnable()
+            || self.services.work.is_runnable()
             || self.waits_for_sync()
             || self.has_to_fence()
     }
@@ -545,6 +522,9 @@ impl Partition {
         self.fsync = fsync_of(core, &topic);
         core.host.set_durability(self.group, self.journal());
         self.clock.follow(core.now);
+        if topic.kind == TopicKind::Queue {
+            self.clock.keep_steady(core.now);
+        }
         self.readers.raise_partitioning_version(topic.partitioning_version);
         self.placed = Some((assignment, topic));
         // The next look says whether it is.
@@ -577,7 +557,7 @@ impl Partition {
             high_watermark: self.log.end().0,
             size_bytes: self.log.size_bytes(),
             error: if leader == 0 { Some(self.refusal().to_proto()) } else { None },
-            last_possible_loss: self.state.loss.map(PossibleLoss::to_proto),
+            last_possible_loss: self.state.stream.loss.map(PossibleLoss::to_proto),
         }
     }
 }

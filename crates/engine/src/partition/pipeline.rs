@@ -15,11 +15,11 @@ use lockgate_wire::proto::{Ack, PublishOk};
 use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, Term, WallMs};
 
 use super::clock::AppendClock;
-use super::entry::{self, STAMP_BYTES, Stamp};
-use super::producers::Serial;
 use crate::api::Origin;
 use crate::core::{Core, journal_slot};
 use crate::limits::{COPY_BELOW_BYTES, SHARED_ENTRY_BYTES};
+use crate::machine::entry::{self, STAMP_BYTES, Stamp};
+use crate::machine::producers::Serial;
 
 /// A publish as it came through the door.
 pub(crate) struct Publish {
@@ -88,6 +88,13 @@ impl Pipeline {
     /// Bytes that were proposed and are not applied yet.
     pub(crate) fn proposed_bytes(&self) -> u64 {
         self.proposed.iter().map(|proposed| u64::from(proposed.stamp.bytes)).sum()
+    }
+
+    /// The records and bytes that were taken and are not applied yet.
+    pub(crate) fn pending(&self) -> (u64, u64) {
+        let waiting = self.waiting.iter().map(|taken| taken.publish.header.count as u64);
+        let records = waiting.chain(self.proposed.iter().map(|proposed| proposed.stamp.count.into())).sum();
+        (records, self.waiting_bytes as u64 + self.proposed_bytes())
     }
 
     /// The serial that the next publish gets.

@@ -1,27 +1,27 @@
 //! Requests to a partition: what each needs, what it answers, and what it starts.
 
-use std::collections::BTreeSet;
-
 use lockgate_catalog::settings::Timestamps;
 use lockgate_consensus::{LEASE_MS, ProposeError};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::Purpose;
+use lockgate_storage::segment::SegmentError;
 use lockgate_wire::proto;
 use lockgate_wire::{Error, ErrorKind, Offset, ShardId, SubscriptionId};
 
-use super::entry::{self, Change, CommitCursor, DeleteCursor};
 use super::pipeline::{Publish, answer_remembered};
-use super::producers::Check;
 use super::readers::{Goal, Search, Subscribe, out_of_range};
 use super::{Partition, Phase};
 use crate::api::mesh::AccessChanges;
-use crate::api::{Closed, Origin, PartitionRequest, ReaderId, Reply, Resubscribe, SessionRef, Start};
+use crate::api::{Closed, Departures, Origin, PartitionRequest, ReaderId, Reply, Resubscribe, SessionRef, Start};
 use crate::core::Core;
 use crate::limits::{
     LEAD_UNFLUSHED_MS, LEAD_WITHOUT_ROOM_MS, LEAVE_AGAIN_MS, PROPOSE_EARLY_BYTES, RELIEF_EVERY_MS, RELIEF_MS,
     SHARED_ENTRY_BYTES,
 };
+use crate::machine::entry::{self, Change, CommitCursor, DeleteCursor};
+use crate::machine::producers::Check;
 use crate::output::FileToken;
+use crate::work::capacity;
 
 impl Partition {
     /// Handles a request. Reads need no leader that takes publishes, but one that has applied its first entry.
@@ -34,6 +34,9 @@ impl Partition {
             | PartitionRequest::Purge { .. } => matches!(self.phase, Phase::Serving(_)),
             // What it has applied is committed. It may need who asks to commit anything more.
             PartitionRequest::Copy(_) => !self.is_failed() && core.host.is_leader(self.group),
+            PartitionRequest::Work(..) | PartitionRequest::Group(_) => {
+                self.is_serving() && self.placed.is_some() && self.may_be_read(core)
+            }
             _ => self.may_be_read(core),
         };
         if !can_serve {
@@ -52,7 +55,7 @@ impl Partition {
                 core.done(origin);
             }
             PartitionRequest::Unsubscribe { subscription } => {
-                self.readers.unsubscribe(core, origin.session(), subscription);
+                self.unsubscribe(core, origin.session(), subscription);
                 core.answer(origin, proto::UnsubscribeOk {});
             }
             PartitionRequest::Fetch { offset, max_bytes, max_wait_ms } => {
@@ -66,7 +69,7 @@ impl Partition {
                 self.change(core, origin, Change::DeleteCursor(DeleteCursor { name }));
             }
             PartitionRequest::GetCursor { name } => {
-                let offset = self.state.cursors.get(&name).map(|position| position.offset.0);
+                let offset = self.state.stream.cursors.get(&name).map(|position| position.offset.0);
                 core.answer(origin, proto::GetCursorOk { offset });
             }
             PartitionRequest::Purge { before } => {
@@ -75,6 +78,12 @@ impl Partition {
                     Some(error) => self.refuse_by_log(core, origin, &error),
                     None => self.change(core, origin, Change::Purge(before.0)),
                 }
+            }
+            PartitionRequest::Work(group, request) => {
+                self.lead(core, |services, leader| services.work.handle(leader, origin, &group, request));
+            }
+            PartitionRequest::Group(request) => {
+                self.lead(core, |services, leader| services.coordinator.handle(leader, origin, *request));
             }
             PartitionRequest::Copy(request) => self.copy(core, origin, request),
             PartitionRequest::ListCursors { after, limit } => self.list_cursors(core, origin, &after, limit),
@@ -96,7 +105,7 @@ impl Partition {
         let origin = publish.origin;
         if let Some(producer) = publish.header.producer() {
             let max = core.node.limits.producers_per_partition;
-            match self.state.producers.check(&producer, publish.header.last_sequence(), max) {
+            match self.state.stream.producers.check(&producer, publish.header.last_sequence(), max) {
                 Check::Append => {}
                 Check::UnderWay(serial) => return self.pipeline.join(serial, origin),
                 Check::Duplicate(batch) => {
@@ -112,8 +121,15 @@ impl Partition {
         if let Some(error) = self.partitioning_refusal(partitioning_version) {
             return self.refuse_by_log(core, origin, &error);
         }
+        if let Some((_, topic)) = &self.placed
+            && let size = (publish.header.count as u64, publish.batch.len() as u64)
+            && let Err(error) = capacity::check((topic, &self.state, &self.log), size, || self.pipeline.pending())
+        {
+            publish.header.producer().into_iter().for_each(|producer| self.state.stream.producers.rejected(&producer));
+            return self.refuse_by_log(core, origin, &error);
+        }
         if let Some(producer) = publish.header.producer() {
-            self.state.producers.take(&producer, publish.header.last_sequence(), self.pipeline.next_serial());
+            self.state.stream.producers.take(&producer, publish.header.last_sequence(), self.pipeline.next_serial());
         }
         self.sizes.taken(publish.batch.len() as u64 >= core.node.journal.external_min_bytes);
         self.pipeline.take(publish);
@@ -144,6 +160,7 @@ impl Partition {
         self.take_effect(core);
         self.propose(core);
         self.put_up_fence(core);
+        self.propose_for_services(core);
     }
 
     /// Proposes what waits, if it may: at the end of a round when the journal is free, or earlier when there is much.
@@ -223,7 +240,7 @@ impl Partition {
 
     fn refuse_waiting(&mut self, core: &mut Core, error: &Error) {
         let first = self.pipeline.refuse_waiting(core, error);
-        self.state.producers.untake_from(first);
+        self.state.stream.producers.untake_from(first);
     }
 
     fn subscribe(&mut self, core: &mut Core, subscribe: Subscribe, start: Start) {
@@ -233,7 +250,7 @@ impl Partition {
             Start::Latest => end,
             Start::Offset(offset) => offset,
             Start::Last(count) => Offset(end.0.saturating_sub(count)).max(first),
-            Start::Cursor(name) => self.state.cursors.get(&name).map_or(first, |position| position.offset),
+            Start::Cursor(name) => self.state.stream.cursors.get(&name).map_or(first, |position| position.offset),
             Start::Time(time) => {
                 return self.readers.search(Search::new(&self.log, time, Goal::Subscribe(subscribe)));
             }
@@ -275,7 +292,9 @@ impl Partition {
 
     fn commit_cursor(&mut self, core: &mut Core, origin: Origin, name: String, offset: Offset, force: bool) {
         let max = core.node.limits.cursors_per_partition;
-        if self.state.cursors.get(&name).is_none() && self.state.cursors.len() + self.changes.len() >= max as usize {
+        if self.state.stream.cursors.get(&name).is_none()
+            && self.state.stream.cursors.len() + self.changes.len() >= max as usize
+        {
             let message = format!(
                 "the partition is at its limit of {max} cursors; delete some or raise limits.cursors_per_partition"
             );
@@ -310,7 +329,7 @@ impl Partition {
     }
 
     fn list_cursors(&mut self, core: &mut Core, origin: Origin, after: &str, limit: usize) {
-        let mut items = self.state.cursors.after(after);
+        let mut items = self.state.stream.cursors.after(after);
         let cursors = items
             .by_ref()
             .take(limit)
@@ -327,33 +346,55 @@ impl Partition {
     /// The connection took the last delivery of a subscription.
     pub(crate) fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId) {
         self.readers.slot_free(ReaderId::Subscription(session, subscription));
+        self.services.work.delivery_taken(session, subscription);
     }
 
     /// Connections are gone: what they have here ends. Publishes that were taken go on.
-    pub(crate) fn sessions_detached(&mut self, core: &mut Core, gone: &BTreeSet<SessionRef>) {
+    pub(crate) fn sessions_detached(&mut self, core: &mut Core, gone: &Departures) {
+        self.services.work.sessions_detached(core, gone);
+        self.services.coordinator.stop_waiting(core, |origin| gone.contains_key(&origin.session()));
         self.readers.sessions_detached(core, gone);
     }
 
     /// A subscription is over, and its connection knows.
     pub(crate) fn unsubscribe(&mut self, core: &mut Core, session: SessionRef, subscription: SubscriptionId) {
         self.readers.unsubscribe(core, session, subscription);
+        self.services.work.unsubscribe(session, subscription);
     }
 
     /// Fetches of these connections wait no longer: they are answered with what there is.
-    pub(crate) fn answer_fetches_of(&mut self, core: &Core, shard: ShardId, sessions: &AccessChanges) {
+    pub(crate) fn answer_fetches_of(&mut self, core: &mut Core, shard: ShardId, sessions: &AccessChanges) {
         let is_theirs = |origin: &Origin| origin.shard == shard && sessions.contains_key(&origin.key());
         self.readers.stop_waiting(core.now.mono, is_theirs);
+        self.services.stop_waiting(core, is_theirs);
     }
 
     /// A read for a reader ended.
     pub(crate) fn read_done(&mut self, core: &mut Core, read: (ReaderId, FileToken), result: DiskResult<bytes::Bytes>) {
+        if let Err((segment, error)) = self.readers.read_done(&self.log, read, result) {
+            let error = self.read_failed(core, segment, &error);
+            self.readers.fail(core, read.0, &error);
+        }
+    }
+
+    /// A read for a work group ended.
+    pub(crate) fn messages_read(&mut self, core: &mut Core, token: FileToken, result: DiskResult<bytes::Bytes>) {
+        if let Err((group, segment, error)) = self.services.work.read_done((core.now.mono, &self.log), token, result) {
+            let error = self.read_failed(core, segment, &error);
+            self.services.work.close_members(core, group, &error);
+        }
+    }
+
+    /// Reports a failed read, and returns the error for its client.
+    fn read_failed(&mut self, core: &mut Core, segment: Option<Offset>, error: &SegmentError) -> Error {
         let now = core.now.mono;
         self.relief_since.take_if(|since| now.ms_since(*since) >= RELIEF_EVERY_MS);
         // Neither of two replicas can be replaced, but the other one can lead. It may be damaged too: then readers are told so.
         let have_others = self.can_be_replaced()
             || (self.relief_since.is_none_or(|since| now.ms_since(since) < RELIEF_MS)
                 && core.host.followers(self.group).any(|other| other.is_in_sync));
-        if let Some((place, words)) = self.readers.read_done(core, self.id, &self.log, read, result, have_others) {
+        let (error, damage) = self.readers.diagnose(core, self.id, (segment, error), have_others);
+        if let Some((place, words)) = damage {
             self.relief_since.get_or_insert(now);
             self.damaged.met(place, words);
             // Another one may take the place of this one only when others are there, and one at a time. Readers need not wait for that.
@@ -362,6 +403,7 @@ impl Partition {
                 core.host.hand_over_to_any(self.group);
             }
         }
+        error
     }
 
     /// Has another replica lead if a majority follows this one, and it has no lease all the same: it has asked somebody to take over who
@@ -385,7 +427,7 @@ impl Partition {
             return self.leave_for_want_of_lease(core);
         }
         // A record behind the fence tells that its version is open, and the fence that the one before is, also where the view does not yet.
-        let fence = self.state.fence;
+        let fence = self.state.stream.fence;
         let open = if self.log.end() > fence.offset { fence.version } else { fence.version.saturating_sub(1) };
         self.readers.raise_partitioning_version(open);
         let epoch = self.term().0 as u32;

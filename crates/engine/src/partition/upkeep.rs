@@ -1,6 +1,7 @@
 //! What a partition does for itself: writing applied batches to segments, sealing, retention, checkpoints, expiry.
 
 use bytes::Bytes;
+use lockgate_catalog::TopicKind;
 use lockgate_catalog::settings::TopicConfig;
 use lockgate_consensus::Base;
 use lockgate_storage::checkpoint::{self, CheckpointHeader};
@@ -9,13 +10,14 @@ use lockgate_storage::journal::Sequence;
 use lockgate_storage::segment::{LogPoint, Retention};
 use lockgate_wire::{LogIndex, MonoTime, Offset, PartitionId, Term};
 
-use super::log::Flush;
-use super::state::State;
 use super::{Partition, Phase};
 use crate::background::Background;
 use crate::config::partition_directory;
 use crate::core::{Core, FileOwner};
-use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_ENTRIES, FLUSH_BYTES, RETRY_FILE_MS};
+use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_ENTRIES, FLUSH_BYTES, RETRY_FILE_MS, STATE_PIECE_BYTES};
+use crate::log::Flush;
+use crate::machine::State;
+use crate::machine::snapshot::Snapshot;
 use crate::output::{About, Level};
 
 /// What a finished plan completes.
@@ -49,6 +51,8 @@ pub(super) struct Upkeep {
     directory: Path,
     pub(super) entries_since_checkpoint: u64,
     pub(super) bytes_since_checkpoint: u64,
+    /// The size of the last checkpoint.
+    checkpoint_bytes: u64,
     /// A checkpoint that waits for the journal, then is being written.
     checkpoint: Option<Pending>,
     /// Checkpoints on the disk, oldest first.
@@ -89,9 +93,8 @@ enum WritingDown {
 /// journal after a loss of power.
 struct Pending {
     after: Sequence,
-    /// `None` once it is being written.
-    op: Option<FileOp>,
-    index: LogIndex,
+    /// The state, and its chunks so far. `None` once it is being written.
+    encoding: Option<(Snapshot, Vec<Bytes>)>,
     /// Segments and checkpoint together have the log up to here, once the checkpoint is written.
     base: Option<Base>,
 }
@@ -107,6 +110,7 @@ impl Upkeep {
             directory: partition_directory(id),
             entries_since_checkpoint: 0,
             bytes_since_checkpoint: 0,
+            checkpoint_bytes: 0,
             checkpoint: None,
             checkpoints: Vec::new(),
             writing_down: None,
@@ -359,11 +363,11 @@ impl Partition {
 
     /// Whether no write is waiting for its response.
     pub(crate) fn has_no_requests(&self) -> bool {
-        self.pipeline.is_empty() && self.changes.is_empty() && self.late.is_empty()
+        self.pipeline.is_empty() && self.changes.is_empty() && self.late.is_empty() && !self.services.has_requests()
     }
 
     /// When the partition has to be looked at again.
-    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+    pub(crate) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
         let is_at_work = self.log.unflushed_bytes() > 0
             || self.upkeep.rolled.is_some()
             || self.upkeep.writing_down.is_some()
@@ -375,7 +379,10 @@ impl Partition {
         // Time changes something where something was written: also without records producers are forgotten.
         let was_used = self.log.end() > Offset(0) || self.state.index > LogIndex(0);
         let look = (is_busy || was_used).then(|| self.looks.deadline(is_busy));
-        let readers = self.readers.deadline().filter(|_| !self.is_unsure);
+        let served =
+            self.readers.deadline().into_iter().chain(self.services.deadline(now)).min().filter(|_| !self.is_unsure);
+        let encoding = self.upkeep.checkpoint.as_ref().and_then(|pending| pending.encoding.as_ref());
+        let readers = encoding.is_some_and(|(snapshot, _)| !snapshot.is_done()).then_some(now).or(served);
         let flush = self.log.flush_deadline().filter(|_| self.upkeep.may_flush);
         let deadlines =
             [flush, self.upkeep.background.deadline(), readers, self.copying_deadline(), self.fence_deadline(), look];
@@ -387,9 +394,12 @@ impl Partition {
         if !self.may_let_go() {
             return;
         }
+        // A queue keeps its messages until they are settled.
+        let is_queue = topic.kind == TopicKind::Queue;
         let TopicConfig { retention_ms, retention_bytes, .. } = topic.config;
         // What the topic keeps may have been made more: until that is known only what was purged goes.
-        let (max_age_ms, max_bytes) = if core.is_behind { (None, None) } else { (retention_ms, retention_bytes) };
+        let (max_age_ms, max_bytes) =
+            if core.is_behind || is_queue { (None, None) } else { (retention_ms, retention_bytes) };
         let policy = Retention { max_age_ms, max_bytes, purged: self.log.purged() };
         let durable = self.durable_offset(core);
         // A seal that waits behind what has no room would keep retention from making some.
@@ -452,6 +462,8 @@ impl Partition {
     fn checkpoint(&mut self, core: &Core, stopping: bool) {
         let entries = self.upkeep.entries_since_checkpoint;
         let grown = entries >= CHECKPOINT_ENTRIES || self.upkeep.bytes_since_checkpoint >= CHECKPOINT_BYTES;
+        // Large state is not rewritten for a few changes.
+        let grown = grown && self.upkeep.bytes_since_checkpoint >= self.upkeep.checkpoint_bytes / 4;
         let due = grown || (stopping && entries > 0);
         if due && self.upkeep.checkpoint.is_none() {
             self.plan_checkpoint(core, None);
@@ -459,18 +471,9 @@ impl Partition {
     }
 
     fn plan_checkpoint(&mut self, core: &Core, base: Option<Base>) {
-        let header = CheckpointHeader {
-            group: self.group,
-            replica: self.replica,
-            index: self.state.index,
-            term: self.state.term,
-            next_offset: self.state.next_offset,
-        };
-        let path = checkpoint::path(&self.upkeep.directory, header.index);
-        let pieces = checkpoint::encode(&header, &self.state.chunks());
-        let op = Some(FileOp::Replace { path, pieces });
+        let encoding = Some((self.state.snapshot(), Vec::new()));
         (self.upkeep.entries_since_checkpoint, self.upkeep.bytes_since_checkpoint) = (0, 0);
-        self.upkeep.checkpoint = Some(Pending { after: self.durable_after(core), op, index: header.index, base });
+        self.upkeep.checkpoint = Some(Pending { after: self.durable_after(core), encoding, base });
     }
 
     pub(super) fn mark_copying(&mut self, ops: Vec<FileOp>) {
@@ -559,12 +562,18 @@ impl Partition {
         );
     }
 
+    /// Encodes a part of the pending checkpoint in each round, and writes it when it is complete.
     fn write_checkpoint(&mut self, core: &Core) {
-        if let Some(pending) = &mut self.upkeep.checkpoint
-            && core.journals.buffered.synced_sequence() >= pending.after
-            && let Some(op) = pending.op.take()
-        {
-            self.upkeep.background.plan(vec![op], Done::Checkpointed(pending.index));
+        let Some(Pending { after, encoding, .. }) = &mut self.upkeep.checkpoint else { return };
+        encoding.iter_mut().for_each(|(snapshot, chunks)| chunks.extend(snapshot.take(STATE_PIECE_BYTES)));
+        let is_durable = core.journals.buffered.synced_sequence() >= *after;
+        if let Some((snapshot, chunks)) = encoding.take_if(|(snapshot, _)| is_durable && snapshot.is_done()) {
+            let Base { index, term, next_offset } = snapshot.base;
+            let header = CheckpointHeader { group: self.group, replica: self.replica, index, term, next_offset };
+            let (path, pieces) =
+                (checkpoint::path(&self.upkeep.directory, index), checkpoint::encode(&header, &chunks));
+            self.upkeep.checkpoint_bytes = chunks.iter().map(|chunk| chunk.len() as u64).sum();
+            self.upkeep.background.plan(vec![FileOp::Replace { path, pieces }], Done::Checkpointed(index));
         }
     }
 }

@@ -10,8 +10,8 @@ use lockgate_wire::{LogIndex, PartitionId};
 
 use super::{RecoveredFiles, RecoveryError, RecoveryReport, load};
 use crate::config::{copying_file, partition_directory};
-use crate::partition::entry::{self, Content};
-use crate::partition::state::State;
+use crate::machine::State;
+use crate::machine::entry::{self, Content};
 
 /// The device does not give back what it has.
 const EIO: i32 = 5;

@@ -8,6 +8,7 @@ use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, ReplicaId};
 use super::Replicas;
 use crate::core::Core;
 use crate::limits::{CATCH_UP_MS, CLOCK_AHEAD_MS, LEADERLESS_TOLD_AFTER_MS, NAMED_MAX, REPLACE_EVERY_MS};
+use crate::metrics::WorkGauges;
 use crate::output::{About, EventKind, Level};
 use crate::partition::Partition;
 use crate::routing::Leaders;
@@ -32,9 +33,17 @@ impl Replicas {
         metrics.tail_bytes = partitions.clone().map(Partition::tail_bytes).sum();
         metrics.unflushed_bytes = partitions.clone().map(Partition::unflushed_bytes).sum();
         metrics.topics.clear();
-        for partition in partitions.clone().filter(|_| core.node.limits.per_topic_metrics) {
-            if let Some(topic) = view.topic(partition.id.topic) {
-                partition.gauge(metrics.topics.entry(topic.name.clone()).or_default());
+        metrics.work.gauges = WorkGauges::default();
+        (metrics.groups.active, metrics.groups.members, metrics.groups.unowned_partitions) = (0, 0, 0);
+        for partition in partitions.clone() {
+            let work = partition.gauge_services(metrics);
+            metrics.work.gauges = metrics.work.gauges.plus(work);
+            if core.node.limits.per_topic_metrics
+                && let Some(topic) = view.topic(partition.id.topic)
+            {
+                let topic = metrics.topics.entry(topic.name.clone()).or_default();
+                topic.work = topic.work.plus(work);
+                partition.gauge(topic);
             }
         }
         (metrics.replicas_in_sync, metrics.replicas_lagging, metrics.replicas_lag_entries) = (0, 0, 0);

@@ -20,7 +20,9 @@ use self::schedule::Schedule;
 use self::table::Partitions;
 use self::write_ahead::WrittenAhead;
 use crate::api::mesh::AccessChanges;
-use crate::api::{Closed, Fence, NO_LEADER_ADVICE, Origin, PartitionRequest, Reply, Resubscribe, SessionRef};
+use crate::api::{
+    Closed, Departure, Departures, Fence, NO_LEADER_ADVICE, Origin, PartitionRequest, Reply, Resubscribe, SessionRef,
+};
 use crate::core::Core;
 use crate::partition::Partition;
 
@@ -31,7 +33,7 @@ pub(crate) struct Replicas {
     groups: FxHashMap<GroupId, PartitionId>,
     schedule: Schedule,
     /// Sessions that were detached since the last round.
-    detached: BTreeSet<SessionRef>,
+    detached: Departures,
     /// Partition directories that belong to no replica, and whether they have data.
     leftover: BTreeMap<PartitionId, bool>,
     /// Deleted or replaced replicas whose directories still exist, each with the journal record that has to be durable
@@ -103,8 +105,8 @@ impl Replicas {
         core.replies.push_back(Reply::Closed { session, closed });
     }
 
-    pub(crate) fn session_detached(&mut self, session: SessionRef) {
-        self.detached.insert(session);
+    pub(crate) fn session_detached(&mut self, session: SessionRef, departure: Departure) {
+        self.detached.insert(session, departure);
     }
 
     /// Ends the subscriptions that sessions of a shard have lost, and stops their fetches from waiting. A client that
@@ -126,6 +128,7 @@ impl Replicas {
         if !detached.is_empty() {
             core.metrics.partitions_looked_after += self.partitions.len() as u64;
             self.partitions.for_each(|partition| partition.sessions_detached(core, &detached));
+            self.wake(Partition::has_released_messages);
         }
         self.schedule.collect_due(core.now.mono);
     }
@@ -196,6 +199,7 @@ impl Replicas {
         core.metrics.partitions_looked_after += self.schedule.dirty.len() as u64;
         self.each_in_round(|partition| {
             partition.run_readers(core);
+            partition.run_services(core, is_draining);
             partition.look_after(core, is_draining);
         });
     }
@@ -204,7 +208,7 @@ impl Replicas {
     pub(crate) fn reschedule(&mut self, core: &Core) {
         for id in std::mem::take(&mut self.schedule.dirty) {
             let Some(partition) = self.partitions.get(&id) else { continue };
-            self.schedule.set_due(id, partition.deadline());
+            self.schedule.set_due(id, partition.deadline(core.now.mono));
             if partition.has_work(core) {
                 self.schedule.dirty.insert(id);
             } else if partition.waits_for_journal(core) {

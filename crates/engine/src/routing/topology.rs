@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::access::Action;
 use lockgate_catalog::view::{Assignment, ClusterView, Growth, TopicView};
+use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, TopicId, proto};
 use prost::Message as _;
@@ -15,7 +16,7 @@ use crate::limits::LEADERS_TOLD_BYTES;
 use crate::session::{Listener, Session, Sessions};
 
 /// The topic with this name, in its short or full form.
-pub(super) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Arc<TopicView>, Error> {
+pub(crate) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Arc<TopicView>, Error> {
     let name = TopicName::parse(name)?.to_string();
     view.topic_by_name(&name).ok_or_else(|| {
         let message = format!("topic {name} does not exist; create it with: lockgate topic create {name}");
@@ -36,7 +37,11 @@ impl Router {
         session.interests.reserve(names.len(), view);
         let (mut topics, mut bytes) = (Vec::with_capacity(names.len()), 0);
         for name in names {
-            let permitted = TopicName::parse(name).and_then(|name| session.identity.check_name(&name, Action::View));
+            let permitted = TopicName::parse(name).and_then(|name| match name.as_str() {
+                // It only locates the coordinators.
+                GROUPS_TOPIC => Ok(()),
+                _ => session.identity.check_name(&name, Action::View),
+            });
             let topic = match permitted.and_then(|()| find_topic(view, name)) {
                 Ok(topic) => {
                     if core.node.peers.is_some() {
@@ -99,7 +104,7 @@ impl Router {
             max_batch_bytes: u32::try_from(topic.config.max_batch_bytes).unwrap_or(u32::MAX),
             partitions: topic.open_partitions().iter().map(partition).collect(),
             growths: topic.growths.iter().filter(|growth| !growth.fences.is_empty()).map(growth).collect(),
-            max_batch_records: 0,
+            max_batch_records: topic.max_batch_records(),
         }
     }
 
@@ -116,7 +121,9 @@ impl Router {
             && let Some(session) = sessions.get(key)
         {
             // It may have lost the permission since it requested them.
-            let is_visible = |topic: &&Arc<TopicView>| session.identity.rights_by_name(&topic.name).allow(Action::View);
+            let is_visible = |topic: &&Arc<TopicView>| {
+                topic.is_system() || session.identity.rights_by_name(&topic.name).allow(Action::View)
+            };
             let (mut frames, mut bytes) = (Vec::<Vec<_>>::new(), 0);
             for topic in topics.iter().filter_map(|topic| view.topic(*topic)).filter(is_visible) {
                 let topic = self.topic_topology(view, &session.listener, topic);

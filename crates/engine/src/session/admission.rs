@@ -3,23 +3,29 @@
 //! Authorization comes before existence, so a principal learns nothing about topics that it may not use.
 
 mod access;
+mod groups;
+pub(super) mod work;
 
 use bytes::Bytes;
+use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::{Action, PrincipalKind};
+use lockgate_catalog::features::GROUPS;
 use lockgate_catalog::settings::Timestamps;
-use lockgate_catalog::view::ClusterView;
+use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::batch::{BatchHeader, Codec, MAX_DECOMPRESSED_BYTES, RecordRef, find_record, validate};
 use lockgate_wire::filter::Filter;
 use lockgate_wire::name::{TopicName, check_cursor_name};
 use lockgate_wire::proto::{self, Ack, start_position::At};
 use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, SubscriptionId, TopicId, WallMs};
+use std::sync::Arc;
 
 use super::identity::{Identity, find_partition};
-use crate::api::{ControllerRequest, PartitionRequest, Request, SecretRequest, Start};
+use crate::api::{ControllerRequest, PartitionRequest, Request, SecretRequest, Start, WorkRequest, groups_not_enabled};
 use crate::config::NodeConfig;
 use crate::limits::{
     CHECKED_COMPRESSION_RATIO, CHECKED_DECOMPRESSED_BYTES_MIN, FIRST_FORWARDED_SUBSCRIPTION, Limits, PAGE,
 };
+use crate::routing::topology::find_topic;
 
 /// The payload of a fetch that names no limit.
 const DEFAULT_FETCH_BYTES: u32 = 1 << 20;
@@ -52,6 +58,7 @@ pub(crate) enum Admitted<'a> {
 pub(crate) enum Query<'a> {
     Topics { after: &'a str, limit: usize },
     Principals { kind: PrincipalKind, after: &'a str, limit: usize },
+    WorkGroups(Arc<TopicView>),
     Settings,
     Nodes,
     Replicas { node: NodeId, after: PartitionId, limit: usize },
@@ -61,7 +68,7 @@ impl Admitted<'_> {
     /// Whether a draining broker rejects it. Queries, unsubscribes and cursor commits are still served, so that a
     /// reader can save its position.
     pub(crate) fn is_new_work(&self) -> bool {
-        use PartitionRequest::{Fetch, Publish, Subscribe};
+        use PartitionRequest::{Fetch, Publish, Subscribe, Work};
         matches!(
             self,
             Self::Hello(_)
@@ -69,16 +76,31 @@ impl Admitted<'_> {
                 | Self::Controller(_)
                 | Self::Secret(_)
                 | Self::Partition(_, Publish { .. } | Subscribe { .. } | Fetch { .. })
+                | Self::Partition(_, Work(_, WorkRequest::Subscribe(_) | WorkRequest::Lease { .. }))
         )
     }
 
     /// The memory to reserve for its response.
     pub(crate) fn response_bytes(&self) -> u32 {
         match self {
-            Self::Partition(_, PartitionRequest::Fetch { max_bytes, .. }) => *max_bytes as u32,
+            Self::Partition(
+                _,
+                PartitionRequest::Fetch { max_bytes, .. }
+                | PartitionRequest::Work(_, WorkRequest::Lease { max_bytes, .. }),
+            ) => *max_bytes as u32,
             _ => 0,
         }
     }
+}
+
+/// Where a request comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Client,
+    /// A client, through a gateway that has admitted the request too.
+    Gateway,
+    /// A broker's own request.
+    Broker,
 }
 
 /// What a request is checked against.
@@ -86,14 +108,14 @@ pub(crate) struct Admission<'a> {
     pub(crate) view: &'a ClusterView,
     pub(crate) node: &'a NodeConfig,
     pub(crate) identity: &'a mut Identity,
-    pub(crate) is_forwarded: bool,
+    pub(crate) source: Source,
     /// The timestamp for catalog changes.
     pub(crate) time: WallMs,
 }
 
 impl Admission<'_> {
     pub(crate) fn admit<'r>(&mut self, request: &'r Request) -> Result<Admitted<'r>, Error> {
-        if self.is_forwarded && !is_forwardable(request) {
+        if self.source == Source::Gateway && !is_forwardable(request) {
             return Err(Error::new(ErrorKind::Forbidden, "a forwarded session carries only partition requests"));
         }
         Ok(match request {
@@ -113,12 +135,14 @@ impl Admission<'_> {
                         body.kind
                     )));
                 }
+                work::check_dead_letter(self, &body.settings)?;
                 self.manage_topic(&body.name, ControllerRequest::CreateTopic(body.clone()))?
             }
             Request::DeleteTopic(proto::DeleteTopic { name }) => {
                 self.manage_topic(name, ControllerRequest::DeleteTopic { name: name.clone() })?
             }
             Request::AlterTopic(body) => {
+                work::check_dead_letter(self, &body.set)?;
                 let proto::AlterTopic { name, set, if_version } = body.clone();
                 self.manage_topic(&body.name, ControllerRequest::AlterTopic { name, set, if_version })?
             }
@@ -141,6 +165,7 @@ impl Admission<'_> {
                 self.identity.check_any_topic(Action::Publish)?;
                 Admitted::Controller(ControllerRequest::InitProducer)
             }
+            Request::Subscribe(body @ proto::Subscribe { work: Some(work), .. }) => work::subscribe(self, body, work)?,
             Request::Subscribe(body) => self.subscribe(body)?,
             Request::Credit(body) => {
                 Admitted::Credit { subscription: SubscriptionId(body.subscription_id), bytes: body.bytes }
@@ -171,6 +196,23 @@ impl Admission<'_> {
                 let partition = self.locate(body.topic_id, body.partition, Action::Manage)?;
                 Admitted::Partition(partition, PartitionRequest::Purge { before: body.before.map(Offset) })
             }
+            Request::Lease(body) => work::lease(self, body)?,
+            Request::Settle(body) => work::settle(self, body)?,
+            Request::Extend(body) => work::extend(self, body)?,
+            Request::DescribeWork(body) => work::describe(self, body)?,
+            Request::ListMessages(body) => work::list(self, body)?,
+            Request::Discard(body) => work::discard(self, body)?,
+            Request::ChangeWorkGroup(body) => work::change_group(self, body)?,
+            Request::ListWorkGroups(body) => Admitted::Query(Query::WorkGroups(
+                find_topic(self.view, &self.named(&body.topic, Action::View)?)?.clone(),
+            )),
+            Request::OpenGroups(_) => Admitted::Controller(ControllerRequest::OpenGroups),
+            Request::GroupHeartbeat(body) => groups::heartbeat(self, body)?,
+            Request::LeaveGroup(body) => groups::leave(self, body)?,
+            Request::CommitOffsets(body) => groups::commit(self, body)?,
+            Request::DescribeGroup(body) => groups::describe(self, body)?,
+            Request::ListGroups(body) => groups::list(self, body)?,
+            Request::DeleteGroup(body) => groups::delete(self, body)?,
             Request::SetPassword(body) => access::set_password(self, body)?,
             Request::CreateUser(body) => access::create_user(self, body)?,
             Request::CreateApiKey(body) => access::create_api_key(self, body)?,
@@ -185,6 +227,11 @@ impl Admission<'_> {
         let name = TopicName::parse(name)?;
         self.identity.check_name(&name, action)?;
         Ok(name.to_string())
+    }
+
+    fn check_groups_feature(&self) -> Result<(), Error> {
+        let is_enabled = self.node.uses_all_features() || self.view.has_features(GROUPS);
+        if is_enabled { Ok(()) } else { Err(groups_not_enabled(ErrorKind::NotSupported)) }
     }
 
     fn manage_topic(&self, name: &str, request: ControllerRequest) -> Result<Admitted<'static>, Error> {
@@ -214,7 +261,9 @@ impl Admission<'_> {
         let ack = Ack::try_from(body.ack)
             .map_err(|_| invalid(format!("unknown acknowledgement level {}; expected 0, 1 or 2", body.ack)))?;
         // The node's limits may have been lowered since the topic was configured.
-        let max = topic.config.max_batch_bytes.min(self.node.topic_limits().max_batch_bytes());
+        let max = self.node.topic_limits().max_batch_bytes();
+        // A dead letter is larger than its original, and has nowhere else to go.
+        let max = if self.source == Source::Broker { max } else { max.min(topic.config.max_batch_bytes) };
         let header = validate(batch, u32::try_from(max).unwrap_or(u32::MAX)).map_err(|error| error.to_error())?;
         // A field that was never filled in: every batch but the first would count as a duplicate.
         if header.producer_id == 0 {
@@ -222,8 +271,11 @@ impl Admission<'_> {
             return Err(Error::new(ErrorKind::BadBatch, message));
         }
         // A gateway has already checked a forwarded batch.
-        if !self.is_forwarded && topic.config.timestamps != Timestamps::Append {
+        if self.source == Source::Client && topic.config.timestamps != Timestamps::Append {
             check_compressed_timestamps(&header, batch)?;
+        }
+        if self.source == Source::Client && topic.kind == TopicKind::Queue {
+            work::check_messages(&header, batch)?;
         }
         if ack != Ack::Quorum && header.producer().is_some() {
             return Err(invalid("a batch from an idempotent producer requires acknowledgement level quorum"));
@@ -234,7 +286,7 @@ impl Admission<'_> {
 
     /// Clients choose ids below 2^48, and gateways the ones above.
     pub(super) fn subscription_id(&self, id: u64) -> Result<SubscriptionId, Error> {
-        if id != 0 && (id >= FIRST_FORWARDED_SUBSCRIPTION) == self.is_forwarded {
+        if id != 0 && (id >= FIRST_FORWARDED_SUBSCRIPTION) == (self.source == Source::Gateway) {
             return Ok(SubscriptionId(id));
         }
         let error = invalid(format!("subscription id {id} is not between 1 and 2^48 - 1"));
@@ -251,33 +303,55 @@ impl Admission<'_> {
 
     fn fetch(&mut self, body: &proto::Fetch) -> Result<Admitted<'static>, Error> {
         let partition = self.locate(body.topic_id, body.partition, Action::Subscribe)?;
-        let (limits, max_wait_ms) = (&self.node.limits, body.max_wait_ms);
-        if max_wait_ms > limits.fetch_wait_ms {
-            let message = format!("max_wait_ms {max_wait_ms} exceeds the limit of {}", limits.fetch_wait_ms);
-            return Err(invalid(message).with_limit(limits.fetch_wait_ms.into()));
-        }
-        let requested = if body.max_bytes == 0 { DEFAULT_FETCH_BYTES } else { body.max_bytes };
-        // Half a frame leaves space for the body.
-        let max_bytes = requested.min(limits.max_frame_bytes / 2) as usize;
+        let (max_bytes, max_wait_ms) = (self.long_poll(body.max_bytes, body.max_wait_ms)?, body.max_wait_ms);
         Ok(Admitted::Partition(
             partition,
             PartitionRequest::Fetch { offset: Offset(body.offset), max_bytes, max_wait_ms },
         ))
     }
+
+    /// Checks how long a request wants to wait, and returns the size of its payload.
+    fn long_poll(&self, max_bytes: u32, max_wait_ms: u32) -> Result<usize, Error> {
+        let limits = &self.node.limits;
+        if max_wait_ms > limits.fetch_wait_ms {
+            let message = format!("max_wait_ms {max_wait_ms} exceeds the limit of {}", limits.fetch_wait_ms);
+            return Err(invalid(message).with_limit(limits.fetch_wait_ms.into()));
+        }
+        let requested = if max_bytes == 0 { DEFAULT_FETCH_BYTES } else { max_bytes };
+        // Half a frame leaves space for the body.
+        Ok(requested.min(limits.max_frame_bytes / 2) as usize)
+    }
 }
 
 /// A gateway serves everything else itself.
 fn is_forwardable(request: &Request) -> bool {
-    use Request::{CommitCursor, Credit, DeleteCursor, Publish, Purge, Reconcile, Unsubscribe};
+    use Request::{
+        CommitCursor, CommitOffsets, Credit, DeleteCursor, DeleteGroup, Discard, Lease, LeaveGroup, Publish, Purge,
+        Reconcile, Settle, Unsubscribe,
+    };
     request.is_read_only()
         || matches!(
             request,
             Publish(..) | Credit(_) | Unsubscribe(_) | CommitCursor(_) | DeleteCursor(_) | Purge(_) | Reconcile(_)
         )
+        || matches!(request, Lease(_) | Settle(_) | Discard(_) | LeaveGroup(_) | CommitOffsets(_) | DeleteGroup(_))
 }
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidRequest, message)
+}
+
+fn at_most(what: &str, value: u64, max: u64) -> Result<(), Error> {
+    if value <= max {
+        Ok(())
+    } else {
+        Err(invalid(format!("{value} {what}; at most {max} are allowed")).with_limit(max))
+    }
+}
+
+/// How much of a compressed batch is checked.
+fn decompression_budget(batch: &Bytes) -> usize {
+    (batch.len() * CHECKED_COMPRESSION_RATIO).clamp(CHECKED_DECOMPRESSED_BYTES_MIN, MAX_DECOMPRESSED_BYTES)
 }
 
 fn page(limit: u32) -> usize {
@@ -315,8 +389,7 @@ fn check_compressed_timestamps(header: &BatchHeader, batch: &Bytes) -> Result<()
     if header.codec() == Ok(Codec::None) {
         return Ok(());
     }
-    let mut budget =
-        (batch.len() * CHECKED_COMPRESSION_RATIO).clamp(CHECKED_DECOMPRESSED_BYTES_MIN, MAX_DECOMPRESSED_BYTES);
+    let mut budget = decompression_budget(batch);
     let is_later = |record: &RecordRef<'_>| {
         (record.timestamp_ms > header.max_timestamp).then_some((record.index, record.timestamp_ms))
     };

@@ -80,6 +80,29 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
             let before = body.before.map(|offset| format!(" before offset {offset}")).unwrap_or_default();
             format!("purge partition {} of topic {}{before}", body.partition, view.topic(TopicId(body.topic_id))?.name)
         }
+        Request::ChangeWorkGroup(body) => {
+            let verb = match (body.delete, body.paused) {
+                (true, _) => "delete",
+                (_, Some(true)) => "pause",
+                (_, Some(false)) => "resume",
+                _ if body.create => "create",
+                _ => "change",
+            };
+            format!(
+                "{verb} work group {} of topic {} with {}",
+                shown(&body.group),
+                shown(&body.topic),
+                settings(&body.set)
+            )
+        }
+        Request::Discard(body) if body.all => {
+            let topic = &view.topic(TopicId(body.topic_id))?.name;
+            format!("purge work group {} in partition {} of topic {topic}", shown(&body.group), body.partition)
+        }
+        Request::CommitOffsets(body) if body.member.is_empty() => {
+            format!("reset consumer group {}", shown(&body.group))
+        }
+        Request::DeleteGroup(body) => format!("delete consumer group {}", shown(&body.group)),
         Request::CreateUser(body) => format!("create user {} with {}", shown(&body.name), list(&body.grants)),
         Request::CreateApiKey(body) => format!("create API key {} with {}", shown(&body.name), list(&body.grants)),
         Request::SetPassword(body) => format!("set the password of user {}", shown(&body.user)),

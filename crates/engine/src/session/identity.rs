@@ -184,10 +184,17 @@ pub(crate) fn current<'a>(access: &'a Access, held: &Principal) -> Option<&'a Ar
 
 /// The topic with this id.
 fn find_topic(view: &ClusterView, id: u64) -> Result<&Arc<TopicView>, Error> {
-    view.topic(TopicId(id)).ok_or_else(|| {
-        let message = format!("no topic has id {id}; it was deleted, or the id belongs to another cluster");
-        Error::new(ErrorKind::TopicNotFound, message)
-    })
+    match view.topic(TopicId(id)) {
+        Some(topic) if topic.is_system() => Err(Error::new(
+            ErrorKind::InvalidRequest,
+            format!("topic {} belongs to the system, and has no records", topic.name),
+        )),
+        Some(topic) => Ok(topic),
+        None => {
+            let message = format!("no topic has id {id}; it was deleted, or the id belongs to another cluster");
+            Err(Error::new(ErrorKind::TopicNotFound, message))
+        }
+    }
 }
 
 /// A partition of a topic.

@@ -30,7 +30,7 @@ pub(crate) use self::reconcile::{Continued, reconcile};
 use self::registry::Registry;
 pub(crate) use self::state::{Client, Listener, Phase, Session};
 pub(crate) use self::subscriptions::Delivered;
-use crate::api::{Origin, Outcome, Push, Request, Response, SessionKey};
+use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey};
 use crate::core::Core;
 use crate::limits::CLOSE_FLUSH_MS;
 use crate::metrics::ShardMetrics;
@@ -183,7 +183,9 @@ impl Sessions {
 
     /// Ends a session for good, with no reconnect grace.
     pub(crate) fn terminate(&mut self, core: &mut Core, key: SessionKey) {
-        if let Some((serial, _)) = self.attached.get_mut(&key).and_then(Session::release) {
+        let Some(session) = self.attached.get_mut(&key) else { return };
+        if let Some((serial, _)) = session.release() {
+            session.departure = Departure::Closed;
             self.release(core, serial, key, None);
         }
     }

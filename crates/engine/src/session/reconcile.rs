@@ -7,7 +7,7 @@ use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, ReconcileOutcome, ReconcilePolicy};
 use lockgate_wire::{Error, ErrorKind, Offset, SubscriptionId};
 
-use super::admission::Admission;
+use super::admission::{Admission, work};
 use crate::api::{Resubscribe, Subscriptions, close_reason};
 
 /// A subscription that continues, with the client's entry for it.
@@ -33,9 +33,14 @@ pub(crate) fn reconcile<'a>(
             return Err(Error::new(ErrorKind::InvalidRequest, format!("subscription {subscription} is listed twice")));
         }
         let was = remembered.remove(&subscription);
-        let answer = match admission.locate(listed.topic_id, listed.partition, Action::Subscribe) {
+        let located = match &listed.work {
+            None => admission.locate(listed.topic_id, listed.partition, Action::Subscribe),
+            Some(asked) => work::subscription(admission, (subscription, listed.topic_id, listed.partition), asked, 0)
+                .map(|(id, _)| id),
+        };
+        let answer = match located {
             Err(error) => closed(subscription, &error),
-            Ok(partition) if !partitions.insert(partition) => {
+            Ok(partition) if listed.work.is_none() && !partitions.insert(partition) => {
                 let message = format!(
                     "partition {partition} is listed twice; a session can have only one subscription per partition"
                 );

@@ -10,7 +10,7 @@ use super::identity::Identity;
 use super::interests::Interests;
 use super::subscriptions::SubscriptionTable;
 use crate::api::mesh::Message;
-use crate::api::{Incoming, Serial, Subscriptions};
+use crate::api::{Departure, Incoming, Serial, Subscriptions};
 use crate::core::Core;
 
 /// A session's place in its life cycle.
@@ -63,6 +63,8 @@ pub(crate) struct Session {
     pub(crate) refreshing: Option<Box<Incoming>>,
     /// Set from the end of the handshake until the session is released.
     pub(crate) serial: Option<Serial>,
+    /// Whether the client has closed it, so that it cannot be resumed.
+    pub(crate) departure: Departure,
     /// The subscriptions from before a resume, until the client reconciles.
     pub(crate) remembered: Subscriptions,
     pub(crate) subscriptions: SubscriptionTable,
@@ -84,6 +86,7 @@ impl Session {
             parked: VecDeque::new(),
             refreshing: None,
             serial: None,
+            departure: Departure::Broken,
             remembered: Subscriptions::new(),
             subscriptions: SubscriptionTable::default(),
             interests: Interests::default(),

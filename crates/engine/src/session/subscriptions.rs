@@ -14,11 +14,12 @@ use crate::api::{Closed, Delivery, Origin, Outcome, Push, Response, SessionKey, 
 use crate::core::Core;
 use crate::limits::{DELIVER_BELOW_BYTES, FORWARD_RECEIVE_WINDOW_BYTES};
 
-/// The subscriptions of one session. It has at most one per partition.
+/// The subscriptions of one session. It has at most one per partition, besides work subscriptions.
 #[derive(Default)]
 pub(crate) struct SubscriptionTable {
     by_id: Subscriptions,
-    by_partition: BTreeMap<PartitionId, SubscriptionId>,
+    /// Keyed by the partition, and for a work subscription also by its id.
+    by_partition: BTreeMap<(PartitionId, Option<SubscriptionId>), SubscriptionId>,
     /// Ids whose start or end the partition has not confirmed, once per pending confirmation. They cannot be reused
     /// yet: messages about the old subscription may still arrive.
     unsettled: Vec<SubscriptionId>,
@@ -48,21 +49,23 @@ impl SubscriptionTable {
     }
 
     pub(crate) fn reads(&self, topic: TopicId) -> bool {
-        let partitions = PartitionId { topic, partition: 0 }..=PartitionId { topic, partition: u32::MAX };
+        let partitions =
+            (PartitionId { topic, partition: 0 }, None)..=(PartitionId { topic, partition: u32::MAX }, None);
         self.by_partition.range(partitions).next().is_some()
     }
 
-    pub(crate) fn insert(&mut self, subscription: SubscriptionId, partition: PartitionId) {
+    pub(crate) fn insert(&mut self, subscription: SubscriptionId, partition: PartitionId, is_work: bool) {
         self.by_id.insert(subscription, partition);
-        self.by_partition.insert(partition, subscription);
+        self.by_partition.insert((partition, is_work.then_some(subscription)), subscription);
     }
 
     /// Returns whether it existed.
     pub(crate) fn remove(&mut self, subscription: SubscriptionId) -> bool {
         self.held.retain(|held| *held != subscription);
         let Some(partition) = self.by_id.remove(&subscription) else { return false };
-        if self.by_partition.get(&partition) == Some(&subscription) {
-            self.by_partition.remove(&partition);
+        self.by_partition.remove(&(partition, Some(subscription)));
+        if self.by_partition.get(&(partition, None)) == Some(&subscription) {
+            self.by_partition.remove(&(partition, None));
         }
         true
     }
@@ -140,7 +143,7 @@ impl Sessions {
         &mut self,
         core: &Core,
         key: SessionKey,
-        subscription: SubscriptionId,
+        (subscription, is_work): (SubscriptionId, bool),
         partition: PartitionId,
     ) -> Result<Option<SubscriptionId>, Error> {
         let max = core.node.limits.subscriptions_per_session;
@@ -150,7 +153,7 @@ impl Sessions {
             let message = format!("subscription id {subscription} is in use in this session; choose another");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
-        let superseded = table.by_partition.get(&partition).copied();
+        let superseded = table.by_partition.get(&(partition, None)).copied().filter(|_| !is_work);
         if superseded.is_none() && table.len() >= max as usize {
             let message = format!(
                 "the session is at its limit of {max} subscriptions; raise limits.subscriptions_per_session, or read \
@@ -158,7 +161,7 @@ impl Sessions {
             );
             return Err(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
-        table.insert(subscription, partition);
+        table.insert(subscription, partition, is_work);
         table.unsettle(subscription);
         table.unsettled.extend(superseded);
         // A client that subscribes without reconciling starts afresh.

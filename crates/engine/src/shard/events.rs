@@ -90,6 +90,7 @@ impl Shard {
             return;
         }
         let before = std::mem::replace(&mut self.view, view);
+        self.core.view = self.view.clone();
         if self.view.settings != before.settings {
             self.apply_settings();
         }
@@ -145,6 +146,9 @@ impl Shard {
             Some(FileOwner::Background(id)) => replicas.with(id, |partition| partition.file_done(core, result)),
             Some(FileOwner::Read(id, reader)) => {
                 replicas.with(id, |partition| partition.read_done(core, (reader, token), result))
+            }
+            Some(FileOwner::Messages(id)) => {
+                replicas.with(id, |partition| partition.messages_read(core, token, result))
             }
             Some(FileOwner::Scrub) => self.store.scrubber.read_done(core, replicas, result),
             Some(FileOwner::Catalog) => {

@@ -9,6 +9,7 @@ use crate::api::mesh::Message;
 use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, SessionRef};
 use crate::cluster::PeerEvent;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
+use crate::courier::Ticket;
 use crate::input::Input;
 use crate::metadata::Metadata;
 use crate::replica::Replicas;
@@ -28,7 +29,7 @@ impl Shard {
             Message::Controller { origin, request } => self.controller_request(origin, request),
             Message::Reply(reply) => {
                 let frees_slot = match &reply {
-                    Reply::Response { origin, .. } => !origin.is_peer() && !origin.has_waited,
+                    Reply::Response { origin, .. } => origin.holds_slot(),
                     Reply::Waiting { .. } => true,
                     Reply::Deliver { .. } | Reply::Closed { .. } => false,
                 };
@@ -42,7 +43,9 @@ impl Shard {
                     partition.delivery_taken(SessionRef { shard: from, key }, subscription)
                 });
             }
-            Message::Detached { key } => replicas.session_detached(SessionRef { shard: from, key }),
+            Message::Detached { key, departure } => {
+                replicas.session_detached(SessionRef { shard: from, key }, departure)
+            }
             Message::Resume(step) => self.sessions.resume_step(core, from, step),
             Message::Resubscribe { key, resubscribe } => {
                 replicas.resubscribe(core, view, SessionRef { shard: from, key }, resubscribe);
@@ -123,6 +126,8 @@ impl Shard {
             PeerEvent::Answered { request_id, answer } => {
                 self.with_metadata(|metadata, cx| metadata.controller.answered(cx.core, request_id, answer));
             }
+            PeerEvent::Errand { by, request_id, frame } => self.errand_from_peer(by, request_id, frame),
+            PeerEvent::ErrandDone { request_id, outcome } => self.errand_done(Ticket(request_id), outcome),
             PeerEvent::Led { by, partitions } => {
                 partitions.into_iter().for_each(|(partition, term)| self.leader_is(partition, (term, by), true));
             }
@@ -166,6 +171,7 @@ impl Shard {
     fn peer_down(&mut self, node: NodeId) {
         self.core.host.disconnected(node);
         self.router.leaders.lost(node);
+        self.fail_errands_to(node);
         self.replicas.link_changed(node);
         self.with_metadata(|metadata, cx| metadata.controller.lost_leader(cx.core, node));
         self.router.descriptions.node_lost(&mut self.core, &self.view, node);

@@ -3,6 +3,7 @@
 //! Inputs are handled one by one. What they have in common is done once per round: publishes become proposals, all Raft
 //! groups share one journal write, and readers are served.
 
+mod errands;
 mod events;
 mod messages;
 mod requests;
@@ -174,6 +175,7 @@ impl Shard {
         self.frontend.tunnels.fill_links(&mut self.core);
         self.drain_tunnels();
         self.forward();
+        self.run_courier();
         self.replicas.collect(&mut self.core);
         self.replicas.propose(&mut self.core);
         if self.shutdown.follows_leaders(now.mono) {
@@ -226,6 +228,7 @@ impl Shard {
             has_work.then_some(now),
             core.host.next_tick(),
             core.inspection.deadline(),
+            core.courier.deadline(now),
             self.frontend.deadline(core, &self.sessions),
             self.sessions.deadline(),
             self.authenticator.deadline(),

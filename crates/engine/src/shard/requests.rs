@@ -7,16 +7,17 @@ use lockgate_wire::{Error, ErrorKind, Frame, Op, PartitionId, SubscriptionId, To
 use super::Shard;
 use crate::api::mesh::{AccessChanges, Message};
 use crate::api::{
-    Closed, ControllerRequest, Delivery, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request,
-    SessionKey,
+    Closed, ControllerRequest, Delivery, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo,
+    Request, SessionKey,
 };
 use crate::controller::METADATA_SHARD;
+use crate::courier::Ticket;
 use crate::frontend;
 use crate::metadata::in_doubt;
 use crate::metadata::queries::Queries;
 use crate::routing::{Route, shard_of};
 use crate::secrets::{SecretResult, SecretToken};
-use crate::session::admission::{Admission, Admitted};
+use crate::session::admission::{Admission, Admitted, Source};
 use crate::session::{Continued, Delivered, Phase, is_authentication_required, reconcile};
 
 impl Shard {
@@ -39,7 +40,8 @@ impl Shard {
     fn admission(&mut self, key: SessionKey) -> Option<Admission<'_>> {
         let (view, node, time) = (&*self.view, &*self.core.node, self.core.now.wall);
         let identity = &mut self.sessions.get_mut(key)?.identity;
-        Some(Admission { view, node, identity, is_forwarded: key.is_forwarded(), time })
+        let source = if key.is_forwarded() { Source::Gateway } else { Source::Client };
+        Some(Admission { view, node, identity, source, time })
     }
 
     /// Admits a request, charges its session, and dispatches it.
@@ -82,10 +84,8 @@ impl Shard {
                     origin.request_id = 0;
                 }
             }
-            Ok(
-                &Admitted::Partition(_, PartitionRequest::Subscribe { subscription, .. })
-                | &Admitted::Unsubscribe { subscription },
-            ) => origin.subscription = Some(subscription),
+            Ok(Admitted::Partition(_, request)) => origin.subscription = request.subscribes().map(|(id, _)| id),
+            Ok(&Admitted::Unsubscribe { subscription }) => origin.subscription = Some(subscription),
             _ => {}
         }
         origin
@@ -165,7 +165,7 @@ impl Shard {
             }
             _ => {}
         }
-        if let PartitionRequest::Subscribe { subscription, .. } = admitted
+        if let Some(subscription) = admitted.subscribes()
             && let Some(superseded) = self.sessions.subscribe(&self.core, origin.key(), subscription, partition)?
         {
             self.unsubscribe_silently(origin.key(), partition, superseded);
@@ -213,11 +213,15 @@ impl Shard {
     /// Runs the gateway, and serves the requests whose partitions have moved here while they waited.
     pub(super) fn forward(&mut self) {
         for (origin, request) in self.with_gateway(|gateway, cx| gateway.run(cx)) {
-            match self.admission(origin.key()).map(|mut admission| admission.admit(&request)) {
-                Some(Ok(Admitted::Partition(partition, request))) => self.serve(origin, partition, request),
-                Some(Err(error)) => self.core.refuse(origin, &error),
-                _ => self.core.done(origin),
-            }
+            self.admit_and_serve(origin, &request);
+        }
+    }
+
+    fn admit_and_serve(&mut self, origin: Origin, request: &Request) {
+        match self.admission(origin.key()).map(|mut admission| admission.admit(request)) {
+            Some(Ok(Admitted::Partition(partition, request))) => self.serve(origin, partition, request),
+            Some(Err(error)) => self.core.refuse(origin, &error),
+            _ => self.core.done(origin),
         }
     }
 
@@ -250,7 +254,9 @@ impl Shard {
         // Only now: after an error, the client may correct its list.
         if let Some(session) = self.sessions.get_mut(key) {
             session.remembered.clear();
-            continued.iter().for_each(|(one, _)| session.subscriptions.insert(one.subscription, one.partition));
+            continued.iter().for_each(|(one, entry)| {
+                session.subscriptions.insert(one.subscription, one.partition, entry.work.is_some())
+            });
         }
         for (one, entry) in continued.iter().filter(|(_, entry)| entry.partitioning_version > 0) {
             self.check_partitioning(key, one.partition.topic, entry.partitioning_version);
@@ -265,11 +271,13 @@ impl Shard {
             (self.core.session(key), resubscribe.partition, resubscribe.subscription);
         let shard = shard_of(partition, self.core.node.shards);
         match self.route(key, partition) {
-            Ok(Destination::Replica) if shard == session.shard => {
+            Ok(Destination::Replica) if entry.work.is_none() && shard == session.shard => {
                 self.replicas.resubscribe(&mut self.core, &self.view, session, resubscribe);
             }
-            Ok(Destination::Replica) => self.core.send_mesh(shard, Message::Resubscribe { key, resubscribe }),
-            Ok(Destination::Gateway) => {
+            Ok(Destination::Replica) if entry.work.is_none() => {
+                self.core.send_mesh(shard, Message::Resubscribe { key, resubscribe })
+            }
+            Ok(destination) => {
                 let request = Request::Subscribe(proto::Subscribe {
                     subscription_id: subscription.0,
                     topic_id: entry.topic_id,
@@ -278,12 +286,15 @@ impl Shard {
                     credit_bytes: entry.credit_bytes,
                     partitioning_version: 0,
                     filter: entry.filter.clone(),
-                    work: None,
+                    work: entry.work.clone(),
                 });
                 let origin = Origin::internal(session, Op::Subscribe, subscription);
                 self.sessions.charge(origin);
                 self.sessions.get_mut(key).into_iter().for_each(|session| session.subscriptions.unsettle(subscription));
-                self.gateway.submit(&self.core, origin, partition, request);
+                match destination {
+                    Destination::Gateway => self.gateway.submit(&self.core, origin, partition, request),
+                    Destination::Replica => self.admit_and_serve(origin, &request),
+                }
             }
             Err(error) => self.sessions.end_subscription(key, Closed::by(subscription, &error)),
         }
@@ -325,7 +336,8 @@ impl Shard {
         match reply {
             Reply::Response { origin, outcome } => match (origin.reply_to, outcome) {
                 (ReplyTo::Peer(link), Some(outcome)) => self.respond_to_peer(link, origin, outcome),
-                (ReplyTo::Peer(_), None) => {}
+                (ReplyTo::Courier, Some(outcome)) => self.errand_done(Ticket(origin.request_id), outcome),
+                (ReplyTo::Peer(_) | ReplyTo::Courier, None) => {}
                 (ReplyTo::Session(_), outcome) if origin.is_refresh => self.refreshed(origin, outcome.as_ref()),
                 (ReplyTo::Session(_), outcome) => self.sessions.complete(&mut self.core, origin, outcome),
             },
@@ -367,17 +379,17 @@ impl Shard {
 
     /// A session's transport is gone.
     pub(super) fn detach(&mut self, key: SessionKey) {
-        let is_closed = self.sessions.get(key).is_some_and(|session| session.serial.is_none());
         let Some(mut session) = self.sessions.detach(&mut self.core, key) else { return };
         for origin in self.router.mesh.cancel(&mut self.core, key, &mut session, false) {
             self.sessions.complete(&mut self.core, origin, None);
         }
         self.router.updates.remove(key);
-        self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, is_closed));
+        let departure = session.departure;
+        self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, departure == Departure::Closed));
         // No partition knows a session that never authenticated.
         if session.was_authenticated {
-            self.replicas.session_detached(self.core.session(key));
-            self.core.broadcast(|| Message::Detached { key });
+            self.replicas.session_detached(self.core.session(key), departure);
+            self.core.broadcast(|| Message::Detached { key, departure });
         }
     }
 

@@ -53,6 +53,13 @@ impl Segments {
         Some(self.segments[after.checked_sub(1)?].locate(offset))
     }
 
+    /// The written bytes from [the position of](Self::locate) `offset` on.
+    pub fn written_bytes_from(&self, offset: Offset) -> u64 {
+        let Some(position) = self.locate(offset) else { return 0 };
+        let later = self.segments.iter().rev().take_while(|segment| segment.base >= position.segment);
+        later.map(|segment| self.written_bytes(segment)).sum::<u64>().saturating_sub(position.byte)
+    }
+
     /// A position before which every record is older than `timestamp`, so that reading on from there finds the first
     /// batch whose greatest timestamp is not. `None` when there is no such batch. It may still be on its way to the file.
     pub fn locate_time(&self, timestamp: i64) -> Option<Position> {

@@ -7,14 +7,14 @@ use lockgate_wire::proto::{self, CloseReason};
 use lockgate_wire::{Error, ErrorKind, Offset, PartitionId};
 
 use super::payload::payload;
-use super::scan::{Found, Scan};
 use super::{Copy, Fetch, Next, Subscription};
 use crate::api::{Closed, Delivery, ReaderId, Reply, Response};
 use crate::core::{Core, FileOwner};
 use crate::limits::{COPY_BYTES, FILTER_AT_ONCE_BYTES};
+use crate::log::Log;
+use crate::log::scan::{Found, Scan};
 use crate::output::Lane;
 use crate::partition::copy::Piece;
-use crate::partition::log::Log;
 
 pub(super) fn start_read(core: &mut Core, partition: PartitionId, id: ReaderId, scan: &mut Scan, op: FileOp) {
     core.metrics.cold_reads += 1;

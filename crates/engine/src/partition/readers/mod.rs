@@ -7,7 +7,6 @@
 
 mod deliver;
 mod payload;
-mod scan;
 mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,14 +22,14 @@ use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, 
 
 pub(crate) use self::deliver::out_of_range;
 use self::deliver::{answer_fetch, deliver, read_piece, start_read};
-use self::scan::Scan;
 use self::search::Searched;
 pub(crate) use self::search::{Goal, Search};
 use super::copy::Piece;
-use super::log::Log;
-use crate::api::{Closed, Origin, ReaderId, Reply, SessionRef};
+use crate::api::{Closed, Departures, Origin, ReaderId, Reply, SessionRef};
 use crate::core::Core;
 use crate::limits::TOLD_READ_FAILURES;
+use crate::log::Log;
+use crate::log::scan::Scan;
 use crate::output::{About, EventKind, FileToken, Level};
 
 /// Fetches and searches: found without going through subscriptions, of which there may be thousands.
@@ -238,10 +237,10 @@ impl Readers {
     }
 
     /// Ends the readers of detached sessions, and releases the charges of their requests.
-    pub(crate) fn sessions_detached(&mut self, core: &mut Core, gone: &BTreeSet<SessionRef>) {
+    pub(crate) fn sessions_detached(&mut self, core: &mut Core, gone: &Departures) {
         let is_theirs = |id: &ReaderId, reader: &mut Reader| match *id {
-            ReaderId::Subscription(session, _) => gone.contains(&session),
-            ReaderId::Once(_) => reader.origin().is_some_and(|origin| gone.contains(&origin.session())),
+            ReaderId::Subscription(session, _) => gone.contains_key(&session),
+            ReaderId::Once(_) => reader.origin().is_some_and(|origin| gone.contains_key(&origin.session())),
         };
         for (_, reader) in self.readers.extract_if(.., is_theirs) {
             if let Some(origin) = reader.origin() {
@@ -258,53 +257,62 @@ impl Readers {
         self.runnable.clear();
     }
 
-    /// A read for one of them ended. Gives the place that it found damaged, and what that is. Whether other replicas have what is there
-    /// decides what the reader is told.
+    /// A read for one of them ended. An error comes with the segment that was being read.
     pub(crate) fn read_done(
         &mut self,
-        core: &mut Core,
-        partition: PartitionId,
         log: &Log,
         (id, token): (ReaderId, FileToken),
         result: DiskResult<Bytes>,
-        have_others: bool,
-    ) -> Option<(ScrubPlace, String)> {
+    ) -> Result<(), (Option<Offset>, SegmentError)> {
         // The one that began the read may be gone, and another one may have its name.
-        let reader = self.readers.get_mut(&id).filter(|reader| reader.scan().reads(token))?;
+        let Some(reader) = self.readers.get_mut(&id).filter(|reader| reader.scan().reads(token)) else { return Ok(()) };
         let segment = reader.scan().segment();
-        if let Err(error) = reader.scan_mut().arrived(log, result) {
-            let message = format!("cannot read partition {partition} at this position: {error}");
-            let (told, place) = match &error {
-                // What a disk cannot read is as good as damaged, unless it was only for want of means.
-                SegmentError::Disk(error) if !have_others || error.is_want_of_means() => {
-                    (Error::new(ErrorKind::StorageFailed, message.as_str()), None)
-                }
-                SegmentError::Disk(_) | SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
-                    let told = if have_others {
-                        let words = format!("{message}. Other replicas may have the data; retry shortly");
-                        Error::new(ErrorKind::Recovering, words)
-                    } else {
-                        Error::new(ErrorKind::LogDamaged, message.as_str())
-                    };
-                    let byte = if let SegmentError::Damaged { position, .. } = &error { *position } else { 0 };
-                    (told, segment.map(|segment| (segment, byte)))
+        reader.scan_mut().arrived(log, result).map_err(|error| (segment, error))?;
+        self.runnable.insert(id);
+        Ok(())
+    }
+
+    /// Ends a reader whose read has failed.
+    pub(crate) fn fail(&mut self, core: &mut Core, id: ReaderId, error: &Error) {
+        self.readers.remove(&id).into_iter().for_each(|reader| end(core, id, &reader, CloseReason::Error, error));
+    }
+
+    /// Logs a failed read. Returns the error for the client, which depends on whether other replicas have the data,
+    /// and the damaged place with its description.
+    pub(crate) fn diagnose(
+        &mut self,
+        core: &mut Core,
+        partition: PartitionId,
+        (segment, error): (Option<Offset>, &SegmentError),
+        have_others: bool,
+    ) -> (Error, Option<(ScrubPlace, String)>) {
+        let message = format!("cannot read partition {partition} at this position: {error}");
+        let (told, place) = match error {
+            // What a disk cannot read is as good as damaged, unless it was only for want of means.
+            SegmentError::Disk(error) if !have_others || error.is_want_of_means() => {
+                (Error::new(ErrorKind::StorageFailed, message.as_str()), None)
+            }
+            SegmentError::Disk(_) | SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
+                let told = if have_others {
+                    let words = format!("{message}. Other replicas may have the data; retry shortly");
+                    Error::new(ErrorKind::Recovering, words)
+                } else {
+                    Error::new(ErrorKind::LogDamaged, message.as_str())
+                };
+                let byte = if let SegmentError::Damaged { position, .. } = error { *position } else { 0 };
+                (told, segment.map(|segment| (segment, byte)))
+            }
+        };
+        if self.told.len() < TOLD_READ_FAILURES && self.told.insert(message.clone()) {
+            let about = match error {
+                SegmentError::Disk(error) => About::disk(error),
+                SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
+                    About::event(EventKind::DamageFound)
                 }
             };
-            end(core, id, reader, CloseReason::Error, &told);
-            if self.told.len() < TOLD_READ_FAILURES && self.told.insert(message.clone()) {
-                let about = match &error {
-                    SegmentError::Disk(error) => About::disk(error),
-                    SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
-                        About::event(EventKind::DamageFound)
-                    }
-                };
-                core.tell(Level::Error, about.of(partition), message.as_str());
-            }
-            self.readers.remove(&id);
-            return place.map(|place| (place, message));
+            core.tell(Level::Error, about.of(partition), message.as_str());
         }
-        self.runnable.insert(id);
-        None
+        (told, place.map(|place| (place, message)))
     }
 
     /// Looks after everyone for whom something changed. `epoch` is the leader's.

@@ -6,11 +6,11 @@ use lockgate_wire::batch::{BatchHeader, RecordRef, find_record};
 use lockgate_wire::{Offset, WallMs};
 
 use super::Subscribe;
-use super::scan::{Found, Scan};
 use crate::api::Origin;
 use crate::inspection::Inspection;
 use crate::limits::{MAX_DECOMPRESSED_BYTES, READ_AHEAD_BYTES};
-use crate::partition::log::Log;
+use crate::log::Log;
+use crate::log::scan::{Found, Scan};
 
 /// What the search is for.
 #[derive(Clone, Debug)]

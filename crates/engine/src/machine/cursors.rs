@@ -1,9 +1,8 @@
 //! Named positions of a partition: part of its replicated state.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
 use lockgate_wire::{Error, ErrorKind, Offset, WallMs};
+
+use super::map::PagedMap;
 
 /// A position and when it was committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -13,9 +12,9 @@ pub(crate) struct Position {
 }
 
 /// All cursors of a partition.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[derive(Default)]
 pub(crate) struct Cursors {
-    by_name: BTreeMap<String, Position>,
+    by_name: PagedMap<String, Position>,
 }
 
 impl Cursors {
@@ -69,12 +68,12 @@ impl Cursors {
 
     /// In name order, those after `after`.
     pub(crate) fn after(&self, after: &str) -> impl Iterator<Item = (&String, &Position)> {
-        self.by_name.range::<str, _>((Bound::Excluded(after), Bound::Unbounded))
+        self.by_name.after(after)
     }
 
     /// All of them, in name order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Position)> {
-        self.by_name.iter()
+    pub(crate) fn frozen(&self) -> impl Iterator<Item = (String, Position)> + use<> {
+        self.by_name.frozen()
     }
 }
 

@@ -107,7 +107,7 @@ fn the_silent_are_forgotten_by_the_time_of_the_log() {
     }
     assert_eq!(producers.oldest(), Some(WallMs(20)));
     producers.expire(WallMs(30));
-    assert_eq!(producers.applied().map(|(id, _)| id.0).collect::<Vec<_>>(), [1, 3]);
+    assert_eq!(producers.frozen().map(|(id, _)| id.0).collect::<Vec<_>>(), [1, 3]);
 }
 
 proptest! {

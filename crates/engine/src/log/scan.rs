@@ -7,9 +7,9 @@ use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_storage::segment::{Position, SegmentError, StoredBatch};
 use lockgate_wire::Offset;
 
+use super::Log;
 use crate::limits::READ_AHEAD_BYTES;
 use crate::output::FileToken;
-use crate::partition::log::Log;
 
 /// A place in a log that moves forward. At most one read of it is under way.
 #[derive(Debug)]
@@ -67,6 +67,20 @@ impl Scan {
 
     pub(crate) fn next(&self) -> Offset {
         self.next
+    }
+
+    /// Moves to an offset, unless a read is in flight. Returns whether the scan keeps its place in the segments.
+    pub(crate) fn seek(&mut self, offset: Offset) -> bool {
+        if self.is_reading() {
+            return true;
+        }
+        if offset < self.next || offset > self.end() {
+            *self = Self::new(offset);
+            return false;
+        }
+        while self.ahead.pop_front_if(|batch| batch.end_offset() <= offset).is_some() {}
+        self.next = offset;
+        true
     }
 
     /// From now on so much is read at once.

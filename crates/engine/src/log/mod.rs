@@ -4,6 +4,8 @@
 //! for readers at the end. Everything below the flushed end can be read from segments, so the two overlap and a reader
 //! that crosses from one to the other misses nothing.
 
+pub(crate) mod scan;
+
 use std::collections::VecDeque;
 
 use lockgate_catalog::settings::TopicConfig;
@@ -129,6 +131,14 @@ impl Log {
     /// Bytes of the log, wherever they are.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.segments.size_bytes() + self.unplanned().map(|batch| batch.batch.len() as u64).sum::<u64>()
+    }
+
+    /// The bytes from an offset to the end. In segments, up to one index interval before the offset is included.
+    pub(crate) fn bytes_from(&self, offset: Offset) -> u64 {
+        if offset < self.segments.written_offset() && offset < self.end {
+            return self.segments.written_bytes_from(offset) + self.unflushed_bytes;
+        }
+        behind(&self.tail, offset).map(|batch| batch.batch.len() as u64).sum()
     }
 
     /// Adds an applied batch; it continues the log.

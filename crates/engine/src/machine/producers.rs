@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use lockgate_wire::batch::{Producer, sequence_after};
 use lockgate_wire::{Error, ErrorKind, Offset, ProducerId, WallMs};
 
+use super::map::PagedMap;
 use crate::limits::{REFUSED_PRODUCERS, REMEMBERED_BATCHES};
 
 /// Numbers a publish within its partition while it is under way.
@@ -42,7 +43,7 @@ struct Taken {
 /// The producers of one partition.
 #[derive(Default, Debug)]
 pub(crate) struct Producers {
-    applied: BTreeMap<ProducerId, Applied>,
+    applied: PagedMap<ProducerId, Applied>,
     /// The same producers by when they were last seen.
     by_age: BTreeSet<(WallMs, ProducerId)>,
     /// A new one of which everything was refused stays with nothing under way: what it sent behind that is ahead, not of
@@ -131,7 +132,7 @@ impl Producers {
             return Check::Refused(Error::new(ErrorKind::ProducerUnknown, message));
         }
         let under_way = self.overlay.iter().filter(|(_, taken)| !taken.is_empty());
-        let new = under_way.filter(|(id, _)| !self.applied.contains_key(id)).count();
+        let new = under_way.filter(|(id, _)| self.applied.get(*id).is_none()).count();
         if self.applied.len() + new >= max as usize {
             let message = format!(
                 "the partition is at its limit of {max} producers, and none can be evicted yet; retry, or raise \
@@ -148,12 +149,23 @@ impl Producers {
         self.overlay.entry(producer.id).or_default().push_back(taken);
     }
 
+    /// A batch was rejected without being taken. If it was a new producer's first, its later ones are then ahead, and
+    /// not those of an unknown producer.
+    pub(crate) fn rejected(&mut self, producer: &Producer) {
+        if self.applied.get(&producer.id).is_none() {
+            if self.overlay.len() >= REFUSED_PRODUCERS {
+                self.overlay.retain(|_, taken| !taken.is_empty());
+            }
+            self.overlay.entry(producer.id).or_default();
+        }
+    }
+
     /// What was taken from this serial on will not be applied by this leader.
     pub(crate) fn untake_from(&mut self, serial: Serial) {
         let mut refused = 0;
         self.overlay.retain(|id, taken| {
             // One that went on behind what is forgotten has expired meanwhile.
-            let is_new = taken.front().is_none_or(|first| first.first == 0) && !self.applied.contains_key(id);
+            let is_new = taken.front().is_none_or(|first| first.first == 0) && self.applied.get(id).is_none();
             taken.retain(|t| t.serial < serial);
             let is_refused = taken.is_empty() && is_new;
             refused += usize::from(is_refused);
@@ -177,7 +189,7 @@ impl Producers {
             }
         }
         let seen = batch.append_time;
-        let state = self.applied.entry(producer.id).or_insert_with(|| Applied {
+        let state = self.applied.get_or_insert_with(producer.id, || Applied {
             epoch: producer.epoch,
             last_seen: seen,
             batches: VecDeque::with_capacity(REMEMBERED_BATCHES),
@@ -237,8 +249,8 @@ impl Producers {
     }
 
     /// The applied part, in the order of the ids.
-    pub(crate) fn applied(&self) -> impl Iterator<Item = (&ProducerId, &Applied)> {
-        self.applied.iter()
+    pub(crate) fn frozen(&self) -> impl Iterator<Item = (ProducerId, Applied)> + use<> {
+        self.applied.frozen()
     }
 }
 

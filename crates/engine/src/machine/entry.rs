@@ -11,6 +11,9 @@ use lockgate_storage::segment::Place;
 use lockgate_wire::batch::HEADER_BYTES;
 use lockgate_wire::{Offset, WallMs};
 
+use super::groups::GroupChange;
+use super::ledger::WorkChange;
+
 const BATCHES: u8 = 1;
 const COMMAND: u8 = 2;
 const EXTERNAL: u8 = 3;
@@ -31,7 +34,7 @@ pub(crate) struct Stamp {
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub(crate) change: Option<Change>,
 }
 
@@ -55,6 +58,11 @@ pub(crate) enum Change {
     /// Needs the feature [`PRODUCER_EVICTION`](lockgate_catalog::features::PRODUCER_EVICTION).
     #[prost(message, tag = "7")]
     EvictProducers(EvictProducers),
+    /// This and the next need the feature [`GROUPS`](lockgate_catalog::features::GROUPS).
+    #[prost(message, tag = "8")]
+    Work(WorkChange),
+    #[prost(message, tag = "9")]
+    Group(GroupChange),
 }
 
 /// Evicts the producers that were last seen before this time and have a lower id.

@@ -1,0 +1,133 @@
+//! Work groups: their definitions, which all partitions of a topic share. Their progress is each partition's own.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use lockgate_wire::name::{TopicName, check_work_group_name, shown};
+use lockgate_wire::queue::DEFAULT_GROUP;
+use lockgate_wire::{Error, ErrorKind};
+use prost::Message;
+
+use crate::apply::{check_dead_letter, find};
+use crate::limits::MAX_WORK_GROUPS;
+use crate::settings::{self, TopicConfig, TopicLimits};
+use crate::{Catalog, Outcome, TopicKind, TopicView};
+
+/// The topic settings that a work group may override.
+pub const GROUP_SETTINGS: [&str; 9] = [
+    "lease_ms",
+    "max_attempts",
+    "dead_letter",
+    "message_ttl_ms",
+    "retry_backoff_ms",
+    "retry_backoff_max_ms",
+    "ordering",
+    "exclusive",
+    "lookahead",
+];
+
+/// A topic's work groups by name.
+pub type WorkGroups = Arc<BTreeMap<String, WorkGroup>>;
+
+/// One work group. This is also its stored form.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct WorkGroup {
+    /// The catalog index of its creation, so a group that is created again starts afresh. 0: the initial group.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Whether deliveries are suspended.
+    #[prost(bool, tag = "2")]
+    pub is_paused: bool,
+    /// Its own settings, in canonical form.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub overrides: BTreeMap<String, String>,
+}
+
+/// A change of one work group. This is also its stored form.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct WorkGroupChange {
+    /// The topic's name.
+    #[prost(string, tag = "1")]
+    pub topic: String,
+    /// The group's name.
+    #[prost(string, tag = "2")]
+    pub group: String,
+    /// Creates the group unless it exists.
+    #[prost(bool, tag = "3")]
+    pub create: bool,
+    /// Settings to override; an empty value removes an override.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub set: BTreeMap<String, String>,
+    /// Pauses or resumes the group.
+    #[prost(bool, optional, tag = "5")]
+    pub paused: Option<bool>,
+    /// Deletes the group.
+    #[prost(bool, tag = "6")]
+    pub delete: bool,
+}
+
+/// The work groups of a new topic.
+pub(crate) fn initial() -> WorkGroups {
+    static INITIAL: LazyLock<WorkGroups> =
+        LazyLock::new(|| Arc::new([(DEFAULT_GROUP.to_owned(), WorkGroup::default())].into()));
+    INITIAL.clone()
+}
+
+impl WorkGroup {
+    /// The topic's settings with this group's overrides.
+    pub fn config(&self, topic: &TopicView) -> TopicConfig {
+        with_overrides(topic, &self.overrides).expect("overrides are checked when they are applied or restored")
+    }
+}
+
+impl TopicView {
+    /// The work group with this name.
+    pub fn work_group(&self, name: &str) -> Result<&WorkGroup, Error> {
+        self.work_groups.get(name).ok_or_else(|| {
+            let (topic, name) = (&self.name, shown(name));
+            let message = format!(
+                "topic {topic} has no work group {name}; create it with: lockgate queue group create {topic} {name}"
+            );
+            Error::new(ErrorKind::GroupNotFound, message)
+        })
+    }
+}
+
+pub(crate) fn with_overrides(topic: &TopicView, set: &BTreeMap<String, String>) -> Result<TopicConfig, Error> {
+    if let Some(name) = set.keys().find(|name| !GROUP_SETTINGS.contains(&name.as_str())) {
+        let message =
+            format!("{}: a work group has no such setting; it has {}", shown(name), GROUP_SETTINGS.join(", "));
+        return Err(Error::new(ErrorKind::InvalidSetting, message));
+    }
+    settings::alter(TopicKind::Queue, &topic.config, set, &TopicLimits::WIDEST)
+}
+
+impl Catalog {
+    pub(crate) fn change_work_group(&mut self, change: &WorkGroupChange) -> Result<Outcome, Error> {
+        let name = TopicName::parse(&change.topic)?;
+        let topic = find(&self.view, &name)?;
+        check_work_group_name(&change.group)?;
+        let mut group = match topic.work_group(&change.group) {
+            Err(_) if change.create && topic.work_groups.len() >= MAX_WORK_GROUPS => {
+                let message =
+                    format!("topic {name} is at its limit of {MAX_WORK_GROUPS} work groups; delete unused ones");
+                return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_WORK_GROUPS as u64));
+            }
+            Err(_) if change.create => WorkGroup { id: self.applied.0, ..WorkGroup::default() },
+            found => found?.clone(),
+        };
+        group.is_paused = change.paused.unwrap_or(group.is_paused);
+        group.overrides.extend(change.set.clone());
+        group.overrides.retain(|_, value| !value.is_empty());
+        check_dead_letter(&name, &with_overrides(topic, &group.overrides)?)?;
+        let mut changed = TopicView { version: self.applied.0, ..TopicView::clone(topic) };
+        let groups = Arc::make_mut(&mut changed.work_groups);
+        if change.delete {
+            groups.remove(&change.group);
+        } else {
+            groups.insert(change.group.clone(), group);
+        }
+        self.view.put_topic(changed);
+        Ok(Outcome::WorkGroupChanged)
+    }
+}

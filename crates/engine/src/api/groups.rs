@@ -1,0 +1,81 @@
+//! Admitted requests about work groups and consumer groups.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lockgate_catalog::access::Principal;
+use lockgate_wire::proto::{GroupOffset, SettleAction};
+use lockgate_wire::{PartitionId, SubscriptionId};
+
+/// A request for one work group in one partition.
+#[derive(Debug)]
+pub(crate) enum WorkRequest {
+    Subscribe(WorkSubscription),
+    Lease {
+        member: u64,
+        max_messages: u32,
+        max_bytes: usize,
+        max_wait_ms: u32,
+    },
+    Settle {
+        member: u64,
+        action: SettleAction,
+        tags: Vec<u64>,
+        delay_ms: Option<u64>,
+    },
+    Extend {
+        member: u64,
+        tags: Vec<u64>,
+        lease_ms: u32,
+    },
+    Describe,
+    List {
+        from: u64,
+        limit: usize,
+    },
+    /// `None`: all messages.
+    Discard(Option<BTreeSet<u64>>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WorkSubscription {
+    pub(crate) subscription: SubscriptionId,
+    pub(crate) member: u64,
+    pub(crate) prefetch: u32,
+    pub(crate) prefetch_bytes: u64,
+    /// The member keeps its leases with lower tags.
+    pub(crate) keep_below: u64,
+}
+
+/// A request for a coordinator.
+#[derive(Debug)]
+pub(crate) struct GroupRequest {
+    /// The group's full name. For a listing, the name after which it starts.
+    pub(crate) group: String,
+    /// The coordinator checks its permissions on topics that only the group's state names. `None`: it has all.
+    pub(crate) principal: Option<Arc<Principal>>,
+    pub(crate) op: GroupOp,
+}
+
+#[derive(Debug)]
+pub(crate) enum GroupOp {
+    Heartbeat(Heartbeat),
+    Leave { member: String, instance: u64 },
+    Commit { member: String, instance: u64, epoch: u64, offsets: Vec<GroupOffset> },
+    Describe,
+    List { limit: usize },
+    Delete,
+}
+
+#[derive(Debug)]
+pub(crate) struct Heartbeat {
+    pub(crate) member: String,
+    pub(crate) instance: u64,
+    pub(crate) epoch: u64,
+    /// Sorted.
+    pub(crate) topics: Vec<u64>,
+    pub(crate) owned: BTreeSet<PartitionId>,
+    pub(crate) session_timeout_ms: u32,
+    pub(crate) release_timeout_ms: u32,
+    pub(crate) max_wait_ms: u32,
+}

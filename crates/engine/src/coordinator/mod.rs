@@ -1,0 +1,171 @@
+//! The coordinator of consumer groups, on the leader of a partition of `__groups`.
+//!
+//! Members, ownership and offsets are [replicated](crate::machine::groups), and a member is told only what is
+//! committed. Heartbeats are not replicated: a new leader gives every member a full session timeout, which starts after
+//! the last heartbeat that the previous leader can have accepted.
+
+mod assignor;
+mod membership;
+mod queries;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
+
+use self::membership::Roster;
+use self::queries::Access;
+use crate::api::{GroupOp, GroupRequest, Origin, Response};
+use crate::core::Core;
+use crate::leader::Leader;
+use crate::machine::entry::Change;
+use crate::machine::groups::{Action, Commit, GroupChange, MAX_GROUPS, too_many_groups};
+use crate::metrics::ShardMetrics;
+
+/// Groups that one round visits.
+const STEP_GROUPS: usize = 256;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Coordinator {
+    /// The groups that have members, or a change in flight.
+    rosters: BTreeMap<String, Roster>,
+    /// Groups by the time of their next visit.
+    visits: BTreeSet<(MonoTime, String)>,
+    /// The view version for which all groups were last scheduled.
+    view_version: u64,
+    /// Commits and deletions in flight.
+    proposed: VecDeque<(LogIndex, Origin)>,
+    /// An entry was proposed late in the round, so another round has to write it.
+    has_unwritten: bool,
+}
+
+impl Coordinator {
+    pub(crate) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        if self.has_unwritten { Some(now) } else { self.visits.first().map(|(at, _)| *at) }
+    }
+
+    pub(crate) fn has_requests(&self) -> bool {
+        !self.proposed.is_empty() || self.rosters.values().any(Roster::has_requests)
+    }
+
+    pub(crate) fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: GroupRequest) {
+        if let Err(error) = self.try_handle(cx, origin, request) {
+            cx.core.refuse(origin, &error);
+        }
+    }
+
+    fn try_handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: GroupRequest) -> Result<(), Error> {
+        let (name, view, groups) = (request.group, cx.core.view.clone(), &cx.state.groups);
+        let access = Access { view: &view, principal: request.principal.as_deref() };
+        let action = match request.op {
+            GroupOp::Describe => {
+                return queries::describe(&access, groups, &name).map(|body| cx.core.answer(origin, body));
+            }
+            GroupOp::List { limit } => {
+                cx.core.answer(origin, queries::list(&access, groups, &name, limit));
+                return Ok(());
+            }
+            GroupOp::Heartbeat(heartbeat) => {
+                if groups.get(&name).is_none() && groups.0.len().max(self.rosters.len()) >= MAX_GROUPS {
+                    return Err(too_many_groups());
+                }
+                return self.visit(cx, &name).heartbeat(cx, &access, origin, heartbeat);
+            }
+            GroupOp::Leave { member, instance } => return self.visit(cx, &name).leave(cx, origin, &member, instance),
+            GroupOp::Commit { member, instance, epoch, mut offsets } => {
+                offsets.iter_mut().for_each(|offset| offset.committed_ms = cx.time);
+                Action::Commit(Commit { member, instance, epoch, offsets })
+            }
+            GroupOp::Delete => {
+                groups.get(&name).map_or(Ok(()), |group| access.check_subscribe(&name, queries::topics_of(group)))?;
+                Action::Delete(())
+            }
+        };
+        let index = cx.propose(Change::Group(GroupChange { name, action: Some(action) }))?;
+        self.proposed.push_back((index, origin));
+        Ok(())
+    }
+
+    /// The group's roster, which is visited in this round.
+    fn visit(&mut self, cx: &Leader<'_>, name: &str) -> &mut Roster {
+        let roster = self.rosters.entry(name.to_owned()).or_insert_with(|| Roster::new(cx, name));
+        if let Some(at) = roster.visit_at.replace(cx.now()) {
+            self.visits.remove(&(at, name.to_owned()));
+        }
+        self.visits.insert((cx.now(), name.to_owned()));
+        roster
+    }
+
+    pub(crate) fn applied(
+        &mut self,
+        cx: &mut Leader<'_>,
+        index: LogIndex,
+        name: &str,
+        result: Result<Option<Response>, Error>,
+    ) {
+        match (self.proposed.pop_front_if(|(at, _)| *at == index), result) {
+            (Some((_, origin)), Ok(Some(response))) => {
+                cx.core.metrics.groups.commits += u64::from(matches!(response, Response::CommitOffsets(_)));
+                cx.core.answer(origin, response);
+            }
+            (Some((_, origin)), Err(error)) => cx.core.refuse(origin, &error),
+            _ => {}
+        }
+        if self.rosters.contains_key(name) {
+            self.visit(cx, name).applied(cx.core, index);
+        }
+    }
+
+    /// Visits the groups that are due. The caller holds the leader lease.
+    pub(crate) fn run(&mut self, cx: &mut Leader<'_>, is_stopping: bool) {
+        self.has_unwritten = false;
+        // Topics may have been expanded or deleted. A new leader also finds its groups here.
+        if std::mem::replace(&mut self.view_version, cx.core.view.version) != self.view_version {
+            let view = &cx.core.view;
+            for (name, group) in cx.state.groups.0.iter() {
+                if !group.members.is_empty() || group.committed_topics().any(|id| view.deleted_topics().contains(id)) {
+                    self.visit(cx, name).needs_plan = true;
+                }
+            }
+        }
+        for _ in 0..STEP_GROUPS {
+            if self.visits.first().is_none_or(|(at, _)| *at > cx.now()) {
+                break;
+            }
+            let Some((_, name)) = self.visits.pop_first() else { break };
+            let Some(roster) = self.rosters.get_mut(&name) else { continue };
+            self.has_unwritten |= roster.run(cx);
+            roster.visit_at = roster.deadline();
+            if roster.is_unused() {
+                self.rosters.remove(&name);
+            } else if let Some(at) = roster.visit_at {
+                self.visits.insert((at, name));
+            }
+        }
+        if is_stopping {
+            let error = Error::new(ErrorKind::ShuttingDown, "the group's coordinator is shutting down; retry");
+            self.rosters.values_mut().for_each(|roster| roster.reject_heartbeats(cx.core, &error));
+        }
+    }
+
+    /// Completes the waiting heartbeats that match, so that their sessions need not wait for them.
+    pub(crate) fn stop_waiting(&mut self, core: &mut Core, matches: impl Fn(&Origin) -> bool) {
+        self.rosters.values_mut().for_each(|roster| roster.stop_waiting(core, &matches));
+    }
+
+    /// The leadership has ended.
+    pub(crate) fn end(&mut self, core: &mut Core, error: &Error) {
+        let Self { rosters, proposed, .. } = std::mem::take(self);
+        let unknown = Error::new(ErrorKind::OutcomeUnknown, "the coordinator stopped before the change was committed");
+        proposed.into_iter().for_each(|(_, origin)| core.refuse(origin, &unknown));
+        rosters.into_values().for_each(|roster| roster.end(core, error, &unknown));
+    }
+
+    pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
+        for roster in self.rosters.values() {
+            metrics.groups.active += u64::from(roster.members() > 0);
+            metrics.groups.members += roster.members() as u64;
+            metrics.groups.unowned_partitions += roster.unowned as u64;
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The replicated state of the consumer groups that one partition coordinates: members, ownership and offsets.
+//!
+//! A commit is checked against the ownership at its place in the log, so the check and the write are atomic.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_wire::proto::{self, GroupOffset};
+use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
+use prost::Message;
+
+use super::map::PagedMap;
+use crate::api::Response;
+
+/// Groups per coordinator. Replicas have to agree on it, so it is no setting.
+pub(crate) const MAX_GROUPS: usize = 25_000;
+/// Committed offsets per group.
+const MAX_OFFSETS: usize = lockgate_catalog::limits::MAX_PARTITIONS;
+
+/// A member of a group. This is also its stored form.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Member {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) instance: u64,
+    /// Sorted.
+    #[prost(uint64, repeated, tag = "2")]
+    pub(crate) topics: Vec<u64>,
+    #[prost(uint32, tag = "3")]
+    pub(crate) session_timeout_ms: u32,
+    #[prost(uint32, tag = "4")]
+    pub(crate) release_timeout_ms: u32,
+    /// The generation in which its assignment last changed.
+    #[prost(uint64, tag = "5")]
+    pub(crate) epoch: u64,
+    /// Sorted by partition.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) owned: Vec<Ownership>,
+}
+
+/// A partition that no other member may get until its owner has released it or left.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Ownership {
+    #[prost(uint64, tag = "1")]
+    pub(crate) topic: u64,
+    #[prost(uint32, tag = "2")]
+    pub(crate) partition: u32,
+    /// The generation in which it was assigned.
+    #[prost(uint64, tag = "3")]
+    pub(crate) since: u64,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_revoked: bool,
+}
+
+impl Ownership {
+    pub(crate) fn id(&self) -> PartitionId {
+        PartitionId { topic: TopicId(self.topic), partition: self.partition }
+    }
+}
+
+/// A log entry that changes one group.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct GroupChange {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(oneof = "Action", tags = "2, 3, 4")]
+    pub(crate) action: Option<Action>,
+}
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum Action {
+    #[prost(message, tag = "2")]
+    Membership(Membership),
+    #[prost(message, tag = "3")]
+    Commit(Commit),
+    #[prost(message, tag = "4")]
+    Delete(()),
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Membership {
+    #[prost(uint64, tag = "1")]
+    pub(crate) generation: u64,
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub(crate) changed: BTreeMap<String, Member>,
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) removed: Vec<String>,
+    /// Their offsets are removed.
+    #[prost(uint64, repeated, tag = "4")]
+    pub(crate) deleted_topics: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Commit {
+    /// Empty: an administrator's commit, which needs an empty group.
+    #[prost(string, tag = "1")]
+    pub(crate) member: String,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) instance: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) epoch: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) offsets: Vec<GroupOffset>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Group {
+    pub(crate) generation: u64,
+    pub(crate) members: BTreeMap<String, Arc<Member>>,
+    pub(crate) offsets: PagedMap<PartitionId, GroupOffset>,
+}
+
+pub(crate) fn partition_of(offset: &GroupOffset) -> PartitionId {
+    PartitionId { topic: TopicId(offset.topic_id), partition: offset.partition }
+}
+
+/// Checks that a request comes from the current instance of a member.
+pub(crate) fn check_instance(group: &str, id: &str, member: Option<&Member>, instance: u64) -> Result<(), Error> {
+    match member {
+        Some(member) if member.instance == instance => Ok(()),
+        Some(_) => {
+            let message = format!("another instance of member {id} has joined group {group}; use a unique member id");
+            Err(Error::new(ErrorKind::MemberFenced, message))
+        }
+        None => Err(unknown_member(group, id)),
+    }
+}
+
+pub(crate) fn unknown_member(group: &str, id: &str) -> Error {
+    Error::new(ErrorKind::MemberUnknown, format!("member {id} has left group {group} or timed out; join again"))
+}
+
+pub(crate) fn not_found(group: &str) -> Error {
+    Error::new(ErrorKind::GroupNotFound, format!("consumer group {group} does not exist"))
+}
+
+pub(crate) fn too_many_groups() -> Error {
+    let message = format!("the group's coordinator is at its limit of {MAX_GROUPS} groups; delete unused groups");
+    Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_GROUPS as u64)
+}
+
+impl Group {
+    /// The topics that have a committed offset.
+    pub(crate) fn committed_topics(&self) -> impl Iterator<Item = u64> {
+        let next = |topic: &TopicId| self.offsets.after(&PartitionId { topic: *topic, partition: u32::MAX }).next();
+        let first = self.offsets.first_key().map(|partition| partition.topic);
+        std::iter::successors(first, move |topic| Some(next(topic)?.0.topic)).map(|topic| topic.0)
+    }
+
+    fn check_empty(&self, name: &str) -> Result<(), Error> {
+        if self.members.is_empty() {
+            return Ok(());
+        }
+        let message = format!("group {name} has {} members; stop them first", self.members.len());
+        Err(Error::new(ErrorKind::GroupNotEmpty, message))
+    }
+
+    fn check_commit(&self, name: &str, commit: &Commit) -> Result<(), Error> {
+        if commit.member.is_empty() {
+            self.check_empty(name)?;
+            let new = commit.offsets.iter().filter(|offset| self.offsets.get(&partition_of(offset)).is_none());
+            if self.offsets.len() + new.count() > MAX_OFFSETS {
+                let message = format!("group {name} is at its limit of {MAX_OFFSETS} committed offsets");
+                return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_OFFSETS as u64));
+            }
+            return Ok(());
+        }
+        let member = self.members.get(&commit.member).map(Arc::as_ref);
+        check_instance(name, &commit.member, member, commit.instance)?;
+        let owned = member.map_or(&[][..], |member| &member.owned);
+        // A commit from an earlier ownership of the same partition must not overwrite a later member's.
+        let owns = |id: &PartitionId| {
+            owned.binary_search_by_key(id, Ownership::id).is_ok_and(|at| owned[at].since <= commit.epoch)
+        };
+        commit.offsets.iter().map(partition_of).find(|id| !owns(id)).map_or(Ok(()), |id| {
+            let (member, epoch) = (&commit.member, commit.epoch);
+            let message = format!(
+                "member {member} of group {name} has not owned partition {id} since epoch {epoch}; nothing was committed"
+            );
+            Err(Error::new(ErrorKind::PartitionNotOwned, message))
+        })
+    }
+
+    fn change_members(&mut self, change: &Membership) {
+        self.generation = change.generation;
+        self.members.retain(|id, _| !change.removed.contains(id));
+        self.members.extend(change.changed.iter().map(|(id, member)| (id.clone(), Arc::new(member.clone()))));
+        if !change.deleted_topics.is_empty() {
+            for (id, _) in self.offsets.frozen().filter(|(id, _)| change.deleted_topics.contains(&id.topic.0)) {
+                self.offsets.remove(&id);
+            }
+        }
+    }
+}
+
+/// A coordinator's groups by full name. A group exists while it has a member or an offset.
+#[derive(Default)]
+pub(crate) struct Groups(pub(crate) PagedMap<String, Arc<Group>>);
+
+impl Groups {
+    pub(crate) fn get(&self, name: &str) -> Option<&Group> {
+        self.0.get(name).map(Arc::as_ref)
+    }
+
+    pub(super) fn entry(&mut self, name: &str) -> &mut Group {
+        Arc::make_mut(self.0.get_or_insert_with(name.to_owned(), Arc::default))
+    }
+
+    pub(super) fn apply(&mut self, GroupChange { name, action }: &GroupChange) -> Result<Option<Response>, Error> {
+        match action {
+            Some(Action::Membership(change)) => {
+                let group = self.entry(name);
+                group.change_members(change);
+                if group.members.is_empty() && group.offsets.is_empty() {
+                    self.0.remove(name);
+                }
+                Ok(None)
+            }
+            Some(Action::Commit(commit)) => {
+                self.get(name).unwrap_or(&Group::default()).check_commit(name, commit)?;
+                if self.get(name).is_none() && self.0.len() >= MAX_GROUPS {
+                    return Err(too_many_groups());
+                }
+                for offset in &commit.offsets {
+                    self.entry(name).offsets.insert(partition_of(offset), offset.clone());
+                }
+                Ok(Some(proto::CommitOffsetsOk {}.into()))
+            }
+            Some(Action::Delete(())) => {
+                self.get(name).ok_or_else(|| not_found(name))?.check_empty(name)?;
+                self.0.remove(name);
+                Ok(Some(proto::DeleteGroupOk {}.into()))
+            }
+            None => Ok(None),
+        }
+    }
+}

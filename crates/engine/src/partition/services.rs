@@ -1,0 +1,114 @@
+//! The services that run on a partition's leader, and how a partition drives them.
+
+use lockgate_wire::proto::CloseReason;
+use lockgate_wire::{Error, LogIndex, MonoTime};
+
+use super::{Partition, Phase};
+use crate::api::{Origin, Outcome, Response};
+use crate::coordinator::Coordinator;
+use crate::core::Core;
+use crate::courier::Ticket;
+use crate::leader::Leader;
+use crate::machine::entry::Change;
+use crate::metrics::{ShardMetrics, WorkGauges};
+use crate::work::WorkGroups;
+
+/// Empty unless the replica is a serving leader.
+#[derive(Default)]
+pub(super) struct Services {
+    pub(super) work: WorkGroups,
+    pub(super) coordinator: Coordinator,
+}
+
+impl Services {
+    pub(super) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        let work = if self.work.is_runnable() { Some(now) } else { self.work.deadline() };
+        work.into_iter().chain(self.coordinator.deadline(now)).min()
+    }
+
+    /// Whether a request is waiting for a commit.
+    pub(super) fn has_requests(&self) -> bool {
+        self.work.has_requests() || self.coordinator.has_requests()
+    }
+
+    /// Completes the long polls that match.
+    pub(super) fn stop_waiting(&mut self, core: &mut Core, matches: impl Fn(&Origin) -> bool) {
+        self.work.stop_waiting(core, &matches);
+        self.coordinator.stop_waiting(core, &matches);
+    }
+
+    pub(super) fn end(&mut self, core: &mut Core, reason: CloseReason, error: &Error) {
+        self.work.end(core, reason, error);
+        self.coordinator.end(core, error);
+    }
+}
+
+impl Partition {
+    /// Lends the partition to its services. `None`: it is not serving, or has no view yet.
+    pub(super) fn lead<T>(
+        &mut self,
+        core: &mut Core,
+        act: impl FnOnce(&mut Services, &mut Leader<'_>) -> T,
+    ) -> Option<T> {
+        let raft = (self.group, self.journal());
+        let (&Phase::Serving(term), Some((_, topic))) = (&self.phase, &self.placed) else { return None };
+        let time = self.clock.stamp(core.now).0;
+        let mut leader = Leader { core, id: self.id, raft, term, topic, log: &self.log, state: &self.state, time };
+        Some(act(&mut self.services, &mut leader))
+    }
+
+    /// A plain stream pays nothing for the services.
+    fn has_work_groups(&self) -> bool {
+        self.placed.as_ref().is_some_and(|(_, topic)| self.services.work.is_in_use(topic, &self.state))
+    }
+
+    pub(super) fn propose_for_services(&mut self, core: &mut Core) {
+        if self.has_work_groups() {
+            self.lead(core, |services, leader| services.work.propose(leader));
+        }
+    }
+
+    pub(crate) fn run_services(&mut self, core: &mut Core, is_stopping: bool) {
+        if self.has_work_groups() {
+            self.clock.keep_steady(core.now);
+            if is_stopping {
+                self.services.work.drain(core);
+            } else if !self.is_unsure {
+                self.lead(core, |services, leader| services.work.run(leader));
+            }
+        }
+        if !self.is_unsure && self.placed.as_ref().is_some_and(|(_, topic)| topic.is_system()) {
+            self.lead(core, |services, leader| services.coordinator.run(leader, is_stopping));
+        }
+    }
+
+    pub(super) fn applied_for_services(
+        &mut self,
+        core: &mut Core,
+        index: LogIndex,
+        change: &Change,
+        result: Result<Option<Response>, Error>,
+    ) {
+        self.clock.applied(self.state.stream.append_time);
+        self.lead(core, |services, leader| match change {
+            Change::Work(change) => services.work.applied(leader, index, change),
+            Change::Group(change) => services.coordinator.applied(leader, index, &change.name, result),
+            _ => {}
+        });
+    }
+
+    /// Whether a member has left, so that the partition has to be in the round.
+    pub(crate) fn has_released_messages(&self) -> bool {
+        self.services.work.is_runnable()
+    }
+
+    pub(crate) fn errand_done(&mut self, core: &mut Core, ticket: Ticket, outcome: &Outcome) {
+        self.lead(core, |services, leader| services.work.errand_done(leader, ticket, outcome));
+    }
+
+    /// Adds the consumer groups to the shard's gauges, and returns the sums of the work groups.
+    pub(crate) fn gauge_services(&self, metrics: &mut ShardMetrics) -> WorkGauges {
+        self.services.coordinator.gauge(metrics);
+        self.services.work.gauges(&self.state).fold(WorkGauges::default(), WorkGauges::plus)
+    }
+}
