@@ -34,11 +34,9 @@ fn more_replicas_than_brokers_are_refused_with_the_number_of_brokers() {
 
 #[test]
 fn kinds_that_are_not_served_yet_are_refused() {
-    for kind in [TopicKind::Queue, TopicKind::Cache] {
-        let error = place(&brokers([1]), "default/default/q", kind, 1, 1).unwrap_err();
-        assert_eq!(error.kind, ErrorKind::NotSupported);
-        assert!(error.message.contains("not supported yet; this build supports streams only"), "{error}");
-    }
+    let error = place(&brokers([1]), "default/default/q", TopicKind::Cache, 1, 1).unwrap_err();
+    assert_eq!(error.kind, ErrorKind::NotSupported);
+    assert!(error.message.contains("not supported yet; this build supports streams and queues"), "{error}");
 }
 
 #[test]

@@ -83,13 +83,17 @@ fn balance(count: impl Fn(u64) -> Option<u32>, members: &BTreeMap<String, Member
         }
     }
     // One move per topic and pass spreads every topic. Each move lowers the sum of the squared loads, so this ends.
-    while shares.values_mut().filter_map(|shares| move_one(shares, &mut loads)).count() > 0 {}
+    let mut pass =
+        |only_busiest| shares.values_mut().filter_map(|shares| move_one(shares, &mut loads, only_busiest)).count() > 0;
+    while pass(true) || pass(false) {}
     shares
 }
 
-fn move_one(shares: &mut [(usize, Vec<u32>)], loads: &mut [usize]) -> Option<()> {
+/// With `only_busiest`, no member gives up a partition that it might have to be compensated for.
+fn move_one(shares: &mut [(usize, Vec<u32>)], loads: &mut [usize], only_busiest: bool) -> Option<()> {
     let load = |at: &usize| loads[shares[*at].0];
     let from = (0..shares.len()).filter(|at| !shares[*at].1.is_empty()).max_by_key(load)?;
+    let from = Some(from).filter(|from| !only_busiest || loads.iter().all(|other| *other <= load(from)))?;
     let to = (0..shares.len()).min_by_key(load).filter(|to| load(to) + 2 <= load(&from))?;
     // The last one is the most likely to have no owner yet.
     let partition = shares[from].1.pop()?;

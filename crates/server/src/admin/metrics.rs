@@ -1,6 +1,7 @@
 //! Metrics as text. `/metrics` and its documentation are made from one [table](METRICS). Shards are merged: a number is
 //! their sum.
 
+mod groups;
 mod table;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub enum MetricKind {
 }
 
 /// One metric.
+#[derive(Clone, Copy)]
 pub struct Metric {
     /// Its name as it is shown.
     pub name: &'static str,
@@ -50,6 +52,7 @@ type Read = fn(&Published) -> u64;
 type ReadLatencies = fn(&ShardStatus, &Published) -> Latencies;
 
 /// Where a metric's numbers come from.
+#[derive(Clone, Copy)]
 enum Source {
     /// A number of each shard, summed.
     Shards(Read),

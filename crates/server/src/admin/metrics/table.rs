@@ -5,15 +5,16 @@ use std::sync::atomic::Ordering;
 use lockgate_engine::{ForwardLimit, ForwardOp, ForwardOutcome};
 use lockgate_wire::proto::Ack;
 
+use super::groups::GROUP_METRICS;
 use super::{Metric, MetricKind, Read, ReadLatencies, Snapshot, Source};
 use crate::driver::way_in::{Refusal, Way};
 use crate::status::Phase;
 
-const fn counter(name: &'static str, help: &'static str, read: Read) -> Metric {
+pub(super) const fn counter(name: &'static str, help: &'static str, read: Read) -> Metric {
     Metric { name, kind: MetricKind::Counter, label: None, help, source: Source::Shards(read) }
 }
 
-const fn gauge(name: &'static str, help: &'static str, read: Read) -> Metric {
+pub(super) const fn gauge(name: &'static str, help: &'static str, read: Read) -> Metric {
     Metric { name, kind: MetricKind::Gauge, label: None, help, source: Source::Shards(read) }
 }
 
@@ -56,12 +57,24 @@ const fn journal_gauge(name: &'static str, help: &'static str, values: &'static 
     Metric { kind: MetricKind::Gauge, ..journal(name, help, values) }
 }
 
-const fn topic(name: &'static str, help: &'static str, read: fn(&lockgate_engine::TopicMetrics) -> u64) -> Metric {
+pub(super) const fn topic(
+    name: &'static str,
+    help: &'static str,
+    read: fn(&lockgate_engine::TopicMetrics) -> u64,
+) -> Metric {
     Metric { name, kind: MetricKind::Gauge, label: Some("topic"), help, source: Source::Topics(read) }
 }
 
 /// Every metric of a node.
-pub const METRICS: &[Metric] = &[
+pub const METRICS: &[Metric] = &{
+    let mut all = [BROKER_METRICS[0]; BROKER_METRICS.len() + GROUP_METRICS.len()];
+    let (broker, groups) = all.split_at_mut(BROKER_METRICS.len());
+    broker.copy_from_slice(BROKER_METRICS);
+    groups.copy_from_slice(GROUP_METRICS);
+    all
+};
+
+const BROKER_METRICS: &[Metric] = &[
     publishes(
         "lockgate_publish_requests_total",
         "Publish requests accepted.",
