@@ -172,7 +172,7 @@ pub struct ProducerConfig {
     /// Maximum batch size, from 1 up to the topic's `max_batch_bytes`, which also caps it. A larger record is sent in
     /// its own batch. Default: 64 KiB.
     pub batch_bytes: usize,
-    /// Maximum records per batch, 1 to 1 000 000. Default: 10 000.
+    /// Maximum records per batch, 1 to 1 000 000. A queue with `max_messages` may lower it. Default: 10 000.
     pub batch_records: usize,
     /// Compression codec for batches. Default: none.
     pub compression: Codec,

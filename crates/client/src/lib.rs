@@ -1,5 +1,5 @@
 //! The Rust client for Lockgate. A [`Client`] discovers the cluster from any of its addresses and reconnects
-//! automatically. It creates [`Producer`]s, [`Reader`]s, [`Cursors`] and [`Admin`] handles.
+//! automatically. It creates [`Producer`]s, [`Reader`]s, [`Worker`]s, [`Cursors`] and [`Admin`] handles.
 //!
 //! Connection management, retries, batching, sequence numbers, positions and flow control are implemented by the
 //! sans-I/O state machine in [`core`]; the rest of the crate is a thin layer of tokio tasks around it.
@@ -10,6 +10,7 @@ mod error;
 mod group;
 mod record;
 mod shell;
+mod work;
 
 pub use lockgate_wire::batch::Codec;
 pub use lockgate_wire::{Error as BrokerError, ErrorKind, HostPort, Offset, TopicId, proto};
@@ -24,6 +25,8 @@ pub use crate::group::{GroupConfig, GroupItem, TopicPartition};
 pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 pub use crate::shell::{Access, Admin, Client, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, TopicSpec};
 pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
+pub use crate::shell::{Message, Peek, PeekedMessage, Redrive, RedriveReport, Settlement, WorkGroups, Worker};
+pub use crate::work::{SettleError, WorkerConfig, WorkerReport};
 
 /// The examples of the documentation compile.
 #[cfg(doctest)]

@@ -1,8 +1,13 @@
 //! Records to publish and records received.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use lockgate_wire::batch;
+use lockgate_wire::queue::header;
 use lockgate_wire::{Offset, WallMs};
+
+use crate::core::milliseconds;
 
 pub use lockgate_wire::batch::RecordHeader;
 
@@ -36,6 +41,21 @@ impl Record {
     pub fn with_header(mut self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         self.headers.push(RecordHeader { name: name.into(), value: Some(value.into()) });
         self
+    }
+
+    /// Delays the first delivery to workers by this long after the append, at most 365 days. Queue topics only.
+    pub fn with_delay(self, delay: Duration) -> Self {
+        self.with_duration(header::DELAY, delay)
+    }
+
+    /// Makes the message expire this long after the append, at most 365 days. Queue topics only.
+    pub fn with_ttl(self, ttl: Duration) -> Self {
+        self.with_duration(header::TTL, ttl)
+    }
+
+    fn with_duration(mut self, name: &'static str, duration: Duration) -> Self {
+        self.headers.retain(|header| header.name != name);
+        self.with_header(name, milliseconds(duration).to_string())
     }
 
     pub(crate) fn into_wire(self, now: impl FnOnce() -> WallMs) -> batch::Record {

@@ -13,7 +13,7 @@ use lockgate_wire::op::Body;
 use lockgate_wire::{Error, Frame, FrameKind, MonoTime, Op, OutFrame, PartitionId};
 
 use super::context::{Context, Owner, is_about_leader};
-use super::ids::{CallId, ProducerKey, Way};
+use super::ids::{CallId, ProducerKey, ReaderKey, Way};
 use super::producer::MAX_BATCH_BYTES;
 use super::retry::{ATTEMPT_MIN_MS, Backoff};
 use super::timers::{Alarm, TimerKey};
@@ -41,6 +41,8 @@ pub(super) enum Purpose {
     Application,
     /// A producer's new id.
     Identity(ProducerKey),
+    /// A Settle or Extend of a worker's partition.
+    Settle(ReaderKey, u32),
 }
 
 /// A finished call's answer and whom to tell.

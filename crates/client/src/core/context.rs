@@ -16,6 +16,7 @@ use super::silence::Silence;
 use super::stats::Stats;
 use super::timers::Timers;
 use super::topology::{MAX_HOPS, Topology};
+use super::worker::Settled;
 
 /// Whose request it was.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +43,8 @@ pub(super) struct Context {
     pub(super) rng: Rng,
     pub(super) stats: Stats,
     pub(super) outputs: VecDeque<Output>,
+    /// The outcomes of workers' settles. They are not in [`Output`], whose variants are fixed.
+    pub(super) settled: VecDeque<Settled>,
     /// Requests that are not answered, with where they were sent last. Looked up; the order in which some are dropped is nobody's.
     requests: FxHashMap<u64, (Way, Owner)>,
     last_request: u64,
@@ -62,6 +65,7 @@ impl Context {
             rng: Rng::new(seed),
             stats: Stats::default(),
             outputs: VecDeque::new(),
+            settled: VecDeque::new(),
             requests: FxHashMap::default(),
             last_request: 0,
             subscriptions: FxHashMap::default(),

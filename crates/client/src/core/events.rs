@@ -13,7 +13,7 @@ use super::context::{Context, Owner};
 use super::ids::{ProducerKey, ReaderKey, Way};
 use super::link::{LinkEvent, Received};
 use super::producer::Producer;
-use super::reader::Reader;
+use super::subscriber::Subscriber;
 use super::timers::TimerKey;
 use super::{Core, Input, Output, Topic};
 use crate::error::ClientError;
@@ -96,13 +96,13 @@ impl Core {
             (FrameKind::Push, Some(Op::Deliver)) => {
                 let deliver: proto::Deliver = frame.message().map_err(|error| error.message)?;
                 let Some((key, place)) = self.context.subscriber(deliver.subscription_id, way) else { return Ok(()) };
-                let Some(reader) = self.readers.get_mut(&key) else { return Ok(()) };
+                let Some(reader) = self.subscribers.get_mut(&key) else { return Ok(()) };
                 reader.delivered(&mut self.context, place, &deliver, &frame)
             }
             (FrameKind::Push, Some(Op::SubscriptionClosed)) => {
                 let closed: proto::SubscriptionClosed = frame.message().map_err(|error| error.message)?;
                 if let Some((key, place)) = self.context.subscriber(closed.subscription_id, way) {
-                    if let Some(reader) = self.readers.get_mut(&key) {
+                    if let Some(reader) = self.subscribers.get_mut(&key) {
                         reader.closed(&mut self.context, place, closed);
                     }
                     self.drop_if_failed(key);
@@ -172,7 +172,7 @@ impl Core {
                 Ok(())
             }
             Some(Owner::Reconcile) => self.reconciled(way, &frame),
-            Some(Owner::Subscription(key, place)) => match self.readers.get_mut(&key) {
+            Some(Owner::Subscription(key, place)) => match self.subscribers.get_mut(&key) {
                 Some(reader) => {
                     reader.answered(&mut self.context, place, &frame)?;
                     self.drop_if_failed(key);
@@ -210,7 +210,7 @@ impl Core {
                 producer.leaders_told(&mut self.context, &mut self.calls);
             }
             self.drop_done();
-            for reader in self.readers.values_mut() {
+            for reader in self.subscribers.values_mut() {
                 reader.leaders_told(&mut self.context);
             }
         }
@@ -243,13 +243,18 @@ impl Core {
                 self.drop_if_done(key);
             }
             TimerKey::Reader(key, place) => {
-                if let Some(reader) = self.readers.get_mut(&key) {
+                if let Some(reader) = self.subscribers.get_mut(&key) {
                     reader.tick_partition(&mut self.context, place);
                 }
             }
             TimerKey::Opening(key) => {
-                if self.readers.get_mut(&key).is_some_and(|reader| reader.tick_opening(&mut self.context)) {
+                if self.subscribers.get_mut(&key).is_some_and(|reader| reader.tick_opening(&mut self.context)) {
                     self.remove_reader(self.context.now, key);
+                }
+            }
+            TimerKey::Settles(key, partition) => {
+                if let Some(worker) = self.subscribers.workers.get_mut(&key) {
+                    worker.send_settles(&mut self.context, &mut self.calls, partition);
                 }
             }
             TimerKey::Silence => self.look_at_home(),
@@ -263,7 +268,7 @@ impl Core {
             return;
         }
         self.looked_at = now;
-        let open = self.producers.values().map(Producer::topic).chain(self.readers.values().map(Reader::topic));
+        let open = self.producers.values().map(Producer::topic).chain(self.subscribers.topics());
         let open: Vec<_> = open.map(|topic| topic.id).collect();
         for way in self.context.brokers.idle(now) {
             let Context { brokers, topology, .. } = &self.context;
@@ -323,7 +328,7 @@ impl Core {
         self.send_on();
         // What was read before goes on by one request, ahead of what begins.
         let mut subscriptions = Vec::new();
-        for reader in self.readers.values_mut() {
+        for reader in self.subscribers.values_mut() {
             reader.list(&mut self.context, way, &mut subscriptions);
         }
         let list = proto::Reconcile { policy: proto::ReconcilePolicy::Restore as i32, subscriptions };
@@ -355,9 +360,9 @@ impl Core {
             producer.shut(&mut self.context, reason);
         }
         self.drop_done();
-        let readers: Vec<ReaderKey> = self.readers.keys().copied().collect();
+        let readers: Vec<ReaderKey> = self.subscribers.keys().copied().collect();
         for key in readers {
-            if let Some(reader) = self.readers.get_mut(&key) {
+            if let Some(reader) = self.subscribers.get_mut(&key) {
                 reader.shut(&mut self.context, reason);
             }
             self.drop_if_failed(key);
@@ -379,7 +384,7 @@ impl Core {
     }
 
     fn read_on(&mut self) {
-        for reader in self.readers.values_mut() {
+        for reader in self.subscribers.values_mut() {
             reader.subscribe(&mut self.context);
         }
     }
@@ -393,7 +398,7 @@ impl Core {
         };
         for one in answer.subscriptions {
             let Some((key, place)) = self.context.subscriber(one.subscription_id, way) else { continue };
-            if let Some(reader) = self.readers.get_mut(&key) {
+            if let Some(reader) = self.subscribers.get_mut(&key) {
                 reader.reconciled(&mut self.context, place, one);
             }
             self.drop_if_failed(key);
@@ -403,7 +408,7 @@ impl Core {
     }
 
     fn subscribe_unanswered(&mut self, way: Way) {
-        for reader in self.readers.values_mut() {
+        for reader in self.subscribers.values_mut() {
             reader.subscribe_unanswered(&mut self.context, way);
         }
     }
@@ -418,7 +423,7 @@ impl Core {
             producer.link_down(&mut self.context, way, reason);
         }
         self.drop_done();
-        for reader in self.readers.values_mut() {
+        for reader in self.subscribers.values_mut() {
             reader.link_down(&mut self.context, way, reason);
         }
         if self.context.brokers.is_any_up() {
@@ -453,14 +458,20 @@ impl Core {
     }
 
     fn drop_if_failed(&mut self, key: ReaderKey) {
-        if self.readers.get(&key).is_some_and(Reader::is_failed) {
+        if self.subscribers.get(&key).is_some_and(Subscriber::is_failed) {
             self.remove_reader(self.context.now, key);
         }
     }
 
     /// Brings the ends of calls to those who started them.
     pub(super) fn finish(&mut self, finished: impl IntoIterator<Item = Finished>) {
-        for (_, purpose, answer) in finished {
+        for (call, purpose, answer) in finished {
+            if let Purpose::Settle(key, partition) = purpose {
+                if let Some(worker) = self.subscribers.workers.get_mut(&key) {
+                    worker.settled(&mut self.context, partition, call, answer);
+                }
+                continue;
+            }
             let Purpose::Identity(key) = purpose else { continue };
             if let Some(producer) = self.producers.get_mut(&key) {
                 producer.identity(&mut self.context, &mut self.calls, answer);

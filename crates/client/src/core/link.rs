@@ -260,6 +260,11 @@ impl Link {
         }
     }
 
+    /// Whether the last Hello resumed the session with its subscriptions and leases.
+    pub(super) fn is_resumed(&self) -> bool {
+        self.outcome == proto::HelloOutcome::Resumed
+    }
+
     /// Whether requests can be sent.
     pub(super) fn is_up(&self) -> bool {
         matches!(self.state, State::Up(_))

@@ -25,10 +25,12 @@ mod reader;
 mod retry;
 mod silence;
 mod stats;
+mod subscriber;
 #[cfg(test)]
 mod tests;
 mod timers;
 mod topology;
+mod worker;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,6 +44,7 @@ use self::call::{Calls, Purpose};
 use self::context::Context;
 use self::producer::Producer;
 use self::reader::Reader;
+use self::subscriber::{Subscriber, Subscribers};
 use crate::config::{ClientConfig, ProducerConfig, ReaderConfig};
 use crate::error::ClientError;
 
@@ -59,8 +62,9 @@ pub use self::retry::{
 };
 pub use self::stats::Stats;
 pub use self::topology::{MAX_ASKED_TOPICS, MAX_HOPS, MAX_KNOWN_TOPICS};
+pub(crate) use self::worker::{Leased, Next, Operation, Progress, SettleId, WorkerAccess};
 
-fn milliseconds(duration: Duration) -> u64 {
+pub(crate) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
 }
 
@@ -70,7 +74,7 @@ pub struct Core {
     context: Context,
     calls: Calls,
     producers: BTreeMap<ProducerKey, Producer>,
-    readers: BTreeMap<ReaderKey, Reader>,
+    subscribers: Subscribers,
     /// Topics that were given partitions, at most [`MAX_KNOWN_TOPICS`]. That is told once a connection, and counts for those who come
     /// later, too.
     grown: BTreeMap<TopicId, Topic>,
@@ -92,7 +96,7 @@ impl Core {
             context: Context::new(now, Brokers::new(config, now.mono), seed),
             calls: Calls::default(),
             producers: BTreeMap::new(),
-            readers: BTreeMap::new(),
+            subscribers: Subscribers::default(),
             grown: BTreeMap::new(),
             connect_told: false,
             connect_is_retriable: false,
@@ -272,41 +276,41 @@ impl Core {
         self.context.topology.mention(topic.id, &topic.name);
         let key = ReaderKey(self.context.new_id());
         let reader = Reader::new(&mut self.context, key, topic, config, timeout)?;
-        self.readers.insert(key, reader);
+        self.subscribers.readers.insert(key, reader);
         Ok(key)
     }
 
     /// The topic that a reader reads.
     pub fn reader_topic(&self, reader: ReaderKey) -> Option<&Topic> {
-        self.readers.get(&reader).map(Reader::topic)
+        self.subscribers.get(&reader).map(Subscriber::topic)
     }
 
     /// Returns whether a reader of this client reads any of these partitions (any of the topic's if none are given). A
     /// session has one subscription per partition, so a second reader would supersede the first.
     pub fn is_read(&self, topic: TopicId, partitions: Option<&[u32]>) -> bool {
-        self.readers.values().any(|reader| reader.topic().id == topic && reader.has_one_of(partitions))
+        self.subscribers.readers.values().any(|reader| reader.topic().id == topic && reader.has_one_of(partitions))
     }
 
     /// Takes a reader's next item. A chunk's bytes then count as consumed.
     pub fn take(&mut self, now: Now, reader: ReaderKey) -> Take {
         self.context.now = now;
-        self.readers.get_mut(&reader).map_or(Take::Finished, |reader| reader.take(&mut self.context))
+        self.subscribers.readers.get_mut(&reader).map_or(Take::Finished, |reader| reader.take(&mut self.context))
     }
 
     /// For a filtered reader with an empty queue: per partition, the offset before which no matching record remains.
     pub fn passed(&self, reader: ReaderKey) -> impl Iterator<Item = (u32, Offset)> + '_ {
-        self.readers.get(&reader).into_iter().flat_map(Reader::passed)
+        self.subscribers.readers.get(&reader).into_iter().flat_map(Reader::passed)
     }
 
     /// Returns the start offset of each partition of an open reader.
     pub fn start_positions(&self, reader: ReaderKey) -> BTreeMap<u32, Offset> {
-        self.readers.get(&reader).map(Reader::positions).unwrap_or_default()
+        self.subscribers.readers.get(&reader).map(Reader::positions).unwrap_or_default()
     }
 
     /// Stops reading a partition because one of its batches is corrupt.
     pub fn abandon_partition(&mut self, now: Now, reader: ReaderKey, partition: u32) {
         self.context.now = now;
-        if let Some(reader) = self.readers.get_mut(&reader) {
+        if let Some(reader) = self.subscribers.readers.get_mut(&reader) {
             reader.abandon(&mut self.context, partition);
         }
     }
@@ -314,8 +318,10 @@ impl Core {
     /// Releases a reader.
     pub fn remove_reader(&mut self, now: Now, reader: ReaderKey) {
         self.context.now = now;
-        if let Some(mut reader) = self.readers.remove(&reader) {
+        if let Some(mut reader) = self.subscribers.readers.remove(&reader) {
             reader.close(&mut self.context);
+        } else if let Some(mut worker) = self.subscribers.workers.remove(&reader) {
+            worker.close(&mut self.context, &mut self.calls);
         }
     }
 
@@ -324,6 +330,10 @@ impl Core {
     pub fn close(&mut self, now: Now) {
         self.context.now = now;
         self.closed = true;
+        // Queued settles are sent ahead of the Close, which would requeue their messages.
+        for worker in self.subscribers.workers.values_mut() {
+            worker.flush(&mut self.context, &mut self.calls);
+        }
         self.shut(&ClientError::Closed);
         let finished = self.calls.close(&mut self.context);
         self.finish(finished);
@@ -344,7 +354,7 @@ impl Core {
             producer.grow(&mut self.context, &mut self.calls, &topic);
         }
         self.drop_done();
-        for reader in self.readers.values_mut().filter(|reader| reader.topic().id == topic.id) {
+        for reader in self.subscribers.values_mut().filter(|reader| reader.topic().id == topic.id) {
             reader.grow(&mut self.context, &topic);
         }
         self.grown.insert(topic.id, topic);

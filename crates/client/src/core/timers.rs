@@ -16,6 +16,8 @@ pub(super) enum TimerKey {
     Reader(ReaderKey, u32),
     /// A reader that is opening.
     Opening(ReaderKey),
+    /// A worker's partition with settles to send.
+    Settles(ReaderKey, u32),
     /// Home, while it owes answers.
     Silence,
 }

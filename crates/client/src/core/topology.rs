@@ -51,6 +51,8 @@ struct Known {
     name: String,
     version: u64,
     leaders: Vec<Leader>,
+    /// 0 = any.
+    max_batch_records: u32,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -63,6 +65,12 @@ struct Leader {
 impl Topology {
     pub(super) fn leader(&self, partition: PartitionId) -> Option<&Arc<Place>> {
         self.topics.get(&partition.topic)?.leaders.get(partition.partition as usize)?.place.as_ref()
+    }
+
+    /// Lowers a producer's records per batch to what a bounded queue accepts.
+    pub(super) fn cap_batch_records(&self, topic: TopicId, wanted: usize) -> usize {
+        let limit = self.topics.get(&topic).map(|known| known.max_batch_records).filter(|limit| *limit > 0);
+        limit.map_or(wanted, |limit| wanted.min(limit as usize))
     }
 
     /// Everywhere that a topic's leaders are.
@@ -140,6 +148,7 @@ impl Topology {
         let known = self.known(TopicId(topic.topic_id));
         let mut is_news = version > known.version;
         known.name.clone_from(&topic.name);
+        is_news |= std::mem::replace(&mut known.max_batch_records, topic.max_batch_records) != topic.max_batch_records;
         known.leaders.resize(topic.partitions.len().min(MAX_PARTITIONS as usize), Leader::default());
         let mut last: Option<Arc<Place>> = None;
         for told in &topic.partitions {

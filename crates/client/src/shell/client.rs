@@ -17,10 +17,13 @@ use super::producer::Producer;
 use super::reader::Reader;
 use super::shared::{Shared, State, read_clocks};
 use super::tls::Tls;
+use super::work_groups::WorkGroups;
+use super::worker::Worker;
 use crate::config::{Ack, ClientConfig, ProducerConfig, ReaderConfig};
 use crate::core::{CallId, Core, Input, MAX_BATCH_BYTES, Resend, Stats, Topic};
 use crate::error::ClientError;
 use crate::record::Receipt;
+use crate::work::WorkerConfig;
 
 /// A handle to a cluster. It connects on demand to each broker that leads a partition in use, and reconnects
 /// automatically. Cloning is cheap: all clones and the handles created from them share the connections, which close
@@ -259,6 +262,29 @@ impl Client {
     pub async fn reader(&self, topic: &str, config: ReaderConfig) -> Result<Reader, ClientError> {
         let topic = self.topology(topic).await?;
         Reader::open(self, topic, &config, self.inner.config.call_timeout).await
+    }
+
+    /// Opens a worker for a queue or stream, creating its group if necessary. Fails unless every partition is reached
+    /// within `call_timeout`.
+    ///
+    /// # Errors
+    /// [`ClientError::NotFound`], [`ClientError::Refused`], [`ClientError::Unavailable`],
+    /// [`ClientError::InvalidArgument`].
+    pub async fn worker(&self, topic: &str, config: WorkerConfig) -> Result<Worker, ClientError> {
+        config.check()?;
+        Worker::open(self, self.topology(topic).await?, config).await
+    }
+
+    /// Looks up a queue or stream and returns a handle for managing its work groups.
+    ///
+    /// # Errors
+    /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
+    pub async fn work_groups(&self, topic: &str) -> Result<WorkGroups, ClientError> {
+        Ok(WorkGroups::new(self.clone(), self.topology(topic).await?))
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.inner.config.call_timeout
     }
 
     /// Publishes one encoded batch as is, without copying it. The batch is retried only when the broker reports that it

@@ -7,6 +7,7 @@ mod connection;
 mod cursors;
 mod delivery;
 mod group;
+mod message;
 mod producer;
 #[cfg(feature = "quic")]
 mod quic;
@@ -14,6 +15,8 @@ mod reader;
 mod shared;
 mod spans;
 mod tls;
+mod work_groups;
+mod worker;
 
 pub use self::access::Access;
 pub use self::admin::{Admin, TopicSpec};
@@ -21,5 +24,8 @@ pub use self::client::{Client, Fetched, Offsets};
 pub use self::cursors::Cursors;
 pub use self::delivery::Delivery;
 pub use self::group::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
+pub use self::message::{Message, Settlement};
 pub use self::producer::Producer;
 pub use self::reader::{Item, Reader};
+pub use self::work_groups::{Peek, PeekedMessage, Redrive, RedriveReport, WorkGroups};
+pub use self::worker::Worker;

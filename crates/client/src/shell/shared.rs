@@ -18,8 +18,9 @@ use super::connection;
 use super::delivery::Completion;
 use super::spans::Spans;
 use super::tls::Tls;
-use crate::core::{BatchId, CallId, Core, FlushId, Input, LinkId, Output, ProducerKey, ReaderKey, Stats};
+use crate::core::{BatchId, CallId, Core, FlushId, Input, LinkId, Output, ProducerKey, ReaderKey, SettleId, Stats};
 use crate::error::ClientError;
+use crate::work::SettleError;
 
 type Answer<T> = oneshot::Sender<Result<T, ClientError>>;
 
@@ -52,6 +53,7 @@ pub(super) struct State {
     pub(super) freed: FxHashMap<ProducerKey, Arc<Notify>>,
     pub(super) opened: FxHashMap<ReaderKey, Answer<()>>,
     pub(super) ready: FxHashMap<ReaderKey, Arc<Notify>>,
+    pub(super) settles: FxHashMap<SettleId, oneshot::Sender<Result<(), SettleError>>>,
     pub(super) spans: Spans,
     /// Clients that were made beside this one; none once it was closed.
     pub(super) beside: Option<Vec<Weak<Inner>>>,
@@ -91,6 +93,7 @@ impl Shared {
             freed: FxHashMap::default(),
             opened: FxHashMap::default(),
             ready: FxHashMap::default(),
+            settles: FxHashMap::default(),
             spans: Spans::default(),
             beside: Some(Vec::new()),
         };
@@ -161,6 +164,11 @@ impl Shared {
             }
         }
         state.wake(to_write);
+        while let Some((id, outcome)) = state.core.next_settled() {
+            if let Some(waiting) = state.settles.remove(&id) {
+                let _ = waiting.send(outcome);
+            }
+        }
         let next = state.core.next_deadline();
         if next.is_some_and(|next| state.sleeps_until.is_none_or(|until| next < until)) {
             state.sleeps_until = next;

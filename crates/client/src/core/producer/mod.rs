@@ -51,6 +51,8 @@ struct Terms {
     max_batch_bytes: usize,
     /// No batch grows above this.
     batch_bytes: usize,
+    /// The most records in a batch.
+    batch_records: usize,
     /// The topic has more partitions: nothing new is sent until it is clear what was appended before.
     is_growing: bool,
 }
@@ -90,10 +92,11 @@ impl Producer {
     pub(super) fn new(context: &mut Context, key: ProducerKey, topic: Topic, config: ProducerConfig) -> Self {
         let max_batch_bytes = (topic.max_batch_bytes as usize).min(MAX_BATCH_BYTES);
         let batch_bytes = config.batch_bytes.min(max_batch_bytes);
+        let batch_records = context.topology.cap_batch_records(topic.id, config.batch_records);
         let partitions = (0..topic.partitions).map(Partition::new).collect();
         let sticky = context.rng.up_to(u64::from(topic.partitions) - 1) as u32;
         Self {
-            terms: Terms { key, topic, config, max_batch_bytes, batch_bytes, is_growing: false },
+            terms: Terms { key, topic, config, max_batch_bytes, batch_bytes, batch_records, is_growing: false },
             partitions,
             grown: None,
             identity: None,
@@ -222,6 +225,8 @@ impl Producer {
 
     /// Other leaders are known: nothing waits for one any longer.
     pub(super) fn leaders_told(&mut self, context: &mut Context, calls: &mut Calls) {
+        self.terms.batch_records =
+            context.topology.cap_batch_records(self.terms.topic.id, self.terms.config.batch_records);
         self.partitions.iter_mut().for_each(|partition| partition.leaders_told(context, &self.terms));
         self.go_on(context, calls);
     }

@@ -98,7 +98,7 @@ impl Partition {
         }
         open.batch.records += 1;
         open.batch.cost += record_cost(record);
-        if open.builder.count() >= terms.config.batch_records || open.builder.encoded_size() >= terms.batch_bytes {
+        if open.builder.count() >= terms.batch_records || open.builder.encoded_size() >= terms.batch_bytes {
             self.close_open();
         }
         Ok(ticket)

@@ -19,6 +19,7 @@ pub use self::partition::CREDIT_MADE_WHOLE_AFTER_MS;
 use self::partition::Partition;
 use super::context::Context;
 use super::ids::{ReaderKey, Way};
+use super::subscriber::Subscriber;
 use super::timers::{Alarm, TimerKey};
 use super::{Output, Topic, milliseconds};
 use crate::config::{ReaderConfig, Start};
@@ -145,10 +146,6 @@ impl Reader {
         Ok(reader)
     }
 
-    pub(super) fn topic(&self) -> &Topic {
-        &self.terms.topic
-    }
-
     /// Whether it reads one of these partitions, or may some day.
     pub(super) fn has_one_of(&self, wanted: Option<&[u32]>) -> bool {
         let is_wanted = |number| wanted.is_none_or(|wanted| wanted.contains(&number));
@@ -158,135 +155,6 @@ impl Reader {
 
     fn takes_new_ones(&self) -> bool {
         self.covers_all && (!self.terms.stop_at_end || self.opening.is_some())
-    }
-
-    /// The topic has these partitions now. A reader of all reads the new ones from their beginning, unless it is to stop at what
-    /// was there when it was opened. What is told before it is open may have been there for long: a broker that was behind told of the
-    /// topic.
-    pub(super) fn grow(&mut self, context: &mut Context, topic: &Topic) {
-        if topic.partitioning_version <= self.terms.topic.partitioning_version {
-            return;
-        }
-        let added = self.terms.topic.partitions..topic.partitions;
-        self.terms.topic = topic.clone();
-        if self.takes_new_ones() {
-            let first = proto::StartPosition { at: Some(proto::start_position::At::Offset(0)) };
-            let start = |number| match &self.opening {
-                Some(opening) => opening.from.for_partition(number),
-                None => first.clone(),
-            };
-            self.partitions.extend(added.map(|number| Partition::new(number, number, start(number))));
-            self.terms.share_credit(self.partitions.len());
-            self.subscribe(context);
-        }
-        self.partitions.iter_mut().for_each(|partition| partition.stop_at_end(context, &self.terms));
-        self.fences.look_again(&self.terms.topic, &mut self.queue);
-        self.take_in(context);
-    }
-
-    /// Subscribes to what waits for the link.
-    pub(super) fn subscribe(&mut self, context: &mut Context) {
-        for partition in &mut self.partitions {
-            partition.subscribe(context, &self.terms);
-        }
-    }
-
-    /// Adds the subscriptions that go on over this new connection.
-    pub(super) fn list(&mut self, context: &mut Context, way: Way, listed: &mut Vec<proto::ListedSubscription>) {
-        listed.extend(self.partitions.iter_mut().filter_map(|partition| partition.list(context, &self.terms, way)));
-    }
-
-    /// What became of a listed one.
-    pub(super) fn reconciled(&mut self, context: &mut Context, place: u32, answer: proto::ReconciledSubscription) {
-        self.partitions[place as usize].reconciled(context, &self.terms, answer, &mut self.scratch);
-        self.take_in(context);
-    }
-
-    /// The answer to the list did not speak of these.
-    pub(super) fn subscribe_unanswered(&mut self, context: &mut Context, way: Way) {
-        for partition in self.partitions.iter_mut().filter(|partition| partition.is_at(way)) {
-            partition.subscribe_unanswered(context, &self.terms);
-        }
-    }
-
-    /// Other leaders are known: what has another one goes there, what waits for one waits no longer.
-    pub(super) fn leaders_told(&mut self, context: &mut Context) {
-        for partition in &mut self.partitions {
-            partition.leaders_told(context, &self.terms, &mut self.scratch);
-        }
-        self.take_in(context);
-    }
-
-    pub(super) fn link_down(&mut self, context: &mut Context, way: Way, reason: &str) {
-        for partition in self.partitions.iter_mut().filter(|partition| partition.is_at(way)) {
-            partition.link_down(context, &self.terms, reason, &mut self.scratch);
-        }
-        self.take_in(context);
-    }
-
-    /// The answer to a Subscribe. `Err` if it breaks the protocol.
-    pub(super) fn answered(&mut self, context: &mut Context, place: u32, frame: &Frame) -> Result<(), String> {
-        self.partitions[place as usize].answered(context, &self.terms, frame, &mut self.scratch)?;
-        self.take_in(context);
-        Ok(())
-    }
-
-    /// Ends every partition: the client closes, or the topic is gone. What has the topic's id may be given partitions: they are not of
-    /// this reader.
-    pub(super) fn shut(&mut self, context: &mut Context, reason: &ClientError) {
-        self.covers_all = false;
-        for partition in self.partitions.iter_mut().filter(|partition| !partition.is_ended()) {
-            partition.stop(context, &self.terms);
-            self.scratch.push(Taken::Failed { partition: partition.number, error: reason.clone() });
-        }
-        self.take_in(context);
-    }
-
-    /// A Deliver. `Err` if it breaks the protocol.
-    pub(super) fn delivered(
-        &mut self,
-        context: &mut Context,
-        place: u32,
-        deliver: &proto::Deliver,
-        frame: &Frame,
-    ) -> Result<(), String> {
-        let partition = &mut self.partitions[place as usize];
-        let result = partition.delivered(context, &self.terms, deliver, frame.payload.clone(), &mut self.scratch);
-        self.take_in(context);
-        result
-    }
-
-    pub(super) fn closed(&mut self, context: &mut Context, place: u32, closed: proto::SubscriptionClosed) {
-        self.partitions[place as usize].closed(context, &self.terms, closed, &mut self.scratch);
-        self.take_in(context);
-    }
-
-    pub(super) fn tick_partition(&mut self, context: &mut Context, place: u32) {
-        self.partitions[place as usize].tick(context, &self.terms);
-    }
-
-    /// The time to open is over. Tells whether the reader is of no use.
-    pub(super) fn tick_opening(&mut self, context: &mut Context) -> bool {
-        let Some(opening) = &mut self.opening else { return false };
-        opening.alarm.fired();
-        let after = Duration::from_millis(context.now.mono.ms_since(opening.started));
-        let missing = self.partitions.iter().filter(|partition| partition.position.is_none());
-        let missing = missing.map(|partition| match &partition.last {
-            Some(last) => format!("partition {}: {last}", partition.number),
-            None => format!("partition {}: no response", partition.number),
-        });
-        let last = missing.collect::<Vec<_>>().join("; ");
-        self.opening = None;
-        context.output(Output::ReaderOpened {
-            reader: self.terms.key,
-            result: Err(ClientError::Unavailable { after, last }),
-        });
-        true
-    }
-
-    /// It could not be opened, and somebody was told.
-    pub(super) fn is_failed(&self) -> bool {
-        self.failed
     }
 
     /// The next thing of the queue.
@@ -384,5 +252,140 @@ impl Reader {
         if (!self.queue.is_empty() || all_ended) && !std::mem::replace(&mut self.told, true) {
             context.output(Output::ReaderReady { reader: self.terms.key });
         }
+    }
+}
+
+impl Subscriber for Reader {
+    fn topic(&self) -> &Topic {
+        &self.terms.topic
+    }
+
+    /// The topic has these partitions now. A reader of all reads the new ones from their beginning, unless it is to stop at what
+    /// was there when it was opened. What is told before it is open may have been there for long: a broker that was behind told of the
+    /// topic.
+    fn grow(&mut self, context: &mut Context, topic: &Topic) {
+        if topic.partitioning_version <= self.terms.topic.partitioning_version {
+            return;
+        }
+        let added = self.terms.topic.partitions..topic.partitions;
+        self.terms.topic = topic.clone();
+        if self.takes_new_ones() {
+            let first = proto::StartPosition { at: Some(proto::start_position::At::Offset(0)) };
+            let start = |number| match &self.opening {
+                Some(opening) => opening.from.for_partition(number),
+                None => first.clone(),
+            };
+            self.partitions.extend(added.map(|number| Partition::new(number, number, start(number))));
+            self.terms.share_credit(self.partitions.len());
+            self.subscribe(context);
+        }
+        self.partitions.iter_mut().for_each(|partition| partition.stop_at_end(context, &self.terms));
+        self.fences.look_again(&self.terms.topic, &mut self.queue);
+        self.take_in(context);
+    }
+
+    /// Subscribes to what waits for the link.
+    fn subscribe(&mut self, context: &mut Context) {
+        for partition in &mut self.partitions {
+            partition.subscribe(context, &self.terms);
+        }
+    }
+
+    /// Adds the subscriptions that go on over this new connection.
+    fn list(&mut self, context: &mut Context, way: Way, listed: &mut Vec<proto::ListedSubscription>) {
+        listed.extend(self.partitions.iter_mut().filter_map(|partition| partition.list(context, &self.terms, way)));
+    }
+
+    /// What became of a listed one.
+    fn reconciled(&mut self, context: &mut Context, place: u32, answer: proto::ReconciledSubscription) {
+        self.partitions[place as usize].reconciled(context, &self.terms, answer, &mut self.scratch);
+        self.take_in(context);
+    }
+
+    /// The answer to the list did not speak of these.
+    fn subscribe_unanswered(&mut self, context: &mut Context, way: Way) {
+        for partition in self.partitions.iter_mut().filter(|partition| partition.is_at(way)) {
+            partition.subscribe_unanswered(context, &self.terms);
+        }
+    }
+
+    /// Other leaders are known: what has another one goes there, what waits for one waits no longer.
+    fn leaders_told(&mut self, context: &mut Context) {
+        for partition in &mut self.partitions {
+            partition.leaders_told(context, &self.terms, &mut self.scratch);
+        }
+        self.take_in(context);
+    }
+
+    fn link_down(&mut self, context: &mut Context, way: Way, reason: &str) {
+        for partition in self.partitions.iter_mut().filter(|partition| partition.is_at(way)) {
+            partition.link_down(context, &self.terms, reason, &mut self.scratch);
+        }
+        self.take_in(context);
+    }
+
+    /// The answer to a Subscribe. `Err` if it breaks the protocol.
+    fn answered(&mut self, context: &mut Context, place: u32, frame: &Frame) -> Result<(), String> {
+        self.partitions[place as usize].answered(context, &self.terms, frame, &mut self.scratch)?;
+        self.take_in(context);
+        Ok(())
+    }
+
+    /// Ends every partition: the client closes, or the topic is gone. What has the topic's id may be given partitions: they are not of
+    /// this reader.
+    fn shut(&mut self, context: &mut Context, reason: &ClientError) {
+        self.covers_all = false;
+        for partition in self.partitions.iter_mut().filter(|partition| !partition.is_ended()) {
+            partition.stop(context, &self.terms);
+            self.scratch.push(Taken::Failed { partition: partition.number, error: reason.clone() });
+        }
+        self.take_in(context);
+    }
+
+    /// A Deliver. `Err` if it breaks the protocol.
+    fn delivered(
+        &mut self,
+        context: &mut Context,
+        place: u32,
+        deliver: &proto::Deliver,
+        frame: &Frame,
+    ) -> Result<(), String> {
+        let partition = &mut self.partitions[place as usize];
+        let result = partition.delivered(context, &self.terms, deliver, frame.payload.clone(), &mut self.scratch);
+        self.take_in(context);
+        result
+    }
+
+    fn closed(&mut self, context: &mut Context, place: u32, closed: proto::SubscriptionClosed) {
+        self.partitions[place as usize].closed(context, &self.terms, closed, &mut self.scratch);
+        self.take_in(context);
+    }
+
+    fn tick_partition(&mut self, context: &mut Context, place: u32) {
+        self.partitions[place as usize].tick(context, &self.terms);
+    }
+
+    /// The time to open is over. Tells whether the reader is of no use.
+    fn tick_opening(&mut self, context: &mut Context) -> bool {
+        let Some(opening) = &mut self.opening else { return false };
+        opening.alarm.fired();
+        let after = Duration::from_millis(context.now.mono.ms_since(opening.started));
+        let missing = self.partitions.iter().filter(|partition| partition.position.is_none());
+        let missing = missing.map(|partition| match &partition.last {
+            Some(last) => format!("partition {}: {last}", partition.number),
+            None => format!("partition {}: no response", partition.number),
+        });
+        let last = missing.collect::<Vec<_>>().join("; ");
+        self.opening = None;
+        context.output(Output::ReaderOpened {
+            reader: self.terms.key,
+            result: Err(ClientError::Unavailable { after, last }),
+        });
+        true
+    }
+
+    /// It could not be opened, and somebody was told.
+    fn is_failed(&self) -> bool {
+        self.failed
     }
 }

@@ -119,7 +119,7 @@ fn opening_fails_with_the_names_of_the_partitions_that_were_not_reached() {
     }
     let Err(ClientError::Unavailable { last, .. }) = &world.opened[&key] else { panic!("{:?}", world.opened) };
     assert_eq!(last, "partition 1: still recovering (503 recovering); partition 2: no response");
-    assert!(world.core.readers.is_empty());
+    assert!(world.core.subscribers.readers.is_empty());
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_start_that_is_out_of_range_fails_the_opening_with_what_can_be_read() {
     world.refuse(link, &asked, &refusal);
     let expected = ClientError::OffsetOutOfRange { partition: 0, earliest: Offset(10), high_watermark: Offset(20) };
     assert_eq!(world.opened[&key], Err(expected));
-    assert!(world.core.readers.is_empty());
+    assert!(world.core.subscribers.readers.is_empty());
 }
 
 #[test]

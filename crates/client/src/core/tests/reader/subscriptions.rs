@@ -161,5 +161,5 @@ fn a_reader_that_a_reconnect_finds_impossible_to_open_is_gone() {
     let subscribe = subscribed(&mut world, 0, 9);
     end_listed(&mut world, &subscribe, ErrorKind::TopicNotFound);
     assert!(matches!(world.opened[&key], Err(ClientError::NotFound(_))), "{:?}", world.opened);
-    assert!(world.core.readers.is_empty());
+    assert!(world.core.subscribers.readers.is_empty());
 }

@@ -1,0 +1,204 @@
+//! One partition's leases: the buffered messages, and those that the application holds.
+//!
+//! Times are measured from a message's arrival, so they lag the broker's by the network delay. The margins below allow
+//! for that.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use lockgate_wire::{MonoTime, Offset};
+
+use super::Leased;
+use super::settles::{Entry, Operation, Settles, Waiter};
+use crate::core::context::Context;
+
+/// Buffered messages are requeued after this fraction of their lease, because an expiry would count as a failure.
+const REQUEUE_DIVISOR: u64 = 2;
+/// A message that was buffered for more than this fraction of its lease gets a full lease when it is handed out.
+const REFRESH_DIVISOR: u64 = 10;
+/// Automatic extension renews a lease after this fraction of it, which leaves time for a second attempt.
+const RENEW_DIVISOR: u64 = 3;
+
+#[derive(Debug)]
+pub(super) struct Buffered {
+    pub(super) message: Leased,
+    pub(super) received: MonoTime,
+}
+
+#[derive(Debug)]
+struct Held {
+    tag: u64,
+    lease_ms: u32,
+    /// `None` without automatic extension, or after its limit.
+    renew_at: Option<MonoTime>,
+    renew_until: MonoTime,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    /// In tag order.
+    buffer: VecDeque<Buffered>,
+    held: BTreeMap<Offset, Held>,
+    /// No renewal is due before this time.
+    next_renewal: Option<MonoTime>,
+    /// The buffer is held back until the broker has confirmed this many more leases.
+    unverified: usize,
+}
+
+impl Buffered {
+    fn entry(&self, waiter: Waiter) -> Entry {
+        Entry { tag: self.message.tag, offset: self.message.record.offset, waiter }
+    }
+
+    fn after(&self, divisor: u64) -> MonoTime {
+        self.received.plus_ms((u64::from(self.message.lease_ms) / divisor).max(1))
+    }
+
+    fn extend(&self, context: &mut Context, settles: &mut Settles, waiter: Waiter) {
+        settles.push(context, Operation::Extend { lease_ms: self.message.lease_ms }, self.entry(waiter));
+    }
+}
+
+impl Leases {
+    pub(super) fn buffered(&self) -> usize {
+        self.buffer.len()
+    }
+
+    pub(super) fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    pub(super) fn has_available(&self) -> bool {
+        !self.buffer.is_empty() && self.unverified == 0
+    }
+
+    /// When [`tick`](Self::tick) has something to do.
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        let requeue = self.buffer.front().map(|oldest| oldest.after(REQUEUE_DIVISOR));
+        requeue.into_iter().chain(self.next_renewal).min()
+    }
+
+    /// Buffers a delivery, except for redeliveries of messages whose ack is pending.
+    pub(super) fn add(&mut self, context: &mut Context, settles: &mut Settles, mut messages: Vec<Leased>) {
+        let again = messages.iter().filter(|message| message.redelivered);
+        let mut again: BTreeMap<Offset, u64> = again.map(|message| (message.record.offset, message.tag)).collect();
+        if !again.is_empty() {
+            settles.repeat_acks(context, &mut again);
+            messages.retain(|message| !message.redelivered || again.contains_key(&message.record.offset));
+            for offset in again.keys() {
+                self.held.remove(offset);
+            }
+        }
+        let received = context.now.mono;
+        self.buffer.extend(messages.into_iter().map(|message| Buffered { message, received }));
+    }
+
+    /// Hands out the oldest message. Its lease is renewed for `extend_for_ms`, if that is set.
+    pub(super) fn take(
+        &mut self,
+        context: &mut Context,
+        settles: &mut Settles,
+        extend_for_ms: Option<u64>,
+    ) -> Option<Leased> {
+        self.requeue_if_due(context, settles);
+        let buffered = self.buffer.pop_front()?;
+        let now = context.now.mono;
+        let mut leased_at = buffered.received;
+        if now > buffered.after(REFRESH_DIVISOR) {
+            buffered.extend(context, settles, Waiter::None);
+            leased_at = now;
+        }
+        let Leased { tag, lease_ms, .. } = buffered.message;
+        let renew_at = extend_for_ms.map(|_| leased_at.plus_ms(renewal_ms(lease_ms)));
+        let renew_until = now.plus_ms(extend_for_ms.unwrap_or(0));
+        self.held.insert(buffered.message.record.offset, Held { tag, lease_ms, renew_at, renew_until });
+        self.next_renewal = self.next_renewal.into_iter().chain(renew_at).min();
+        Some(buffered.message)
+    }
+
+    /// Queues an operation of the application.
+    pub(super) fn apply(&mut self, context: &mut Context, settles: &mut Settles, operation: Operation, entry: Entry) {
+        let mut tag = entry.tag;
+        match (self.held.get_mut(&entry.offset).filter(|held| held.tag == tag), operation) {
+            (Some(held), Operation::Extend { lease_ms }) => {
+                // The next renewal leaves the usual margin, whether this lease is shorter or longer.
+                let margin = u64::from(held.lease_ms.min(lease_ms)) * (RENEW_DIVISOR - 1) / RENEW_DIVISOR;
+                held.renew_at = held.renew_at.map(|_| context.now.mono.plus_ms(u64::from(lease_ms) - margin));
+                self.next_renewal = self.next_renewal.into_iter().chain(held.renew_at).min();
+            }
+            (Some(_), _) => {
+                self.held.remove(&entry.offset);
+            }
+            // The lease is lost, but the work is done: a buffered redelivery is acknowledged in its place.
+            (None, Operation::Ack) => {
+                let at = self.buffer.iter().position(|buffered| buffered.message.record.offset == entry.offset);
+                tag = at.and_then(|at| self.buffer.remove(at)).map_or(tag, |buffered| buffered.message.tag);
+            }
+            (None, _) => {}
+        }
+        settles.push(context, operation, Entry { tag, ..entry });
+    }
+
+    /// Requeues old buffered messages, and renews the held leases that are due.
+    pub(super) fn tick(&mut self, context: &mut Context, settles: &mut Settles) {
+        self.requeue_if_due(context, settles);
+        let now = context.now.mono;
+        if self.next_renewal.is_none_or(|at| at > now) {
+            return;
+        }
+        for (offset, held) in &mut self.held {
+            let interval = renewal_ms(held.lease_ms);
+            // Renewing a little early lets many leases share one request and one scan.
+            if held.renew_at.is_some_and(|at| at <= now.plus_ms(interval / 2)) {
+                held.renew_at = (now < held.renew_until).then(|| now.plus_ms(interval));
+                if held.renew_at.is_some() {
+                    let entry = Entry { tag: held.tag, offset: *offset, waiter: Waiter::None };
+                    settles.push(context, Operation::Extend { lease_ms: held.lease_ms }, entry);
+                }
+            }
+        }
+        self.next_renewal = self.held.values().filter_map(|held| held.renew_at).min();
+    }
+
+    /// The whole buffer goes back at once, so that no message overtakes an earlier one.
+    fn requeue_if_due(&mut self, context: &mut Context, settles: &mut Settles) {
+        if self.buffer.front().is_some_and(|oldest| oldest.after(REQUEUE_DIVISOR) <= context.now.mono) {
+            self.requeue_buffer(context, settles);
+        }
+    }
+
+    pub(super) fn requeue_buffer(&mut self, context: &mut Context, settles: &mut Settles) {
+        for buffered in self.buffer.drain(..) {
+            settles.push(context, Operation::Requeue, buffered.entry(Waiter::None));
+        }
+    }
+
+    /// Asks the broker which buffered leases still exist. A session can be resumed although they do not, for example
+    /// at a gateway whose owner has failed.
+    pub(super) fn verify(&mut self, context: &mut Context, settles: &mut Settles) {
+        self.requeue_if_due(context, settles);
+        self.unverified += self.buffer.len();
+        self.buffer.iter().for_each(|buffered| buffered.extend(context, settles, Waiter::Verification));
+    }
+
+    pub(super) fn verified(&mut self) {
+        self.unverified -= 1;
+    }
+
+    /// Forgets a lease that the broker reported as stale.
+    pub(super) fn forget(&mut self, entry: &Entry) {
+        if self.held.get(&entry.offset).is_some_and(|held| held.tag == entry.tag) {
+            self.held.remove(&entry.offset);
+        } else if let Ok(at) = self.buffer.binary_search_by_key(&entry.tag, |buffered| buffered.message.tag) {
+            self.buffer.remove(at);
+        }
+    }
+
+    pub(super) fn forget_all(&mut self) {
+        *self = Self { unverified: self.unverified, ..Self::default() };
+    }
+}
+
+fn renewal_ms(lease_ms: u32) -> u64 {
+    (u64::from(lease_ms) / RENEW_DIVISOR).max(1)
+}

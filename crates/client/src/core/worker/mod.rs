@@ -1,0 +1,320 @@
+//! Workers: one member of a work group, subscribed to every partition of a topic.
+//!
+//! A worker uses a reader's key and outputs: `ReaderOpened` when it opens, and `ReaderReady` after any change while the
+//! application is waiting. The outcomes of settles have their own queue.
+
+mod access;
+mod leases;
+mod partition;
+mod settles;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use lockgate_wire::{Frame, proto};
+
+use self::partition::Partition;
+pub(crate) use self::settles::Operation;
+use self::settles::{Completed, Waiter};
+use super::call::Calls;
+use super::context::Context;
+use super::ids::{CallId, ReaderKey, Way};
+use super::subscriber::Subscriber;
+use super::timers::{Alarm, TimerKey};
+use super::{Output, Topic, milliseconds};
+use crate::error::ClientError;
+use crate::record::ReceivedRecord;
+use crate::work::{SettleError, WorkerConfig, WorkerReport};
+
+pub(crate) use self::access::{Next, Progress, WorkerAccess};
+
+/// Identifies a settle or an extension whose outcome the application may await.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct SettleId {
+    pub(crate) worker: ReaderKey,
+    number: u64,
+}
+
+/// The outcome of a settle or an extension.
+pub(crate) type Settled = (SettleId, Result<(), SettleError>);
+
+/// A message with its lease.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Leased {
+    pub(crate) record: ReceivedRecord,
+    pub(crate) tag: u64,
+    pub(crate) lease_ms: u32,
+    pub(crate) attempt: u32,
+    pub(crate) redelivered: bool,
+}
+
+/// What all partitions of a worker share.
+#[derive(Debug)]
+struct Terms {
+    key: ReaderKey,
+    topic: Topic,
+    config: WorkerConfig,
+    member: u64,
+    /// For opening, and for each request.
+    timeout: Duration,
+    /// The worker hands out no more messages.
+    is_stopped: bool,
+    /// Why no more requests can be sent.
+    shut_for: Option<ClientError>,
+}
+
+impl Terms {
+    fn subscription(&self) -> proto::WorkSubscription {
+        proto::WorkSubscription {
+            group: self.config.group.clone(),
+            member: self.member,
+            prefetch: if self.is_stopped { 0 } else { self.config.prefetch },
+            prefetch_bytes: self.config.prefetch_bytes,
+        }
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Worker {
+    terms: Terms,
+    /// Indexed by partition number.
+    partitions: Vec<Partition>,
+    /// The partitions that may have messages, served round robin.
+    ready: VecDeque<u32>,
+    phase: Phase,
+    /// The application is waiting for a change.
+    is_watched: bool,
+    report: WorkerReport,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// Until every partition has been subscribed once; the alarm is the deadline.
+    Opening(Alarm),
+    FailedToOpen,
+    Open,
+    /// Unsubscribed, with the cause if the application has yet to receive it.
+    Ended(Option<ClientError>),
+}
+
+impl Worker {
+    fn new(context: &mut Context, terms: Terms) -> Self {
+        let mut alarm = Alarm::default();
+        let deadline = context.now.mono.plus_ms(milliseconds(terms.timeout));
+        alarm.arm(&mut context.timers, TimerKey::Opening(terms.key), deadline);
+        let mut worker = Self {
+            partitions: (0..terms.topic.partitions).map(|number| Partition::new(&terms, number)).collect(),
+            terms,
+            ready: VecDeque::new(),
+            phase: Phase::Opening(alarm),
+            is_watched: false,
+            report: WorkerReport::default(),
+        };
+        worker.subscribe(context);
+        worker
+    }
+
+    /// Changes one partition and handles the consequences for the worker.
+    fn update<R>(
+        &mut self,
+        context: &mut Context,
+        number: u32,
+        change: impl FnOnce(&mut Partition, &mut Context, &Terms) -> R,
+    ) -> R {
+        let partition = &mut self.partitions[number as usize];
+        let had_opened = partition.has_opened;
+        let result = change(partition, context, &self.terms);
+        partition.schedule(context, &self.terms);
+        if partition.has_available() && !std::mem::replace(&mut partition.is_listed_ready, true) {
+            self.ready.push_back(number);
+        }
+        if let Some(error) = partition.failure().cloned() {
+            self.end(context, Some(error));
+        } else if partition.has_opened != had_opened
+            && self.partitions.iter().all(|partition| partition.has_opened)
+            && self.finish_opening(context, Ok(()))
+        {
+            self.phase = Phase::Open;
+        }
+        self.notify(context);
+        result
+    }
+
+    fn update_all(&mut self, context: &mut Context, mut change: impl FnMut(&mut Partition, &mut Context, &Terms)) {
+        for number in 0..self.partitions.len() as u32 {
+            self.update(context, number, &mut change);
+        }
+    }
+
+    fn notify(&mut self, context: &mut Context) {
+        if std::mem::take(&mut self.is_watched) {
+            context.output(Output::ReaderReady { reader: self.terms.key });
+        }
+    }
+
+    /// Reports the result of opening. Returns whether the worker was still opening.
+    fn finish_opening(&mut self, context: &mut Context, result: Result<(), ClientError>) -> bool {
+        let Phase::Opening(alarm) = &mut self.phase else { return false };
+        alarm.disarm(&mut context.timers, TimerKey::Opening(self.terms.key));
+        context.output(Output::ReaderOpened { reader: self.terms.key, result });
+        true
+    }
+
+    /// Unsubscribes from all partitions. A terminal error in one partition applies to the others too.
+    fn end(&mut self, context: &mut Context, error: Option<ClientError>) {
+        if matches!(self.phase, Phase::Ended(_) | Phase::FailedToOpen) {
+            return;
+        }
+        let was_opening = self.finish_opening(context, Err(error.clone().unwrap_or(ClientError::Closed)));
+        self.phase = if was_opening { Phase::FailedToOpen } else { Phase::Ended(error) };
+        self.partitions.iter_mut().for_each(|partition| partition.end(context, &self.terms));
+        self.notify(context);
+    }
+
+    /// Sends a partition's queued settles.
+    pub(super) fn send_settles(&mut self, context: &mut Context, calls: &mut Calls, number: u32) {
+        for failed in self.partitions[number as usize].settles.send(context, calls, &self.terms, number) {
+            self.complete(context, number, failed);
+        }
+    }
+
+    /// Handles the end of a Settle or Extend call.
+    pub(super) fn settled(
+        &mut self,
+        context: &mut Context,
+        number: u32,
+        call: CallId,
+        response: Result<Frame, ClientError>,
+    ) {
+        if let Some(completed) = self.partitions[number as usize].settles.answered(context, call, response) {
+            self.complete(context, number, completed);
+        }
+    }
+
+    fn complete(&mut self, context: &mut Context, number: u32, Completed { operation, entries, result }: Completed) {
+        let mut report = self.report;
+        self.update(context, number, |partition, context, _| {
+            for entry in entries {
+                let (outcome, counter) = match &result {
+                    Ok(stale) if stale.binary_search(&entry.tag).is_err() => (Ok(()), &mut report.settled),
+                    Ok(_) => {
+                        partition.leases.forget(&entry);
+                        (Err(SettleError::LeaseLost), &mut report.lease_lost)
+                    }
+                    Err(error) => (Err(SettleError::Client(error.clone())), &mut report.failed),
+                };
+                match entry.waiter {
+                    Waiter::None => {}
+                    Waiter::Verification => partition.leases.verified(),
+                    Waiter::Application(id) => {
+                        *counter += u64::from(!matches!(operation, Operation::Extend { .. }));
+                        context.settled.push_back((id, outcome));
+                    }
+                }
+            }
+        });
+        self.report = report;
+    }
+
+    /// Sends the queued settles of all partitions.
+    pub(super) fn flush(&mut self, context: &mut Context, calls: &mut Calls) {
+        (0..self.partitions.len() as u32).for_each(|number| self.send_settles(context, calls, number));
+    }
+
+    /// Sends the queued settles, then unsubscribes.
+    pub(super) fn close(&mut self, context: &mut Context, calls: &mut Calls) {
+        self.flush(context, calls);
+        self.end(context, None);
+    }
+
+    fn unavailable(&self) -> impl Iterator<Item = String> {
+        self.partitions.iter().filter_map(Partition::unavailable)
+    }
+}
+
+impl Subscriber for Worker {
+    fn topic(&self) -> &Topic {
+        &self.terms.topic
+    }
+
+    fn grow(&mut self, context: &mut Context, topic: &Topic) {
+        let is_live = matches!(self.phase, Phase::Opening(_) | Phase::Open) && !self.terms.is_stopped;
+        if is_live && topic.partitioning_version > self.terms.topic.partitioning_version {
+            self.terms.topic = topic.clone();
+            let added = self.partitions.len() as u32..topic.partitions;
+            self.partitions.extend(added.map(|number| Partition::new(&self.terms, number)));
+            self.subscribe(context);
+        }
+    }
+
+    fn subscribe(&mut self, context: &mut Context) {
+        self.update_all(context, Partition::subscribe);
+    }
+
+    fn list(&mut self, context: &mut Context, way: Way, listed: &mut Vec<proto::ListedSubscription>) {
+        listed.extend(self.partitions.iter_mut().filter_map(|partition| partition.list(context, &self.terms, way)));
+    }
+
+    fn reconciled(&mut self, context: &mut Context, place: u32, answer: proto::ReconciledSubscription) {
+        self.update(context, place, |partition, context, terms| partition.reconciled(context, terms, answer));
+    }
+
+    fn subscribe_unanswered(&mut self, context: &mut Context, way: Way) {
+        self.update_all(context, |partition, context, terms| partition.subscribe_unanswered(context, terms, way));
+    }
+
+    fn leaders_told(&mut self, context: &mut Context) {
+        self.update_all(context, Partition::leaders_told);
+    }
+
+    fn link_down(&mut self, context: &mut Context, way: Way, reason: &str) {
+        self.update_all(context, |partition, context, terms| partition.link_down(context, terms, way, reason));
+    }
+
+    fn answered(&mut self, context: &mut Context, place: u32, frame: &Frame) -> Result<(), String> {
+        self.update(context, place, |partition, context, terms| partition.answered(context, terms, frame))
+    }
+
+    fn shut(&mut self, context: &mut Context, reason: &ClientError) {
+        self.terms.shut_for = Some(reason.clone());
+        for number in 0..self.partitions.len() as u32 {
+            for failed in self.partitions[number as usize].settles.fail_queued(context, reason) {
+                self.complete(context, number, failed);
+            }
+        }
+        self.end(context, Some(reason.clone()));
+    }
+
+    fn delivered(
+        &mut self,
+        context: &mut Context,
+        place: u32,
+        deliver: &proto::Deliver,
+        frame: &Frame,
+    ) -> Result<(), String> {
+        self.update(context, place, |partition, context, terms| {
+            partition.delivered(context, terms, deliver, &frame.payload)
+        })
+    }
+
+    fn closed(&mut self, context: &mut Context, place: u32, closed: proto::SubscriptionClosed) {
+        self.update(context, place, |partition, context, terms| {
+            partition.closed(context, terms, closed.reason(), closed.error);
+        });
+    }
+
+    fn tick_partition(&mut self, context: &mut Context, place: u32) {
+        self.update(context, place, Partition::tick);
+    }
+
+    fn tick_opening(&mut self, context: &mut Context) -> bool {
+        let last = self.unavailable().collect::<Vec<_>>().join("; ");
+        self.end(context, Some(ClientError::Unavailable { after: self.terms.timeout, last }));
+        true
+    }
+
+    fn is_failed(&self) -> bool {
+        matches!(self.phase, Phase::FailedToOpen)
+    }
+}

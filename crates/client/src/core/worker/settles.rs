@@ -1,0 +1,182 @@
+//! Batches one partition's settles and extensions into requests.
+//!
+//! Entries are queued and sent by a timer that is due immediately. Everything that the application issues before the
+//! driver's next tick therefore shares a request, without a fixed linger time.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::proto::{self, SettleAction};
+use lockgate_wire::queue::{MAX_PREFETCH, MAX_TAGS};
+use lockgate_wire::{Frame, Offset};
+
+use super::{SettleId, Terms};
+use crate::core::call::{Calls, Purpose, Resend};
+use crate::core::context::Context;
+use crate::core::ids::CallId;
+use crate::core::timers::{Alarm, TimerKey};
+use crate::error::ClientError;
+
+/// With this many requests in flight, further entries accumulate until one completes.
+const MAX_IN_FLIGHT: usize = 64;
+/// The most incomplete entries at which an extension is accepted. Settles are bounded by the prefetch.
+pub(super) const MAX_PENDING: usize = 4 * MAX_PREFETCH as usize;
+
+/// What to do with a lease. Entries with equal operations share a request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Operation {
+    Ack,
+    Requeue,
+    Retry { delay_ms: Option<u64> },
+    Fail,
+    Extend { lease_ms: u32 },
+}
+
+/// Who needs an entry's outcome.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Waiter {
+    None,
+    Application(SettleId),
+    /// The check of a buffered lease after a reconnect.
+    Verification,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry {
+    pub(super) tag: u64,
+    pub(super) offset: Offset,
+    pub(super) waiter: Waiter,
+}
+
+/// A completed request.
+pub(super) struct Completed {
+    pub(super) operation: Operation,
+    pub(super) entries: Vec<Entry>,
+    /// The stale tags, sorted.
+    pub(super) result: Result<Vec<u64>, ClientError>,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Settles {
+    timer: TimerKey,
+    alarm: Alarm,
+    queued: BTreeMap<Operation, Vec<Entry>>,
+    in_flight: BTreeMap<CallId, (Operation, Vec<Entry>)>,
+    /// Entries that are queued or in flight.
+    pending: usize,
+}
+
+impl Settles {
+    pub(super) fn new(timer: TimerKey) -> Self {
+        Self { timer, alarm: Alarm::default(), queued: BTreeMap::new(), in_flight: BTreeMap::new(), pending: 0 }
+    }
+
+    pub(super) fn pending(&self) -> usize {
+        self.pending
+    }
+
+    pub(super) fn push(&mut self, context: &mut Context, operation: Operation, entry: Entry) {
+        self.queued.entry(operation).or_default().push(entry);
+        self.pending += 1;
+        self.schedule(context);
+    }
+
+    fn schedule(&mut self, context: &mut Context) {
+        if !self.queued.is_empty() && self.in_flight.len() < MAX_IN_FLIGHT {
+            self.alarm.arm(&mut context.timers, self.timer, context.now.mono);
+        }
+    }
+
+    /// Sends everything that is queued. Returns the requests that could not be started.
+    pub(super) fn send(
+        &mut self,
+        context: &mut Context,
+        calls: &mut Calls,
+        terms: &Terms,
+        partition: u32,
+    ) -> Vec<Completed> {
+        self.alarm.disarm(&mut context.timers, self.timer);
+        let mut failed = Vec::new();
+        for (operation, entries) in std::mem::take(&mut self.queued) {
+            for entries in entries.chunks(MAX_TAGS).map(<[Entry]>::to_vec) {
+                let tags = entries.iter().map(|entry| entry.tag).collect();
+                match start(context, calls, terms, partition, operation, tags) {
+                    Ok(call) => drop(self.in_flight.insert(call, (operation, entries))),
+                    Err(error) => {
+                        self.pending -= entries.len();
+                        failed.push(Completed { operation, entries, result: Err(error) });
+                    }
+                }
+            }
+        }
+        failed
+    }
+
+    /// Completes the queued entries without sending them.
+    pub(super) fn fail_queued(&mut self, context: &mut Context, error: &ClientError) -> Vec<Completed> {
+        self.alarm.disarm(&mut context.timers, self.timer);
+        self.pending -= self.queued.values().map(Vec::len).sum::<usize>();
+        let queued = std::mem::take(&mut self.queued).into_iter();
+        queued.map(|(operation, entries)| Completed { operation, entries, result: Err(error.clone()) }).collect()
+    }
+
+    pub(super) fn answered(
+        &mut self,
+        context: &mut Context,
+        call: CallId,
+        response: Result<Frame, ClientError>,
+    ) -> Option<Completed> {
+        let (operation, entries) = self.in_flight.remove(&call)?;
+        self.pending -= entries.len();
+        self.schedule(context);
+        let result = response.and_then(|frame| {
+            let stale = match operation {
+                Operation::Extend { .. } => frame.message().map(|ok: proto::ExtendOk| ok.stale_tags),
+                _ => frame.message().map(|ok: proto::SettleOk| ok.stale_tags),
+            };
+            let mut stale = stale.map_err(|error| ClientError::Protocol(error.message))?;
+            stale.sort_unstable();
+            Ok(stale)
+        });
+        Some(Completed { operation, entries, result })
+    }
+
+    /// Repeats pending acks under the tags of redeliveries that crossed with them, and removes those offsets from
+    /// `redelivered`. The application then gets the outcome of the repeated ack.
+    pub(super) fn repeat_acks(&mut self, context: &mut Context, redelivered: &mut BTreeMap<Offset, u64>) {
+        let mut repeated = Vec::new();
+        let in_flight = self.in_flight.values_mut().filter(|(operation, _)| *operation == Operation::Ack);
+        let acks = in_flight.map(|(_, entries)| entries).chain(self.queued.get_mut(&Operation::Ack));
+        for entry in acks.flatten().filter(|entry| entry.waiter != Waiter::None) {
+            if let Some(tag) = redelivered.remove(&entry.offset) {
+                repeated.push(Entry { tag, ..*entry });
+                entry.waiter = Waiter::None;
+            }
+        }
+        repeated.into_iter().for_each(|entry| self.push(context, Operation::Ack, entry));
+    }
+}
+
+fn start(
+    context: &mut Context,
+    calls: &mut Calls,
+    terms: &Terms,
+    partition: u32,
+    operation: Operation,
+    tags: Vec<u64>,
+) -> Result<CallId, ClientError> {
+    let (topic_id, group, member) = (terms.topic.id.0, terms.config.group.clone(), terms.member);
+    let purpose = Purpose::Settle(terms.key, partition);
+    let (action, delay_ms) = match operation {
+        Operation::Ack => (SettleAction::Ack, None),
+        Operation::Requeue => (SettleAction::Requeue, None),
+        Operation::Retry { delay_ms } => (SettleAction::Retry, delay_ms),
+        Operation::Fail => (SettleAction::Fail, None),
+        Operation::Extend { lease_ms } => {
+            let extend = proto::Extend { topic_id, partition, group, member, tags, lease_ms };
+            return calls.start(context, &extend, None, terms.timeout, Resend::Safe, purpose);
+        }
+    };
+    let settle = proto::Settle { topic_id, partition, group, member, action: action as i32, tags, delay_ms };
+    calls.start(context, &settle, None, terms.timeout, Resend::Repeatable, purpose)
+}

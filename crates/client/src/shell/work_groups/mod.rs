@@ -1,0 +1,126 @@
+//! Administration of a topic's work groups and their messages.
+
+mod peek;
+mod redrive;
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::name::check_work_group_name;
+use lockgate_wire::proto;
+
+pub use self::peek::{Peek, PeekedMessage};
+pub use self::redrive::{Redrive, RedriveReport};
+use super::client::Client;
+use crate::core::{Resend, Topic};
+use crate::error::ClientError;
+
+/// The work groups of one queue or stream. Created by [`Client::work_groups`].
+///
+/// Every method can fail with [`ClientError::NotFound`], [`ClientError::Unavailable`], or [`ClientError::Refused`] with
+/// the kind `group_not_found`, `invalid_setting` or `forbidden`; changes also with [`ClientError::OutcomeUnknown`].
+/// Cancel safety: a change whose future is dropped may still be applied, or be applied to some partitions only.
+#[derive(Clone)]
+pub struct WorkGroups {
+    client: Client,
+    topic: Topic,
+}
+
+impl WorkGroups {
+    pub(super) fn new(client: Client, topic: Topic) -> Self {
+        Self { client, topic }
+    }
+
+    /// Returns the groups' topic.
+    pub fn topic(&self) -> &Topic {
+        &self.topic
+    }
+
+    /// Lists the groups with their effective settings.
+    pub async fn list(&self) -> Result<Vec<proto::WorkGroup>, ClientError> {
+        let list = proto::ListWorkGroups { topic: self.topic.name.clone() };
+        let ok: proto::ListWorkGroupsOk = self.client.call(&list, Resend::Safe).await?;
+        Ok(ok.groups)
+    }
+
+    /// Creates a group unless it exists, and applies these overrides of the topic's settings. A new group starts at the
+    /// earliest retained message.
+    pub async fn create(&self, group: &str, settings: BTreeMap<String, String>) -> Result<(), ClientError> {
+        self.change(group, proto::ChangeWorkGroup { create: true, set: settings, ..Default::default() }).await
+    }
+
+    /// Overrides the topic's settings for one group. An empty value removes the override.
+    pub async fn configure(&self, group: &str, settings: BTreeMap<String, String>) -> Result<(), ClientError> {
+        self.change(group, proto::ChangeWorkGroup { set: settings, ..Default::default() }).await
+    }
+
+    /// Stops a group's deliveries. Leased messages can still be settled.
+    pub async fn pause(&self, group: &str) -> Result<(), ClientError> {
+        self.change(group, proto::ChangeWorkGroup { paused: Some(true), ..Default::default() }).await
+    }
+
+    /// Resumes a group's deliveries.
+    pub async fn resume(&self, group: &str) -> Result<(), ClientError> {
+        self.change(group, proto::ChangeWorkGroup { paused: Some(false), ..Default::default() }).await
+    }
+
+    /// Deletes a group and ends its workers. A queue no longer retains messages for it.
+    pub async fn delete(&self, group: &str) -> Result<(), ClientError> {
+        self.change(group, proto::ChangeWorkGroup { delete: true, ..Default::default() }).await
+    }
+
+    async fn change(&self, group: &str, change: proto::ChangeWorkGroup) -> Result<(), ClientError> {
+        let resend = if change.delete { Resend::Never } else { Resend::Repeatable };
+        let change = proto::ChangeWorkGroup { topic: self.topic.name.clone(), group: checked(group)?, ..change };
+        let _: proto::ChangeWorkGroupOk = self.client.call(&change, resend).await?;
+        Ok(())
+    }
+
+    /// Returns a group's message counts, indexed by partition.
+    pub async fn stats(&self, group: &str) -> Result<Vec<proto::DescribeWorkOk>, ClientError> {
+        let (topic_id, group) = (self.client.id_of(&self.topic)?, checked(group)?);
+        let mut partitions = Vec::new();
+        for partition in 0..self.topic.partitions {
+            let describe = proto::DescribeWork { topic_id, partition, group: group.clone() };
+            partitions.push(self.client.call(&describe, Resend::Safe).await?);
+        }
+        Ok(partitions)
+    }
+
+    /// Iterates over a group's unsettled messages without leasing them. Messages published later are not included.
+    pub async fn peek(&self, group: &str) -> Result<Peek, ClientError> {
+        Ok(Peek::new(self.clone(), group, &self.stats(group).await?))
+    }
+
+    /// Removes all of a group's unsettled messages, leased ones included, and returns their number.
+    pub async fn purge(&self, group: &str) -> Result<u64, ClientError> {
+        let mut discarded = 0;
+        for partition in 0..self.topic.partitions {
+            discarded += self.discard(group, partition, None).await?;
+        }
+        Ok(discarded)
+    }
+
+    /// Moves dead letters from this dead-letter topic back to the topics that they came from. Each is delivered to the
+    /// group in which it died, with a fresh attempt count.
+    ///
+    /// A message is removed only after it has been republished, so a redrive that is interrupted and repeated may
+    /// duplicate messages but never loses one.
+    pub async fn redrive(&self, redrive: &Redrive) -> Result<RedriveReport, ClientError> {
+        redrive::run(self, redrive).await
+    }
+
+    /// Discards these offsets, or all.
+    async fn discard(&self, group: &str, partition: u32, offsets: Option<Vec<u64>>) -> Result<u64, ClientError> {
+        let (topic_id, group, all) = (self.client.id_of(&self.topic)?, checked(group)?, offsets.is_none());
+        // A repeated purge would remove the messages that were published in between.
+        let resend = if all { Resend::Never } else { Resend::Repeatable };
+        let discard = proto::Discard { topic_id, partition, group, offsets: offsets.unwrap_or_default(), all };
+        let ok: proto::DiscardOk = self.client.call(&discard, resend).await?;
+        Ok(ok.discarded)
+    }
+}
+
+fn checked(group: &str) -> Result<String, ClientError> {
+    check_work_group_name(group).map_err(|error| ClientError::InvalidArgument(error.message))?;
+    Ok(group.to_owned())
+}

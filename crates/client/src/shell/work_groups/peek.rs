@@ -1,0 +1,103 @@
+//! Reads a work group's unsettled messages: lists their offsets, then fetches their records.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode, split};
+use lockgate_wire::{Offset, proto};
+
+use super::WorkGroups;
+use crate::core::Resend;
+use crate::error::ClientError;
+use crate::record::ReceivedRecord;
+
+/// Messages per listing; the most that brokers allow.
+const PAGE: u32 = 1_000;
+
+/// An unsettled message.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct PeekedMessage {
+    /// Its record.
+    pub record: ReceivedRecord,
+    /// Its state when it was listed.
+    pub state: proto::MessageState,
+    /// Its failed attempts.
+    pub failures: u32,
+}
+
+/// Iterates over unsettled messages by partition and offset. Created by [`WorkGroups::peek`].
+pub struct Peek {
+    groups: WorkGroups,
+    group: String,
+    /// The offsets that remain to be listed, by partition.
+    ranges: Vec<Range<u64>>,
+    partition: u32,
+    listed: VecDeque<proto::MessageSummary>,
+    fetched: VecDeque<PeekedMessage>,
+}
+
+impl Peek {
+    pub(super) fn new(groups: WorkGroups, group: &str, stats: &[proto::DescribeWorkOk]) -> Self {
+        let ranges = stats.iter().map(|stats| stats.first_unsettled..stats.high_watermark).collect();
+        let (listed, fetched) = Default::default();
+        Self { groups, group: group.to_owned(), ranges, partition: 0, listed, fetched }
+    }
+
+    /// Returns the next message, or `None` at the end. Cancel-safe, and can be called again after an error.
+    ///
+    /// # Errors
+    /// As [`WorkGroups`], and [`ClientError::Corrupt`].
+    pub async fn next(&mut self) -> Result<Option<PeekedMessage>, ClientError> {
+        while self.fetched.is_empty() {
+            match (self.listed.front(), self.ranges.get(self.partition as usize)) {
+                (Some(first), _) => self.fetch(Offset(first.offset)).await?,
+                (None, Some(range)) if range.is_empty() => self.partition += 1,
+                (None, Some(range)) => self.list(range.clone()).await?,
+                (None, None) => break,
+            }
+        }
+        Ok(self.fetched.pop_front())
+    }
+
+    async fn list(&mut self, range: Range<u64>) -> Result<(), ClientError> {
+        let WorkGroups { client, topic } = &self.groups;
+        let (topic_id, partition, group) = (client.id_of(topic)?, self.partition, self.group.clone());
+        let list = proto::ListMessages { topic_id, partition, group, from: range.start, limit: PAGE };
+        let ok: proto::ListMessagesOk = client.call(&list, Resend::Safe).await?;
+        self.listed.extend(ok.messages.into_iter().filter(|message| range.contains(&message.offset)));
+        let last = self.listed.back().filter(|_| ok.more);
+        self.ranges[partition as usize].start = last.map_or(range.end, |last| last.offset + 1);
+        Ok(())
+    }
+
+    /// Fetches the records of the first listed messages. Skips those that were removed since they were listed.
+    async fn fetch(&mut self, from: Offset) -> Result<(), ClientError> {
+        let (WorkGroups { client, topic }, partition) = (&self.groups, self.partition);
+        let fetched = match client.fetch(topic, partition, from, 0, Duration::ZERO).await {
+            Err(ClientError::OffsetOutOfRange { earliest, .. }) if earliest > from => {
+                self.listed.retain(|message| message.offset >= earliest.0);
+                return Ok(());
+            }
+            result => result?,
+        };
+        let corrupt = |error| ClientError::Corrupt { partition, offset: from, error };
+        for (index, batch) in split(fetched.batches).enumerate() {
+            let batch = batch.and_then(|batch| decode(batch, MAX_DECOMPRESSED_BYTES)).map_err(corrupt)?;
+            let append_time_ms = fetched.append_time_ms.get(index).copied().unwrap_or(batch.header.max_timestamp);
+            for (offset, record) in batch.records {
+                let Some(summary) = self.listed.pop_front_if(|listed| listed.offset == offset.0) else { continue };
+                let (timestamp_ms, key, value, headers) =
+                    (record.timestamp_ms, record.key, record.value, record.headers);
+                let record = ReceivedRecord { partition, offset, timestamp_ms, append_time_ms, key, value, headers };
+                self.fetched.push_back(PeekedMessage { record, state: summary.state(), failures: summary.failures });
+            }
+        }
+        if self.listed.front().is_some_and(|first| first.offset == from.0) {
+            let problem = format!("offset {from} of partition {partition} was listed, but a fetch did not return it");
+            return Err(ClientError::Protocol(problem));
+        }
+        Ok(())
+    }
+}
