@@ -1,5 +1,6 @@
 //! Arguments that more than one command takes.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -8,6 +9,7 @@ use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
 use lockgate_client::{Ack, Client, HostPort, TlsConfig};
 
+use crate::failure::Failure;
 use crate::flags::Flags;
 
 /// The help heading of the options that describe a connection.
@@ -145,4 +147,13 @@ pub(crate) fn parse_pair(text: &str) -> Result<(String, String), String> {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err(format!("{} is not of the form name=value", crate::escape::quoted(text))),
     }
+}
+
+/// The patterns of `--filter`, by header name.
+pub(crate) fn header_filter(pairs: &[(String, String)]) -> Result<BTreeMap<String, String>, Failure> {
+    let filter: BTreeMap<String, String> = pairs.iter().cloned().collect();
+    if filter.len() < pairs.len() {
+        return Err(Failure::Usage("--filter names a header twice; only one pattern per header is allowed".into()));
+    }
+    Ok(filter)
 }

@@ -14,12 +14,13 @@ use crate::demo::Demo;
 use crate::group::GroupCommand;
 use crate::node::NodeCommand;
 use crate::produce::Produce;
+use crate::queue::QueueCommand;
 use crate::server::ServerArgs;
 use crate::settings::SettingsCommand;
 use crate::storage::StorageCommand;
 use crate::topic::TopicCommand;
 
-/// A message broker: durable streams of records, in one binary.
+/// A message broker: durable streams and work queues, in one binary.
 #[derive(Parser)]
 #[command(name = "lockgate", version, propagate_version = true)]
 pub(crate) struct Cli {
@@ -49,6 +50,9 @@ pub(crate) enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Group(GroupCommand),
+    /// Publish, process and manage the messages of work queues
+    #[command(subcommand)]
+    Queue(QueueCommand),
     /// List, get, set and delete cursors (named read positions)
     #[command(subcommand)]
     Cursor(CursorCommand),

@@ -26,6 +26,7 @@ mod node;
 mod output;
 mod position;
 mod produce;
+mod queue;
 mod scrape;
 mod server;
 mod settings;
@@ -71,7 +72,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
     let handles_signals = matches!(
         command,
         Command::Server(_) | Command::Demo(_) | Command::Bench(_) | Command::Produce(_) | Command::Consume(_)
-    );
+    ) || matches!(&command, Command::Queue(command) if command.handles_signals());
     if !handles_signals {
         watchdog::start_if_init()?;
     }
@@ -91,6 +92,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Produce(args) => connect::run(global, produce::run(&args, global)),
         Command::Consume(args) => connect::run(global, consume::run(&args, global)),
         Command::Group(command) => connect::run(global, group::run(command, global)),
+        Command::Queue(command) => connect::run(global, queue::run(command, global)),
         Command::Cursor(command) => connect::run(global, cursor::run(command, global)),
     }
 }

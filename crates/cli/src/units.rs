@@ -1,6 +1,7 @@
 //! Value parsers for options that take a size or a duration.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use clap::builder::TypedValueParser;
 use lockgate_wire::value;
@@ -24,6 +25,17 @@ pub(crate) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value
         let seconds = value::count(text).or_else(with_unit).filter(|seconds| range.contains(seconds));
         seconds.ok_or_else(|| {
             format!("expected {} to {} whole seconds, such as 30, 30s or 1m", range.start(), range.end())
+        })
+    }
+}
+
+/// A duration within a range of milliseconds; a bare number is seconds.
+pub(crate) fn duration(range_ms: RangeInclusive<u64>) -> impl TypedValueParser<Value = Duration> {
+    move |text: &str| {
+        let ms = value::count(text).map(|seconds| seconds.saturating_mul(1_000)).or_else(|| value::duration_ms(text));
+        ms.filter(|ms| range_ms.contains(ms)).map(Duration::from_millis).ok_or_else(|| {
+            let (min, max) = (range_ms.start(), range_ms.end() / 1_000);
+            format!("expected a duration from {min} ms to {max} s, such as 500ms, 30s or 1h")
         })
     }
 }

@@ -1,19 +1,56 @@
 //! How a record is written.
 
+use std::fmt;
 use std::io::{self, Write};
 use std::str::{self, FromStr};
 
 use bytes::Bytes;
+use clap::Args;
 use lockgate_client::{ReceivedRecord, RecordHeader, Topic};
 use lockgate_wire::Offset;
 use lockgate_wire::partitioner::partition_of_key;
 
 use super::template::Template;
+use crate::args::{Global, parse_separator};
 use crate::encoding::to_base64;
+use crate::failure::Failure;
 
-/// The value of `consume --format`.
+/// The options of commands that print records.
+#[derive(Debug, Args)]
+pub(crate) struct FormatArgs {
+    /// text: one value per line; json: one object per line; raw: values without separators; or a format string with
+    /// %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %K and %V their lengths, %h headers, and
+    /// escapes such as \n. --json requires json
+    #[arg(short, long)]
+    format: Option<Format>,
+    /// Print each record's key and this separator before its value; escapes such as \t are allowed
+    #[arg(short = 'K', long, value_name = "SEP", value_parser = parse_separator)]
+    key_separator: Option<Bytes>,
+}
+
+impl FormatArgs {
+    pub(crate) fn select(&self, global: &Global) -> Result<Format, Failure> {
+        let format = match (&self.format, global.json) {
+            (None | Some(Format::Json), true) => Format::Json,
+            (Some(_), true) => {
+                return Err(Failure::Usage("--json conflicts with this --format; omit one of them".into()));
+            }
+            (format, false) => format.clone().unwrap_or(Format::Text),
+        };
+        match (format, &self.key_separator) {
+            (format, None) => Ok(format),
+            (Format::Text, Some(separator)) => Ok(Format::Template(Template::keyed(separator, b"\n"))),
+            (Format::Raw, Some(separator)) => Ok(Format::Template(Template::keyed(separator, b""))),
+            (Format::Json | Format::Template(_), Some(_)) => {
+                Err(Failure::Usage("--key-separator requires the text or raw format; omit one of the options".into()))
+            }
+        }
+    }
+}
+
+/// The value of `--format`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Format {
+pub(crate) enum Format {
     Text,
     Json,
     Raw,
@@ -36,6 +73,17 @@ impl FromStr for Format {
 
 /// Writes one record.
 pub(super) fn write(out: &mut impl Write, format: &Format, topic: &Topic, record: &ReceivedRecord) -> io::Result<()> {
+    write_with(out, format, topic, record, format_args!(""))
+}
+
+/// Writes one record. As JSON it gets these further members, each of which ends with a comma.
+pub(crate) fn write_with(
+    out: &mut impl Write,
+    format: &Format,
+    topic: &Topic,
+    record: &ReceivedRecord,
+    members: fmt::Arguments<'_>,
+) -> io::Result<()> {
     let value = record.value.as_deref().unwrap_or_default();
     match format {
         Format::Raw => out.write_all(value),
@@ -44,7 +92,7 @@ pub(super) fn write(out: &mut impl Write, format: &Format, topic: &Topic, record
             out.write_all(b"\n")
         }
         Format::Json => {
-            json(out, topic, record)?;
+            json(out, topic, record, members)?;
             out.write_all(b"\n")
         }
         Format::Template(template) => template.write(out, &topic.name, record),
@@ -66,9 +114,9 @@ fn key_partition(topic: &Topic, record: &ReceivedRecord) -> Option<u32> {
 }
 
 /// One object, its members in this order.
-fn json(out: &mut impl Write, topic: &Topic, record: &ReceivedRecord) -> io::Result<()> {
+fn json(out: &mut impl Write, topic: &Topic, record: &ReceivedRecord, members: fmt::Arguments<'_>) -> io::Result<()> {
     let ReceivedRecord { partition, offset, timestamp_ms, .. } = record;
-    write!(out, r#"{{"partition":{partition},"offset":{offset},"timestamp":{timestamp_ms},"#)?;
+    write!(out, r#"{{"partition":{partition},"offset":{offset},"timestamp":{timestamp_ms},{members}"#)?;
     if let Some(current) = key_partition(topic, record) {
         write!(out, r#""key_partition":{current},"#)?;
     }

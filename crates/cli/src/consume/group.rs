@@ -10,7 +10,7 @@ use lockgate_wire::group::TIMEOUT_MS;
 
 use super::format::{self, Format};
 use super::{Consume, OUT_BUFFER_BYTES};
-use crate::args::Global;
+use crate::args::{Global, header_filter};
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -92,7 +92,7 @@ async fn join(args: &Consume, group: &str, global: &Global) -> Result<(GroupRead
     let mut config = GroupConfig::new([name]);
     config.from = args.from.start();
     config.stop_at_end = !args.follow;
-    config.filter = args.filter()?;
+    config.filter = header_filter(&args.filter)?;
     config.member_id.clone_from(&args.group.member);
     config.session_timeout = args.group.session_timeout.map_or(config.session_timeout, Duration::from_secs);
     config.release_timeout = args.group.release_timeout.map_or(config.release_timeout, Duration::from_secs);

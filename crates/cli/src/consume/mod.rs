@@ -1,22 +1,19 @@
 //! `lockgate consume`: prints records, partition by partition in order, and commits what it printed if it is asked to.
 
 mod commits;
-mod format;
+pub(crate) mod format;
 mod group;
 mod template;
 
-use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use lockgate_client::{ClientError, Item, Reader, ReaderConfig, Topic};
 
 use self::commits::Commits;
-use self::format::Format;
-use self::template::Template;
-use crate::args::{Global, parse_pair, parse_separator};
+use self::format::{Format, FormatArgs};
+use crate::args::{Global, header_filter, parse_pair};
 use crate::connect::connect;
 use crate::failure::Failure;
 use crate::interrupt::{GRACE, Interrupt};
@@ -56,20 +53,14 @@ pub(crate) struct Consume {
     /// Stop after this many records
     #[arg(short = 'n', visible_short_alias = 'c', long, alias = "num", value_name = "N")]
     max: Option<u64>,
-    /// text: one value per line; json: one object per line; raw: values without separators; or a format string with
-    /// %t topic, %p partition, %o offset, %T timestamp, %k key, %v value, %K and %V their lengths, %h headers, and
-    /// escapes such as \n. --json requires json
-    #[arg(short, long)]
-    format: Option<Format>,
-    /// Print each record's key and this separator before its value; escapes such as \t are allowed
-    #[arg(short = 'K', long, value_name = "SEP", value_parser = parse_separator)]
-    key_separator: Option<Bytes>,
+    #[command(flatten)]
+    output: FormatArgs,
     #[command(flatten)]
     group: group::GroupArgs,
 }
 
 pub(crate) async fn run(args: &Consume, global: &Global) -> Result<(), Failure> {
-    let format = args.format(global)?;
+    let format = args.output.select(global)?;
     args.from.warn_about_unit(global);
     let what = "interrupted while the output was blocked: the last record may be incomplete".into();
     let mut interrupt = Interrupt::with_deadline(global, &Failure::Incomplete { what, unknown: false })?;
@@ -129,7 +120,7 @@ impl Consume {
             from: self.from.start(),
             partitions: self.partition.map(|partition| vec![partition]),
             stop_at_end: self.exit || !self.follow,
-            filter: self.filter()?,
+            filter: header_filter(&self.filter)?,
             ..ReaderConfig::default()
         };
         if matches!(self.from, Position::Offset(_)) && self.partition.is_none() {
@@ -148,32 +139,6 @@ impl Consume {
                 self.topic
             );
             output::note(global, text);
-        }
-    }
-
-    fn filter(&self) -> Result<BTreeMap<String, String>, Failure> {
-        let filter: BTreeMap<String, String> = self.filter.iter().cloned().collect();
-        if filter.len() < self.filter.len() {
-            return Err(Failure::Usage("--filter names a header twice; only one pattern per header is allowed".into()));
-        }
-        Ok(filter)
-    }
-
-    fn format(&self, global: &Global) -> Result<Format, Failure> {
-        let format = match (&self.format, global.json) {
-            (None | Some(Format::Json), true) => Format::Json,
-            (Some(_), true) => {
-                return Err(Failure::Usage("--json conflicts with this --format; omit one of them".into()));
-            }
-            (format, false) => format.clone().unwrap_or(Format::Text),
-        };
-        match (format, &self.key_separator) {
-            (format, None) => Ok(format),
-            (Format::Text, Some(separator)) => Ok(Format::Template(Template::keyed(separator, b"\n"))),
-            (Format::Raw, Some(separator)) => Ok(Format::Template(Template::keyed(separator, b""))),
-            (Format::Json | Format::Template(_), Some(_)) => {
-                Err(Failure::Usage("--key-separator requires the text or raw format; omit one of the options".into()))
-            }
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::escape::{quoted, unescape};
 
 /// A parsed format string.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Template(Vec<Part>);
+pub(crate) struct Template(Vec<Part>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Part {

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use lockgate_client::{Ack, Client, ClientError, Codec, MAX_IDEMPOTENT_IN_FLIGHT, Producer, ProducerConfig, Record};
+use lockgate_wire::proto::TopicKind;
 use tokio::sync::mpsc::Receiver;
 
 use self::ledger::Ledger;
@@ -84,6 +85,9 @@ pub(crate) struct Produce {
     /// Write `LINE PARTITION OFFSET` to this file for each input line as soon as it is acknowledged
     #[arg(long, value_name = "F")]
     acks: Option<PathBuf>,
+    /// A header was added that only queues honour.
+    #[arg(skip)]
+    needs_queue: bool,
 }
 
 fn codec_parser() -> impl TypedValueParser<Value = Codec> {
@@ -155,6 +159,12 @@ pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> 
 }
 
 impl Produce {
+    /// Adds a header to every record, and requires the topic to be a queue.
+    pub(crate) fn add_queue_header(&mut self, name: &str, value: String) {
+        self.headers.push((name.to_owned(), value));
+        self.needs_queue = true;
+    }
+
     /// Warns about options that have no effect or probably not the intended one. Scripts may pass them, so they are not
     /// errors.
     fn warn(&self, global: &Global) {
@@ -181,6 +191,12 @@ impl Produce {
         if let Some(partition) = self.partition.filter(|partition| *partition > last) {
             let topic = &self.topic;
             return Err(Failure::Usage(format!("--partition is {partition}, but {topic} has partitions 0 to {last}")));
+        }
+        // Describing may need a permission that a publisher lacks, so only a definite answer counts.
+        if self.needs_queue
+            && client.admin().describe_topic(&self.topic).await.is_ok_and(|topic| topic.kind() != TopicKind::Queue)
+        {
+            return Err(Failure::Usage(format!("--delay and --ttl require a queue, and {} is not one", self.topic)));
         }
         Ok((client, producer))
     }

@@ -14,6 +14,8 @@ use crate::escape::quoted;
 /// What a line may say. An offset, which `consume` prints, is the broker's to give: it is passed over.
 const RECORD_NAMES: &[&str] =
     &["key", "key_base64", "value", "value_base64", "headers", "timestamp", "partition", "key_partition", "offset"];
+/// The members that `queue take` and `queue peek` add, which are ignored.
+const DELIVERY_NAMES: &[&str] = &["attempt", "redelivered", "state", "failures"];
 /// What a header may say.
 const HEADER_NAMES: &[&str] = &["name", "name_base64", "value", "value_base64"];
 /// An upper bound on JSON bytes per record byte. An escaped byte takes 6; the worst case is an empty header, whose 2
@@ -95,11 +97,12 @@ impl Maker {
     }
 
     fn json(&self, line: &[u8]) -> Result<(Option<u32>, Record), String> {
-        let object: Object = serde_json::from_slice(line).map_err(|error| {
+        let mut object: Object = serde_json::from_slice(line).map_err(|error| {
             // The parser's message for another type would repeat the whole value, and its line number is always 1.
             let at = if error.is_data() { String::new() } else { format!(" (invalid at column {})", error.column()) };
             format!("{} is not a JSON object{at}; write one object per line, in UTF-8", quoted(line))
         })?;
+        object.retain(|name, _| !DELIVERY_NAMES.contains(&name.as_str()));
         only_known(&object, RECORD_NAMES).map_err(|problem| format!("it has {problem}"))?;
         let key = bytes_of(&object, "key")?.or_else(|| self.key.clone());
         let mut headers = self.headers.clone();

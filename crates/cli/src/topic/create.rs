@@ -12,11 +12,18 @@ use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
-    name: String,
     /// Topic kind
     #[arg(long, value_enum, value_name = "K", default_value_t)]
     kind: Kind,
+    #[command(flatten)]
+    spec: Spec,
+}
+
+/// The options that `topic create` and `queue create` share.
+#[derive(Debug, Args)]
+pub(crate) struct Spec {
+    /// TOPIC, NAMESPACE/TOPIC or TENANT/NAMESPACE/TOPIC
+    name: String,
     /// Number of partitions, 1 to 1024; records are ordered within a partition
     #[arg(short, long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     partitions: u32,
@@ -42,8 +49,14 @@ enum Kind {
     Cache,
 }
 
-pub(crate) async fn run(args: Create, client: &Client, global: &Global) -> Result<(), Failure> {
-    let kind = match args.kind {
+impl Spec {
+    pub(crate) fn into_queue(self) -> Create {
+        Create { kind: Kind::Queue, spec: self }
+    }
+}
+
+pub(crate) async fn run(Create { kind, spec: args }: Create, client: &Client, global: &Global) -> Result<(), Failure> {
+    let kind = match kind {
         Kind::Stream => TopicKind::Stream,
         Kind::Queue => TopicKind::Queue,
         Kind::Cache => TopicKind::Cache,

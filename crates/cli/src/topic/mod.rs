@@ -1,7 +1,7 @@
 //! `lockgate topic`.
 
 mod alter;
-mod create;
+pub(crate) mod create;
 mod delete;
 mod describe;
 mod list;

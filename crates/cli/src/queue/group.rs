@@ -1,0 +1,100 @@
+//! `lockgate queue group`.
+
+use clap::{Args, Subcommand};
+use lockgate_client::proto::WorkGroup;
+use lockgate_wire::ErrorKind;
+use serde_json::{Value, json};
+
+use super::work_groups;
+use crate::args::{Global, parse_pair};
+use crate::failure::{Failure, tolerate};
+use crate::output;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupCommand {
+    /// List a topic's work groups and the settings that they override
+    List {
+        /// Name of a queue or stream
+        topic: String,
+    },
+    /// Create a work group unless it exists; it starts at the earliest retained message
+    Create {
+        #[command(flatten)]
+        name: Name,
+        /// A setting that overrides the topic's; repeatable
+        #[arg(short = 'c', long = "set", value_name = "K=V", value_parser = parse_pair)]
+        settings: Vec<(String, String)>,
+    },
+    /// Override the topic's settings for one work group
+    Set {
+        #[command(flatten)]
+        name: Name,
+        /// New values; an empty value (`K=`) removes the override
+        #[arg(value_name = "K=V", value_parser = parse_pair, required = true)]
+        settings: Vec<(String, String)>,
+    },
+    /// Delete a work group and end its workers
+    Delete {
+        #[command(flatten)]
+        name: Name,
+        /// Succeed if the group does not exist
+        #[arg(long)]
+        if_exists: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Name {
+    /// Name of a queue or stream
+    topic: String,
+    /// Work group
+    group: String,
+}
+
+pub(super) async fn run(command: GroupCommand, global: &Global) -> Result<(), Failure> {
+    match command {
+        GroupCommand::List { topic } => {
+            let groups = work_groups(&topic, global).await?.list().await?;
+            let json = || json!({ "topic": topic, "groups": groups.iter().map(group_json).collect::<Value>() });
+            output::print(global, || output::table(["GROUP", "STATE", "OVERRIDES"], groups.iter().map(row)), json)
+        }
+        GroupCommand::Create { name: Name { topic, group }, settings } => {
+            let groups = work_groups(&topic, global).await?;
+            let created = groups.list().await?.iter().all(|known| known.name != group);
+            groups.create(&group, settings.into_iter().collect()).await?;
+            let text = || match created {
+                true => format!("created work group {group} of {topic}"),
+                false => format!("work group {group} of {topic} already exists"),
+            };
+            output::confirm(global, text, || json!({ "topic": topic, "group": group, "created": created }))
+        }
+        GroupCommand::Set { name: Name { topic, group }, settings } => {
+            work_groups(&topic, global).await?.configure(&group, settings.into_iter().collect()).await?;
+            let text = || format!("altered work group {group} of {topic}");
+            output::confirm(global, text, || json!({ "topic": topic, "group": group }))
+        }
+        GroupCommand::Delete { name: Name { topic, group }, if_exists } => {
+            let deleted = work_groups(&topic, global).await?.delete(&group).await;
+            let deleted = tolerate(deleted, if_exists, ErrorKind::GroupNotFound)?.is_some();
+            let text = || match deleted {
+                true => format!("deleted work group {group} of {topic}"),
+                false => format!("work group {group} of {topic} does not exist"),
+            };
+            output::confirm(global, text, || json!({ "topic": topic, "group": group, "deleted": deleted }))
+        }
+    }
+}
+
+pub(super) fn state(group: &WorkGroup) -> String {
+    if group.paused { "paused" } else { "active" }.into()
+}
+
+fn row(group: &WorkGroup) -> [String; 3] {
+    let overrides = group.settings.iter().filter(|(name, _)| group.overridden.contains(name));
+    let overrides: Vec<String> = overrides.map(|(name, value)| format!("{name}={value}")).collect();
+    [group.name.clone(), state(group), overrides.join(" ")]
+}
+
+fn group_json(group: &WorkGroup) -> Value {
+    json!({ "group": group.name, "paused": group.paused, "settings": group.settings, "overridden": group.overridden })
+}

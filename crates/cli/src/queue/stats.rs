@@ -1,0 +1,109 @@
+//! `lockgate queue stats`.
+
+use clap::Args;
+use lockgate_client::proto::{DescribeWorkOk, WorkGroup};
+use serde_json::{Value, json};
+
+use super::group::state;
+use super::work_groups;
+use crate::args::Global;
+use crate::failure::Failure;
+use crate::{escape, output};
+
+/// Reads one count of a partition.
+type Count = fn(&DescribeWorkOk) -> u64;
+
+/// The counts that are summed over the partitions, by their JSON names.
+const COUNTS: [(&str, Count); 8] = [
+    ("ready", |stats| stats.ready),
+    ("delayed", |stats| stats.delayed),
+    ("leased", |stats| stats.leased),
+    ("blocked", |stats| stats.blocked),
+    ("dead", |stats| stats.dead),
+    ("acked", |stats| stats.acked),
+    ("dead_lettered", |stats| stats.dead_lettered),
+    ("dropped", |stats| stats.dropped),
+];
+const HEADER: [&str; 11] =
+    ["GROUP", "STATE", "WORKERS", "READY", "DELAYED", "LEASED", "BLOCKED", "DEAD", "ACKED", "DEAD-LETTERED", "DROPPED"];
+
+#[derive(Debug, Args)]
+pub(crate) struct Stats {
+    /// Name of a queue or stream
+    topic: String,
+    /// Only this work group; defaults to all
+    #[arg(short, long, value_name = "G")]
+    group: Option<String>,
+}
+
+struct GroupStats {
+    group: WorkGroup,
+    partitions: Vec<DescribeWorkOk>,
+}
+
+pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
+    let groups = work_groups(&args.topic, global).await?;
+    let mut selected = groups.list().await?;
+    if let Some(name) = &args.group {
+        // The broker reports an unknown group below.
+        let known = selected.into_iter().find(|group| group.name == *name);
+        selected = vec![known.unwrap_or_else(|| WorkGroup { name: name.clone(), ..WorkGroup::default() })];
+    }
+    let mut all = Vec::new();
+    for group in selected {
+        all.push(GroupStats { partitions: groups.stats(&group.name).await?, group });
+    }
+    let json = || json!({ "topic": args.topic, "groups": all.iter().map(GroupStats::json).collect::<Value>() });
+    output::print(global, || output::table(HEADER, all.iter().map(GroupStats::row)), json)?;
+    for stats in &all {
+        if let Some(error) = stats.dead_letter_error() {
+            let (group, error) = (&stats.group.name, escape::message(error));
+            output::note(global, format_args!("warning: work group {group} cannot publish its dead letters: {error}"));
+        }
+    }
+    Ok(())
+}
+
+impl GroupStats {
+    fn sum(&self, count: Count) -> u64 {
+        self.partitions.iter().map(count).sum()
+    }
+
+    /// Each worker subscribes to every partition.
+    fn workers(&self) -> u32 {
+        self.partitions.iter().map(|stats| stats.members).max().unwrap_or(0)
+    }
+
+    fn dead_letter_error(&self) -> Option<&str> {
+        self.partitions.iter().map(|stats| stats.dead_letter_error.as_str()).find(|error| !error.is_empty())
+    }
+
+    fn row(&self) -> [String; HEADER.len()] {
+        let counts = COUNTS.iter().map(|(_, count)| self.sum(*count).to_string());
+        let mut cells =
+            [self.group.name.clone(), state(&self.group), self.workers().to_string()].into_iter().chain(counts);
+        std::array::from_fn(|_| cells.next().unwrap_or_default())
+    }
+
+    fn json(&self) -> Value {
+        let partitions = self.partitions.iter().enumerate().map(|(partition, stats)| {
+            let mut json = json!({
+                "partition": partition,
+                "workers": stats.members,
+                "first_unsettled": stats.first_unsettled,
+                "high_watermark": stats.high_watermark,
+            });
+            COUNTS.iter().for_each(|(name, count)| json[name] = count(stats).into());
+            json
+        });
+        let mut json = json!({
+            "group": self.group.name,
+            "paused": self.group.paused,
+            "workers": self.workers(),
+            "dead_letter_error": self.dead_letter_error(),
+            "partitions": partitions.collect::<Value>(),
+        });
+        COUNTS.iter().for_each(|(name, count)| json[name] = self.sum(*count).into());
+        json
+    }
+}

@@ -1,0 +1,188 @@
+//! `lockgate queue work`: runs a command for each message, and settles the message by the command's exit code.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+use lockgate_client::{Message, SettleError, Worker};
+use lockgate_wire::queue::MAX_DELAY_MS;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use super::command::Running;
+use super::{Target, next_within};
+use crate::args::Global;
+use crate::escape::quoted;
+use crate::failure::Failure;
+use crate::interrupt::{GRACE, Interrupt};
+use crate::{output, units};
+
+#[derive(Debug, Args)]
+pub(crate) struct Work {
+    #[command(flatten)]
+    target: Target,
+    /// Number of commands to run at once, 1 to 256
+    #[arg(short = 'j', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
+    concurrency: u32,
+    /// Kill a command that runs longer than this, and retry its message; unlimited by default
+    #[arg(long, value_name = "D", value_parser = units::duration(1..=MAX_DELAY_MS))]
+    timeout: Option<Duration>,
+    /// Exit after running the command this many times; unlimited by default
+    #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    max: Option<u64>,
+    /// Exit after being idle for this long; by default, run until interrupted
+    #[arg(short, long, value_name = "D", value_parser = units::duration(0..=MAX_DELAY_MS))]
+    wait: Option<Duration>,
+    /// The command and its arguments. It gets the value on standard input, and LOCKGATE_TOPIC, _GROUP, _PARTITION,
+    /// _OFFSET, _TIMESTAMP, _ATTEMPT, _REDELIVERED, _KEY and _HEADER_<NAME> in its environment
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+/// How a message's command and its settle ended.
+struct Outcome {
+    /// Names the message in warnings.
+    message: String,
+    failure: Option<String>,
+    settled: Result<(), SettleError>,
+}
+
+/// The running commands, and the counts of the finished ones.
+struct Jobs<'a> {
+    args: &'a Work,
+    global: &'a Global,
+    running: JoinSet<Outcome>,
+    acked: u64,
+    retried: u64,
+    unsettled: u64,
+}
+
+pub(super) async fn run(args: &Work, global: &Global) -> Result<(), Failure> {
+    let mut interrupt = Interrupt::listen()?;
+    let worker = args.target.worker(args.concurrency, global);
+    let mut worker = interrupt.or_abort("no commands were run", worker).await?;
+    let mut jobs = Jobs { args, global, running: JoinSet::new(), acked: 0, retried: 0, unsettled: 0 };
+    let mut is_interrupted = false;
+    let dispatched = tokio::select! {
+        biased;
+        signal = interrupt.next() => {
+            is_interrupted = true;
+            jobs.announce_stop(signal);
+            Ok(())
+        }
+        result = jobs.dispatch(&mut worker) => result,
+    };
+    worker.stop();
+    let finished = jobs.finish(&mut interrupt, is_interrupted).await;
+    // Only requeues remain, which the broker also performs when the session ends.
+    let _ = tokio::time::timeout(GRACE, worker.close(Duration::ZERO)).await;
+    jobs.report()?;
+    dispatched.and(finished)
+}
+
+impl Jobs<'_> {
+    /// Starts commands until `--max` or `--wait` is reached. Cancel-safe.
+    async fn dispatch(&mut self, worker: &mut Worker) -> Result<(), Failure> {
+        let mut left = self.args.max.unwrap_or(u64::MAX);
+        while left > 0 {
+            let has_room = self.running.len() < self.args.concurrency as usize;
+            let wait = self.args.wait.filter(|_| self.running.is_empty());
+            let next = async {
+                match wait {
+                    Some(wait) => next_within(worker, wait).await,
+                    None => worker.next().await.transpose(),
+                }
+            };
+            tokio::select! {
+                biased;
+                Some(outcome) = self.running.join_next() => self.count(outcome.ok()),
+                message = next, if has_room => {
+                    let Some(message) = message? else { break };
+                    self.start(message)?;
+                    left -= 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A command that cannot be started is not the message's fault, so the message is requeued and the worker exits.
+    fn start(&mut self, message: Message) -> Result<(), Failure> {
+        let Work { command, target, timeout, .. } = self.args;
+        let what = format!("cannot run {}", quoted(command[0].as_encoded_bytes()));
+        let running = Running::start(command, target, &message).map_err(Failure::io(what))?;
+        self.running.spawn(supervise(running, message, timeout.unwrap_or(Duration::MAX)));
+        Ok(())
+    }
+
+    fn announce_stop(&self, signal: &str) {
+        if !self.running.is_empty() {
+            let commands = output::count(self.running.len() as u64, "running command");
+            output::note(self.global, format_args!("{signal}: waiting for {commands}; a second signal kills them"));
+        }
+    }
+
+    /// Waits for the running commands. The second signal kills them, which requeues their messages.
+    async fn finish(&mut self, interrupt: &mut Interrupt, mut is_interrupted: bool) -> Result<(), Failure> {
+        loop {
+            tokio::select! {
+                biased;
+                outcome = self.running.join_next() => match outcome {
+                    Some(outcome) => self.count(outcome.ok()),
+                    None => return Ok(()),
+                },
+                signal = interrupt.next() => {
+                    if std::mem::replace(&mut is_interrupted, true) {
+                        let commands = output::count(self.running.len() as u64, "command");
+                        self.running.shutdown().await;
+                        let what = format!("interrupted by {signal}: killed {commands}; the messages were requeued");
+                        return Err(Failure::Incomplete { what, unknown: false });
+                    }
+                    self.announce_stop(signal);
+                }
+            }
+        }
+    }
+
+    fn count(&mut self, outcome: Option<Outcome>) {
+        let Some(Outcome { message, failure, settled }) = outcome else { return };
+        if let Some(failure) = &failure {
+            output::note(self.global, format_args!("warning: {message}: {failure}"));
+        }
+        match settled {
+            Ok(()) if failure.is_none() => self.acked += 1,
+            Ok(()) => self.retried += 1,
+            Err(error) => {
+                self.unsettled += 1;
+                output::note(self.global, format_args!("warning: {message} was not settled: {error}"));
+            }
+        }
+    }
+
+    /// Standard output belongs to the commands, so only the JSON report goes there.
+    fn report(&self) -> Result<(), Failure> {
+        let Self { acked, retried, unsettled, args: Work { target: Target { topic, group }, .. }, .. } = self;
+        if self.global.json {
+            let report =
+                json!({ "topic": topic, "group": group, "acked": acked, "retried": retried, "unsettled": unsettled });
+            return output::line(report);
+        }
+        output::note(self.global, format_args!("{acked} acknowledged, {retried} failed, {unsettled} not settled"));
+        Ok(())
+    }
+}
+
+async fn supervise(running: Running, message: Message, timeout: Duration) -> Outcome {
+    // Bound in this order, so that a cancelled job kills its command before its message is requeued.
+    let (message, mut running) = (message, running);
+    let failure = match tokio::time::timeout(timeout, running.wait()).await {
+        Ok(Ok(status)) if status.success() => None,
+        Ok(Ok(status)) => Some(format!("the command failed with {status}")),
+        Ok(Err(error)) => Some(format!("cannot wait for the command: {error}")),
+        Err(_) => Some(format!("the command was killed after {timeout:?}")),
+    };
+    drop(running);
+    let name = format!("partition {} offset {}, attempt {}", message.partition(), message.offset(), message.attempt());
+    let settled = if failure.is_none() { message.ack() } else { message.retry(None) }.await;
+    Outcome { message: name, failure, settled }
+}
