@@ -29,14 +29,18 @@ pub(crate) struct Failure {
     /// The partition time before which it is not retried.
     #[prost(int64, tag = "2")]
     pub(crate) retry_at: i64,
-    /// Not 0: it only waits to be published as a dead letter.
-    #[prost(enumeration = "Death", tag = "3")]
+    /// A [`Death`]: it only waits to be published as a dead letter. As an enumeration, it would not default to 0.
+    #[prost(int32, tag = "3")]
     pub(crate) death: i32,
 }
 
 impl Failure {
     pub(crate) fn is_dead(&self) -> bool {
         self.death != 0
+    }
+
+    pub(crate) fn death(&self) -> Death {
+        Death::try_from(self.death).unwrap_or_default()
     }
 }
 
