@@ -9,6 +9,8 @@ const SLACK_MS: u64 = 1_000;
 
 /// A steady clock deviates from the monotonic one by at most this fraction, 1/10.
 const STEADY_PART: u64 = 10;
+/// Only for rounding: a delay can end early by this much when the wall clock jumps forward.
+const STEADY_SLACK_MS: u64 = 2;
 
 /// The append times of one partition under one leader.
 #[derive(Debug)]
@@ -43,7 +45,7 @@ impl AppendClock {
     pub(crate) fn stamp(&mut self, now: Now) -> WallMs {
         if let Some((anchor, at)) = self.anchor {
             let elapsed = now.mono.ms_since(at);
-            let (slowest, fastest) = (elapsed - elapsed / STEADY_PART, elapsed + elapsed / STEADY_PART + SLACK_MS);
+            let (slowest, fastest) = (elapsed - elapsed / STEADY_PART, elapsed + elapsed / STEADY_PART + STEADY_SLACK_MS);
             let time = now.wall.clamp(later(anchor, slowest), later(anchor, fastest));
             if time == now.wall || time < self.last {
                 self.anchor = Some((self.last.max(time), now.mono));
@@ -161,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_steady_clock_stays_within_a_tenth_of_the_monotonic_rate_after_a_jump_either_way() {
-        for (jump, expected) in [(-3_600_000, 90_000), (3_600_000, 111_000), (0, 100_000), (-5_000, 95_000)] {
+        for (jump, expected) in [(-3_600_000, 90_000), (3_600_000, 110_002), (0, 100_000), (-5_000, 95_000)] {
             let mut clock = AppendClock::after(WallMs(0));
             clock.keep_steady(now(0, 10_000_000));
             let last = (1..=100_000).map(|ms| clock.stamp(now(ms, 10_000_000 + jump + ms as i64))).last();
