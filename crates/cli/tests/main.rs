@@ -12,6 +12,7 @@ mod cluster;
 mod compat;
 mod docs;
 mod failover;
+mod groups;
 mod house;
 mod kill;
 mod options;
