@@ -56,6 +56,9 @@ pub(crate) struct Membership {
     in_process: Option<PartitionId>,
     /// Lost partitions that the application has not been told of.
     lost: Vec<TopicPartition>,
+    /// The instance that lost them. The member joins again only when the application asks for an item, since a stuck
+    /// application would otherwise be given partitions again.
+    lost_instance: Option<u64>,
     /// Why stored offsets were dropped before their commit.
     dropped: Option<ClientError>,
     /// The assignment may hold an event. This keeps the cost per record independent of the partition count.
@@ -86,6 +89,7 @@ impl Membership {
             assignment: Assignment::new(topics),
             in_process: None,
             lost: Vec::new(),
+            lost_instance: None,
             dropped: None,
             has_events: false,
             is_suspended: false,
@@ -189,6 +193,7 @@ impl Membership {
                 ..
             }) => {
                 self.lose_partitions(error);
+                self.lost_instance = self.has_joined().then_some(self.instance);
                 (self.instance, self.epoch) = (self.rng.next().max(1), 0);
             }
             _ => {
@@ -220,9 +225,17 @@ impl Membership {
 
     /// The request that gives the member's partitions away, unless it keeps them for its restart.
     pub(crate) fn leave(&self) -> Option<proto::LeaveGroup> {
+        self.leave_after_loss().or_else(|| (!self.is_static).then(|| self.leave_as(self.instance)))
+    }
+
+    /// Set while the member must not join again: the request that frees what the coordinator still reserves for it.
+    pub(crate) fn leave_after_loss(&self) -> Option<proto::LeaveGroup> {
+        self.lost_instance.map(|instance| self.leave_as(instance))
+    }
+
+    fn leave_as(&self, instance: u64) -> proto::LeaveGroup {
         let Identity { coordinator, group, member } = self.identity.clone();
-        let (topic_id, partition) = (coordinator.topic.0, coordinator.partition);
-        (!self.is_static).then_some(proto::LeaveGroup { topic_id, partition, group, member, instance: self.instance })
+        proto::LeaveGroup { topic_id: coordinator.topic.0, partition: coordinator.partition, group, member, instance }
     }
 
     // Commits
@@ -345,10 +358,11 @@ impl Membership {
     /// Returns the next event. Records may be returned only while there is none and [`may_read`](Self::may_read) holds.
     pub(crate) fn next_event(&mut self, now: MonoTime) -> Option<GroupItem> {
         self.dropped = None;
+        self.has_work |= self.lost_instance.take().is_some();
         if !self.lost.is_empty() {
             return Some(GroupItem::Lost(std::mem::take(&mut self.lost)));
         }
-        if self.is_suspended == self.may_read(now) {
+        if self.epoch != 0 && self.is_suspended == self.may_read(now) {
             self.is_suspended = !self.is_suspended;
             return Some(if self.is_suspended { GroupItem::Suspended } else { GroupItem::Resumed });
         }

@@ -133,17 +133,20 @@ fn reading_stops_a_session_timeout_after_the_last_successful_heartbeat_was_sent(
 }
 
 #[test]
-fn an_unknown_member_drops_its_offsets_and_joins_with_a_new_instance() {
+fn an_unknown_member_drops_its_offsets_and_joins_again_once_the_application_is_back() {
     let mut member = reading(true, 2);
     let instance = member.heartbeat(START).request.instance;
     member.returned(id(0), Offset(3));
     reject(&mut member, ErrorKind::MemberUnknown);
     assert_eq!(member.store_positions().unwrap_err().kind(), "member_unknown");
 
+    assert_eq!(member.leave_after_loss().unwrap().instance, instance);
+    assert_eq!(next(&mut member), Some(GroupItem::Lost(named(&[0, 1]))));
+    assert_eq!(member.leave_after_loss(), None);
+
     let join = member.heartbeat(START).request;
     assert!(join.epoch == 0 && join.instance != instance && join.owned.is_empty());
     assign(&mut member, 5, &[0], 2);
-    assert_eq!(next(&mut member), Some(GroupItem::Lost(named(&[0, 1]))));
     assert_eq!(next(&mut member), Some(GroupItem::Assigned(named(&[0]))));
     assert_eq!(commit(&mut member), []);
 }

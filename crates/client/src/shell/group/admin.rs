@@ -22,8 +22,8 @@ const MAX_LOOKUPS: usize = 128;
 /// How long a description waits for a partition's end offset.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Lists, describes, resets and deletes consumer groups. Created cheaply by [`Client::groups`]. An operation on a
-/// group needs the `subscribe` permission on its topics.
+/// Lists, describes, resets and deletes consumer groups. Created cheaply by [`Client::groups`]. Changing a
+/// group needs the `subscribe` permission on its topics, and viewing it needs any permission on each.
 ///
 /// Cancel safety: a change whose future is dropped may still be applied.
 #[derive(Clone)]

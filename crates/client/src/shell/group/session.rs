@@ -99,16 +99,25 @@ impl Session {
         };
         let leave = self.lock().leave();
         // Without a coordinator the session timeout has the same effect.
-        if let Some(leave) = leave.filter(|_| !result.as_ref().is_err_and(ClientError::outcome_unknown))
-            && let Err(error) = self.client.call::<_, proto::LeaveGroupOk>(&leave, Resend::Safe).await
-        {
-            tracing::debug!(%error, group = leave.group, "could not leave the group");
+        if let Some(leave) = leave.filter(|_| !result.as_ref().is_err_and(ClientError::outcome_unknown)) {
+            self.leave(&leave).await;
         }
         result
     }
 
+    async fn leave(&self, request: &proto::LeaveGroup) {
+        if let Err(error) = self.client.call::<_, proto::LeaveGroupOk>(request, Resend::Safe).await {
+            tracing::debug!(%error, group = request.group, "could not leave the group");
+        }
+    }
+
     async fn send_heartbeats(&self) -> Infallible {
         loop {
+            let leave = self.lock().leave_after_loss();
+            if let Some(leave) = leave {
+                self.leave(&leave).await;
+                self.until(|member| member.leave_after_loss().is_none().then_some(())).await;
+            }
             let heartbeat = self.update(Membership::heartbeat);
             let Heartbeat { request, timeout, .. } = &heartbeat;
             let result = tokio::select! {
@@ -165,7 +174,7 @@ impl Session {
 fn trace_failure(request: &proto::GroupHeartbeat, error: &ClientError) {
     let proto::GroupHeartbeat { group, member, .. } = request;
     if error.kind() == ErrorKind::MemberUnknown.name() {
-        tracing::warn!(group, member, "removed from the group after a timeout; joining again");
+        tracing::warn!(group, member, "removed from the group after a timeout");
     } else {
         tracing::info!(group, member, %error, "heartbeat failed");
     }
