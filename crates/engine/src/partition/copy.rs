@@ -92,7 +92,7 @@ impl Partition {
     pub(crate) fn snapshot_wanted(&mut self, core: &mut Core, to: ReplicaId) {
         let now = core.now.mono;
         // Also one whose place was given away, which the assignment does not have any more: it may be needed for the majority that lets it go.
-        let Some(node) = core.host.node_of(self.group, to) else { return };
+        let Some(node) = core.host.node_of(self.replica.group, to) else { return };
         if self.copying.told.get(&to).is_some_and(|at| *at > now) {
             return;
         }
@@ -103,14 +103,15 @@ impl Partition {
 
     /// Whether it follows, and what it lacks is on its way.
     pub(crate) fn lacks_something(&self, core: &Core) -> bool {
-        self.phase == Phase::Following && (self.copying.from.is_some() || core.host.lacks_committed(self.group))
+        self.replica.phase == Phase::Following
+            && (self.copying.from.is_some() || core.host.lacks_committed(self.replica.group))
     }
 
     /// The leader on this node says that this replica lags.
     pub(crate) fn lags(&mut self, core: &mut Core, node: NodeId, replica: ReplicaId) {
         // Another leader has what the last one had.
         let is_under_way = self.copying.from.as_ref().is_some_and(|source| source.node == node);
-        if replica != self.replica || self.phase != Phase::Following || is_under_way {
+        if replica != self.replica.id || self.replica.phase != Phase::Following || is_under_way {
             return;
         }
         // After an hour away thousands do.
@@ -175,7 +176,7 @@ impl Partition {
         let question = proto::CopyLog {
             topic_id: self.id.topic.0,
             partition: self.id.partition,
-            replica: self.replica.0,
+            replica: self.replica.id.0,
             from_offset: self.log.end().0,
             settled: settled.map(|base| proto::LogPoint {
                 index: base.index.0,
@@ -192,7 +193,7 @@ impl Partition {
     pub(super) fn copy(&mut self, core: &mut Core, origin: Origin, request: CopyRequest) {
         if let Some(base) = request.settled {
             self.copying.told.remove(&request.replica);
-            if core.host.offer_snapshot(self.group, request.replica, base, &Bytes::new()) {
+            if core.host.offer_snapshot(self.replica.group, request.replica, base, &Bytes::new()) {
                 return core.done(origin);
             }
             let message = "the leader's log has advanced too far or starts with a different configuration; the \
@@ -241,7 +242,7 @@ impl Partition {
             bytes: batch.batch.len() as u32,
         };
         let (state, chunks) = state.unzip();
-        state.iter().for_each(|state| core.host.keep_for(self.group, LogIndex(state.index)));
+        state.iter().for_each(|state| core.host.keep_for(self.replica.group, LogIndex(state.index)));
         let (topic_id, partition) = (self.id.topic.0, self.id.partition);
         let body = proto::CopyLogOk {
             topic_id,
@@ -269,13 +270,13 @@ impl Partition {
     /// A piece of the leader's log came.
     pub(crate) fn copied(&mut self, core: &mut Core, from: NodeId, piece: proto::CopyLogOk, payload: Bytes) {
         let is_asked = |source: &Source| source.node == from && source.step == Step::Asking;
-        if piece.replica != self.replica.0 || !self.copying.from.as_ref().is_some_and(is_asked) {
+        if piece.replica != self.replica.id.0 || !self.copying.from.as_ref().is_some_and(is_asked) {
             return;
         }
         if let Some(source) = &mut self.copying.from {
             source.deadline = Some(core.now.mono.plus_ms(COPY_STALL_MS));
         }
-        if self.phase != Phase::Following {
+        if self.replica.phase != Phase::Following {
             self.copying.from = None;
             return;
         }
@@ -306,7 +307,7 @@ impl Partition {
                      starts at offset {offset}"
                 );
                 self.copying.from = None;
-                core.host.lose(self.group);
+                core.host.lose(self.replica.group);
                 self.fail_for_good(core, why);
                 return Ok(());
             }
@@ -374,10 +375,10 @@ impl Partition {
 
     /// Takes that file away as soon as the Raft log has all that the partition has.
     fn unmark_copying(&mut self, core: &Core) {
-        if !self.copying.is_marked || self.copying.from.is_some() || self.is_failed() {
+        if !self.copying.is_marked || self.copying.from.is_some() || self.replica.is_failed() {
             return;
         }
-        let in_raft = core.host.status(self.group).map_or(LogIndex(0), |status| status.applied);
+        let in_raft = core.host.status(self.replica.group).map_or(LogIndex(0), |status| status.applied);
         // A log that was begun anew names its leader's entry, also if the checkpoint of that was never written.
         let in_files = self.state.index.max(self.log.segments.end().index);
         if in_raft >= in_files && self.log.end() <= self.state.next_offset {
@@ -396,7 +397,7 @@ impl Partition {
         }
         if self.copying_deadline().is_some_and(|deadline| deadline <= now) {
             let has_work = !self.upkeep.has_nothing_planned() && !self.upkeep.is_refused();
-            let waits = self.phase == Phase::Following && has_work;
+            let waits = self.replica.phase == Phase::Following && has_work;
             // If it still lags, it is told so again.
             self.copying.from.take_if(|source| !(waits && source.is_being_written()));
             if let Some(source) = &mut self.copying.from {

@@ -121,7 +121,7 @@ impl Partition {
             self.sizes.are_large = surplus > 0;
         }
         if self.journal() != before {
-            core.host.set_durability(self.group, self.journal());
+            core.host.set_durability(self.replica.group, self.journal());
         }
     }
 
@@ -131,9 +131,9 @@ impl Partition {
     }
 
     fn may_write_ahead(&self, core: &Core) -> bool {
-        self.is_serving()
+        self.replica.is_serving()
             // Others get their copy from memory, and could get none from here once a start has read this log.
-            && core.host.is_sole(self.group)
+            && core.host.is_sole(self.replica.group)
             && self.journal() == JournalKind::Synced
             && self.upkeep.leaves_logs_alone()
             && !self.log.is_written_ahead()
@@ -145,8 +145,8 @@ impl Partition {
     /// Whether what waits for a flush goes with what is written ahead next.
     pub(super) fn rides_along(&self, core: &Core) -> bool {
         let journal = &core.node.journal;
-        self.is_serving()
-            && core.host.is_sole(self.group)
+        self.replica.is_serving()
+            && core.host.is_sole(self.replica.group)
             && self.journal() == JournalKind::Synced
             && self.upkeep.leaves_logs_alone()
             && self.log.unflushed_bytes() <= MAY_WAIT_WRITES * u64::from(journal.max_write_bytes)

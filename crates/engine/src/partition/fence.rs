@@ -45,7 +45,7 @@ impl Fencing {
 impl Partition {
     /// Why a publish of this partitioning version is not taken, if so.
     pub(super) fn partitioning_refusal(&self, version: u32) -> Option<Error> {
-        let Some((_, topic)) = &self.placed else { return Some(self.not_known_here(version)) };
+        let Some((_, topic)) = &self.replica.placed else { return Some(self.not_known_here(version)) };
         let newest = topic.growing().map_or(topic.partitioning_version, |growth| growth.version);
         let newest = newest.max(self.state.stream.fence.version);
         if version >= newest {
@@ -69,7 +69,7 @@ impl Partition {
 
     /// The version of a growth for which this log has no fence yet.
     fn wanted_fence(&self) -> Option<u32> {
-        let (_, topic) = self.placed.as_ref()?;
+        let (_, topic) = self.replica.placed.as_ref()?;
         let growth = topic.growing().filter(|growth| self.id.partition < growth.before)?;
         Some(growth.version).filter(|version| *version > self.state.stream.fence.version)
     }
@@ -77,7 +77,7 @@ impl Partition {
     /// Whether a fence waits to be proposed.
     pub(super) fn has_to_fence(&self) -> bool {
         let is_open = |version| version > self.fencing.proposed;
-        matches!(self.phase, Phase::Serving(_)) && self.wanted_fence().is_some_and(is_open)
+        matches!(self.replica.phase, Phase::Serving(_)) && self.wanted_fence().is_some_and(is_open)
     }
 
     /// Proposes the fence that is wanted, behind all that was taken before it. Without room it is tried again.
@@ -88,14 +88,14 @@ impl Partition {
             return;
         }
         let (context, data) = entry::command(Change::Fence(version));
-        if core.host.propose(self.group, context, data).is_ok() {
+        if core.host.propose(self.replica.group, context, data).is_ok() {
             self.fencing.proposed = version;
         }
     }
 
     /// The fence that the controller waits for, as far as the catalog shows.
     fn awaited_fence(&self) -> Option<Fence> {
-        let wanted = self.placed.as_ref()?.1.growing()?.version;
+        let wanted = self.replica.placed.as_ref()?.1.growing()?.version;
         Some(self.fencing.up).filter(|up| up.version == wanted)
     }
 

@@ -20,7 +20,7 @@ fn earlier(time: WallMs, ms: u64) -> WallMs {
 
 impl Partition {
     pub(super) fn forget_producers(&mut self, core: &mut Core) {
-        let Phase::Serving(term) = self.phase else { return };
+        let Phase::Serving(term) = self.replica.phase else { return };
         // Nothing is added to a full journal, and one such change is in flight at a time.
         let is_in_flight = self.upkeep.expired_at.is_some_and(|(of, at)| of == term && at > self.state.index);
         if is_in_flight || self.state.stream.producers.oldest().is_none() {
@@ -33,7 +33,7 @@ impl Partition {
         let Some(change) = self.eviction(core, now).or_else(|| self.expiry(core, now)) else { return };
         let (context, data) = entry::command(change);
         // A rejected proposal is retried at the next check.
-        let proposed = core.host.propose(self.group, context, data).ok();
+        let proposed = core.host.propose(self.replica.group, context, data).ok();
         self.upkeep.expired_at = proposed.map(|proposed| (proposed.term, proposed.index));
     }
 
@@ -69,7 +69,7 @@ impl Partition {
     }
 
     pub(super) fn warn_of_first_eviction(&self, core: &mut Core) {
-        if self.state.stream.producers.evicted_up_to.is_none() && matches!(self.phase, Phase::Serving(_)) {
+        if self.state.stream.producers.evicted_up_to.is_none() && matches!(self.replica.phase, Phase::Serving(_)) {
             let message = format!(
                 "partition {} is near limits.producers_per_partition = {} and from now on evicts its longest idle \
                  producers; reuse producers or raise the limit",

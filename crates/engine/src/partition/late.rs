@@ -56,7 +56,7 @@ impl Partition {
     }
 
     fn once_durable(&mut self, core: &mut Core, effect: Effect) {
-        let after = match self.phase {
+        let after = match self.replica.phase {
             // A start has read it from the device, and earlier processes may have told of it.
             Phase::Opening => Sequence(0),
             _ => self.durable_after(core),

@@ -42,7 +42,7 @@ impl Partition {
     /// Says in the log what the start found, and in which boot records are acknowledged before they are synced. Goes ahead of
     /// all records that this leader takes.
     pub(super) fn say_what_was_found(&mut self, core: &mut Core) {
-        let Some((_, topic)) = &self.placed else { return };
+        let Some((_, topic)) = &self.replica.placed else { return };
         // By what the topic wants, though all is synced while this node may be behind the catalog. Were that said, and the power took all that
         // came behind it, the next start would miss nothing.
         let boot = match topic.config.fsync_with(topic.replication_factor) {
@@ -51,7 +51,7 @@ impl Partition {
         };
         let before = self.said_boot.unwrap_or(self.state.stream.boot);
         let has_news = before != boot || self.found != Found::default();
-        if !has_news || !self.is_serving() {
+        if !has_news || !self.replica.is_serving() {
             return;
         }
         // Then no records are taken either.
@@ -63,7 +63,7 @@ impl Partition {
         let lost_power = is_cut_off && before != boot && before != core.node.boot;
         let told_in = self.state.stream.loss.map_or(Term(0), |loss| loss.term);
         // With several replicas the others may have what this one gave up.
-        let is_repaired = repaired_in > told_in && core.host.is_sole(self.group);
+        let is_repaired = repaired_in > told_in && core.host.is_sole(self.replica.group);
         // A journal that gets nothing ends as it ended the last time. This has it end in order with the next stop, once it goes there.
         let (says_again, is_buffered) = (is_cut_off && boot != 0, self.journal() == JournalKind::Buffered);
         let left = Found { is_cut_off: says_again && !is_buffered, repaired_in: Term(0) };
@@ -73,7 +73,7 @@ impl Partition {
         }
         let lost_ms = (lost_power || is_repaired).then_some(core.now.wall.0);
         let (context, data) = entry::command(Change::Boot(Boot { id: boot, lost_ms }));
-        if core.host.propose(self.group, context, data).is_err() {
+        if core.host.propose(self.replica.group, context, data).is_err() {
             return; // It is said when it leads again, or the next start finds the same.
         }
         (self.found, self.said_boot) = (left, Some(boot));

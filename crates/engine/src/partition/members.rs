@@ -4,65 +4,15 @@
 //! Where a replica takes the place of another one on the same node, the old one leaves first. So whoever holds it may forget it as
 //! soon as the new one is called: nothing depends on it any more.
 
-use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
 use lockgate_catalog::view::ReplicaPlacement;
 use lockgate_consensus::{Configuration, Follower};
-use lockgate_storage::segment::Segments;
-use lockgate_wire::proto::CloseReason;
-use lockgate_wire::{ErrorKind, GroupId, MonoTime, NodeId, ReplicaId};
+use lockgate_wire::{GroupId, NodeId, ReplicaId};
 
-use super::{Partition, Phase};
+use super::{Phase, Replica};
 use crate::core::Core;
-use crate::limits::{COPY_ANEW_MS, HELD_UP_MS, RETURN_APART_MS, RETURN_LEAD_MS};
-use crate::machine::State;
-use crate::recovery::segment_config;
+use crate::limits::{HELD_UP_MS, RETURN_APART_MS, RETURN_LEAD_MS};
 
-impl Partition {
-    pub(crate) fn replica(&self) -> ReplicaId {
-        self.replica
-    }
-
-    /// Whether this replica lost something that others have: they shall take it in anew. What a sync of its segments may have lost is in
-    /// the journal, until that wants room: then it would hold up all partitions of the shard. What is being copied is in no journal.
-    pub(crate) fn is_to_be_replaced(&self, now: MonoTime, journal_wants_room: bool) -> bool {
-        let Some((assignment, _)) = &self.placed else { return false };
-        let has_tried = self.upkeep.begun_at.is_some_and(|at| now.ms_since(at) < COPY_ANEW_MS);
-        let is_placed = is_placed(&assignment.replicas, self.replica);
-        let is_damaged = self.has_lost_something()
-            || self.damaged.is_of_log(self.log.segments.start_offset())
-            || (self.needs_restart() && (journal_wants_room || (self.copying.is_unfinished() && !has_tried)))
-            || (journal_wants_room && self.upkeep.is_given_up());
-        is_placed && self.can_be_replaced() && is_damaged
-    }
-
-    /// Whether it cannot go on, as something of it is gone.
-    pub(crate) fn has_lost_something(&self) -> bool {
-        matches!(&self.phase, Phase::Failed(error) if error.kind == ErrorKind::LogDamaged)
-    }
-
-    /// Whether others have what this one may lose. Of two the other one is no majority.
-    pub(super) fn can_be_replaced(&self) -> bool {
-        self.placed.as_ref().is_some_and(|(assignment, _)| assignment.replicas.len() > 2)
-    }
-
-    /// The journal is full for the sake of this replica, which cannot write down what it has. If it failed, only a restart might change that,
-    /// and if its disk takes nothing, nobody knows what will. Until then no partition here would take anything. So it is taken for lost where
-    /// others have what it has.
-    pub(crate) fn give_up(&mut self) {
-        self.upkeep.give_up();
-        if self.can_be_replaced()
-            && let Phase::Failed(error) = &mut self.phase
-            && error.kind == ErrorKind::StorageFailed
-        {
-            error.kind = ErrorKind::LogDamaged;
-        }
-    }
-
-    /// It is as lost as the one that it was taken for.
-    pub(crate) fn stand_for(&mut self, replica: ReplicaId) {
-        self.replica = replica;
-    }
-
+impl Replica {
     /// The replica that is to take the place of another one, if this one leads and has seen that it votes; or that it has to wait, as the other
     /// one is still needed. Who is missing for that may be lost, and has to be replaced before.
     pub(crate) fn has_had_its_turn(&self, core: &Core) -> Option<ReplicaId> {
@@ -87,21 +37,6 @@ impl Partition {
         wanted.find(|one| *one < newest && !members.members().any(|member| member == *one))
     }
 
-    /// Another replica is to begin in its place: whoever still wants something of this one is sent away. No operation on its files is under
-    /// way, and none follows but their [removal](Self::clear_directory).
-    pub(crate) fn give_way(&mut self, core: &mut Core) {
-        core.host.withdraw(self.group);
-        self.phase = Phase::Following;
-        let error = self.refusal();
-        self.phase = Phase::Failed(error.clone());
-        self.stepped_down(core);
-        self.readers.end_all(core, CloseReason::OwnerMoved, &error);
-        // From now on it has nothing that could be written.
-        let (nothing, _) = Segments::create(segment_config(self.id, SEGMENT_BYTES_DEFAULT));
-        *self = Self::new(self.id, (self.group, self.replica), nothing, State::default());
-        self.phase = Phase::Failed(error);
-    }
-
     /// The next change towards the members that the catalog wants, if this replica leads and one is due. One that cannot be made
     /// now is tried again at the next look.
     pub(super) fn follow_assignment(&mut self, core: &mut Core) {
@@ -111,7 +46,7 @@ impl Partition {
         };
         let Some(members) = core.host.configuration(self.group) else { return };
         let node_of = |one: ReplicaId| {
-            if one == self.replica { Some(core.node.node) } else { core.host.node_of(self.group, one) }
+            if one == self.id { Some(core.node.node) } else { core.host.node_of(self.group, one) }
         };
         let next = next_step(members, &assignment.replicas, node_of, |voters| self.is_majority(core, voters));
         let is_joint = members.is_joint();
@@ -127,13 +62,7 @@ impl Partition {
     /// The preferred replica, if this one leads in its place. One of two may be damaged, and is not replaced for it: it gets nothing back.
     pub(super) fn stands_in_for(&self) -> Option<ReplicaId> {
         let (assignment, _) = self.placed.as_ref().filter(|_| self.is_serving() && self.can_be_replaced())?;
-        assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != self.replica)
-    }
-
-    /// Whether it would have another replica lead as soon as it did: readers meet damage here, or its disk does not take what was published.
-    pub(super) fn would_leave(&self, core: &Core) -> bool {
-        let bound = core.node.limits.unflushed_bytes_per_partition;
-        self.damaged.is_of_log(self.log.segments.start_offset()) || self.log.unflushed_bytes() >= bound
+        assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != self.id)
     }
 
     /// Has the preferred replica lead again, once it could for a while: after a restart of all nodes, one after the other, the last one would
@@ -159,7 +88,7 @@ impl Partition {
     /// Whether enough of these voters are there, with everything, to go on without others.
     fn is_majority(&self, core: &Core, voters: &[ReplicaId]) -> bool {
         let in_sync = core.host.followers(self.group).filter(|follower| follower.is_in_sync);
-        let there = in_sync.map(|follower| follower.replica).chain([self.replica]);
+        let there = in_sync.map(|follower| follower.replica).chain([self.id]);
         2 * there.filter(|replica| voters.contains(replica)).count() > voters.len()
     }
 }
@@ -169,7 +98,7 @@ fn returns_later_ms(group: GroupId) -> u64 {
     group.0 % RETURN_LEAD_MS * RETURN_APART_MS % RETURN_LEAD_MS
 }
 
-fn is_placed(placed: &[ReplicaPlacement], replica: ReplicaId) -> bool {
+pub(super) fn is_placed(placed: &[ReplicaPlacement], replica: ReplicaId) -> bool {
     placed.iter().any(|placed| placed.replica == replica)
 }
 

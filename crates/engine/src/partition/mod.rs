@@ -1,8 +1,7 @@
-//! A partition's replica on this shard: log, producers, cursors, readers, and its part in the Raft group.
+//! A partition on this shard: a [`Replica`] in its Raft group, the log and the [state machines](crate::machine) that
+//! the group's entries change, and the work of serving them.
 //!
-//! Phases: `opening → serving → deposed`, or `failed` from any of them. It takes publishes only while it serves, that is
-//! after its own first entry of the term was applied; deposed, because its journal failed, it is still read from. What is
-//! replicated changes only in [`Partition::apply`].
+//! The replicated state changes only in [`Partition::apply`].
 
 mod clock;
 pub(crate) mod copy;
@@ -15,6 +14,8 @@ pub(crate) mod members;
 mod pipeline;
 mod quiet;
 mod readers;
+mod replacement;
+mod replica;
 mod scrub;
 mod serve;
 mod services;
@@ -33,7 +34,7 @@ use lockgate_storage::disk::DiskError;
 use lockgate_storage::journal::JournalKind;
 use lockgate_storage::segment::{Segments, StoredBatch};
 use lockgate_wire::proto::{self, CloseReason};
-use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, PartitionId, ReplicaId, Term, WallMs};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, ReplicaId, Term, WallMs};
 
 use self::clock::AppendClock;
 use self::copy::Copying;
@@ -44,10 +45,10 @@ use self::loss::Found;
 use self::pipeline::Pipeline;
 use self::quiet::Looks;
 use self::readers::Readers;
+pub(crate) use self::replica::{Phase, Replica};
 use self::scrub::Damaged;
 use self::services::Services;
 use self::upkeep::Upkeep;
-use crate::api::NO_LEADER_ADVICE;
 use crate::api::Origin;
 use crate::core::Core;
 use crate::log::Log;
@@ -56,29 +57,10 @@ use crate::machine::{PossibleLoss, State};
 use crate::metrics::TopicMetrics;
 use crate::output::{About, EventKind, Level};
 
-/// What a replica can do at the moment.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Phase {
-    /// Its own first entry is not applied yet.
-    Opening,
-    /// Another replica leads, or nobody does: it takes over the log as that is committed.
-    Following,
-    /// It leads in this term.
-    Serving(Term),
-    /// It stepped down because its journal failed: it is read from, and takes nothing more.
-    Deposed,
-    /// It cannot go on; the error says why.
-    Failed(Error),
-}
-
-/// A partition's replica.
+/// See the module.
 pub(crate) struct Partition {
     pub(crate) id: PartitionId,
-    pub(crate) group: GroupId,
-    replica: ReplicaId,
-    pub(crate) phase: Phase,
-    /// The newest assignment and topic that the view gave; `None` until the view has come.
-    placed: Option<(Arc<Assignment>, Arc<TopicView>)>,
+    pub(crate) replica: Replica,
     /// When a batch counts as durable here.
     fsync: Fsync,
     sizes: Sizes,
@@ -97,18 +79,6 @@ pub(crate) struct Partition {
     looks: Looks,
     upkeep: Upkeep,
     copying: Copying,
-    /// Its group is not yet as the catalog wants it.
-    is_changing: bool,
-    /// Since when a replica whose place was given away cannot leave, as the others could not go on without it.
-    held_up_since: Option<MonoTime>,
-    /// Since when it leads and has no room for publishes.
-    without_room_since: Option<MonoTime>,
-    /// When it may next have another replica lead because it has no lease.
-    leave_again_at: MonoTime,
-    /// Since when the preferred replica could lead, while this one does.
-    may_return_since: Option<MonoTime>,
-    /// Since when another replica is to lead, as a reader met damage here.
-    relief_since: Option<MonoTime>,
     damaged: Damaged,
     found: Found,
     /// The boot of the machine that it has said in the log since it leads.
@@ -129,10 +99,7 @@ impl Partition {
         let clock = AppendClock::after(log.last_append_time().max(state.stream.append_time));
         Self {
             id,
-            group,
-            replica,
-            phase: Phase::Opening,
-            placed: None,
+            replica: Replica::new(id, (group, replica)),
             fsync: Fsync::Always,
             sizes: Sizes::default(),
             log,
@@ -148,12 +115,6 @@ impl Partition {
             looks: Looks::default(),
             upkeep: Upkeep::new(id),
             copying: Copying::default(),
-            is_changing: false,
-            held_up_since: None,
-            without_room_since: None,
-            leave_again_at: MonoTime(0),
-            may_return_since: None,
-            relief_since: None,
             damaged: Damaged::default(),
             found: Found::default(),
             said_boot: None,
@@ -170,7 +131,7 @@ impl Partition {
 
     /// Its first entry as leader was applied.
     pub(crate) fn serving(&mut self, core: &mut Core, term: Term) {
-        if matches!(self.phase, Phase::Failed(_)) {
+        if matches!(self.replica.phase, Phase::Failed(_)) {
             return;
         }
         if term.leader_epoch().is_none() {
@@ -178,51 +139,38 @@ impl Partition {
             return;
         }
         // Followers serve nobody, and whoever leads next applies everything first.
-        core.host.tell_commits_late(self.group);
+        core.host.tell_commits_late(self.replica.group);
         self.fencing.lead();
         self.pipeline.lead_from(self.log.end());
         // It goes on with the wall clock that it has followed: one that jumped makes nothing old because this replica leads now.
         self.clock.applied(self.log.last_append_time().max(self.state.stream.append_time));
         self.upkeep.leads_since = core.now.mono;
         // The leader before may have been bringing the members to where the catalog wants them.
-        (self.is_changing, self.held_up_since) = (true, None);
-        self.phase = Phase::Serving(term);
+        (self.replica.is_changing, self.replica.held_up_since) = (true, None);
+        self.replica.phase = Phase::Serving(term);
         // Others may have led meanwhile, or what it said may have been overruled.
         self.said_boot = None;
         self.say_what_was_found(core);
     }
 
-    /// It has other replicas, and one of them may lead.
-    pub(crate) fn follow(&mut self) {
-        if !self.is_failed() {
-            self.phase = Phase::Following;
-        }
-    }
-
-    /// The term in which it leads.
-    pub(crate) fn leads_in(&self) -> Option<Term> {
-        match self.phase {
-            Phase::Serving(term) => Some(term),
-            _ => None,
-        }
-    }
-
     /// Leadership is over. What was proposed has an unknown outcome, what waits is refused.
     pub(crate) fn stepped_down(&mut self, core: &mut Core) {
-        match self.phase {
+        match self.replica.phase {
             Phase::Failed(_) => {}
             // One of the others takes over, or has.
-            _ if !core.host.is_poisoned() && !core.host.is_sole(self.group) => self.phase = Phase::Following,
+            _ if !core.host.is_poisoned() && !core.host.is_sole(self.replica.group) => {
+                self.replica.phase = Phase::Following
+            }
             // Without its own first entry it does not know where its log ends: it cannot be read from either.
             Phase::Opening => {
-                self.phase = Phase::Deposed;
-                self.phase = Phase::Failed(self.refusal());
+                self.replica.phase = Phase::Deposed;
+                self.replica.phase = Phase::Failed(self.replica.refusal());
             }
-            Phase::Serving(_) | Phase::Following | Phase::Deposed => self.phase = Phase::Deposed,
+            Phase::Serving(_) | Phase::Following | Phase::Deposed => self.replica.phase = Phase::Deposed,
         }
         self.state.stream.producers.forget_overlay();
         self.pipeline.lose_proposed(core);
-        let refusal = self.refusal();
+        let refusal = self.replica.refusal();
         self.pipeline.refuse_waiting(core, &refusal);
         let unknown = Error::new(ErrorKind::OutcomeUnknown, "the leader stopped before the change was committed");
         for (_, origin) in self.changes.drain(..) {
@@ -230,44 +178,15 @@ impl Partition {
         }
         self.late.lose(core, &unknown);
         self.services.end(core, CloseReason::OwnerMoved, &refusal);
-        if !core.host.is_sole(self.group) {
+        if !core.host.is_sole(self.replica.group) {
             self.readers.end_all(core, CloseReason::OwnerMoved, &refusal);
         }
     }
 
     /// Whether a view has something of its topic that it was not told.
     pub(crate) fn is_news(&self, core: &Core, topic: &TopicView) -> bool {
-        let told = self.placed.as_ref().map(|(_, topic)| topic.version);
+        let told = self.replica.placed.as_ref().map(|(_, topic)| topic.version);
         told.is_none_or(|told| told < topic.version) || self.fsync != fsync_of(core, topic)
-    }
-
-    /// What a request is told while the replica does not serve.
-    fn refusal(&self) -> Error {
-        match &self.phase {
-            Phase::Opening => {
-                Error::new(ErrorKind::Recovering, format!("partition {} is being opened; retry shortly", self.id))
-            }
-            Phase::Serving(_) | Phase::Following => Error::new(
-                ErrorKind::LeaderUnknown,
-                format!(
-                    "this broker does not lead partition {} and knows no leader for it; {NO_LEADER_ADVICE}",
-                    self.id
-                ),
-            ),
-            Phase::Deposed => Error::new(
-                ErrorKind::StorageFailed,
-                format!(
-                    "the journal of partition {} failed; the broker must be restarted, see its log for the cause",
-                    self.id
-                ),
-            ),
-            // One of the others leads, or will soon: nobody is refused for good.
-            Phase::Failed(_) if self.has_lost_something() && self.can_be_replaced() => Error::new(
-                ErrorKind::LeaderUnknown,
-                format!("the local replica of partition {} lost data that other replicas have; retry shortly", self.id),
-            ),
-            Phase::Failed(error) => error.clone(),
-        }
     }
 
     /// The replica cannot go on. Everyone who waits is told.
@@ -284,28 +203,20 @@ impl Partition {
         let about = About::event(EventKind::PartitionFailed).of(self.id);
         core.tell(Level::Error, about, format!("partition {} failed: {why}", self.id));
         let error = Error::new(kind, format!("partition {} failed: {why}", self.id));
-        self.phase = Phase::Failed(error.clone());
+        self.replica.phase = Phase::Failed(error.clone());
         // One that has others makes room for them: it neither leads nor votes any more.
-        core.host.withdraw(self.group);
-        if core.host.is_sole(self.group) {
+        core.host.withdraw(self.replica.group);
+        if core.host.is_sole(self.replica.group) {
             self.services.end(core, CloseReason::Error, &error);
         }
         self.stepped_down(core);
         self.readers.end_all(core, CloseReason::Error, &error);
     }
 
-    /// The shard's journals end: nothing is taken any more.
-    pub(crate) fn shut(&mut self) {
-        if !self.is_failed() {
-            let message = "the broker is shutting down; connect to another broker or retry shortly";
-            self.phase = Phase::Failed(Error::new(ErrorKind::ShuttingDown, message));
-        }
-    }
-
     /// The topic was deleted: everyone who waits is told.
     pub(crate) fn deleted(&mut self, core: &mut Core) {
         let error = Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {} was deleted", self.id));
-        self.phase = Phase::Failed(error.clone());
+        self.replica.phase = Phase::Failed(error.clone());
         // Before it steps down, which sends readers to another leader.
         self.readers.end_all(core, CloseReason::TopicDeleted, &error);
         self.services.end(core, CloseReason::TopicDeleted, &error);
@@ -315,7 +226,7 @@ impl Partition {
     /// This replica's journal holds its log up to `index`.
     pub(crate) fn persisted(&mut self, core: &mut Core, index: LogIndex) {
         // Who does not know for certain that it leads answers when the entry is committed.
-        if self.may_be_read(core) {
+        if self.replica.may_be_read(core) {
             self.pipeline.persisted(core, self.id.partition, index);
         }
     }
@@ -324,7 +235,7 @@ impl Partition {
     pub(crate) fn committed(&mut self, core: &mut Core, entries: Vec<Entry>) {
         let Some(last) = entries.last().map(|entry| entry.index) else { return };
         for entry in entries {
-            if matches!(self.phase, Phase::Failed(_)) {
+            if matches!(self.replica.phase, Phase::Failed(_)) {
                 return;
             }
             let (index, term) = (entry.index, entry.term);
@@ -336,7 +247,7 @@ impl Partition {
             self.pipeline.applied(core, self.id.partition, index, term);
         }
         // Not the state's index: a checkpoint may have it beyond what the log has handed out since the start.
-        core.host.applied(self.group, last);
+        core.host.applied(self.replica.group, last);
         self.readers.wake_all();
         self.services.work.wake();
     }
@@ -429,7 +340,7 @@ impl Partition {
     /// Adds this replica to its topic's gauges.
     pub(crate) fn gauge(&self, topic: &mut TopicMetrics) {
         topic.size_bytes += self.log.size_bytes();
-        if self.is_serving() {
+        if self.replica.is_serving() {
             topic.leaders += 1;
             topic.end_offsets += self.log.end().0;
             topic.records += self.log.end().0.saturating_sub(self.log.start().0);
@@ -441,26 +352,6 @@ impl Partition {
         match self.fsync {
             Fsync::Always => None,
             Fsync::Interval { ms } => Some(ms.into()),
-        }
-    }
-
-    pub(crate) fn is_opening(&self) -> bool {
-        self.phase == Phase::Opening
-    }
-
-    pub(crate) fn is_serving(&self) -> bool {
-        matches!(self.phase, Phase::Serving(_))
-    }
-
-    pub(crate) fn is_failed(&self) -> bool {
-        matches!(self.phase, Phase::Failed(_))
-    }
-
-    /// Why it does not serve and will not by itself, if so.
-    pub(crate) fn failure(&self) -> Option<&Error> {
-        match &self.phase {
-            Phase::Failed(error) if error.kind != ErrorKind::ShuttingDown => Some(error),
-            _ => None,
         }
     }
 
@@ -509,26 +400,26 @@ impl Partition {
 
     /// Whether a publish is a reason to look after it: it could not be proposed, or nobody knows whether this replica still leads.
     pub(crate) fn is_held_up(&self, core: &Core) -> bool {
-        self.has_work(core) || !self.may_be_read(core)
+        self.has_work(core) || !self.replica.may_be_read(core)
     }
 
     /// A newer assignment or configuration of the view.
     pub(crate) fn place(&mut self, core: &mut Core, assignment: Arc<Assignment>, topic: Arc<TopicView>) {
-        for replica in assignment.replicas.iter().filter(|other| other.replica != self.replica) {
-            core.host.locate(self.group, replica.replica, replica.node);
+        for replica in assignment.replicas.iter().filter(|other| other.replica != self.replica.id) {
+            core.host.locate(self.replica.group, replica.replica, replica.node);
         }
-        core.host.prefer(self.group, assignment.replica_on(assignment.preferred_leader));
-        self.log.divide(self.group, &topic.config);
+        core.host.prefer(self.replica.group, assignment.replica_on(assignment.preferred_leader));
+        self.log.divide(self.replica.group, &topic.config);
         self.fsync = fsync_of(core, &topic);
-        core.host.set_durability(self.group, self.journal());
+        core.host.set_durability(self.replica.group, self.journal());
         self.clock.follow(core.now);
         if topic.kind == TopicKind::Queue {
             self.clock.keep_steady(core.now);
         }
         self.readers.raise_partitioning_version(topic.partitioning_version);
-        self.placed = Some((assignment, topic));
+        self.replica.placed = Some((assignment, topic));
         // The next look says whether it is.
-        (self.is_changing, self.held_up_since) = (true, None);
+        (self.replica.is_changing, self.replica.held_up_since) = (true, None);
         self.mark_buffered(core);
         self.say_what_was_found(core);
         self.put_up_fence(core);
@@ -536,14 +427,14 @@ impl Partition {
 
     /// The partition as `topic describe` shows it.
     pub(crate) fn describe(&self, core: &Core) -> proto::PartitionDescription {
-        let (leader, epoch) = match self.phase {
-            Phase::Serving(term) if self.may_be_read(core) => (core.node.node.0, term.0 as u32),
+        let (leader, epoch) = match self.replica.phase {
+            Phase::Serving(term) if self.replica.may_be_read(core) => (core.node.node.0, term.0 as u32),
             _ => (0, 0),
         };
-        let placed = self.placed.iter().flat_map(|(a, _)| &a.replicas);
+        let placed = self.replica.placed.iter().flat_map(|(a, _)| &a.replicas);
         let is_in_sync = |replica: ReplicaId| {
-            let mut followers = core.host.followers(self.group);
-            replica == self.replica || followers.any(|other| other.replica == replica && other.is_in_sync)
+            let mut followers = core.host.followers(self.replica.group);
+            replica == self.replica.id || followers.any(|other| other.replica == replica && other.is_in_sync)
         };
         let in_sync = placed.clone().filter(|placed| leader != 0 && is_in_sync(placed.replica));
         proto::PartitionDescription {
@@ -552,11 +443,11 @@ impl Partition {
             leader_epoch: epoch,
             in_sync_nodes: in_sync.map(|placed| placed.node.0).collect(),
             replica_nodes: placed.map(|placed| placed.node.0).collect(),
-            generation: self.placed.as_ref().map_or(0, |(a, _)| a.generation.0),
+            generation: self.replica.placed.as_ref().map_or(0, |(a, _)| a.generation.0),
             earliest_offset: self.log.start().0,
             high_watermark: self.log.end().0,
             size_bytes: self.log.size_bytes(),
-            error: if leader == 0 { Some(self.refusal().to_proto()) } else { None },
+            error: if leader == 0 { Some(self.replica.refusal().to_proto()) } else { None },
             last_possible_loss: self.state.stream.loss.map(PossibleLoss::to_proto),
         }
     }

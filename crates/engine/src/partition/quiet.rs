@@ -46,7 +46,7 @@ impl Partition {
         if self.crowded_out(core).is_some() {
             return RETENTION_EVERY_MS;
         }
-        let kept_ms = self.placed.as_ref().and_then(|(_, topic)| topic.config.retention_ms);
+        let kept_ms = self.replica.placed.as_ref().and_then(|(_, topic)| topic.config.retention_ms);
         let shortest_ms = kept_ms.unwrap_or(u64::MAX).min(core.node.limits.producer_expiry_ms);
         (shortest_ms / QUIET_LATE_PART).clamp(RETENTION_EVERY_MS, QUIET_LOOK_MS_MAX)
     }

@@ -1,7 +1,7 @@
 //! Requests to a partition: what each needs, what it answers, and what it starts.
 
 use lockgate_catalog::settings::Timestamps;
-use lockgate_consensus::{LEASE_MS, ProposeError};
+use lockgate_consensus::ProposeError;
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::Purpose;
 use lockgate_storage::segment::SegmentError;
@@ -31,16 +31,16 @@ impl Partition {
             PartitionRequest::Publish { .. }
             | PartitionRequest::CommitCursor { .. }
             | PartitionRequest::DeleteCursor { .. }
-            | PartitionRequest::Purge { .. } => matches!(self.phase, Phase::Serving(_)),
+            | PartitionRequest::Purge { .. } => matches!(self.replica.phase, Phase::Serving(_)),
             // What it has applied is committed. It may need who asks to commit anything more.
-            PartitionRequest::Copy(_) => !self.is_failed() && core.host.is_leader(self.group),
+            PartitionRequest::Copy(_) => !self.replica.is_failed() && core.host.is_leader(self.replica.group),
             PartitionRequest::Work(..) | PartitionRequest::Group(_) => {
-                self.is_serving() && self.placed.is_some() && self.may_be_read(core)
+                self.replica.is_serving() && self.replica.placed.is_some() && self.replica.may_be_read(core)
             }
-            _ => self.may_be_read(core),
+            _ => self.replica.may_be_read(core),
         };
         if !can_serve {
-            return core.refuse(origin, &self.refusal());
+            return core.refuse(origin, &self.replica.refusal());
         }
         let reader = |subscription| ReaderId::Subscription(origin.session(), subscription);
         match request {
@@ -90,16 +90,6 @@ impl Partition {
         }
     }
 
-    /// Whether its log is the newest that anybody was told of: nobody else can lead. A journal that failed takes that from
-    /// nobody who is alone.
-    pub(super) fn may_be_read(&self, core: &Core) -> bool {
-        match self.phase {
-            Phase::Serving(_) => core.host.has_lease(self.group, core.now.mono),
-            Phase::Deposed => core.host.is_sole(self.group),
-            _ => false,
-        }
-    }
-
     fn publish(&mut self, core: &mut Core, partitioning_version: u32, publish: Publish) {
         core.metrics.publish_requests[publish.ack as usize] += 1;
         let origin = publish.origin;
@@ -121,7 +111,7 @@ impl Partition {
         if let Some(error) = self.partitioning_refusal(partitioning_version) {
             return self.refuse_by_log(core, origin, &error);
         }
-        if let Some((_, topic)) = &self.placed
+        if let Some((_, topic)) = &self.replica.placed
             && let size = (publish.header.count as u64, publish.batch.len() as u64)
             && let Err(error) = capacity::check((topic, &self.state, &self.log), size, || self.pipeline.pending())
         {
@@ -141,15 +131,15 @@ impl Partition {
     /// Refuses for what this log has or lacks. Who may have been replaced unawares cannot say that: the new leader may have what is asked
     /// about, and a producer would send it again elsewhere.
     fn refuse_by_log(&self, core: &mut Core, origin: Origin, error: &Error) {
-        if self.may_be_read(core) {
+        if self.replica.may_be_read(core) {
             core.refuse(origin, error);
         } else {
-            core.refuse(origin, &self.refusal());
+            core.refuse(origin, &self.replica.refusal());
         }
     }
 
     fn term(&self) -> lockgate_wire::Term {
-        match self.phase {
+        match self.replica.phase {
             Phase::Serving(term) => term,
             _ => self.state.term,
         }
@@ -165,7 +155,7 @@ impl Partition {
 
     /// Proposes what waits, if it may: at the end of a round when the journal is free, or earlier when there is much.
     pub(crate) fn propose(&mut self, core: &mut Core) {
-        if !self.pipeline.has_waiting() || !matches!(self.phase, Phase::Serving(_)) {
+        if !self.pipeline.has_waiting() || !matches!(self.replica.phase, Phase::Serving(_)) {
             return;
         }
         if !self.waits_for_journal(core) {
@@ -183,36 +173,23 @@ impl Partition {
     /// Proposes what waits, as far as there is room for it.
     pub(super) fn propose_now(&mut self, core: &mut Core) {
         if let Some(error) = self.storage_refusal(core, Purpose::Publish) {
-            self.leave_for_want_of_room(core, LEAD_WITHOUT_ROOM_MS);
+            self.replica.leave_for_want_of_room(core, LEAD_WITHOUT_ROOM_MS);
             return self.refuse_waiting(core, &error);
         }
         if self.log.unflushed_bytes() >= core.node.limits.unflushed_bytes_per_partition {
             // They wait until segments have caught up. A disk that does not answer would have them wait for ever.
-            return self.leave_for_want_of_room(core, LEAD_UNFLUSHED_MS);
+            return self.replica.leave_for_want_of_room(core, LEAD_UNFLUSHED_MS);
         }
-        self.without_room_since = None;
+        self.replica.without_room_since = None;
         // Until the partition has changed its journal none would count them, and that could get more than it ever has room for.
-        if core.host.holds_proposals(self.group) {
+        if core.host.holds_proposals(self.replica.group) {
             return;
         }
         self.say_what_was_found(core);
-        let timestamps = self.placed.as_ref().map_or(Timestamps::Create, |(_, topic)| topic.config.timestamps);
-        if self.pipeline.propose(core, (self.group, self.journal()), &mut self.clock, timestamps).is_err() {
-            let error = self.refusal();
+        let timestamps = self.replica.placed.as_ref().map_or(Timestamps::Create, |(_, topic)| topic.config.timestamps);
+        if self.pipeline.propose(core, (self.replica.group, self.journal()), &mut self.clock, timestamps).is_err() {
+            let error = self.replica.refusal();
             self.refuse_waiting(core, &error);
-        }
-    }
-
-    /// Has another replica lead, when this one has had no room for so long: if one would take publishes. Else they would have each other lead for
-    /// ever.
-    fn leave_for_want_of_room(&mut self, core: &mut Core, after_ms: u64) {
-        let now = core.now.mono;
-        let since = *self.without_room_since.get_or_insert(now);
-        let is_due = now.ms_since(since) >= after_ms
-            && core.host.have_room(self.group, false)
-            && core.host.followers(self.group).any(|other| other.is_in_sync && other.would_lead);
-        if is_due && core.host.hand_over_to_any(self.group) {
-            self.without_room_since = None;
         }
     }
 
@@ -221,7 +198,7 @@ impl Partition {
         if let Some(error) = core.room_refusal(self.journal(), purpose) {
             return Some(error);
         }
-        if matches!(purpose, Purpose::Publish) && !core.host.have_room(self.group, true) {
+        if matches!(purpose, Purpose::Publish) && !core.host.have_room(self.replica.group, true) {
             let message = format!(
                 "a majority of the replicas of partition {} have no journal space: their disks are full, or they are \
                  at journal.max_bytes; publishes resume automatically once space is available",
@@ -265,8 +242,8 @@ impl Partition {
     /// A subscription of a resumed session goes on where its client says.
     pub(crate) fn resubscribe(&mut self, core: &mut Core, session: SessionRef, request: Resubscribe) {
         let Resubscribe { subscription, next, credit, filter, .. } = request;
-        let error = match self.phase {
-            _ if !self.may_be_read(core) => self.refusal(),
+        let error = match self.replica.phase {
+            _ if !self.replica.may_be_read(core) => self.replica.refusal(),
             _ if next >= self.log.start() && next <= self.log.end() => {
                 let id = ReaderId::Subscription(session, subscription);
                 return self.readers.begin(id, next, (credit, filter));
@@ -317,14 +294,14 @@ impl Partition {
         self.propose_now(core);
         let (context, data) = entry::command(change);
         let proposed =
-            if self.pipeline.has_waiting() { None } else { Some(core.host.propose(self.group, context, data)) };
+            if self.pipeline.has_waiting() { None } else { Some(core.host.propose(self.replica.group, context, data)) };
         match proposed {
             Some(Ok(proposed)) => self.changes.push_back((proposed.index, origin)),
             None | Some(Err(ProposeError::TooManyUncommitted { .. } | ProposeError::HandingOver)) => {
                 let message = format!("partition {} is at its limit of in-flight work; retry shortly", self.id);
                 core.refuse(origin, &Error::new(ErrorKind::Overloaded, message));
             }
-            Some(Err(_)) => core.refuse(origin, &self.refusal()),
+            Some(Err(_)) => core.refuse(origin, &self.replica.refusal()),
         }
     }
 
@@ -388,43 +365,33 @@ impl Partition {
     /// Reports a failed read, and returns the error for its client.
     fn read_failed(&mut self, core: &mut Core, segment: Option<Offset>, error: &SegmentError) -> Error {
         let now = core.now.mono;
-        self.relief_since.take_if(|since| now.ms_since(*since) >= RELIEF_EVERY_MS);
+        self.replica.relief_since.take_if(|since| now.ms_since(*since) >= RELIEF_EVERY_MS);
         // Neither of two replicas can be replaced, but the other one can lead. It may be damaged too: then readers are told so.
-        let have_others = self.can_be_replaced()
-            || (self.relief_since.is_none_or(|since| now.ms_since(since) < RELIEF_MS)
-                && core.host.followers(self.group).any(|other| other.is_in_sync));
+        let have_others = self.replica.can_be_replaced()
+            || (self.replica.relief_since.is_none_or(|since| now.ms_since(since) < RELIEF_MS)
+                && core.host.followers(self.replica.group).any(|other| other.is_in_sync));
         let (error, damage) = self.readers.diagnose(core, self.id, (segment, error), have_others);
         if let Some((place, words)) = damage {
-            self.relief_since.get_or_insert(now);
+            self.replica.relief_since.get_or_insert(now);
             self.damaged.met(place, words);
             // Another one may take the place of this one only when others are there, and one at a time. Readers need not wait for that.
-            if have_others && now >= self.leave_again_at {
-                self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
-                core.host.hand_over_to_any(self.group);
+            if have_others && now >= self.replica.leave_again_at {
+                self.replica.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
+                core.host.hand_over_to_any(self.replica.group);
             }
         }
         error
     }
 
-    /// Has another replica lead if a majority follows this one, and it has no lease all the same: it has asked somebody to take over who
-    /// did not, and could not be read from for the rest of its term. Publishes wait during each try, so there is a pause between two.
-    fn leave_for_want_of_lease(&mut self, core: &mut Core) {
-        let (now, followed_at) = (core.now.mono, core.host.led_at(self.group));
-        if now >= self.leave_again_at && followed_at.is_some_and(|at| now < at.plus_ms(LEASE_MS)) {
-            self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
-            core.host.hand_over_to_any(self.group);
-        }
-    }
-
     /// Gives readers what there is for them.
     pub(crate) fn run_readers(&mut self, core: &mut Core) {
         // Of one that leads without a lease readers wait until it is known again who leads.
-        self.is_unsure = self.is_serving() && !self.may_be_read(core);
+        self.is_unsure = self.replica.is_serving() && !self.replica.may_be_read(core);
         if self.is_unsure {
             // Replicas that lag get on all the same: there may be nobody else who could lead with a lease.
             self.readers.run_copies(core, self.id, &self.log);
             self.give_pieces(core);
-            return self.leave_for_want_of_lease(core);
+            return self.replica.leave_for_want_of_lease(core);
         }
         // A record behind the fence tells that its version is open, and the fence that the one before is, also where the view does not yet.
         let fence = self.state.stream.fence;

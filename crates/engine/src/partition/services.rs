@@ -50,8 +50,10 @@ impl Partition {
         core: &mut Core,
         act: impl FnOnce(&mut Services, &mut Leader<'_>) -> T,
     ) -> Option<T> {
-        let raft = (self.group, self.journal());
-        let (&Phase::Serving(term), Some((_, topic))) = (&self.phase, &self.placed) else { return None };
+        let raft = (self.replica.group, self.journal());
+        let (&Phase::Serving(term), Some((_, topic))) = (&self.replica.phase, &self.replica.placed) else {
+            return None;
+        };
         let time = self.clock.stamp(core.now).0;
         let mut leader = Leader { core, id: self.id, raft, term, topic, log: &self.log, state: &self.state, time };
         Some(act(&mut self.services, &mut leader))
@@ -59,7 +61,7 @@ impl Partition {
 
     /// A plain stream pays nothing for the services.
     fn has_work_groups(&self) -> bool {
-        self.placed.as_ref().is_some_and(|(_, topic)| self.services.work.is_in_use(topic, &self.state))
+        self.replica.placed.as_ref().is_some_and(|(_, topic)| self.services.work.is_in_use(topic, &self.state))
     }
 
     pub(super) fn propose_for_services(&mut self, core: &mut Core) {
@@ -77,7 +79,7 @@ impl Partition {
                 self.lead(core, |services, leader| services.work.run(leader));
             }
         }
-        if !self.is_unsure && self.placed.as_ref().is_some_and(|(_, topic)| topic.is_system()) {
+        if !self.is_unsure && self.replica.placed.as_ref().is_some_and(|(_, topic)| topic.is_system()) {
             self.lead(core, |services, leader| services.coordinator.run(leader, is_stopping));
         }
     }

@@ -196,7 +196,7 @@ impl Partition {
         if self.sync_interval_ms().is_none() || self.upkeep.mark.is_some() {
             return;
         }
-        match core.host.mark_buffered(self.group, &mut core.journals) {
+        match core.host.mark_buffered(self.replica.group, &mut core.journals) {
             Ok(sequence) => self.upkeep.mark = sequence,
             Err(error) => self.fail(core, format!("its journal refused a mark: {error}")),
         }
@@ -267,12 +267,12 @@ impl Partition {
         // What is copied has its place in the journal when the Raft log begins behind it: with the configuration of that place, which this
         // replica does not know yet. Should the copy's source be lost, the log gets there entry by entry. So what it has applied must not
         // keep the journal at its bound, which has no room for the next ones then.
-        let in_raft = core.host.status(self.group).map_or(LogIndex(0), |status| status.applied);
+        let in_raft = core.host.status(self.replica.group).map_or(LogIndex(0), |status| status.applied);
         // A journal that refuses it has failed or ends, and says so itself.
         let _ = if !self.copying.is_unfinished() || base.index <= in_raft {
-            core.host.mark_base(self.group, base, &mut core.journals)
+            core.host.mark_base(self.replica.group, base, &mut core.journals)
         } else {
-            core.host.mark_applied(self.group, base.next_offset, &mut core.journals)
+            core.host.mark_applied(self.replica.group, base.next_offset, &mut core.journals)
         };
         self.written_down(core, base);
     }
@@ -322,10 +322,10 @@ impl Partition {
             self.seal(core);
             self.forget_producers(core);
             self.checkpoint(core, stopping);
-            self.follow_assignment(core);
+            self.replica.follow_assignment(core);
             let would_leave = self.would_leave(core);
-            core.host.set_would_leave(self.group, would_leave);
-            self.return_lead(core);
+            core.host.set_would_leave(self.replica.group, would_leave);
+            self.replica.return_lead(core);
         }
         self.look_after_copying(core);
         self.go_on_writing_down(core);
@@ -357,7 +357,8 @@ impl Partition {
     /// Whether nothing of the partition is on its way to the disk.
     pub(crate) fn is_settled(&self) -> bool {
         let saved = self.upkeep.entries_since_checkpoint == 0 && self.upkeep.checkpoint.is_none();
-        let stuck = self.upkeep.error().is_some() || !matches!(self.phase, Phase::Serving(_) | Phase::Following);
+        let stuck =
+            self.upkeep.error().is_some() || !matches!(self.replica.phase, Phase::Serving(_) | Phase::Following);
         self.has_no_requests() && ((self.upkeep.background.is_idle() && saved) || stuck)
     }
 
@@ -374,7 +375,9 @@ impl Partition {
             || self.upkeep.checkpoint.is_some()
             || self.copying.is_unfinished();
         // Whoever is meant to lead may come back at any time.
-        let is_moving = self.is_changing || self.may_return_since.is_some() || self.stands_in_for().is_some();
+        let is_moving = self.replica.is_changing
+            || self.replica.may_return_since.is_some()
+            || self.replica.stands_in_for().is_some();
         let is_busy = is_at_work || is_moving || self.has_to_fence();
         // Time changes something where something was written: also without records producers are forgotten.
         let was_used = self.log.end() > Offset(0) || self.state.index > LogIndex(0);
@@ -390,7 +393,7 @@ impl Partition {
     }
 
     fn retain(&mut self, core: &mut Core) {
-        let Some((_, topic)) = &self.placed else { return };
+        let Some((_, topic)) = &self.replica.placed else { return };
         if !self.may_let_go() {
             return;
         }
@@ -504,7 +507,7 @@ impl Partition {
         if self.upkeep.writing_down.is_some() {
             return true;
         }
-        let can = matches!(self.phase, Phase::Serving(_) | Phase::Following)
+        let can = matches!(self.replica.phase, Phase::Serving(_) | Phase::Following)
             && !self.log.segments.has_failed_sync()
             && self.upkeep.next_writing_down <= now;
         self.upkeep.writing_down = can.then_some(WritingDown::Wanted);
@@ -569,7 +572,8 @@ impl Partition {
         let is_durable = core.journals.buffered.synced_sequence() >= *after;
         if let Some((snapshot, chunks)) = encoding.take_if(|(snapshot, _)| is_durable && snapshot.is_done()) {
             let Base { index, term, next_offset } = snapshot.base;
-            let header = CheckpointHeader { group: self.group, replica: self.replica, index, term, next_offset };
+            let header =
+                CheckpointHeader { group: self.replica.group, replica: self.replica.id, index, term, next_offset };
             let (path, pieces) =
                 (checkpoint::path(&self.upkeep.directory, index), checkpoint::encode(&header, &chunks));
             self.upkeep.checkpoint_bytes = chunks.iter().map(|chunk| chunk.len() as u64).sum();

@@ -51,7 +51,7 @@ impl Replicas {
 
     fn add(&mut self, partition: Partition) {
         let id = partition.id;
-        self.groups.insert(partition.group, id);
+        self.groups.insert(partition.replica.group, id);
         self.partitions.insert(id, partition);
         self.schedule.dirty.insert(id);
     }
@@ -65,7 +65,7 @@ impl Replicas {
                 self.assign(core, (topic, assignment), existed, has_drained);
             }
         }
-        let deleted = self.partitions.values().filter(|partition| view.is_deleted(partition.group));
+        let deleted = self.partitions.values().filter(|partition| view.is_deleted(partition.replica.group));
         for id in deleted.map(|partition| partition.id).collect::<Vec<_>>() {
             self.delete(core, id);
         }
@@ -108,16 +108,18 @@ impl Replicas {
             }
             // The next start creates it. Other shards may still send requests.
             let mut partition = empty(id, (group, replica));
-            partition.shut();
+            partition.replica.shut();
             return self.add(partition);
         };
         // The journal lost every record of this replica, and has only a predecessor's. It must be replaced rather than
         // start empty, since it may have voted and acknowledged records.
-        let is_missing = partition.replica() < replica && replica <= existed;
+        let is_missing = partition.replica.id < replica && replica <= existed;
         // Checked last: a damaged journal can have thousands of suspects.
-        if is_missing && (partition.has_lost_something() || core.host.suspects().any(|suspect| suspect == group)) {
+        if is_missing
+            && (partition.replica.has_lost_something() || core.host.suspects().any(|suspect| suspect == group))
+        {
             core.host.suspect(group, replica);
-            partition.stand_for(replica);
+            partition.replica.stand_for(replica);
         }
         if partition.is_news(core, topic) {
             partition.place(core, assignment.clone(), topic.clone());
@@ -174,7 +176,7 @@ impl Replicas {
         let started = if let [_] = assignment.replicas[..] {
             core.host.bootstrap(group, replica, tag, JournalKind::Synced)
         } else {
-            partition.follow();
+            partition.replica.follow();
             let nodes: Nodes = assignment.replicas.iter().map(|placed| (placed.replica, placed.node)).collect();
             let first = Configuration { voters: assignment.founders.clone(), ..Configuration::default() };
             core.host.join((group, replica), first, &nodes, tag, JournalKind::Synced)
@@ -190,8 +192,8 @@ impl Replicas {
     fn delete(&mut self, core: &mut Core, id: PartitionId) {
         let Some(mut partition) = self.partitions.remove(&id) else { return };
         partition.deleted(core);
-        self.groups.remove(&partition.group);
-        core.host.remove(partition.group);
+        self.groups.remove(&partition.replica.group);
+        core.host.remove(partition.replica.group);
         if self.written_ahead.partitions.contains(&id) {
             self.written_ahead.deleted.push(id);
         } else {
@@ -258,7 +260,7 @@ fn reopen(core: &mut Core, recovered: RecoveredPartition) -> Partition {
     // The view supplies the other replicas' nodes.
     match core.host.rejoin(group, &Nodes::new(), applied, JournalKind::Synced) {
         Ok(()) if is_sole => {}
-        Ok(()) => partition.follow(),
+        Ok(()) => partition.replica.follow(),
         // The next start may succeed.
         Err(error @ ConsensusError::Poisoned) => partition.fail(core, error.to_string()),
         Err(error) => partition.fail_for_good(core, files_do_not_go_with(&error)),

@@ -26,8 +26,8 @@ impl Replicas {
         let count = |matches: fn(&Partition) -> bool| partitions.clone().filter(|p| matches(p)).count() as u64;
         metrics.partitions = partitions.len() as u64;
         metrics.partitions_unsynced = count(Partition::needs_restart);
-        metrics.partitions_serving = count(Partition::is_serving);
-        metrics.partitions_failed = count(Partition::is_failed);
+        metrics.partitions_serving = count(|partition| partition.replica.is_serving());
+        metrics.partitions_failed = count(|partition| partition.replica.is_failed());
         metrics.partitions_leaderless = self.leaderless(leaders).count() as u64;
         metrics.damaged_places = partitions.clone().map(|p| p.damaged_places().0 as u64).sum();
         metrics.tail_bytes = partitions.clone().map(Partition::tail_bytes).sum();
@@ -47,7 +47,7 @@ impl Replicas {
             }
         }
         (metrics.replicas_in_sync, metrics.replicas_lagging, metrics.replicas_lag_entries) = (0, 0, 0);
-        let led = partitions.filter(|partition| partition.is_serving()).filter_map(|p| view.assignment(p.id));
+        let led = partitions.filter(|partition| partition.replica.is_serving()).filter_map(|p| view.assignment(p.id));
         let led = led.map(|one| (one.group, one.replicas.iter().map(|placed| placed.replica).collect::<Vec<_>>()));
         for (group, wanted) in led.chain(catalog) {
             // A replaced replica leaves before its successor joins, and counts as lagging in between.
@@ -84,7 +84,7 @@ impl Replicas {
         let unsynced = partitions.clone().filter(|partition| partition.needs_restart()).map(move |partition| {
             format!("shard {shard}: a sync of the segments of partition {} failed; restart the broker", partition.id)
         });
-        let failed = partitions.clone().filter_map(Partition::failure);
+        let failed = partitions.clone().filter_map(|partition| partition.replica.failure());
         let failed = failed.map(move |error| format!("shard {shard}: {}", error.message));
         let damaged = partitions.filter_map(move |partition| {
             let (id, (places, first)) = (partition.id, partition.damaged_places());
@@ -111,12 +111,16 @@ impl Replicas {
     }
 
     fn leaderless(&self, leaders: &Leaders) -> impl Iterator<Item = &Partition> {
-        self.partitions.values().filter(|partition| !partition.is_serving() && leaders.of(partition.id).is_none())
+        self.partitions
+            .values()
+            .filter(|partition| !partition.replica.is_serving() && leaders.of(partition.id).is_none())
     }
 
     /// Partitions that lack only a leader. Failed ones are reported separately.
     pub(crate) fn awaiting_leader(&self, leaders: &Leaders) -> impl Iterator<Item = PartitionId> {
-        self.leaderless(leaders).filter(|partition| !partition.is_failed() && !partition.is_opening()).map(|p| p.id)
+        self.leaderless(leaders)
+            .filter(|partition| !partition.replica.is_failed() && !partition.replica.is_opening())
+            .map(|p| p.id)
     }
 }
 
@@ -206,7 +210,7 @@ pub(crate) struct CatchUp {
 
 impl CatchUp {
     pub(crate) fn start(&mut self, core: &Core, replicas: &Replicas) {
-        let is_replicated = replicas.partitions.values().any(|partition| !core.host.is_sole(partition.group));
+        let is_replicated = replicas.partitions.values().any(|partition| !core.host.is_sole(partition.replica.group));
         self.since = is_replicated.then_some(core.now.mono);
     }
 
@@ -219,7 +223,7 @@ impl CatchUp {
         let has_all = self.lagging == 0 && waited_ms >= REPLACE_EVERY_MS;
         if has_all
             || waited_ms >= CATCH_UP_MS
-            || partitions.any(|one| one.is_serving() && !core.host.is_sole(one.group))
+            || partitions.any(|one| one.replica.is_serving() && !core.host.is_sole(one.replica.group))
         {
             self.since = None;
         }

@@ -231,7 +231,7 @@ impl Replicas {
 
     /// The partitions that this shard leads.
     pub(crate) fn led(&self) -> impl Iterator<Item = (PartitionId, Term)> {
-        self.partitions.iter().filter_map(|(id, partition)| Some((*id, partition.leads_in()?)))
+        self.partitions.iter().filter_map(|(id, partition)| Some((*id, partition.replica.leads_in()?)))
     }
 
     /// Requests that were sent to this node may have been lost.

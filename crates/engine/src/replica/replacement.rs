@@ -21,11 +21,11 @@ impl Replicas {
         let report = |replica: &Partition| {
             let partition = replica.id;
             // First, because a leader that needs replacing itself has to wait for that.
-            if let Some(replica) = replica.has_had_its_turn(core) {
+            if let Some(replica) = replica.replica.has_had_its_turn(core) {
                 return Some(Command::ReplicaJoined { partition, replica, time });
             }
-            let own = Some(replica.replica()).filter(|_| replica.is_to_be_replaced(now, journal_wants_space));
-            Some(Command::ReplaceReplica { partition, replica: replica.came_too_late(core).or(own)?, time })
+            let own = Some(replica.replica.id).filter(|_| replica.is_to_be_replaced(now, journal_wants_space));
+            Some(Command::ReplaceReplica { partition, replica: replica.replica.came_too_late(core).or(own)?, time })
         };
         self.partitions.values().filter_map(report).collect()
     }
@@ -41,7 +41,7 @@ impl Replicas {
     ) -> Option<PartitionId> {
         let id = self.partition_of(envelope.group)?;
         let (old, assignment, topic) = (self.partitions.get_mut(&id)?, view.assignment(id)?, view.topic(id.topic)?);
-        let is_successor = assignment.replica_on(core.node.node) == Some(envelope.to) && old.replica() < envelope.to;
+        let is_successor = assignment.replica_on(core.node.node) == Some(envelope.to) && old.replica.id < envelope.to;
         if !is_successor || old.is_writing() || self.written_ahead.partitions.contains(&id) {
             return None;
         }

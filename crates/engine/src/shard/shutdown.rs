@@ -103,10 +103,10 @@ impl Shard {
 
     /// Returns whether nothing is left that another node could take over.
     fn transfer_leaderships(&mut self) -> bool {
-        let led = self.replicas.partitions.values().filter(|partition| partition.leads_in().is_some());
+        let led = self.replicas.partitions.values().filter(|partition| partition.replica.leads_in().is_some());
         let catalog =
             self.metadata.as_ref().and_then(|metadata| metadata.controller.leads_in()).map(|_| METADATA_GROUP);
-        let groups = led.map(|partition| partition.group).chain(catalog);
+        let groups = led.map(|partition| partition.replica.group).chain(catalog);
         groups.filter(|group| self.core.host.hand_over_to_any(*group)).count() == 0
     }
 
@@ -155,7 +155,7 @@ impl Shard {
 
     fn end(&mut self) {
         // A shard that is not as far may still send requests. They are rejected before they reach a journal.
-        self.replicas.partitions.for_each(Partition::shut);
+        self.replicas.partitions.for_each(|partition| partition.replica.shut());
         self.core.host.poison();
         self.run_groups();
         self.settle();

@@ -12,7 +12,6 @@ use crate::limits::{NAMED_MAX, REPLACE_EVERY_MS};
 use crate::metadata::{Metadata, wanted_replicas};
 use crate::metrics::ShardMetrics;
 use crate::output::Output;
-use crate::partition::Partition;
 use crate::replica::{CatchUp, LeaderWatch};
 use crate::session::ConnectionUse;
 use crate::store::wants_space;
@@ -60,7 +59,7 @@ impl Shard {
     /// is known. For comparing nodes.
     pub fn group_statuses(&self) -> impl Iterator<Item = (GroupId, GroupStatus, Option<Term>)> + '_ {
         let (host, catalog) = (&self.core.host, self.metadata.as_ref().map(|_| METADATA_GROUP));
-        let groups = self.replicas.partitions.values().map(|partition| partition.group).chain(catalog);
+        let groups = self.replicas.partitions.values().map(|partition| partition.replica.group).chain(catalog);
         groups.filter_map(move |group| Some((group, host.status(group)?, host.committed_term(group))))
     }
 
@@ -90,8 +89,8 @@ impl Shard {
     pub(super) fn report_view(&mut self) {
         let Some(version) = self.status.unreported_view else { return };
         // A client that is told that a topic now syncs every write assumes that for all of its records.
-        let is_busy =
-            self.core.host.waits_to_leave_buffered() || self.replicas.partitions.values().any(Partition::is_opening);
+        let is_busy = self.core.host.waits_to_leave_buffered()
+            || self.replicas.partitions.values().any(|partition| partition.replica.is_opening());
         // Until the catalog has this node with its visibility, clients would not be sent here, or would wrongly be.
         let own = self.view.nodes.get(&self.core.node.node);
         let is_registered = own.is_some_and(|own| own.is_private || !self.core.node.is_private());

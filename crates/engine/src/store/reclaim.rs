@@ -153,7 +153,8 @@ impl Reclaimer {
 /// Whether the journals keep files for a replica that lost data. Only the catalog can replace or delete it, so the
 /// catalog's entries are then accepted whatever is left of the reserve.
 fn needs_catalog_for_space(core: &Core, replicas: &Replicas) -> bool {
-    let is_lost = |replica: &Partition| replica.has_lost_something() || replica.is_to_be_replaced(core.now.mono, true);
+    let is_lost =
+        |replica: &Partition| replica.replica.has_lost_something() || replica.is_to_be_replaced(core.now.mono, true);
     replicas.may_have_lost_data(core)
         || (core.journals.synced.is_at_bound() && replicas.partitions.values().any(is_lost))
 }
@@ -169,7 +170,8 @@ fn empty_oldest(
     // Groups whose files are behind their base come first.
     let catalog = controller.as_ref().filter(|controller| controller.is_behind_base()).map(|_| METADATA_GROUP);
     let behind = replicas.partitions.values().filter(|partition| partition.is_behind_base());
-    let mut to_checkpoint: Vec<GroupId> = catalog.into_iter().chain(behind.map(|partition| partition.group)).collect();
+    let mut to_checkpoint: Vec<GroupId> =
+        catalog.into_iter().chain(behind.map(|partition| partition.replica.group)).collect();
     let (mut to_carry, mut has_long_tails) = (Vec::new(), false);
     if to_checkpoint.is_empty() {
         for (group, how) in core.host.laggards(kind, end) {

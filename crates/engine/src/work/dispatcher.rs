@@ -272,7 +272,7 @@ impl Dispatcher {
             self.members.deadline(),
             self.members.end_waits(cx.core, if is_loading { READ_GRACE_MS } else { 0 }),
             self.backlog.next_due().into_iter().chain(expiry).min().map(|time| cx.when(time)),
-            if self.is_ordered() { self.expansion.run(cx, group, indexed) } else { None },
+            if self.is_ordered() { self.expansion.run(cx, &self.name, indexed) } else { None },
             self.dead_letters.run(cx, (group, &self.config), (&mut self.backlog, &mut self.changes), records),
             self.changes.deadline(),
         ];

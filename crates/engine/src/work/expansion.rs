@@ -63,7 +63,7 @@ impl Expansion {
     }
 
     /// Polls the next old partition while messages are held back. Returns when to call again.
-    pub(super) fn run(&mut self, cx: &mut Leader<'_>, (_, group): (u64, &str), indexed: u64) -> Option<MonoTime> {
+    pub(super) fn run(&mut self, cx: &mut Leader<'_>, group: &str, indexed: u64) -> Option<MonoTime> {
         let growth = cx.topic.growths.get(self.passed).filter(|growth| !growth.fences.is_empty())?;
         if self.poll.is_some() || indexed < self.own_fence(cx, Some(growth)) || indexed >= cx.end() {
             return None;

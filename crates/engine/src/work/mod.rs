@@ -62,7 +62,8 @@ pub(crate) struct WorkGroups {
 
 impl WorkGroups {
     pub(crate) fn is_in_use(&self, topic: &TopicView, state: &State) -> bool {
-        topic.kind == TopicKind::Queue || !self.dispatchers.is_empty() || state.work.ids().next().is_some()
+        let is_busy = self.is_runnable || self.deadline.is_some() || !self.dispatchers.is_empty();
+        is_busy || topic.kind == TopicKind::Queue || state.work.ids().next().is_some()
     }
 
     pub(crate) fn is_runnable(&self) -> bool {
