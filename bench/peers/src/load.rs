@@ -17,6 +17,8 @@ pub struct Load {
     pub size: usize,
     /// Unanswered requests at a time.
     pub in_flight: usize,
+    /// Unacknowledged messages that a queue's worker may have.
+    pub prefetch: u16,
 }
 
 /// What came of it. In a closed loop a request is due when one before it was answered, which is when it is sent.

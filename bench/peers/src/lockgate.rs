@@ -26,12 +26,26 @@ pub fn measure(program: &str, load: Load) -> Result<Vec<Row>> {
         .collect()
 }
 
+/// Returns the messages per second that one worker leases and durably acknowledges from a filled queue.
+pub fn lease_and_ack(program: &str, load: Load) -> Result<f64> {
+    let records = load.records.to_string();
+    let mut command = Command::new(program);
+    command.args(["--json", "bench", "queue", "--no-memory", "--records", &records, "--backlog", &records]);
+    command.args(["--size", &load.size.to_string(), "--prefetch", &load.prefetch.to_string()]);
+    let report = report(command, program, "queue")?;
+    Ok(report["backlog_records_per_second"].as_f64().ok_or_else(|| format!("unexpected report: {report}"))?)
+}
+
 fn run(program: &str, what: &str, load: Load, fsync: &str) -> Result<Value> {
-    let Load { records, size, in_flight } = load;
+    let Load { records, size, in_flight, .. } = load;
     let mut command = Command::new(program);
     command.args(["--json", "bench", what, "--own", "--idempotent", "off", "--fsync", fsync]);
     command.args(["--records", &records.to_string(), "--size", &size.to_string()]);
     command.args(["--in-flight", &in_flight.to_string()]);
+    report(command, program, what)
+}
+
+fn report(mut command: Command, program: &str, what: &str) -> Result<Value> {
     let output =
         command.output().map_err(|error| format!("{program}: {error}; build it, or name it with --lockgate"))?;
     if !output.status.success() {

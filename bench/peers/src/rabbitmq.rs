@@ -16,8 +16,6 @@ use crate::{Result, Row};
 
 /// Not the one of the path, which changes the user and leaves our process group.
 const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-/// Messages that the reader may have unacknowledged.
-const PREFETCH: u16 = 256;
 /// Persistent, as AMQP 0-9-1 counts delivery modes.
 const PERSISTENT: u8 = 2;
 
@@ -52,7 +50,7 @@ pub async fn measure(load: Load) -> Result<Row> {
         Ok(async { Ok(answer.await.map(drop)?) })
     });
     let published = published.await?;
-    channel.basic_qos(PREFETCH, BasicQosOptions::default()).await?;
+    channel.basic_qos(load.prefetch, BasicQosOptions::default()).await?;
     let options = BasicConsumeOptions::default();
     let deliveries = channel.basic_consume("records".into(), "reader".into(), options, FieldTable::default()).await?;
     let mut deliveries = deliveries.take(load.records);

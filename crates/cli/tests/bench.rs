@@ -42,6 +42,19 @@ fn every_benchmark_prints_what_it_was_asked_and_what_it_found() {
 }
 
 #[test]
+fn the_queue_benchmark_reports_both_rates_and_the_memory_per_message() {
+    let arguments = ["bench", "queue", "--records", "3000", "--backlog", "20000", "--prefetch", "100", "--json"];
+    let scratch = Scratch::new();
+    let output = scratch.command(&arguments).output().unwrap();
+    assert!(output.status.success(), "{}", shown(&output));
+    let found: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for rate in ["records_per_second", "backlog_records_per_second", "backlog_ratio"] {
+        assert!(found[rate].as_f64().unwrap() > 0.0, "{found}");
+    }
+    assert!(found["bytes_per_ready_message"].is_f64() && found["bytes_per_delayed_message"].is_f64(), "{found}");
+}
+
+#[test]
 fn a_number_of_records_is_published_exactly_and_a_topic_that_was_there_stays() {
     let scratch = Scratch::new();
     let broker = scratch.broker();

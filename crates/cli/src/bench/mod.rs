@@ -15,6 +15,7 @@ mod machine;
 mod options;
 mod own;
 mod produce;
+mod queue;
 mod recorder;
 mod report;
 mod stop;
@@ -34,6 +35,8 @@ pub(crate) enum BenchCommand {
     Consume(consume::Consume),
     /// Measure end-to-end latency from publish to a tailing reader
     E2e(e2e::EndToEnd),
+    /// Measure durable lease and ack throughput, the effect of a backlog, and the memory per queued message
+    Queue(queue::Queue),
     /// Repeatedly stop the leader of three local brokers and measure the client-visible pause
     Failover(failover::Failover),
     /// Compare forwarded with direct clients on a local cluster of one public and two private brokers
@@ -52,6 +55,7 @@ pub(crate) fn run(command: BenchCommand, global: &Global) -> Result<(), Failure>
         BenchCommand::Produce(args) => produce::run(&args, global),
         BenchCommand::Consume(args) => consume::run(&args, global),
         BenchCommand::E2e(args) => e2e::run(&args, global),
+        BenchCommand::Queue(args) => queue::run(&args, global),
         BenchCommand::Failover(args) => failover::run(&args, global),
         BenchCommand::Forward(args) => forward::run(&args, global),
         BenchCommand::Limits(args) => limits::run(&args, global),

@@ -69,7 +69,7 @@ impl Redrive {
     async fn dead_letter_topics(&self, named: &WorkGroups) -> Result<BTreeSet<String>, Failure> {
         let groups = named.list().await?;
         let targets = groups.iter().filter_map(|group| group.settings.get("dead_letter"));
-        let targets: BTreeSet<String> = targets.filter(|target| !target.is_empty()).cloned().collect();
+        let targets: BTreeSet<String> = targets.filter(|target| *target != "none").cloned().collect();
         // A dead-letter topic may have a dead-letter topic of its own; its oldest message tells it from a source.
         if !targets.is_empty()
             && groups.iter().any(|group| group.name == self.dead_letter_group)
