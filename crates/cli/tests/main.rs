@@ -19,6 +19,7 @@ mod options;
 mod orderly;
 mod private;
 mod process;
+mod queue;
 mod records;
 mod recovery_table;
 mod storage_tool;

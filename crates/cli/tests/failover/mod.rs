@@ -6,5 +6,5 @@ mod cluster;
 mod disk;
 mod full_disk;
 mod hosts;
-mod links;
+pub(crate) mod links;
 mod rolling;

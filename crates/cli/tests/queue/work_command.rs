@@ -1,0 +1,145 @@
+//! `queue work`.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+
+use super::{Fixture, exit_code, numbers};
+use crate::support::{Running, wait_until};
+
+/// Records its message, then runs until the test creates the file `go` or removes its directory.
+const BLOCKING: &str = "echo $(cat) >> started; while [ -e started ] && [ ! -e go ]; do sleep 0.05; done";
+
+fn signal(process: &Running, signal: Signal) {
+    kill_process(Pid::from_child(&process.0), signal).unwrap();
+}
+
+impl Fixture {
+    fn wait_for_starts(&self, count: usize) {
+        wait_until("the commands start", || self.lines("started").len() >= count);
+    }
+
+    fn release(&self) {
+        fs::write(self.scratch.file("go"), "").unwrap();
+    }
+}
+
+#[test]
+fn workers_share_a_queue_and_run_each_message_once() {
+    let fixture = Fixture::new("");
+    let _workers = [fixture.work("--concurrency 2", BLOCKING), fixture.work("--concurrency 3", BLOCKING)];
+    fixture.pipe("queue put q", &numbers(60));
+    fixture.wait_for_starts(5);
+    assert_eq!(fixture.count("q", "leased"), 5);
+    fixture.release();
+    fixture.wait_for("q", "acked", 60);
+    let started = fixture.lines("started");
+    assert_eq!((started.len(), BTreeSet::from_iter(&started).len()), (60, 60));
+}
+
+#[test]
+fn the_command_gets_the_value_and_its_metadata_and_a_failure_is_retried() {
+    let fixture = Fixture::new("--set retry_backoff_ms=0");
+    fixture.pipe("queue put q --key k --header trace-id=7", "job\n");
+    let variables = "$LOCKGATE_TOPIC $LOCKGATE_GROUP $LOCKGATE_PARTITION $LOCKGATE_OFFSET $LOCKGATE_KEY \
+                     $LOCKGATE_HEADER_TRACE_ID $LOCKGATE_ATTEMPT $LOCKGATE_REDELIVERED";
+    let script = format!("echo $(cat) {variables} >> seen; [ $LOCKGATE_ATTEMPT = 2 ]");
+    assert_eq!(exit_code(&mut fixture.work("--max 2", &script)), Some(0));
+    assert_eq!(fixture.lines("seen"), ["job q default 0 0 k 7 1 false", "job q default 0 0 k 7 2 true"]);
+    assert_eq!(fixture.count("q", "acked"), 1);
+}
+
+#[test]
+fn a_key_that_cannot_be_an_environment_variable_does_not_stop_the_worker() {
+    let fixture = Fixture::new("");
+    let lines = ["\0".to_owned(), "k".repeat(300_000)].map(|key| json!({ "key": key }).to_string());
+    fixture.pipe("queue put q --format json", &lines.join("\n"));
+    assert_eq!(exit_code(&mut fixture.work("--max 2", "[ -z \"$LOCKGATE_KEY\" ]")), Some(0));
+    assert_eq!(fixture.count("q", "acked"), 2);
+}
+
+#[test]
+fn messages_of_one_key_run_one_at_a_time_and_in_order_despite_retries() {
+    let fixture = Fixture::new("--set ordering=key --set retry_backoff_ms=0");
+    let input: String = (0..20).flat_map(|number| (0..6).map(move |key| format!("{key}:{number}\n"))).collect();
+    fixture.pipe("queue put q --key-separator :", &input);
+    let script = "mkdir lock$LOCKGATE_KEY || echo $LOCKGATE_KEY >> overlaps; number=$(cat); code=1
+        if [ $number != 7 ] || [ $LOCKGATE_ATTEMPT = 2 ]; then echo $number >> key$LOCKGATE_KEY; code=0; fi
+        rmdir lock$LOCKGATE_KEY; exit $code";
+    let _workers = [(); 3].map(|()| fixture.work("--concurrency 4 --quiet", script));
+    fixture.wait_for("q", "acked", 120);
+    assert_eq!(fixture.lines("overlaps"), [""; 0]);
+    for key in 0..6 {
+        assert_eq!(fixture.lines(&format!("key{key}")), Vec::from_iter(numbers(20).lines()));
+    }
+}
+
+#[test]
+fn a_command_may_run_longer_than_the_lease() {
+    let fixture = Fixture::new("--set lease_ms=2s");
+    fixture.pipe("queue put q", "job\n");
+    assert_eq!(exit_code(&mut fixture.work("--max 1", "sleep 5")), Some(0));
+    assert_eq!(fixture.count("q", "acked"), 1);
+}
+
+#[test]
+fn a_command_that_overruns_its_timeout_is_killed_and_counts_as_a_failure() {
+    let fixture = Fixture::new("");
+    fixture.pipe("queue put q", "job\n");
+    assert_eq!(exit_code(&mut fixture.work("--max 1 --timeout 200ms", BLOCKING)), Some(0));
+    assert_eq!(fixture.json("queue peek q")[0]["failures"], 1);
+}
+
+#[test]
+fn a_command_that_cannot_start_ends_the_worker_and_costs_no_attempt() {
+    let fixture = Fixture::new("");
+    fixture.pipe("queue put q", "job\n");
+    fixture.fails("queue work q -- ./missing", 1, "cannot run `./missing`");
+    assert_eq!(fixture.json("queue take q --max 1 --wait 60")[0]["attempt"], 1);
+}
+
+#[test]
+fn a_signal_lets_running_commands_finish_and_starts_no_more() {
+    let fixture = Fixture::new("--partitions 2");
+    for partition in 0..2 {
+        fixture.pipe(&format!("queue put q --partition {partition}"), &numbers(2));
+    }
+    let mut worker = fixture.work("", BLOCKING);
+    fixture.wait_for_starts(1);
+    fixture.wait_for("q", "leased", 2);
+    signal(&worker, Signal::TERM);
+    // The message that was prefetched from the other partition is returned at once.
+    fixture.wait_for("q", "leased", 1);
+    fixture.release();
+    assert_eq!(exit_code(&mut worker), Some(0));
+    assert_eq!(["acked", "ready"].map(|name| fixture.count("q", name)), [1, 3]);
+    assert!(fixture.json("queue peek q").iter().all(|message| message["failures"] == 0));
+}
+
+#[test]
+fn a_second_signal_kills_the_commands_and_requeues_their_messages() {
+    let fixture = Fixture::new("");
+    fixture.pipe("queue put q", "job\n");
+    let mut worker = fixture.work("", BLOCKING);
+    fixture.wait_for_starts(1);
+    signal(&worker, Signal::INT);
+    signal(&worker, Signal::TERM);
+    assert_eq!(exit_code(&mut worker), Some(1));
+    assert_eq!(fixture.json("queue take q --max 1 --wait 60")[0]["attempt"], 1);
+}
+
+#[test]
+fn the_message_of_a_killed_or_frozen_worker_goes_to_another_one() {
+    // The long lease shows that a broken connection releases the message; the short one has to expire.
+    for (fault, lease) in [(Signal::KILL, "1h"), (Signal::STOP, "1s")] {
+        let fixture = Fixture::new(&format!("--set lease_ms={lease} --set retry_backoff_ms=0"));
+        fixture.pipe("queue put q", "job\n");
+        let worker = fixture.work("", BLOCKING);
+        fixture.wait_for_starts(1);
+        signal(&worker, fault);
+        let message = &fixture.json("queue take q --max 1 --wait 60")[0];
+        assert_eq!(json!([message["value"], message["attempt"], message["redelivered"]]), json!(["job", 2, true]));
+    }
+}
