@@ -32,7 +32,7 @@ impl Message {
         Self { member, leased, is_settled: false }
     }
 
-    /// Returns the record. Brokers do not send workers an append time, so `append_time_ms` repeats the timestamp.
+    /// Returns the record. Its `append_time_ms` is that of the first message that was delivered together with it.
     pub fn record(&self) -> &ReceivedRecord {
         &self.leased.record
     }
