@@ -66,7 +66,10 @@ impl Cluster {
         while held.len() < 10 {
             held.push(next(&mut worker).await);
         }
-        assert!(self.brokers[GATEWAY - 1].metric_sum("lockgate_forward_requests_total") > 0.0);
+        let gateway = &self.brokers[GATEWAY - 1];
+        wait_until("the gateway has forwarded requests", || {
+            gateway.metric_sum("lockgate_forward_requests_total") > 0.0
+        });
         let lost = self.client.stats().subscriptions_lost;
         fault(self);
         wait_until("the worker loses its subscription", || self.client.stats().subscriptions_lost > lost);

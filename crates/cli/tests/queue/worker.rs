@@ -57,7 +57,7 @@ async fn after_a_broker_restart_old_leases_are_lost_and_the_buffer_is_dropped() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_redelivery_that_crosses_with_its_ack_is_not_handed_out() {
     let fixture = Fixture::new("--set lease_ms=1h --set retry_backoff_ms=0");
-    fixture.pipe("queue put q", &numbers(2));
+    fixture.pipe("queue put q", "first\n");
     let link = Link::new(&fixture.scratch.host, fixture.broker.client.parse().unwrap()).await;
     let client = connect(&link.address.to_string()).await;
     let mut worker = client.worker("q", WorkerConfig::default().with_prefetch(1)).await.unwrap();
@@ -69,6 +69,7 @@ async fn a_redelivery_that_crosses_with_its_ack_is_not_handed_out() {
         let message = &fixture.json("queue peek q")[0];
         message["failures"] == 1 && message["state"] == "leased"
     });
+    fixture.pipe("queue put q", "second\n");
     let ack = message.ack();
     link.set(Condition::Open);
     assert_eq!(next(&mut worker).await.offset().0, 1);

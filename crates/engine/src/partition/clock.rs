@@ -45,7 +45,8 @@ impl AppendClock {
     pub(crate) fn stamp(&mut self, now: Now) -> WallMs {
         if let Some((anchor, at)) = self.anchor {
             let elapsed = now.mono.ms_since(at);
-            let (slowest, fastest) = (elapsed - elapsed / STEADY_PART, elapsed + elapsed / STEADY_PART + STEADY_SLACK_MS);
+            let (slowest, fastest) =
+                (elapsed - elapsed / STEADY_PART, elapsed + elapsed / STEADY_PART + STEADY_SLACK_MS);
             let time = now.wall.clamp(later(anchor, slowest), later(anchor, fastest));
             if time == now.wall || time < self.last {
                 self.anchor = Some((self.last.max(time), now.mono));
