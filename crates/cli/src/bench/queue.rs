@@ -110,14 +110,16 @@ impl Queue {
         let (_server, client) = start(&[], &queues).await?;
         let record = Record::new(load::value(self.size as usize));
         fill(&client, "backlog", &record, backlog).await?;
-        let (mut left, mut took) = (self.records, [Duration::ZERO; 2]);
+        let (mut left, mut took, mut order) = (self.records, [Duration::ZERO; 2], [0, 1]);
         while left > 0 {
             let most = MAX_ROUND_MESSAGES.min(u64::from(self.prefetch) * MAX_ROUND_TRIPS);
             let round = left.min(most).min(ROUND_BYTES / u64::from(self.size));
             fill(&client, "empty", &record, round).await?;
-            for (queue, took) in queues.iter().zip(&mut took) {
-                *took += self.drain(&client, queue, round).await?;
+            for index in order {
+                took[index] += self.drain(&client, queues[index], round).await?;
             }
+            // Whichever runs first competes with the flushing of the messages that were just published.
+            order.reverse();
             left -= round;
         }
         Ok(took.map(|took| self.records as f64 / took.as_secs_f64()))

@@ -91,6 +91,18 @@ async fn a_late_settle_reports_the_lost_lease_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn automatic_extension_ends_at_its_limit_so_a_hung_handler_loses_its_message() {
+    let fixture = Fixture::new("--set lease_ms=1s --set retry_backoff_ms=0");
+    fixture.pipe("queue put q", "job\n");
+    let config = WorkerConfig::default().with_auto_extend(Duration::from_secs(1));
+    let mut worker = connect(&fixture.broker.client).await.worker("q", config).await.unwrap();
+    let hung = next(&mut worker).await;
+    let again = next(&mut worker).await;
+    assert_eq!((again.offset(), again.attempt()), (hung.offset(), 2));
+    assert_eq!(hung.fail().await, Err(SettleError::LeaseLost));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn waiting_in_the_buffer_of_a_slow_worker_costs_no_attempt() {
     let fixture = Fixture::new("--set lease_ms=3s --set retry_backoff_ms=0");
     fixture.pipe("queue put q", &numbers(3));
