@@ -22,6 +22,8 @@ use crate::position::{Position, means_one_partition};
 
 /// What is written at once.
 const OUT_BUFFER_BYTES: usize = 256 * 1024;
+/// The part of the wait for the last commit that a second signal does not skip: `timeout` sends its signal twice.
+const MIN_GRACE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub(crate) struct Consume {
@@ -94,7 +96,8 @@ impl Consume {
     ) -> Result<(), Failure> {
         let give_up = async {
             let Some(first) = interrupted else { return interrupt.next().await };
-            tokio::time::timeout(GRACE, interrupt.next()).await.unwrap_or(first)
+            tokio::time::sleep(MIN_GRACE).await;
+            tokio::time::timeout(GRACE - MIN_GRACE, interrupt.next()).await.unwrap_or(first)
         };
         tokio::select! {
             biased;
