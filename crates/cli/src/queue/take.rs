@@ -53,7 +53,7 @@ pub(super) async fn run(args: &Take, global: &Global) -> Result<(), Failure> {
     let mut worker = interrupt.or_abort("no messages were taken", args.target.worker(prefetch, global)).await?;
     let taken = interrupt.or_abort("more messages may remain", args.take(&mut worker, &format)).await;
     let report = worker.close(Duration::ZERO).await;
-    check(report).and(taken)
+    check(report, global).and(taken)
 }
 
 impl Take {
@@ -99,11 +99,15 @@ fn print(out: &mut impl Write, format: &Format, topic: &Topic, batch: &[Message]
     out.flush()
 }
 
-fn check(WorkerReport { lease_lost, failed, .. }: WorkerReport) -> Result<(), Failure> {
-    if lease_lost + failed == 0 {
-        return Ok(());
+/// A lost lease is part of at-least-once delivery, for example after a failover, so it is only a warning.
+fn check(WorkerReport { lease_lost, failed, .. }: WorkerReport, global: &Global) -> Result<(), Failure> {
+    let printed = |count| output::count(count, "printed message");
+    if lease_lost > 0 {
+        output::note(global, format_args!("warning: {} lost the lease and may be redelivered", printed(lease_lost)));
     }
-    let messages = output::count(lease_lost + failed, "printed message");
-    let what = format!("{messages} may be delivered again: {lease_lost} lost the lease, {failed} could not be settled");
-    Err(Failure::Incomplete { what, unknown: true })
+    if failed > 0 {
+        let what = format!("{} could not be settled and may be redelivered", printed(failed));
+        return Err(Failure::Incomplete { what, unknown: true });
+    }
+    Ok(())
 }
