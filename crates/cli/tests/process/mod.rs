@@ -12,6 +12,7 @@ mod events;
 mod external;
 mod full_disk;
 mod going_on;
+mod group_metrics;
 mod io_driver;
 mod journal_bound;
 mod journal_size;
