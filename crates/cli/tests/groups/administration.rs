@@ -101,6 +101,8 @@ fn a_principal_without_subscribe_on_a_topic_cannot_use_or_see_the_group_that_rea
         "group reset g --to latest",
         "group reset g --topic t --to latest",
         "group delete g",
+        "consume own --group g",
+        "group reset g --topic own --to earliest",
     ] {
         assert_eq!(fixture.error(&outsider(line), 1).0, "forbidden", "{line}");
     }

@@ -1,7 +1,7 @@
 //! The metrics of work groups and consumer groups report what happens.
 
 use bytes::Bytes;
-use lockgate_wire::batch::{BatchBuilder, Codec, HEADER_BYTES, Record, RecordHeader, rewrite_append_time};
+use lockgate_wire::batch::{BatchBuilder, Codec, HEADER_BYTES, Producer, Record, RecordHeader, restamp};
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
 use lockgate_wire::proto::{self, SettleAction};
 use lockgate_wire::queue::header;
@@ -89,7 +89,7 @@ fn work_group_metrics_follow_messages_through_every_state() {
     expect(&broker, &[("lockgate_work_dead_lettered_total", 3)]);
     let mut damaged = batch(Codec::Zstd, "damaged", &[]).to_vec();
     damaged[HEADER_BYTES] ^= 1;
-    publish(raw, dead, &rewrite_append_time(damaged.into(), 0));
+    publish(raw, dead, &restamp(damaged.into(), Producer { id: 7.into(), epoch: 0, base_sequence: 0 }));
     raw.ask::<_, proto::DescribeWorkOk>(&proto::DescribeWork { topic_id: dead, ..Default::default() }).unwrap();
 
     for action in ["ack", "requeue", "retry", "fail"] {

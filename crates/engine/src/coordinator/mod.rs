@@ -57,6 +57,15 @@ impl Coordinator {
     fn try_handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: GroupRequest) -> Result<(), Error> {
         let (name, view, groups) = (request.group, cx.core.view.clone(), &cx.state.groups);
         let access = Access { view: &view, principal: request.principal.as_deref() };
+        // Otherwise a stranger could add a topic to the group, and so lock its owners out.
+        let needs_all_topics = match &request.op {
+            GroupOp::Heartbeat(heartbeat) => heartbeat.epoch == 0,
+            GroupOp::Commit { member, .. } => member.is_empty(),
+            op => matches!(op, GroupOp::Delete),
+        };
+        if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
+            access.check_subscribe(&name, queries::topics_of(group))?;
+        }
         let action = match request.op {
             GroupOp::Describe => {
                 return queries::describe(&access, groups, &name).map(|body| cx.core.answer(origin, body));
@@ -66,7 +75,7 @@ impl Coordinator {
                 return Ok(());
             }
             GroupOp::Heartbeat(heartbeat) => {
-                if groups.get(&name).is_none() && groups.0.len().max(self.rosters.len()) >= MAX_GROUPS {
+                if groups.get(&name).is_none() && groups.by_name.len().max(self.rosters.len()) >= MAX_GROUPS {
                     return Err(too_many_groups());
                 }
                 return self.visit(cx, &name).heartbeat(cx, &access, origin, heartbeat);
@@ -76,10 +85,7 @@ impl Coordinator {
                 offsets.iter_mut().for_each(|offset| offset.committed_ms = cx.time);
                 Action::Commit(Commit { member, instance, epoch, offsets })
             }
-            GroupOp::Delete => {
-                groups.get(&name).map_or(Ok(()), |group| access.check_subscribe(&name, queries::topics_of(group)))?;
-                Action::Delete(())
-            }
+            GroupOp::Delete => Action::Delete(()),
         };
         let index = cx.propose(Change::Group(GroupChange { name, action: Some(action) }))?;
         self.proposed.push_back((index, origin));
@@ -122,7 +128,7 @@ impl Coordinator {
         // Topics may have been expanded or deleted. A new leader also finds its groups here.
         if std::mem::replace(&mut self.view_version, cx.core.view.version) != self.view_version {
             let view = &cx.core.view;
-            for (name, group) in cx.state.groups.0.iter() {
+            for (name, group) in cx.state.groups.by_name.iter() {
                 if !group.members.is_empty() || group.committed_topics().any(|id| view.deleted_topics().contains(id)) {
                     self.visit(cx, name).needs_plan = true;
                 }

@@ -30,6 +30,11 @@ impl Access<'_> {
 
     fn check(&self, action: Action, group: &str, topics: &BTreeSet<u64>) -> Result<(), Error> {
         self.principal.filter(|_| !self.allows(action, topics)).map_or(Ok(()), |principal| {
+            let is_known =
+                |id: &u64| self.view.topic(TopicId(*id)).is_some() || self.view.deleted_topics().contains(*id);
+            if !topics.iter().all(is_known) {
+                return Err(Error::new(ErrorKind::Recovering, "the coordinator's metadata is stale; retry shortly"));
+            }
             let message = format!("{principal} has no permission to {action} every topic of group {group}");
             Err(Error::new(ErrorKind::Forbidden, message))
         })
@@ -56,7 +61,7 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
 }
 
 pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usize) -> proto::ListGroupsOk {
-    let mut visible = groups.0.after(after).filter(|(_, group)| access.allows(Action::View, &topics_of(group)));
+    let mut visible = groups.by_name.after(after).filter(|(_, group)| access.allows(Action::View, &topics_of(group)));
     let page = visible.by_ref().take(limit).map(|(name, group)| summary(name, group)).collect();
     proto::ListGroupsOk { groups: page, more: visible.next().is_some() }
 }

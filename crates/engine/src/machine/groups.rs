@@ -14,8 +14,8 @@ use crate::api::Response;
 
 /// Groups per coordinator. Replicas have to agree on it, so it is no setting.
 pub(crate) const MAX_GROUPS: usize = 25_000;
-/// Committed offsets per group.
-const MAX_OFFSETS: usize = lockgate_catalog::limits::MAX_PARTITIONS;
+/// The memory of one coordinator's committed offsets: some three million without metadata.
+const MAX_OFFSET_BYTES: usize = 256 << 20;
 
 /// A member of a group. This is also its stored form.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -109,6 +109,11 @@ pub(crate) struct Group {
     pub(crate) offsets: PagedMap<PartitionId, GroupOffset>,
 }
 
+/// The memory that an offset is charged. Replicas have to agree on it.
+fn charge(offset: &GroupOffset) -> usize {
+    80 + offset.metadata.len()
+}
+
 pub(crate) fn partition_of(offset: &GroupOffset) -> PartitionId {
     PartitionId { topic: TopicId(offset.topic_id), partition: offset.partition }
 }
@@ -156,13 +161,7 @@ impl Group {
 
     fn check_commit(&self, name: &str, commit: &Commit) -> Result<(), Error> {
         if commit.member.is_empty() {
-            self.check_empty(name)?;
-            let new = commit.offsets.iter().filter(|offset| self.offsets.get(&partition_of(offset)).is_none());
-            if self.offsets.len() + new.count() > MAX_OFFSETS {
-                let message = format!("group {name} is at its limit of {MAX_OFFSETS} committed offsets");
-                return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_OFFSETS as u64));
-            }
-            return Ok(());
+            return self.check_empty(name);
         }
         let member = self.members.get(&commit.member).map(Arc::as_ref);
         check_instance(name, &commit.member, member, commit.instance)?;
@@ -180,54 +179,84 @@ impl Group {
         })
     }
 
-    fn change_members(&mut self, change: &Membership) {
+    /// Returns the charge of the offsets that it removes.
+    fn change_members(&mut self, change: &Membership) -> usize {
+        let mut released = 0;
         self.generation = change.generation;
         self.members.retain(|id, _| !change.removed.contains(id));
         self.members.extend(change.changed.iter().map(|(id, member)| (id.clone(), Arc::new(member.clone()))));
         if !change.deleted_topics.is_empty() {
             for (id, _) in self.offsets.frozen().filter(|(id, _)| change.deleted_topics.contains(&id.topic.0)) {
-                self.offsets.remove(&id);
+                released += self.offsets.remove(&id).as_ref().map_or(0, charge);
             }
         }
+        released
     }
 }
 
 /// A coordinator's groups by full name. A group exists while it has a member or an offset.
 #[derive(Default)]
-pub(crate) struct Groups(pub(crate) PagedMap<String, Arc<Group>>);
+pub(crate) struct Groups {
+    pub(crate) by_name: PagedMap<String, Arc<Group>>,
+    offset_bytes: usize,
+}
 
 impl Groups {
     pub(crate) fn get(&self, name: &str) -> Option<&Group> {
-        self.0.get(name).map(Arc::as_ref)
+        self.by_name.get(name).map(Arc::as_ref)
     }
 
     pub(super) fn entry(&mut self, name: &str) -> &mut Group {
-        Arc::make_mut(self.0.get_or_insert_with(name.to_owned(), Arc::default))
+        Arc::make_mut(self.by_name.get_or_insert_with(name.to_owned(), Arc::default))
+    }
+
+    pub(super) fn put_offset(&mut self, name: &str, offset: GroupOffset) {
+        let (id, added) = (partition_of(&offset), charge(&offset));
+        let offsets = &mut self.entry(name).offsets;
+        let replaced = offsets.get(&id).map_or(0, charge);
+        offsets.insert(id, offset);
+        self.offset_bytes = self.offset_bytes + added - replaced;
+    }
+
+    /// At the limit, groups can still commit what they have committed before.
+    fn check_growth(&self, name: &str, commit: &Commit) -> Result<(), Error> {
+        let previous = |offset| self.get(name)?.offsets.get(&partition_of(offset));
+        let growth: usize =
+            commit.offsets.iter().map(|new| charge(new).saturating_sub(previous(new).map_or(0, charge))).sum();
+        if self.offset_bytes + growth <= MAX_OFFSET_BYTES {
+            return Ok(());
+        }
+        let message = format!(
+            "the group's coordinator is at its limit of {MAX_OFFSET_BYTES} bytes of offsets; delete unused groups"
+        );
+        Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_OFFSET_BYTES as u64))
     }
 
     pub(super) fn apply(&mut self, GroupChange { name, action }: &GroupChange) -> Result<Option<Response>, Error> {
         match action {
             Some(Action::Membership(change)) => {
                 let group = self.entry(name);
-                group.change_members(change);
+                let released = group.change_members(change);
                 if group.members.is_empty() && group.offsets.is_empty() {
-                    self.0.remove(name);
+                    self.by_name.remove(name);
                 }
+                self.offset_bytes -= released;
                 Ok(None)
             }
             Some(Action::Commit(commit)) => {
                 self.get(name).unwrap_or(&Group::default()).check_commit(name, commit)?;
-                if self.get(name).is_none() && self.0.len() >= MAX_GROUPS {
+                if self.get(name).is_none() && self.by_name.len() >= MAX_GROUPS {
                     return Err(too_many_groups());
                 }
-                for offset in &commit.offsets {
-                    self.entry(name).offsets.insert(partition_of(offset), offset.clone());
-                }
+                self.check_growth(name, commit)?;
+                commit.offsets.iter().for_each(|offset| self.put_offset(name, offset.clone()));
                 Ok(Some(proto::CommitOffsetsOk {}.into()))
             }
             Some(Action::Delete(())) => {
-                self.get(name).ok_or_else(|| not_found(name))?.check_empty(name)?;
-                self.0.remove(name);
+                let group = self.get(name).ok_or_else(|| not_found(name))?;
+                group.check_empty(name)?;
+                self.offset_bytes -= group.offsets.iter().map(|(_, offset)| charge(offset)).sum::<usize>();
+                self.by_name.remove(name);
                 Ok(Some(proto::DeleteGroupOk {}.into()))
             }
             None => Ok(None),

@@ -15,7 +15,7 @@ use lockgate_wire::{Offset, ProducerId, Term, WallMs};
 use prost::Message;
 
 use super::cursors::Position;
-use super::groups::{Group, Member, partition_of};
+use super::groups::{Group, Groups, Member};
 use super::ledger::{Failure, Ledger, Progress};
 use super::producers::{Applied, Remembered};
 use super::{PossibleLoss, State, Stream};
@@ -159,7 +159,7 @@ impl Snapshot {
 impl State {
     pub(crate) fn snapshot(&self) -> Snapshot {
         let ledgers = self.work.by_id.clone().into_iter().flat_map(|(group, ledger)| ledger_items(group, ledger));
-        let groups = self.groups.0.frozen().flat_map(|(name, group)| group_items(name, &group));
+        let groups = self.groups.by_name.frozen().flat_map(|(name, group)| group_items(name, &group));
         let mut items = Box::new(
             stream_items(&self.stream)
                 .chain(ledgers.map(|item| Chunk { ledgers: vec![item], ..Chunk::default() }))
@@ -204,7 +204,7 @@ impl State {
         for item in chunk.ledgers {
             restore_ledger(self.work.by_id.entry(item.group).or_default(), item)?;
         }
-        chunk.groups.into_iter().for_each(|item| restore_group(self.groups.entry(&item.name), item));
+        chunk.groups.into_iter().for_each(|item| restore_group(&mut self.groups, item));
         Some(())
     }
 }
@@ -277,7 +277,8 @@ fn group_items(name: String, group: &Group) -> impl Iterator<Item = GroupItem> +
     parts.map(move |(members, offsets)| GroupItem { members, offsets, ..item.clone() })
 }
 
-fn restore_group(group: &mut Group, item: GroupItem) {
+fn restore_group(groups: &mut Groups, item: GroupItem) {
+    let group = groups.entry(&item.name);
     group.generation = item.generation;
     for (id, member) in item.members {
         match group.members.get_mut(&id) {
@@ -285,7 +286,7 @@ fn restore_group(group: &mut Group, item: GroupItem) {
             None => drop(group.members.insert(id, Arc::new(member))),
         }
     }
-    item.offsets.into_iter().for_each(|offset| group.offsets.insert(partition_of(&offset), offset));
+    item.offsets.into_iter().for_each(|offset| groups.put_offset(&item.name, offset));
 }
 
 fn loss_item(loss: PossibleLoss) -> LossItem {
