@@ -53,7 +53,9 @@ impl Leader<'_> {
     }
 
     pub(crate) fn propose(&mut self, change: Change) -> Result<LogIndex, Error> {
-        self.check_space()?;
+        // A purge frees space, so it may use the last reserve.
+        let purpose = if matches!(change, Change::Purge(_)) { Purpose::Deletion } else { Purpose::Change };
+        self.core.room_refusal(self.raft.1, purpose).map_or(Ok(()), Err)?;
         let (context, data) = entry::command(change);
         let (bytes, max) = (data.len(), self.max_entry_bytes());
         if bytes > max {

@@ -116,6 +116,14 @@ impl Backlog {
         self.taken.insert(offset);
     }
 
+    /// Like [`Self::take`], for a message in any state.
+    pub(super) fn withdraw(&mut self, offset: u64) {
+        for set in [&mut self.delayed, &mut self.blocked, &mut self.dead] {
+            set.remove(offset);
+        }
+        self.take(offset);
+    }
+
     /// Puts delivered messages back at their places in the order.
     pub(super) fn requeue(&mut self, offsets: impl IntoIterator<Item = u64>) {
         for offset in offsets {

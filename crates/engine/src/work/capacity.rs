@@ -16,7 +16,10 @@ const RELEASE_EVERY_MS: u64 = 5_000;
 
 /// The lowest offset that some group has not settled. A queue without groups keeps everything.
 fn first_unsettled(topic: &TopicView, state: &State, log: &Log) -> Offset {
-    let groups = topic.work_groups.values().map(|group| state.work.of(group.id).next_unsettled(0));
+    // The log may already have a group that this node's view lacks.
+    let groups =
+        topic.work_groups.values().map(|group| group.id).chain(state.work.ids().filter(|id| *id > topic.version));
+    let groups = groups.map(|id| state.work.of(id).next_unsettled(0));
     Offset(groups.min().unwrap_or(0)).clamp(log.start().min(log.end()), log.end())
 }
 

@@ -65,8 +65,7 @@ impl DeadLetters {
             None if cx.core.is_behind => self.retry_at = cx.now().plus_ms(RETRY_MS),
             None => {
                 for offset in backlog.dead.iter().take(STEP_MESSAGES).collect::<Vec<_>>() {
-                    backlog.dead.remove(offset);
-                    backlog.take(offset);
+                    backlog.withdraw(offset);
                     changes.push(Decision::Dropped, offset);
                 }
             }

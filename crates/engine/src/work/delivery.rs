@@ -64,15 +64,20 @@ impl<'a, 'b> Round<'a, 'b> {
 
     /// The batch of a message, if this round may examine another one and it is in memory.
     fn batch(&mut self, stage: Stage, offset: u64) -> Option<Arc<Batch>> {
-        if self.is_spent() || self.group.changes.is_congested() {
+        if self.examined >= STEP_MESSAGES || self.group.changes.is_congested() {
             return None;
         }
-        self.records.batch(self.cx, (self.group.id, stage), offset)
+        let reader = (self.group.id, stage);
+        if self.is_spent() {
+            self.records.cached(self.cx.now(), reader, offset)
+        } else {
+            self.records.batch(self.cx, reader, offset)
+        }
     }
 
     fn index(&mut self) {
         let group = &mut *self.group;
-        let limit = if group.is_ordered() { group.expansion.limit(self.cx, self.ledger) } else { u64::MAX };
+        let limit = if group.is_ordered() { group.expansion.limit(self.cx) } else { u64::MAX };
         let (end, cache) = (limit.min(self.cx.end()), Records::capacity(self.cx.core));
         let (mut ready, mut blocked) = (group.backlog.ready.len(), group.backlog.blocked.len());
         loop {

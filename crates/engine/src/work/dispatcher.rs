@@ -176,7 +176,8 @@ impl Dispatcher {
     pub(super) fn kill(&mut self, cx: &mut Leader<'_>, offset: u64, death: Death) {
         cx.core.metrics.work.deaths[death as usize - 1] += 1;
         self.backlog.take(offset);
-        if self.config.dead_letter.is_none() {
+        // A stale view may lack the dead-letter topic.
+        if self.config.dead_letter.is_none() && !cx.core.is_behind {
             return self.changes.push(Decision::Dropped, offset);
         }
         let has_failed = matches!(death, Death::Rejected | Death::MaxAttempts);
@@ -190,7 +191,10 @@ impl Dispatcher {
         let discarded = if let Some(mut offsets) = offsets {
             offsets.retain(|offset| (start..end).contains(offset) && ledger.is_unsettled(*offset));
             self.members.revoke(|offset| offsets.contains(&offset));
-            offsets.iter().for_each(|offset| self.changes.push(Decision::Dropped, *offset));
+            for offset in &offsets {
+                self.backlog.withdraw(*offset);
+                self.changes.push(Decision::Dropped, *offset);
+            }
             offsets.len() as u64
         } else {
             self.drop_below(end);
@@ -221,8 +225,10 @@ impl Dispatcher {
     /// An entry of this group is applied. Only now is a failed message retried, and a settled one's key released.
     pub(super) fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &WorkChange) {
         let (ledger, start) = (cx.state.work.of(self.id), self.backlog.start);
-        for (&offset, failure) in change.failed.range(start..).filter(|(offset, _)| ledger.is_unsettled(**offset)) {
-            if failure.is_dead() {
+        for (&offset, failure) in &change.failed {
+            if offset < start || !ledger.is_unsettled(offset) {
+                self.backlog.remove(offset);
+            } else if failure.is_dead() {
                 self.backlog.remove(offset);
                 self.backlog.dead.insert(offset);
             } else {
@@ -258,6 +264,9 @@ impl Dispatcher {
     pub(super) fn run(&mut self, cx: &mut Leader<'_>, records: &mut Records, next_tag: &mut u64) -> Option<MonoTime> {
         self.trim(cx);
         self.expire(cx);
+        if self.config.exclusive {
+            self.members.replace_stopped();
+        }
         self.backlog.release_due(cx.time, STEP_MESSAGES);
         let has_more = Round::new(self, cx, records, next_tag).run();
         let indexed = (self.members.len() > 0).then_some(self.backlog.indexed);
@@ -282,8 +291,8 @@ impl Dispatcher {
     pub(super) fn errand_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {
         self.expansion.errand_done(cx.now(), ticket, outcome);
         for offset in self.dead_letters.errand_done(cx, &self.name, ticket, outcome) {
-            if self.backlog.dead.remove(offset) {
-                self.backlog.take(offset);
+            if self.backlog.dead.contains(offset) {
+                self.backlog.withdraw(offset);
                 self.changes.push(Decision::DeadLettered, offset);
             }
         }

@@ -11,7 +11,6 @@ use lockgate_wire::{MonoTime, PartitionId, proto};
 use crate::api::{Outcome, Request, Response};
 use crate::courier::Ticket;
 use crate::leader::Leader;
-use crate::machine::ledger::Ledger;
 
 /// The pause before a partition that is not settled is asked again.
 const POLL_MS: u64 = 100;
@@ -29,19 +28,12 @@ pub(super) struct Expansion {
 
 impl Expansion {
     /// The offset from which messages are held back.
-    pub(super) fn limit(&mut self, cx: &Leader<'_>, ledger: &Ledger) -> u64 {
-        loop {
-            let growth = cx.topic.growths.get(self.passed);
-            let limit = self.own_fence(cx, growth);
-            // A settle beyond the fence shows that an earlier leader has passed it.
-            let is_passed = |growth: &Growth| {
-                self.settled == growth.fences.len() || ledger.progress.acked > 0 && ledger.progress.next > limit
-            };
-            if !growth.is_some_and(|growth| !growth.fences.is_empty() && is_passed(growth)) {
-                return limit;
-            }
+    pub(super) fn limit(&mut self, cx: &Leader<'_>) -> u64 {
+        let next = |passed: usize| cx.topic.growths.get(passed);
+        if next(self.passed).is_some_and(|growth| self.settled == growth.before as usize) {
             *self = Self { passed: self.passed + 1, ..Self::default() };
         }
+        self.own_fence(cx, next(self.passed))
     }
 
     /// Where the next partitioning version starts in this partition. The log may know that before the view does.

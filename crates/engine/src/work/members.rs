@@ -168,6 +168,23 @@ impl Members {
         }
     }
 
+    /// Moves a member that holds nothing behind all others, so that a standby of an exclusive group takes over.
+    fn demote(&mut self, id: u64) {
+        if let Some(member) = self.by_id.get_mut(&id).filter(|member| member.leases.is_empty()) {
+            self.counter += 1;
+            self.by_age.remove(&std::mem::replace(&mut member.joined, self.counter));
+            self.by_age.insert(self.counter, id);
+        }
+    }
+
+    /// An exclusive group's active member is replaced if it wants no messages.
+    pub(super) fn replace_stopped(&mut self) {
+        let wants_none = |id: &&u64| self.by_id[*id].prefetch == 0 && self.by_id[*id].leases.is_empty();
+        for id in self.by_age.values().take_while(wants_none).copied().collect::<Vec<_>>() {
+            self.demote(id);
+        }
+    }
+
     /// The member that gets the next delivery, and how many can take one. With `alone`, it must hold nothing.
     pub(super) fn next(&self, is_exclusive: bool, alone: bool) -> Option<(u64, &Member, usize)> {
         let (candidates, count) = if is_exclusive { (&self.by_age, 1) } else { (&self.turns, self.turns.len()) };
@@ -276,7 +293,10 @@ impl Members {
             return Some(Overdue::Member(self.remove(id)));
         }
         let &(_, tag, id) = self.expiries.first().filter(|(deadline, ..)| *deadline <= now)?;
-        self.take(id, vec![tag]).0.pop().map(Overdue::Lease)
+        let offset = self.take(id, vec![tag]).0.pop();
+        // It may hang.
+        self.demote(id);
+        offset.map(Overdue::Lease)
     }
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {

@@ -42,6 +42,10 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    fn contains(&self, offset: u64) -> bool {
+        (self.base..self.end).contains(&offset)
+    }
+
     /// `None`: the batch cannot be decoded.
     pub(super) fn record(&self, offset: u64) -> Option<&Record> {
         self.records.get(usize::try_from(offset - self.base).ok()?).map(|(_, record)| record)
@@ -66,10 +70,18 @@ impl Batch {
 
 struct Cursor {
     scan: Scan,
+    /// The batch that it used last stays, so cursors never evict each other's, however large they are.
+    current: Option<Arc<Batch>>,
     /// It doubles while the cursor moves forward, so a single redelivery reads little.
     read_bytes: usize,
     /// After a failure, no read starts before then.
     retry_at: Option<MonoTime>,
+}
+
+impl Cursor {
+    fn new(offset: u64) -> Self {
+        Self { scan: Scan::new(Offset(offset)), current: None, read_bytes: CATCH_UP_BYTES_MIN, retry_at: None }
+    }
 }
 
 #[derive(Default)]
@@ -93,11 +105,23 @@ impl Records {
         (SHARD_CACHE_BYTES / Arc::strong_count(&core.caching)).clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
     }
 
+    /// The batch with this offset, if it is decoded already.
+    pub(super) fn cached(&mut self, now: MonoTime, reader: (u64, Stage), offset: u64) -> Option<Arc<Batch>> {
+        self.last_used = now;
+        let pinned = |cursor: &Cursor| cursor.current.clone().filter(|batch| batch.contains(offset));
+        if let Some(batch) = self.cursors.get(&reader).and_then(pinned) {
+            return Some(batch);
+        }
+        let shared = self.batches.range(..=offset).next_back().map(|(_, batch)| batch.clone());
+        let batch = shared.filter(|batch| batch.contains(offset)).or_else(|| self.cursors.values().find_map(pinned))?;
+        self.cursors.entry(reader).or_insert_with(|| Cursor::new(offset)).current = Some(batch.clone());
+        Some(batch)
+    }
+
     /// The batch with this offset. `None`: it is being read, or is no longer in the log.
     pub(super) fn batch(&mut self, cx: &mut Leader<'_>, reader: (u64, Stage), offset: u64) -> Option<Arc<Batch>> {
-        self.last_used = cx.now();
-        if let Some((_, batch)) = self.batches.range(..=offset).next_back().filter(|(_, batch)| offset < batch.end) {
-            return Some(batch.clone());
+        if let Some(batch) = self.cached(cx.now(), reader, offset) {
+            return Some(batch);
         }
         self.share.get_or_insert_with(|| cx.core.caching.clone());
         let capacity = Self::capacity(cx.core);
@@ -110,13 +134,12 @@ impl Records {
             self.bytes -= self.batches.remove(&oldest).map_or(0, |evicted| evicted.bytes);
         }
         self.order.push_back(batch.base);
-        self.batches.insert(batch.base, batch.clone());
-        Some(batch)
+        self.batches.insert(batch.base, batch);
+        self.cached(cx.now(), reader, offset)
     }
 
     fn read(&mut self, cx: &mut Leader<'_>, reader: (u64, Stage), offset: Offset, max: usize) -> Option<StoredBatch> {
-        let fresh = || Cursor { scan: Scan::new(offset), read_bytes: CATCH_UP_BYTES_MIN, retry_at: None };
-        let cursor = self.cursors.entry(reader).or_insert_with(fresh);
+        let cursor = self.cursors.entry(reader).or_insert_with(|| Cursor::new(offset.0));
         if cursor.retry_at.is_some_and(|at| at > cx.now()) {
             return None;
         }
