@@ -34,7 +34,7 @@ impl AppendClock {
         self.followed.get_or_insert((now.wall.max(self.last), now.mono));
     }
 
-    /// From now on the clock also measures delays, so it neither stands still nor races after a jump of the wall clock.
+    /// From now on the clock also measures delays, so it keeps close to the monotonic rate after a wall-clock jump.
     pub(crate) fn keep_steady(&mut self, now: Now) {
         if self.anchor.is_none() {
             self.anchor = Some((self.stamp(now), now.mono));

@@ -13,8 +13,8 @@ use crate::machine::State;
 use crate::recovery::segment_config;
 
 impl Partition {
-    /// Whether this replica lost something that others have: they shall take it in anew. What a sync of its segments may have lost is in
-    /// the journal, until that wants room: then it would hold up all partitions of the shard. What is being copied is in no journal.
+    /// Whether this replica has lost data that the others have. After a failed segment sync, the journal still has it
+    /// until the journal needs space; a snapshot transfer in progress is in no journal.
     pub(crate) fn is_to_be_replaced(&self, now: MonoTime, journal_wants_room: bool) -> bool {
         let Some((assignment, _)) = &self.replica.placed else { return false };
         let has_tried = self.upkeep.begun_at.is_some_and(|at| now.ms_since(at) < COPY_ANEW_MS);
@@ -26,9 +26,8 @@ impl Partition {
         is_placed && self.replica.can_be_replaced() && is_damaged
     }
 
-    /// The journal is full for the sake of this replica, which cannot write down what it has. If it failed, only a restart might change that,
-    /// and if its disk takes nothing, nobody knows what will. Until then no partition here would take anything. So it is taken for lost where
-    /// others have what it has.
+    /// This replica cannot flush, and so keeps the journal full for every partition of the shard. That may never end,
+    /// so its data counts as lost if the other replicas have it.
     pub(crate) fn give_up(&mut self) {
         self.upkeep.give_up();
         if self.replica.can_be_replaced()
@@ -39,8 +38,8 @@ impl Partition {
         }
     }
 
-    /// Another replica is to begin in its place: whoever still wants something of this one is sent away. No operation on its files is under
-    /// way, and none follows but their [removal](Self::clear_directory).
+    /// Makes way for a successor: clients are rejected, and the only further file operation is the
+    /// [removal](Self::clear_directory). None may be in flight.
     pub(crate) fn give_way(&mut self, core: &mut Core) {
         core.host.withdraw(self.replica.group);
         self.replica.phase = Phase::Following;
@@ -48,13 +47,13 @@ impl Partition {
         self.replica.phase = Phase::Failed(error.clone());
         self.stepped_down(core);
         self.readers.end_all(core, CloseReason::OwnerMoved, &error);
-        // From now on it has nothing that could be written.
+        // From now on it has nothing to write.
         let (nothing, _) = Segments::create(segment_config(self.id, SEGMENT_BYTES_DEFAULT));
         *self = Self::new(self.id, (self.replica.group, self.replica.id), nothing, State::default());
         self.replica.phase = Phase::Failed(error);
     }
 
-    /// Whether it would have another replica lead as soon as it did: readers meet damage here, or its disk does not take what was published.
+    /// Whether it is unfit to lead: its log is damaged, or its disk does not keep up.
     pub(super) fn would_leave(&self, core: &Core) -> bool {
         let bound = core.node.limits.unflushed_bytes_per_partition;
         self.damaged.is_of_log(self.log.segments.start_offset()) || self.log.unflushed_bytes() >= bound

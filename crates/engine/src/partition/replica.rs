@@ -19,13 +19,13 @@ use crate::limits::LEAVE_AGAIN_MS;
 pub(crate) enum Phase {
     /// Its own first entry is not applied yet.
     Opening,
-    /// Another replica leads, or nobody does: it takes over the log as that is committed.
+    /// It is a follower or a candidate.
     Following,
     /// It leads in this term.
     Serving(Term),
-    /// It stepped down because its journal failed: it is read from, and takes nothing more.
+    /// It stepped down because its journal failed, and serves only reads.
     Deposed,
-    /// It cannot go on; the error says why.
+    /// It has stopped with this error.
     Failed(Error),
 }
 
@@ -37,17 +37,17 @@ pub(crate) struct Replica {
     pub(super) phase: Phase,
     /// The newest assignment and topic; `None` until the first view.
     pub(super) placed: Option<(Arc<Assignment>, Arc<TopicView>)>,
-    /// Its group is not yet as the catalog wants it.
+    /// The group's membership differs from the catalog's assignment.
     pub(super) is_changing: bool,
-    /// Since when a replica whose place was given away cannot leave, as the others could not go on without it.
+    /// Since when a replaced replica cannot be removed, because the others have no majority without it.
     pub(super) held_up_since: Option<MonoTime>,
-    /// Since when it leads and has no room for publishes.
+    /// Since when the leader has had no space for publishes.
     pub(super) without_room_since: Option<MonoTime>,
-    /// When it may next have another replica lead because it has no lease.
+    /// The earliest time for another leadership transfer after a missing lease or damage.
     pub(super) leave_again_at: MonoTime,
-    /// Since when the preferred replica could lead, while this one does.
+    /// Since when the preferred replica has been eligible while this one leads.
     pub(super) may_return_since: Option<MonoTime>,
-    /// Since when another replica is to lead, as a reader met damage here.
+    /// Since when the leadership should move, because a reader found damage here.
     pub(super) relief_since: Option<MonoTime>,
 }
 
@@ -68,14 +68,14 @@ impl Replica {
         }
     }
 
-    /// It has other replicas, and one of them may lead.
+    /// Starts as a follower of a group with other replicas.
     pub(crate) fn follow(&mut self) {
         if !self.is_failed() {
             self.phase = Phase::Following;
         }
     }
 
-    /// The shard's journals end: nothing is taken any more.
+    /// Rejects everything from now on, because the shard's journals are closing.
     pub(crate) fn shut(&mut self) {
         if !self.is_failed() {
             let message = "the broker is shutting down; connect to another broker or retry shortly";
@@ -103,7 +103,7 @@ impl Replica {
         matches!(self.phase, Phase::Failed(_))
     }
 
-    /// Why it does not serve and will not by itself, if so.
+    /// The error of a replica that will not recover by itself.
     pub(crate) fn failure(&self) -> Option<&Error> {
         match &self.phase {
             Phase::Failed(error) if error.kind != ErrorKind::ShuttingDown => Some(error),
@@ -111,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// What a request is told while the replica does not serve.
+    /// The error for a request while the replica does not serve.
     pub(super) fn refusal(&self) -> Error {
         match &self.phase {
             Phase::Opening => Error::new(
@@ -132,7 +132,7 @@ impl Replica {
                     self.partition
                 ),
             ),
-            // One of the others leads, or will soon: nobody is refused for good.
+            // Another replica leads or soon will, so the error is retriable.
             Phase::Failed(_) if self.has_lost_something() && self.can_be_replaced() => Error::new(
                 ErrorKind::LeaderUnknown,
                 format!(
@@ -144,8 +144,7 @@ impl Replica {
         }
     }
 
-    /// Whether its log is the newest that anybody was told of: nobody else can lead. A journal that failed takes that from
-    /// nobody who is alone.
+    /// Whether a read is linearizable: it holds the leader lease, or is the only replica, even with a failed journal.
     pub(super) fn may_be_read(&self, core: &Core) -> bool {
         match self.phase {
             Phase::Serving(_) => core.host.has_lease(self.group, core.now.mono),
@@ -154,23 +153,23 @@ impl Replica {
         }
     }
 
-    /// Whether it cannot go on, as something of it is gone.
+    /// Whether it has failed because data is lost.
     pub(crate) fn has_lost_something(&self) -> bool {
         matches!(&self.phase, Phase::Failed(error) if error.kind == ErrorKind::LogDamaged)
     }
 
-    /// Whether others have what this one may lose. Of two the other one is no majority.
+    /// Whether the other replicas form a majority without it.
     pub(super) fn can_be_replaced(&self) -> bool {
         self.placed.as_ref().is_some_and(|(assignment, _)| assignment.replicas.len() > 2)
     }
 
-    /// It is as lost as the one that it was taken for.
+    /// Takes the id of a successor whose data is lost too.
     pub(crate) fn stand_for(&mut self, replica: ReplicaId) {
         self.id = replica;
     }
 
-    /// Has another replica lead, when this one has had no room for so long: if one would take publishes. Else they would have each other lead for
-    /// ever.
+    /// Transfers the leadership after this long without space, but only to a replica that would accept publishes.
+    /// Otherwise the leadership would circulate.
     pub(super) fn leave_for_want_of_room(&mut self, core: &mut Core, after_ms: u64) {
         let now = core.now.mono;
         let since = *self.without_room_since.get_or_insert(now);
@@ -182,8 +181,8 @@ impl Replica {
         }
     }
 
-    /// Has another replica lead if a majority follows this one, and it has no lease all the same: it has asked somebody to take over who
-    /// did not, and could not be read from for the rest of its term. Publishes wait during each try, so there is a pause between two.
+    /// Transfers the leadership if a majority follows but there is no lease. That happens after a failed transfer, and
+    /// would block reads for the rest of the term. Publishes wait during each attempt, so attempts are spaced.
     pub(super) fn leave_for_want_of_lease(&mut self, core: &mut Core) {
         let (now, followed_at) = (core.now.mono, core.host.led_at(self.group));
         if now >= self.leave_again_at && followed_at.is_some_and(|at| now < at.plus_ms(LEASE_MS)) {
