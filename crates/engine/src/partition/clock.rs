@@ -1,5 +1,7 @@
 //! Append times: the leader's wall clock, clamped so that they never go back and only move forward at a bounded rate.
 
+use std::cmp::Ordering;
+
 use lockgate_wire::{MonoTime, Now, WallMs};
 
 /// How much faster than the monotonic clock append times may move.
@@ -21,12 +23,14 @@ pub(crate) struct AppendClock {
     followed: Option<(WallMs, MonoTime)>,
     /// For a steady clock: the last time that was not a correction, and when it was read.
     anchor: Option<(WallMs, MonoTime)>,
+    /// For a steady clock: when it was last read, and how it compared to the wall clock.
+    previous: (MonoTime, Ordering),
 }
 
 impl AppendClock {
     /// Continues after the newest append time in the log.
     pub(crate) fn after(last: WallMs) -> Self {
-        Self { last, followed: None, anchor: None }
+        Self { last, followed: None, anchor: None, previous: (MonoTime::default(), Ordering::Equal) }
     }
 
     /// Follows the wall clock from now on, as it is now.
@@ -38,21 +42,14 @@ impl AppendClock {
     pub(crate) fn keep_steady(&mut self, now: Now) {
         if self.anchor.is_none() {
             self.anchor = Some((self.stamp(now), now.mono));
+            self.previous.0 = now.mono;
         }
     }
 
     /// The append time for now.
     pub(crate) fn stamp(&mut self, now: Now) -> WallMs {
-        if let Some((anchor, at)) = self.anchor {
-            let elapsed = now.mono.ms_since(at);
-            let (slowest, fastest) =
-                (elapsed - elapsed / STEADY_PART, elapsed + elapsed / STEADY_PART + STEADY_SLACK_MS);
-            let time = now.wall.clamp(later(anchor, slowest), later(anchor, fastest));
-            if time == now.wall || time < self.last {
-                self.anchor = Some((self.last.max(time), now.mono));
-            }
-            self.last = self.last.max(time);
-            return self.last;
+        if let Some(anchor) = self.anchor {
+            return self.steady_stamp(anchor, now);
         }
         let ceiling = match self.followed {
             None => WallMs(i64::MAX),
@@ -68,6 +65,26 @@ impl AppendClock {
             }
             _ => (self.last, now.mono),
         });
+        self.last
+    }
+
+    fn steady_stamp(&mut self, mut anchor: (WallMs, MonoTime), now: Now) -> WallMs {
+        let bounded = |(anchor, at): (WallMs, MonoTime)| {
+            let elapsed = now.mono.ms_since(at);
+            let (slowest, fastest) =
+                (elapsed - elapsed.div_ceil(STEADY_PART), elapsed + elapsed / STEADY_PART + STEADY_SLACK_MS);
+            now.wall.clamp(later(anchor, slowest), later(anchor, fastest))
+        };
+        // The bounds widen while a correction lasts. When it ends or reverses, the time must not leap across them.
+        if bounded(anchor).cmp(&now.wall) != self.previous.1 {
+            anchor = (self.last, self.previous.0);
+        }
+        let time = bounded(anchor);
+        if time == now.wall || time < self.last {
+            anchor = (self.last.max(time), now.mono);
+        }
+        self.last = self.last.max(time);
+        (self.anchor, self.previous) = (Some(anchor), (now.mono, time.cmp(&now.wall)));
         self.last
     }
 
@@ -170,6 +187,14 @@ mod tests {
             let last = (1..=100_000).map(|ms| clock.stamp(now(ms, 10_000_000 + jump + ms as i64))).last();
             assert_eq!(last, Some(WallMs(10_000_000 + expected)), "after a jump of {jump} ms");
         }
+    }
+
+    #[test]
+    fn a_steady_clock_does_not_leap_when_a_long_correction_reverses() {
+        let mut clock = AppendClock::after(WallMs(0));
+        clock.keep_steady(now(0, 10_000_000));
+        assert_eq!(clock.stamp(now(100_000, 0)), WallMs(10_090_000));
+        assert_eq!(clock.stamp(now(101_000, 20_000_000)), WallMs(10_091_102));
     }
 
     #[test]
