@@ -2,6 +2,7 @@
 
 #![allow(dead_code, unreachable_pub, missing_docs, clippy::unwrap_used)]
 
+mod brokers;
 mod client;
 mod cluster;
 mod disk;
@@ -22,11 +23,15 @@ use lockgate_storage::disk::Disk;
 use lockgate_wire::batch::{BatchBuilder, Codec, Producer, Record};
 use lockgate_wire::{ConnectionId, Frame, MonoTime, NodeId, Now, OutFrame, ShardId, Uid, WallMs, proto};
 
+pub use brokers::{Brokers, Client, Layout, pairs};
 pub use client::*;
 pub use cluster::*;
 pub use disk::FaultyDisk;
 pub use forward::ForwardLinks;
 pub use rig::Rig;
+
+/// Consecutive rounds without an output after which a shard counts as spinning.
+const QUIET_ROUNDS_MAX: u32 = 100;
 
 pub struct Node {
     pub disk: FaultyDisk,
@@ -223,9 +228,13 @@ impl Node {
 
     /// Works until nothing is left to do at this moment. What is left waits for a time to come or for something held.
     pub fn run(&mut self) {
+        // A shard asks for another round at once if it has decided something late in one, or has bounded its work.
+        let mut quiet_rounds = 0;
         loop {
             self.round();
-            if self.queue.is_empty() {
+            quiet_rounds = if self.queue.is_empty() { quiet_rounds + 1 } else { 0 };
+            let is_due = self.shards.iter().filter_map(Shard::next_deadline).any(|at| at <= self.now.mono);
+            if self.queue.is_empty() && (!is_due || quiet_rounds > QUIET_ROUNDS_MAX) {
                 break;
             }
             while let Some((shard, output)) = self.queue.pop_front() {

@@ -1,0 +1,144 @@
+//! Delays and expiry.
+
+use std::ops::RangeInclusive;
+
+use lockgate_wire::queue::header;
+
+use super::*;
+
+const DELAY_MS: u64 = 20_000;
+const HOUR_MS: i64 = 3_600_000;
+const ON_TIME: RangeInclusive<u64> = DELAY_MS..=DELAY_MS + 300;
+/// After a clock jump, partition time moves at 0.9 to 1.1 times the monotonic rate.
+const SLEWED: RangeInclusive<u64> = DELAY_MS * 10 / 11..=DELAY_MS * 10 / 9 + 300;
+
+/// Delays one message by a header and one by a retry, disturbs the brokers, and checks when both are delivered.
+fn assert_delay(layout: Layout, expected: RangeInclusive<u64>, disturb: impl FnOnce(&mut Queue)) {
+    let mut q = Queue::new(layout, &[]);
+    let holder = q.member(0);
+    q.publish(&["retried"]);
+    let held = q.lease(&holder, 1);
+    let start = q.brokers.now_ms();
+    q.retry_after(&holder, &held, DELAY_MS);
+    q.publish_records(&[with_header(record("delayed"), header::DELAY, DELAY_MS)]).unwrap();
+    q.advance(1_000);
+    disturb(&mut q);
+    // Leaders return to their preferred nodes after a restart.
+    q.advance((start + 15_000).saturating_sub(q.brokers.now_ms()));
+    let (mut worker, mut count) = (q.worker(10), 0);
+    while count < 2 {
+        let (received, _) = q.await_delivery(&mut worker);
+        let waited = q.brokers.now_ms() - start;
+        assert!(expected.contains(&waited), "{:?} after {waited} ms, expected {expected:?}", values(&received));
+        count += received.len();
+    }
+}
+
+#[test]
+fn delayed_messages_are_delivered_by_due_time_and_hold_up_no_others() {
+    let mut q = Queue::standalone(&[]);
+    let mut worker = q.worker(10);
+    let (start, wall_ms) = (q.brokers.now_ms(), q.brokers.cluster.now.wall.0);
+    let records = [
+        with_header(record("relative"), header::DELAY, 6_000),
+        with_header(record("absolute"), header::NOT_BEFORE, wall_ms + 3_000),
+        with_header(record("past"), header::NOT_BEFORE, wall_ms - 3_000),
+        record("plain"),
+    ];
+    q.publish_records(&records).unwrap();
+    assert_eq!((values(&q.drain(&mut worker)), q.counts()), (vec!["past", "plain"], [0, 2, 0, 0, 0]));
+    for (value, due_ms) in [("absolute", 3_000), ("relative", 6_000)] {
+        let (received, _) = q.await_delivery(&mut worker);
+        assert_eq!((values(&received), attempts(&received)), (vec![value], vec![(1, false)]));
+        assert!((due_ms..due_ms + 200).contains(&(q.brokers.now_ms() - start)));
+    }
+}
+
+#[test]
+fn delays_survive_restarts() {
+    assert_delay(Layout::Standalone, ON_TIME, |q| q.brokers.restart_gracefully());
+    assert_delay(Layout::Standalone, ON_TIME, |q| q.brokers.crash_all(5_000));
+    assert_delay(Layout::Direct, ON_TIME, |q| q.brokers.crash_all(5_000));
+}
+
+#[test]
+fn delays_survive_a_failover() {
+    Layout::CLUSTERS.into_iter().for_each(|layout| assert_delay(layout, ON_TIME, Queue::fail_over));
+}
+
+#[test]
+fn a_clock_jump_neither_releases_nor_blocks_delayed_messages() {
+    for layout in [Layout::Standalone, Layout::Direct] {
+        for jump_ms in [HOUR_MS, -HOUR_MS] {
+            assert_delay(layout, SLEWED, |q| q.brokers.cluster.now.wall.0 += jump_ms);
+        }
+    }
+}
+
+#[test]
+fn a_clock_that_jumps_back_and_then_forward_releases_nothing_early() {
+    let mut q = Queue::standalone(&[]);
+    let mut worker = q.worker(1);
+    q.brokers.cluster.now.wall.0 -= HOUR_MS;
+    q.advance(200_000);
+    q.publish_records(&[with_header(record("a"), header::DELAY, DELAY_MS)]).unwrap();
+    q.brokers.cluster.now.wall.0 += 2 * HOUR_MS;
+    let (_, waited) = q.await_delivery(&mut worker);
+    assert!(SLEWED.contains(&waited), "{waited}");
+}
+
+#[test]
+fn a_new_leader_with_a_wrong_clock_neither_releases_nor_blocks_delayed_messages() {
+    for jump_ms in [HOUR_MS, -HOUR_MS] {
+        assert_delay(Layout::Direct, SLEWED, |q| {
+            q.brokers.cluster.now.wall.0 += jump_ms;
+            q.brokers.cluster.wrong_clock = Some((q.brokers.leader(("jobs", 0)), -jump_ms));
+            q.advance(1_000);
+            q.fail_over();
+        });
+    }
+}
+
+#[test]
+fn a_restart_with_a_clock_that_was_set_back_does_not_block_delayed_messages() {
+    assert_delay(Layout::Standalone, DELAY_MS..=SLEWED.end() + 2_000, |q| {
+        q.brokers.cluster.now.wall.0 -= HOUR_MS;
+        q.brokers.crash_all(0);
+    });
+}
+
+#[test]
+fn messages_expire_without_any_worker() {
+    let mut q = Queue::standalone(&[("message_ttl_ms", "10s")]);
+    let expires = q.brokers.cluster.now.wall.0 + 4_000;
+    let records = [
+        with_header(record("relative"), header::TTL, 2_000),
+        with_header(record("absolute"), header::EXPIRES, expires),
+        record("by the setting"),
+    ];
+    let start = q.brokers.now_ms();
+    q.publish_records(&records).unwrap();
+    for (dropped, due_ms) in (1..).zip([2_000, 4_000, 10_000]) {
+        q.until(|work| work.dropped == dropped);
+        let waited = q.brokers.now_ms() - start;
+        assert!((due_ms..due_ms + 1_500).contains(&waited), "message {dropped} expired after {waited} ms");
+    }
+    q.assert_drained(0);
+}
+
+#[test]
+fn an_expired_message_is_never_delivered_and_a_leased_one_does_not_expire() {
+    let mut q = Queue::standalone(&[]);
+    let expiring = |value| with_header(record(value), header::TTL, 2_000);
+    let too_late = with_header(expiring("delayed"), header::DELAY, 3_000);
+    q.publish_records(&[expiring("acked"), expiring("requeued"), record("plain"), expiring("ready"), too_late])
+        .unwrap();
+    let mut worker = q.worker(2);
+    let held = q.receive(&mut worker);
+    q.advance(5_000);
+    q.ack(&worker, &held[..1]);
+    q.settle(&worker, SettleAction::Requeue, &held[1..]);
+    assert_eq!(values(&q.drain(&mut worker)), ["plain"]);
+    q.until(|work| work.dropped == 3);
+    q.assert_drained(2);
+}
