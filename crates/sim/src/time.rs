@@ -14,6 +14,11 @@ pub const MS: Time = 1_000 * US;
 /// A second.
 pub const SECOND: Time = 1_000 * MS;
 
+/// The least real time in which a broker can measure this duration, allowing for clock drift and for the slewing of partition time.
+pub(crate) fn at_least(duration: Time) -> Time {
+    duration / 5 * 4
+}
+
 /// The monotonic clock of a process: it begins anywhere, and goes a little fast or slow.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {

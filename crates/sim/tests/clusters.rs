@@ -10,7 +10,7 @@ use lockgate_sim::{Counts, shrink};
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults of disks and around the processes, those that strike while something is copied or on the ways to nodes, what comes when all has healed, and
 /// what only some clusters have: each of them has to be there in some of the seeds.
-const AROUND: [&str; 19] = [
+const AROUND: [&str; 20] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -30,6 +30,7 @@ const AROUND: [&str; 19] = [
     "private brokers",
     "shared addresses",
     "forced gateways",
+    "group workloads",
 ];
 
 #[test]
@@ -130,6 +131,7 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "shared addresses",
             "forced gateways",
             "evicting clusters",
+            "group workloads",
         ];
         assert!(told.split(", ").all(|one| harmless.iter().any(|name| one.ends_with(name))), "seed {seed}: {told}");
     }

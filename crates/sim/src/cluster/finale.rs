@@ -2,19 +2,23 @@
 //! read back, all nodes stop in order, and what they have on their disks is compared. Some clusters are restarted node by node before
 //! that, and everything is read back once more.
 
+use std::collections::BTreeSet;
+
 use lockgate_engine::{METADATA_DIRECTORY, catalog_view};
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{Disk, DiskResult};
 use lockgate_storage::segment::inspect;
 use lockgate_wire::{NodeId, PartitionId};
 
+use super::machine::Machine;
 use super::outputs::viewed;
 use super::{Cluster, Happening};
 use crate::disk::SimDisk;
 use crate::history::{ClientNo, StoredBatch, What};
 use crate::invariants::{Verdict, bounds_hold, every_replica_is_back};
-use crate::oracle::{audit_of, changed_in, crew, user, witness};
+use crate::oracle::{GROUPS_WORKLOAD, audit_of, changed_in, crew, group_oracles, user, witness};
 use crate::reduction::Source;
+use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 use crate::trace::{Who, fingerprint};
 
@@ -47,6 +51,9 @@ const STOPPING_BOUND: Time = 40 * SECOND;
 const MORE: Time = 40 * SECOND;
 /// How often it is looked whether a stage is over.
 const LOOK_EVERY: Time = SECOND / 4;
+
+/// Selects the random stream of the group workload. The value leaves the workload out of the regression seeds that predate it.
+const GROUPS_STREAM: u64 = 0x6772_6f75_064c_9600;
 
 /// What a frame begins with: its checksum and how it was written. That may differ from node to node.
 const VARIES_BYTES: usize = 8;
@@ -172,6 +179,7 @@ impl Cluster {
                 let nodes = self.machines.len() as u32;
                 let crew = crew(&mut self.board, nodes, first, self.now, &mut self.rng);
                 crew.into_iter().for_each(|actor| self.add_client(actor));
+                self.add_group_oracles();
                 self.crew = first as usize..self.clients.len();
                 for client in self.crew.clone() {
                     // With nothing left of its work it stays away.
@@ -222,9 +230,20 @@ impl Cluster {
                 }
             }
             Stage::Stopping => (0..self.machines.len()).for_each(|node| self.stop(node)),
-            Stage::Over => self.compare_disks(),
+            Stage::Over => {
+                self.compare_disks();
+                self.compare_group_states();
+            }
             Stage::Founding | Stage::Settling => {}
         }
+    }
+
+    fn add_group_oracles(&mut self) {
+        let oracles = group_oracles(&mut Rng::new(self.seed ^ GROUPS_STREAM), self.clients.len() as ClientNo, self.now);
+        if !oracles.is_empty() {
+            self.faults.count(GROUPS_WORKLOAD);
+        }
+        oracles.into_iter().for_each(|actor| self.add_client(actor));
     }
 
     /// Restarts the next node, as those do who run a cluster: once all are ready and no replica lags. True: all were.
@@ -323,6 +342,26 @@ impl Cluster {
         if catalogs.iter().any(|catalog| catalog.1.is_err() || *catalog != catalogs[0]) {
             let text = format!("the nodes' catalogs have these versions and snapshots: {catalogs:?}");
             self.report("every_node_has_the_same", text);
+        }
+    }
+
+    /// Compares checkpoints at equal log indexes only, because timers of queues and groups write entries until the shutdown.
+    fn compare_group_states(&mut self) {
+        for partition in self.board.group_partitions() {
+            let newest =
+                |machine: &Machine| checkpoint::load_newest(&machine.disk, &directory_of(partition)).ok()?.checkpoint;
+            let states: BTreeSet<_> = self
+                .machines
+                .iter()
+                .filter_map(newest)
+                .map(|(header, chunks)| (header.index, chunks.concat::<u8>()))
+                .collect();
+            if !states.iter().is_sorted_by(|one, other| one.0 < other.0) {
+                self.report(
+                    "every_node_has_the_same",
+                    format!("replicas of partition {partition} differ at the same index"),
+                );
+            }
         }
     }
 }

@@ -3,6 +3,7 @@
 //! An answer that never came leaves its request *unknown*: never failed, never done.
 
 mod facts;
+mod groups;
 
 use lockgate_wire::error::ErrorKind;
 use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, Term, TopicId};
@@ -10,6 +11,7 @@ use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, 
 use crate::time::Time;
 
 pub use facts::{Facts, TopicFacts};
+pub use groups::{Action, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup};
 
 /// An oracle client of the run.
 pub type ClientNo = u32;
@@ -259,6 +261,10 @@ pub enum What {
     },
     /// Something about the settings of the cluster.
     Settings(SettingsEvent),
+    /// An event of the queue and its work groups.
+    Work(WorkEvent),
+    /// An event of the consumer group.
+    Group(GroupEvent),
     /// A partition read from end to end after everything healed.
     Audited {
         /// Which.

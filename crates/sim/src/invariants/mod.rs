@@ -3,9 +3,12 @@
 mod acknowledged_is_read_once_at_its_offset;
 mod answers_fit_their_questions;
 mod append_times_never_fall;
+mod attempts_never_fall;
 pub mod bounds_hold;
+mod commits_are_durable;
 pub mod committed_logs_agree;
 mod cursors_are_durable;
+mod delays_are_lower_bounds;
 mod every_node_has_the_same;
 pub mod every_replica_is_back;
 mod fences_keep_versions_apart;
@@ -14,10 +17,14 @@ pub mod forwarding_is_faithful;
 mod high_watermark_never_falls;
 pub mod journals_keep_their_bound;
 mod keys_keep_their_order;
+mod no_message_is_lost;
 mod nobody_votes_twice;
 mod nothing_appears_twice;
 mod one_leader_per_term;
+mod one_lease_per_message;
+mod one_owner_per_partition;
 mod one_value_per_offset;
+mod only_owners_commit;
 pub mod only_the_given_up_is_removed;
 mod only_the_old_expires;
 mod only_the_purged_goes;
@@ -26,9 +33,13 @@ mod readers_neither_skip_nor_go_back;
 mod refused_never_appears;
 pub mod scrubs_find_damage_only;
 mod settings_change_one_at_a_time;
+mod settles_are_final;
 #[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod testing_groups;
 mod topic_operations_persist;
+mod work_follows_key_order;
 
 use std::fmt;
 
@@ -126,6 +137,15 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<nobody_votes_twice::NobodyVotesTwice>::default(),
         Box::<one_leader_per_term::OneLeaderPerTerm>::default(),
         Box::<every_node_has_the_same::EveryNodeHasTheSame>::default(),
+        Box::<no_message_is_lost::NoMessageIsLost>::default(),
+        Box::<one_lease_per_message::OneLeasePerMessage>::default(),
+        Box::<settles_are_final::SettlesAreFinal>::default(),
+        Box::<attempts_never_fall::AttemptsNeverFall>::default(),
+        Box::<delays_are_lower_bounds::DelaysAreLowerBounds>::default(),
+        Box::<work_follows_key_order::WorkFollowsKeyOrder>::default(),
+        Box::<one_owner_per_partition::OneOwnerPerPartition>::default(),
+        Box::<only_owners_commit::OnlyOwnersCommit>::default(),
+        Box::<commits_are_durable::CommitsAreDurable>::default(),
     ]
 }
 

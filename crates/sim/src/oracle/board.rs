@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_wire::{NodeId, Offset, PartitionId, TopicId};
 
 use super::gate::Gate;
+use super::groups::Shared;
 use super::session::Known;
 use crate::history::{BatchNo, ClientNo, Life, OperationNo, Placed, ReaderNo, TopicFacts};
 use crate::rng::Rng;
@@ -94,6 +95,8 @@ pub struct Board {
     pub(super) taken_sessions: BTreeSet<u64>,
     /// Wire batches whose every record was compared, by the fingerprint of their bytes: what they hold.
     pub(super) looked_into: BTreeMap<u64, Vec<Placed>>,
+    /// The state of the group workload.
+    pub(super) groups: Shared,
     batches: Vec<BatchInfo>,
     places: BTreeMap<PartitionId, BTreeMap<u64, Placed>>,
     producers: BTreeSet<i64>,
@@ -128,6 +131,11 @@ impl Board {
             (0..topic.facts.partitions).map(move |partition| PartitionId { topic: id, partition })
         };
         self.topics.iter().flat_map(of).collect()
+    }
+
+    /// The partitions of the group workload's queue and coordinators.
+    pub fn group_partitions(&self) -> Vec<PartitionId> {
+        self.groups.partitions()
     }
 
     /// The topic with this id.

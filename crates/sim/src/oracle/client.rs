@@ -122,6 +122,8 @@ pub(super) struct Client {
     leaves_at: Time,
     /// The administrator's key may not be there yet: the first start makes it, and may have no room for it.
     is_early: bool,
+    /// It follows every redirect, and neither steals sessions nor exposes its own.
+    is_self_contained: bool,
 }
 
 impl Client {
@@ -129,7 +131,23 @@ impl Client {
     pub(super) fn new(number: ClientNo, role: Box<dyn Role>, rng: Rng, first_attempt: Time) -> Self {
         let session = Session::new(first_attempt);
         let (act_at, leaves_at) = (Time::MAX, Time::MAX);
-        Self { number, rng, session, role, act_at, wants_close: false, heads_for: None, leaves_at, is_early: true }
+        Self {
+            number,
+            rng,
+            session,
+            role,
+            act_at,
+            wants_close: false,
+            heads_for: None,
+            leaves_at,
+            is_early: true,
+            is_self_contained: false,
+        }
+    }
+
+    /// For a role with topics of its own, whose leases nobody else may release.
+    pub(super) fn self_contained(self) -> Self {
+        Self { is_self_contained: true, ..self }
     }
 
     /// A refusal may say that another node leads, or that this one does not know who does.
@@ -140,6 +158,7 @@ impl Client {
             }
             _ if !environment.board.is_cluster || self.leaves_at < Time::MAX => false,
             _ if environment.board.posts.contains_key(&self.number) => false,
+            ErrorKind::NotLeader if self.is_self_contained => true,
             ErrorKind::NotLeader => environment.board.homes.contains_key(&self.number) || self.rng.per_mille(100),
             ErrorKind::LeaderUnknown | ErrorKind::ShuttingDown => self.rng.per_mille(150),
             _ => false,
@@ -170,7 +189,9 @@ impl Client {
     fn incoming(&mut self, incoming: Incoming, environment: &mut Environment<'_>) {
         match incoming {
             Incoming::Opened => {
-                environment.board.last_session.clone_from(&self.session.own);
+                if !self.is_self_contained {
+                    environment.board.last_session.clone_from(&self.session.own);
+                }
                 environment.board.knows_admin = true;
                 self.with_role(environment, |role, io| role.act(io));
             }
@@ -233,6 +254,7 @@ impl Client {
             client: self.number,
             session: &mut self.session,
             act_at: &mut self.act_at,
+            leaves_at: &mut self.leaves_at,
             events: environment.events,
         };
         act(&mut *self.role, &mut io);
@@ -247,6 +269,7 @@ impl Actor for Client {
             ClientInput::Hurry => self.act_at = self.act_at.min(now),
             ClientInput::Connected { connection, life, .. } => {
                 let (credential, other) = (self.role.credential(), environment.board.last_session.as_ref());
+                let other = other.filter(|_| !self.is_self_contained);
                 self.session.connected((connection, life), credential, other, now, &mut self.rng);
                 self.is_early = !environment.board.knows_admin;
                 environment.board.taken_sessions.extend(self.session.taken);
@@ -305,6 +328,7 @@ pub struct Io<'a> {
     client: ClientNo,
     session: &'a mut Session,
     act_at: &'a mut Time,
+    leaves_at: &'a mut Time,
     events: &'a mut Vec<Event>,
 }
 
@@ -351,6 +375,11 @@ impl Io<'_> {
     pub(super) fn act_within(&mut self, pause: RangeInclusive<Time>) {
         let pause = self.rng.magnitude(pause);
         self.act_in(pause);
+    }
+
+    /// Drops the connection without a Close.
+    pub(super) fn disconnect(&mut self) {
+        *self.leaves_at = self.now;
     }
 
     /// Writes down what was seen.

@@ -9,6 +9,7 @@ mod fetcher;
 mod founder;
 mod gardener;
 mod gate;
+mod groups;
 mod guest;
 mod idempotent;
 mod library;
@@ -26,6 +27,7 @@ mod witness;
 pub use board::{Board, TopicInfo};
 pub use client::{Actor, ClientInput, Environment, Line, Phase, Wish};
 pub use founder::{TopicPlan, full_name};
+pub use groups::{GROUPS_WORKLOAD, group_oracles};
 pub use payload::read_batches;
 pub use topics::passing_topics;
 

@@ -94,7 +94,8 @@ impl<'a> QuietNode<'a> {
         let mut after = String::new();
         loop {
             let listed: proto::ListTopicsOk = self.ask(&proto::ListTopics { after, limit: 1_000 }, Bytes::new())?.0;
-            for topic in &listed.topics {
+            // A queue changes by itself after a start: it trims its log and receives dead letters.
+            for topic in listed.topics.iter().filter(|topic| topic.kind() != proto::TopicKind::Queue) {
                 for partition in 0..topic.partitions {
                     let id = PartitionId { topic: topic.topic_id.into(), partition };
                     let contents = self.contents(id);

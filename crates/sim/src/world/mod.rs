@@ -29,7 +29,7 @@ use lockgate_storage::disk::Path;
 use crate::disk::SimDisk;
 use crate::history::{Event, WORLD, What};
 use crate::invariants::{Judge, NOTHING_PANICS, Violation};
-use crate::oracle::{Actor, Board, Phase, cast};
+use crate::oracle::{Actor, Board, Phase, cast, group_oracles};
 use crate::queue::Queue;
 use crate::reduction::{Reduction, Source};
 use crate::rng::Rng;
@@ -51,7 +51,10 @@ use queue::{Happening, LinkNo};
 /// More than any seed takes that moves on: a run that needs more goes in circles.
 const HAPPENINGS_MAX: u64 = 20_000_000;
 /// Wall clock at the beginning of every run.
-const WALL_START_MS: i64 = 1_700_000_000_000;
+pub(crate) const WALL_START_MS: i64 = 1_700_000_000_000;
+
+/// Selects the random stream of the group workload. The value leaves the workload out of the regression seeds that predate it.
+const GROUPS_STREAM: u64 = 0x6772_6f75_0003_4000;
 
 /// What came of a seed.
 #[derive(Clone, Default, Debug)]
@@ -171,7 +174,11 @@ impl World {
         let mut rng = Rng::new(seed);
         let plan = Plan::draw(seed, &mut rng.fork());
         let disk = SimDisk::new(rng.fork());
-        let clients = cast(plan.topics.clone(), &mut rng.fork());
+        let mut clients = cast(plan.topics.clone(), &mut rng.fork());
+        // The workload doubles the cost of a single-node seed, so only a quarter of them have it.
+        if seed % 2 == 1 {
+            clients.extend(group_oracles(&mut Rng::new(seed ^ GROUPS_STREAM), clients.len() as u32, 0));
+        }
         let count = clients.len();
         Self {
             seed,

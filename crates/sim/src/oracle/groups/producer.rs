@@ -1,0 +1,97 @@
+//! Publishes to the queue, one batch at a time. Some messages have a key, a delay or a time to live.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use lockgate_wire::batch::{BatchBuilder, Codec, Record, RecordHeader};
+use lockgate_wire::queue::header;
+use lockgate_wire::{Error, Frame, proto};
+
+use super::{Queue, body, saw};
+use crate::history::{Job, MessageNo, WorkEvent};
+use crate::oracle::client::{Io, Phase};
+use crate::oracle::{Board, Role};
+use crate::rng::Rng;
+use crate::time::{MS, SECOND, Time};
+
+/// Divisible by every partition count of the queue.
+const KEYS: u32 = 18;
+
+pub(super) struct Producer {
+    pace: Time,
+    /// Kept until a publish succeeds, so that the client follows the redirects to one leader.
+    partition: u32,
+    in_flight: Option<Range<MessageNo>>,
+}
+
+impl Producer {
+    pub(super) fn new(rng: &mut Rng) -> Self {
+        Self { pace: rng.magnitude(SECOND / 2..=2 * SECOND), partition: 0, in_flight: None }
+    }
+
+    fn record(&self, io: &mut Io<'_>, queue: Queue) -> Record {
+        let message = io.board.groups.messages;
+        io.board.groups.messages += 1;
+        let key = self.partition + queue.partitions * io.rng.below((KEYS / queue.partitions).into()) as u32;
+        let key = io.rng.per_mille(850).then_some(key);
+        let [delay_ms, ttl_ms] = [150, 80].map(|chance| io.rng.per_mille(chance).then(|| io.rng.within(1..=4_000)));
+        let (delay, expires) = (delay_ms.unwrap_or(0) * MS, ttl_ms.is_some());
+        let job = Job { partition: self.partition, version: queue.version, key, delay, expires };
+        saw(io, WorkEvent::Sent { message, job });
+        let header = |(name, ms): (&'static str, Option<u64>)| {
+            ms.map(|ms| RecordHeader { name: name.into(), value: Some(ms.to_string().into()) })
+        };
+        Record {
+            key: key.map(|key| key.to_string().into()),
+            value: Some(Bytes::copy_from_slice(&message.to_be_bytes())),
+            headers: [(header::DELAY, delay_ms), (header::TTL, ttl_ms)].into_iter().filter_map(header).collect(),
+            timestamp_ms: io.wall_ms,
+        }
+    }
+
+    fn finish(&mut self, io: &mut Io<'_>) -> Option<Range<MessageNo>> {
+        self.in_flight.take().inspect(|_| io.board.groups.publishes_in_flight -= 1)
+    }
+}
+
+impl Role for Producer {
+    fn may_connect(&self, board: &Board) -> bool {
+        board.groups.queue.is_some()
+    }
+
+    fn act(&mut self, io: &mut Io<'_>) {
+        io.act_within(self.pace / 20..=self.pace);
+        let Some(queue) = io.board.groups.queue.filter(|_| self.in_flight.is_none() && io.phase == Phase::Stir) else {
+            return;
+        };
+        let codec = if io.rng.per_mille(800) { Codec::None } else { *io.rng.pick(&Codec::ALL) };
+        let (mut batch, first) = (BatchBuilder::new(codec), io.board.groups.messages);
+        for _ in 0..io.rng.magnitude(1..=6) {
+            batch.push(&self.record(io, queue)).expect("the batch is small");
+        }
+        let (topic_id, partitioning_version) = (queue.topic_id, queue.version);
+        let request =
+            proto::Publish { topic_id, partition: self.partition, partitioning_version, ..Default::default() };
+        io.ask_with(&request, vec![batch.build(None)]);
+        io.board.groups.publishes_in_flight += 1;
+        self.in_flight = Some(first..io.board.groups.messages);
+    }
+
+    fn answered(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+        let Some((messages, published)) = self.finish(io).zip(body::<proto::PublishOk>(io, &response)) else { return };
+        for (message, offset) in messages.zip(published.base_offset..) {
+            saw(io, WorkEvent::Acknowledged { message, offset, term: published.leader_epoch.into() });
+        }
+        if let Some(queue) = io.board.groups.queue.filter(|_| io.rng.per_mille(300)) {
+            self.partition = io.rng.below(queue.partitions.into()) as u32;
+        }
+    }
+
+    fn lost(&mut self, io: &mut Io<'_>) {
+        self.finish(io);
+    }
+
+    fn waits_for(&self) -> Option<String> {
+        self.in_flight.as_ref().map(|messages| format!("the publish of messages {messages:?}"))
+    }
+}
