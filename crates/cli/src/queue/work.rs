@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use lockgate_client::{Message, SettleError, Worker};
 use lockgate_wire::queue::MAX_DELAY_MS;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -44,6 +45,8 @@ struct Outcome {
     /// Names the message in warnings.
     message: String,
     failure: Option<String>,
+    /// The command failed after standard output was closed, so the message was requeued.
+    is_output_closed: bool,
     settled: Result<(), SettleError>,
 }
 
@@ -55,13 +58,25 @@ struct Jobs<'a> {
     acked: u64,
     retried: u64,
     unsettled: u64,
+    /// Of the unsettled ones, those whose settle has an unknown outcome.
+    failed_settles: u64,
+    is_output_closed: bool,
 }
 
 pub(super) async fn run(args: &Work, global: &Global) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
     let worker = args.target.worker(args.concurrency, global);
     let mut worker = interrupt.or_abort("no commands were run", worker).await?;
-    let mut jobs = Jobs { args, global, running: JoinSet::new(), acked: 0, retried: 0, unsettled: 0 };
+    let mut jobs = Jobs {
+        args,
+        global,
+        running: JoinSet::new(),
+        acked: 0,
+        retried: 0,
+        unsettled: 0,
+        failed_settles: 0,
+        is_output_closed: false,
+    };
     let mut is_interrupted = false;
     let dispatched = tokio::select! {
         biased;
@@ -77,14 +92,20 @@ pub(super) async fn run(args: &Work, global: &Global) -> Result<(), Failure> {
     // Only requeues remain, which the broker also performs when the session ends.
     let _ = tokio::time::timeout(GRACE, worker.close(Duration::ZERO)).await;
     jobs.report()?;
-    dispatched.and(finished)
+    dispatched.and(finished)?;
+    if jobs.failed_settles > 0 {
+        let what =
+            format!("{} could not be settled and may be redelivered", output::count(jobs.failed_settles, "message"));
+        return Err(Failure::Incomplete { what, unknown: true });
+    }
+    if jobs.is_output_closed { Err(Failure::OutputClosed) } else { Ok(()) }
 }
 
 impl Jobs<'_> {
     /// Starts commands until `--max` or `--wait` is reached. Cancel-safe.
     async fn dispatch(&mut self, worker: &mut Worker) -> Result<(), Failure> {
         let mut left = self.args.max.unwrap_or(u64::MAX);
-        while left > 0 {
+        while left > 0 && !self.is_output_closed {
             let has_room = self.running.len() < self.args.concurrency as usize;
             let wait = self.args.wait.filter(|_| self.running.is_empty());
             let next = async {
@@ -145,7 +166,11 @@ impl Jobs<'_> {
     }
 
     fn count(&mut self, outcome: Option<Outcome>) {
-        let Some(Outcome { message, failure, settled }) = outcome else { return };
+        let Some(Outcome { message, failure, is_output_closed, settled }) = outcome else { return };
+        if is_output_closed {
+            self.is_output_closed = true;
+            return;
+        }
         if let Some(failure) = &failure {
             output::note(self.global, format_args!("warning: {message}: {failure}"));
         }
@@ -154,6 +179,7 @@ impl Jobs<'_> {
             Ok(()) => self.retried += 1,
             Err(error) => {
                 self.unsettled += 1;
+                self.failed_settles += u64::from(!matches!(error, SettleError::LeaseLost));
                 output::note(self.global, format_args!("warning: {message} was not settled: {error}"));
             }
         }
@@ -165,7 +191,9 @@ impl Jobs<'_> {
         if self.global.json {
             let report =
                 json!({ "topic": topic, "group": group, "acked": acked, "retried": retried, "unsettled": unsettled });
-            return output::line(report);
+            // A command's output may not end with a newline.
+            let separator = if acked + retried + unsettled > 0 { "\n" } else { "" };
+            return output::line(format_args!("{separator}{report}"));
         }
         output::note(self.global, format_args!("{acked} acknowledged, {retried} failed, {unsettled} not settled"));
         Ok(())
@@ -183,6 +211,18 @@ async fn supervise(running: Running, message: Message, timeout: Duration) -> Out
     };
     drop(running);
     let name = format!("partition {} offset {}, attempt {}", message.partition(), message.offset(), message.attempt());
-    let settled = if failure.is_none() { message.ack() } else { message.retry(None) }.await;
-    Outcome { message: name, failure, settled }
+    let is_output_closed = failure.is_some() && is_output_closed();
+    let settlement = match failure {
+        None => message.ack(),
+        Some(_) if is_output_closed => message.requeue(),
+        Some(_) => message.retry(None),
+    };
+    Outcome { message: name, failure, is_output_closed, settled: settlement.await }
+}
+
+/// Whether standard output is a pipe without a reader. Every further command would fail then.
+fn is_output_closed() -> bool {
+    let stdout = std::io::stdout();
+    let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
+    poll(&mut polled, Some(&Timespec::default())).is_ok() && polled[0].revents().contains(PollFlags::ERR)
 }

@@ -143,3 +143,32 @@ fn the_message_of_a_killed_or_frozen_worker_goes_to_another_one() {
         assert_eq!(json!([message["value"], message["attempt"], message["redelivered"]]), json!(["job", 2, true]));
     }
 }
+
+#[test]
+fn a_message_that_crashes_its_worker_takes_no_prefetched_message_of_another_partition_along() {
+    let fixture = Fixture::new("--partitions 3 --set max_attempts=2 --set lease_ms=1h");
+    fixture.pipe("queue put q --partition 0", "poison\n");
+    for crash in 1..=2 {
+        let worker = fixture.work("", BLOCKING);
+        fixture.wait_for_starts(crash);
+        if crash == 1 {
+            (1..3).for_each(|partition| drop(fixture.pipe(&format!("queue put q --partition {partition}"), "other\n")));
+        }
+        fixture.wait_for("q", "leased", 3);
+        signal(&worker, Signal::KILL);
+        fixture.wait_for("q", "leased", 0);
+    }
+    // Only the message that was running at the second crash has reached its second failure.
+    assert_eq!(["dropped", "ready"].map(|name| fixture.count("q", name)), [1, 2]);
+}
+
+#[test]
+fn a_closed_output_ends_the_worker_and_costs_no_attempt() {
+    let fixture = Fixture::new("--set max_attempts=1");
+    fixture.pipe("queue put q", &numbers(5));
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut command = fixture.scratch.lockgate(&fixture.broker, &["queue", "work", "q", "--wait", "60", "--", "cat"]);
+    assert_eq!(command.stdout(writer).status().unwrap().code(), Some(0));
+    fixture.wait_for("q", "ready", 5);
+}

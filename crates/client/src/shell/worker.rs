@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use lockgate_wire::ErrorKind;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout_at};
 
 use super::client::{Client, seed};
-use super::message::Message;
+use super::message::{Message, Settlement};
 use super::work_groups::WorkGroups;
 use crate::core::{Next, Progress, ReaderKey, Topic, WorkerAccess};
 use crate::error::ClientError;
-use crate::work::{WorkerConfig, WorkerReport};
+use crate::work::{SettleError, WorkerConfig, WorkerReport};
 
 /// Leases messages from a work group, over all partitions of a queue or stream, including those added later. Created by
 /// [`Client::worker`].
@@ -26,7 +27,13 @@ pub struct Worker {
     member: Arc<Member>,
     topic: Topic,
     ready: Arc<Notify>,
+    /// A message that has failed before, while its start is announced by extending its lease. The broker then knows
+    /// which message to blame if the application crashes.
+    starting: Option<(Message, Settlement, Instant)>,
 }
+
+/// How long a message waits for the announcement of its start. An unreachable partition must not hold up the others.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Keeps a worker's state alive for as long as the worker, one of its messages or one of their futures exists.
 pub(super) struct Member {
@@ -74,7 +81,7 @@ impl Worker {
         // From here on, dropping the future unsubscribes.
         let member = Arc::new(Member { client: client.clone(), key });
         opened.await.map_err(|_| ClientError::Closed)??;
-        Ok(Self { member, topic: topic.clone(), ready })
+        Ok(Self { member, topic: topic.clone(), ready, starting: None })
     }
 
     /// Returns the worker's topic as it was when the worker opened.
@@ -92,8 +99,21 @@ impl Worker {
         // A caller that always finds a message must let the connection's tasks run.
         tokio::task::consume_budget().await;
         loop {
+            if let Some((_, announced, deadline)) = &mut self.starting {
+                let is_lost = matches!(timeout_at(*deadline, announced).await, Ok(Err(SettleError::LeaseLost)));
+                if let Some((message, ..)) = self.starting.take().filter(|_| !is_lost) {
+                    return Some(Ok(message));
+                }
+            }
             match self.member.with(|worker| worker.take())? {
-                Next::Message(leased) => return Some(Ok(Message::new(Arc::clone(&self.member), leased))),
+                Next::Message(leased) => {
+                    let message = Message::new(Arc::clone(&self.member), leased);
+                    if message.attempt() == 1 {
+                        return Some(Ok(message));
+                    }
+                    let announced = message.extend(message.lease());
+                    self.starting = Some((message, announced, Instant::now() + ANNOUNCE_TIMEOUT));
+                }
                 Next::Empty => self.ready.notified().await,
                 Next::Failed(error) => return Some(Err(error)),
                 Next::Finished => return None,
@@ -114,6 +134,7 @@ impl Worker {
     /// Stops deliveries and requeues the prefetched messages. Messages that the application holds stay leased.
     pub fn stop(&mut self) {
         self.member.with(|worker| worker.stop());
+        self.starting = None;
     }
 
     /// Shuts down gracefully: [stops](Self::stop), waits up to `grace` for the application to settle or drop its

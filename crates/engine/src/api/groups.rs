@@ -43,6 +43,7 @@ pub(crate) struct WorkSubscription {
     pub(crate) member: u64,
     pub(crate) prefetch: u32,
     pub(crate) prefetch_bytes: u64,
+    pub(crate) announces_starts: bool,
     /// The member keeps its leases with lower tags.
     pub(crate) keep_below: u64,
 }

@@ -130,6 +130,7 @@ impl Dispatcher {
     ) -> Result<(), Error> {
         let link = Link::Subscribed { subscription: (origin.session(), asked.subscription), slot_is_free: true };
         self.members.attach(cx.core, asked.member, link, (asked.prefetch as usize, asked.prefetch_bytes))?;
+        self.members.set_announces_starts(asked.member, asked.announces_starts);
         self.backlog.requeue(self.members.release(asked.member, asked.keep_below));
         let (earliest_offset, high_watermark, leader_epoch) = (cx.log.start().0, cx.end(), cx.term.0 as u32);
         cx.core.answer(origin, proto::SubscribeOk { next_offset: tag, earliest_offset, high_watermark, leader_epoch });
@@ -252,6 +253,12 @@ impl Dispatcher {
                     cx.core.metrics.work.expired_leases += 1;
                     self.fail(cx, offset, None);
                 }
+                // A message of another partition may have crashed the member. A first failure is counted, so that the
+                // next start is announced, but it is never fatal.
+                Some(Overdue::Unannounced(offset)) if cx.state.work.of(self.id).failure(offset).count == 0 => {
+                    self.changes.push(Decision::Failed(Failure { count: 1, ..Failure::default() }), offset);
+                }
+                Some(Overdue::Unannounced(offset)) => self.backlog.requeue([offset]),
                 Some(Overdue::Member(offsets)) => match offsets[..] {
                     [offset] => self.fail(cx, offset, Some(0)),
                     _ => self.backlog.requeue_lost(offsets),

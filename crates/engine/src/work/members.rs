@@ -41,6 +41,8 @@ pub(super) struct Member {
     prefetch_bytes: u64,
     /// It holds an isolated message, and gets no other.
     is_isolated: bool,
+    /// It extends a failed message's lease before it starts on the message.
+    announces_starts: bool,
     joined: u64,
     /// Its place among the members that can take a delivery.
     turn: Option<u64>,
@@ -51,6 +53,7 @@ struct Lease {
     offset: u64,
     deadline: MonoTime,
     bytes: u32,
+    is_extended: bool,
 }
 
 impl Member {
@@ -70,6 +73,8 @@ pub(super) enum Overdue {
     Lease(u64),
     /// The offsets that a member held, which has not returned within the reconnect grace.
     Member(Vec<u64>),
+    /// Such a member's only message, which it may not have started on.
+    Unannounced(u64),
 }
 
 #[derive(Default)]
@@ -124,6 +129,10 @@ impl Members {
             Link::None | Link::Dormant(_) => {}
         }
         Ok(())
+    }
+
+    pub(super) fn set_announces_starts(&mut self, id: u64, announces: bool) {
+        self.by_id.entry(id).and_modify(|member| member.announces_starts = announces);
     }
 
     /// Replaces a member's link, and returns the previous one.
@@ -203,7 +212,7 @@ impl Members {
     ) {
         let Some(member) = self.by_id.get_mut(&id) else { return };
         for (tag, &(offset, bytes)) in (first_tag..).zip(messages) {
-            member.leases.insert(tag, Lease { offset, deadline, bytes });
+            member.leases.insert(tag, Lease { offset, deadline, bytes, is_extended: false });
             member.leased_bytes += u64::from(bytes);
             self.expiries.insert((deadline, tag, id));
         }
@@ -259,6 +268,7 @@ impl Members {
         let Some(lease) = self.by_id.get_mut(&id).and_then(|member| member.leases.get_mut(&tag)) else { return false };
         self.expiries.remove(&(std::mem::replace(&mut lease.deadline, deadline), tag, id));
         self.expiries.insert((deadline, tag, id));
+        lease.is_extended = true;
         true
     }
 
@@ -290,7 +300,13 @@ impl Members {
 
     pub(super) fn pop_overdue(&mut self, now: MonoTime) -> Option<Overdue> {
         if let Some(&(_, id)) = self.dormant.first().filter(|(until, _)| *until <= now) {
-            return Some(Overdue::Member(self.remove(id)));
+            let member = &self.by_id[&id];
+            let is_unannounced = member.announces_starts && member.leases.values().all(|lease| !lease.is_extended);
+            let offsets = self.remove(id);
+            return Some(match offsets[..] {
+                [offset] if is_unannounced => Overdue::Unannounced(offset),
+                _ => Overdue::Member(offsets),
+            });
         }
         let &(_, tag, id) = self.expiries.first().filter(|(deadline, ..)| *deadline <= now)?;
         let offset = self.take(id, vec![tag]).0.pop();

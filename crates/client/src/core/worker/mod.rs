@@ -70,6 +70,7 @@ impl Terms {
             member: self.member,
             prefetch: if self.is_stopped { 0 } else { self.config.prefetch },
             prefetch_bytes: self.config.prefetch_bytes,
+            announces_starts: true,
         }
     }
 }

@@ -61,7 +61,14 @@ pub(crate) fn subscription(
     at_most("messages of prefetch", work.prefetch.into(), MAX_PREFETCH.into())?;
     let prefetch_bytes = if work.prefetch_bytes == 0 { DEFAULT_PREFETCH_BYTES } else { work.prefetch_bytes };
     let (member, prefetch) = (member(work.member)?, work.prefetch);
-    let request = WorkSubscription { subscription, member, prefetch, prefetch_bytes, keep_below };
+    let request = WorkSubscription {
+        subscription,
+        member,
+        prefetch,
+        prefetch_bytes,
+        announces_starts: work.announces_starts,
+        keep_below,
+    };
     Ok((partition, PartitionRequest::Work(group, WorkRequest::Subscribe(request))))
 }
 

@@ -192,7 +192,7 @@ impl Queue {
     fn member(&mut self, prefetch: u32) -> Worker {
         self.members += 1;
         let (group, member) = (self.group.into(), self.members << 32);
-        let work = proto::WorkSubscription { group, member, prefetch, prefetch_bytes: 0 };
+        let work = proto::WorkSubscription { group, member, prefetch, ..Default::default() };
         Worker { client: self.brokers.connect(("jobs", self.partition)), partition: self.partition, work, next_tag: 0 }
     }
 

@@ -65,7 +65,7 @@ impl Worker {
 
     fn work(&self) -> Option<proto::WorkSubscription> {
         let (group, member, prefetch) = (self.group.name().into(), self.member, self.prefetch);
-        Some(proto::WorkSubscription { group, member, prefetch, prefetch_bytes: 0 })
+        Some(proto::WorkSubscription { group, member, prefetch, ..Default::default() })
     }
 
     fn subscribe(&mut self, io: &mut Io<'_>, topic_id: u64) {
