@@ -42,6 +42,10 @@ bodies! {
     DeletePrincipalOk, ListPrincipals, ListPrincipalsOk, ChangeGrants, ChangeGrantsOk,
     PeerHello, PeerHelloOk, PeerProof, PeerProofOk, Replicate, AskController, AskControllerOk, Led, DescribePartition,
     DescribePartitionOk, Fenced, Lagging, CopyLog, CopyLogOk, Forward, ForwardedSession, ForwardedSessionOk,
+    Lease, LeaseOk, Settle, SettleOk, Extend, ExtendOk, DescribeWork, DescribeWorkOk, ListMessages, ListMessagesOk,
+    Discard, DiscardOk, ChangeWorkGroup, ChangeWorkGroupOk, ListWorkGroups, ListWorkGroupsOk, OpenGroups, OpenGroupsOk,
+    GroupHeartbeat, GroupHeartbeatOk, LeaveGroup, LeaveGroupOk, CommitOffsets, CommitOffsetsOk, DescribeGroup,
+    DescribeGroupOk, ListGroups, ListGroupsOk, DeleteGroup, DeleteGroupOk, AskLeader, AskLeaderOk,
 }
 
 pub(crate) fn run(bytes: &[u8]) {
