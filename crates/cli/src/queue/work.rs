@@ -35,7 +35,7 @@ pub(crate) struct Work {
     #[arg(short, long, value_name = "D", value_parser = units::duration(0..=MAX_DELAY_MS))]
     wait: Option<Duration>,
     /// The command and its arguments. It gets the value on standard input, and LOCKGATE_TOPIC, _GROUP, _PARTITION,
-    /// _OFFSET, _TIMESTAMP, _ATTEMPT, _REDELIVERED, _KEY and _HEADER_<NAME> in its environment
+    /// _OFFSET, _TIMESTAMP, _ATTEMPT, _REDELIVERED, _KEY and `_HEADER_<NAME>` in its environment
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
