@@ -3,7 +3,10 @@
 mod access;
 mod cluster;
 mod growth;
+mod membership;
+mod movement;
 mod producer;
+mod recovery;
 mod replacement;
 mod settings;
 mod topic;

@@ -28,6 +28,8 @@ pub enum Outcome {
     NodeRegistered,
     /// The features are enabled.
     FeaturesFinalized,
+    /// Membership or placement has changed.
+    ClusterChanged,
     /// The topic is there.
     TopicCreated {
         /// Its id.
@@ -84,7 +86,7 @@ impl Catalog {
         assert!(index > self.applied, "log index {index} is applied after {}", self.applied);
         self.applied = index;
         let outcome = self.dispatch(command)?;
-        self.view.version = index.0;
+        (self.view.version, self.view.last_replica) = (index.0, self.last_replica());
         Ok(outcome)
     }
 
@@ -110,6 +112,9 @@ impl Catalog {
             Command::FinalizeFeatures { features, .. } => {
                 self.view.features |= features;
                 Ok(Outcome::FeaturesFinalized)
+            }
+            Command::ChangeCluster { change, time } => {
+                self.change_cluster(change, *time).map(|()| Outcome::ClusterChanged)
             }
             Command::CreateTopic { .. } => self.create_topic(command),
             Command::AlterTopic { name, set, if_version, .. } => self.alter_topic(name, set, *if_version),

@@ -12,6 +12,7 @@ use lockgate_wire::{NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs
 pub(crate) use self::stored::{Endpoints, restore_listeners, store_listeners, topic_kind, uid};
 use crate::TopicKind;
 use crate::access::{Credential, Grant, PrincipalKind, Verifiers};
+use crate::change::ClusterChange;
 use crate::work_group::WorkGroupChange;
 
 /// A change of the cluster's metadata.
@@ -49,6 +50,13 @@ pub enum Command {
     FinalizeFeatures {
         /// The [feature](crate::features) bits.
         features: u64,
+        /// When it was decided.
+        time: WallMs,
+    },
+    /// Changes membership or placement. Requires [`MEMBERSHIP`](crate::features::MEMBERSHIP).
+    ChangeCluster {
+        /// The change.
+        change: ClusterChange,
         /// When it was decided.
         time: WallMs,
     },
@@ -213,6 +221,7 @@ impl Command {
             Self::InitCluster { time, .. }
             | Self::RegisterNode { time, .. }
             | Self::FinalizeFeatures { time, .. }
+            | Self::ChangeCluster { time, .. }
             | Self::CreateTopic { time, .. }
             | Self::AlterTopic { time, .. }
             | Self::ChangeWorkGroup { time, .. }

@@ -11,14 +11,22 @@ pub const PRODUCER_EVICTION: u64 = 1 << 1;
 
 /// Queue topics, work groups, consumer groups, and snapshot transfers of state in several pieces.
 pub const GROUPS: u64 = 1 << 2;
+/// Joining and removing nodes, heartbeats, catalog followers, replica moves and disaster recovery.
+pub const MEMBERSHIP: u64 = 1 << 3;
+
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS;
+pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
-    let known = [(FORWARDING, "forwarding"), (PRODUCER_EVICTION, "producer eviction"), (GROUPS, "groups")]
-        .into_iter()
-        .filter(|(bit, _)| features & bit != 0);
+    let known = [
+        (FORWARDING, "forwarding"),
+        (PRODUCER_EVICTION, "producer eviction"),
+        (GROUPS, "groups"),
+        (MEMBERSHIP, "membership"),
+    ]
+    .into_iter()
+    .filter(|(bit, _)| features & bit != 0);
     let unknown = Some(features & !SUPPORTED).filter(|bits| *bits != 0).map(|bits| format!("{bits:#x}"));
     known.map(|(_, name)| name.to_owned()).chain(unknown).collect::<Vec<_>>().join(", ")
 }

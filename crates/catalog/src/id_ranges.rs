@@ -41,6 +41,12 @@ impl IdRanges {
         }
     }
 
+    /// Adds ids that are above all in the set.
+    pub(crate) fn append(&mut self, first: u64, last: u64) {
+        self.insert(first);
+        self.ranges.values_mut().next_back().into_iter().for_each(|end| *end = last);
+    }
+
     /// Takes stored ranges; `None` unless they ascend, do not touch, and stay within 1 to `max`.
     pub(crate) fn from_ranges(stored: impl IntoIterator<Item = (u64, u64)>, max: u64) -> Option<Self> {
         let mut ranges = BTreeMap::new();

@@ -9,14 +9,18 @@
 pub mod access;
 mod apply;
 mod catalog;
+pub mod change;
 mod command;
 mod error;
 pub mod features;
 mod id_ranges;
 mod ids;
 pub mod limits;
+pub mod movement;
+pub mod node;
 pub mod placement;
 pub mod plan;
+pub mod planner;
 pub mod settings;
 mod snapshot;
 pub mod view;

@@ -3,6 +3,18 @@
 
 /// Nodes of a cluster.
 pub const MAX_NODES: usize = 1_000;
+/// The highest node id: the ids of the catalog's replicas have 16 bits for it.
+pub const MAX_NODE_ID: u32 = u16::MAX as u32;
+/// Labels of a node.
+pub const MAX_LABELS: usize = 32;
+/// The longest region, label name or label value.
+pub const MAX_LABEL_BYTES: usize = 253;
+/// The weight of a node that has none configured.
+pub const DEFAULT_WEIGHT: u32 = 100;
+/// The highest weight of a node.
+pub const MAX_WEIGHT: u32 = 10_000;
+/// Partition changes in one command.
+pub const MAX_PARTITION_CHANGES: usize = 1_024;
 /// Listeners of a node, and addresses of each.
 pub const MAX_LISTENERS: usize = 64;
 /// The longest name of a node's zone.

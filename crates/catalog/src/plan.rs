@@ -12,6 +12,7 @@ use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
 
 use crate::access::{Grant, in_words};
 use crate::apply::{check_growth, find};
+use crate::change::ClusterChange;
 use crate::limits::DEFAULT_REPLICATION_FACTOR;
 use crate::placement::place;
 use crate::settings::{self, TopicLimits};
@@ -110,14 +111,20 @@ pub fn changes_nothing(view: &ClusterView, command: &Command) -> bool {
             let is_before = |(other, known): (&NodeId, &NodeView)| {
                 known.is_joining && (*other != node || *replica < view.catalog_replica(node))
             };
-            !view.nodes.contains_key(&node) || view.nodes.iter().any(is_before)
+            !view.is_voter(node) || view.nodes.iter().any(is_before)
         }
         // The same. And it stays while others are away that it takes to go on without it: one that never comes back has to be replaced first.
         Command::ReplaceReplica { partition, replica, .. } => view.assignment(*partition).is_some_and(|assignment| {
             let others: Vec<_> = assignment.replicas.iter().filter(|other| other.replica != *replica).collect();
             let there = others.iter().filter(|other| !view.away.contains(&other.node)).count();
+            if assignment.is_transient(*replica) {
+                return assignment.leaving() == Some(*replica);
+            }
             2 * there <= others.len() || assignment.joining.is_some_and(|joining| joining != *replica)
         }),
+        Command::ChangeCluster { change: ClusterChange::Partitions(changes), .. } => {
+            !changes.changes.iter().any(|change| change.applies_to(view).is_some())
+        }
         _ => false,
     }
 }

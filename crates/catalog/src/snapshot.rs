@@ -15,6 +15,8 @@ use crate::access::stored::StoredPrincipal;
 use crate::command::{Endpoints, restore_listeners, store_listeners, topic_kind, uid};
 use crate::ids::Ids;
 use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_ID};
+use crate::movement::{Move, Recovery};
+use crate::node::{Membership, NodeProfile, RemovedNode};
 use crate::settings::{self, TopicLimits};
 use crate::view::ClusterSettings;
 use crate::work_group::{self, WorkGroup};
@@ -49,6 +51,9 @@ impl Catalog {
             settings: view.settings.values.clone(),
             settings_version: view.settings.version,
             features: view.features,
+            removed_nodes: view.removed_nodes.iter().map(|(node, removed)| (node.0, removed.clone())).collect(),
+            founders: view.founders.iter().map(|node| node.0).collect(),
+            epoch: view.epoch,
         };
         stored.encode_to_vec().into()
     }
@@ -71,6 +76,10 @@ impl Catalog {
         let mut view = ClusterView::default();
         (view.version, view.features) = (stored.version, stored.features);
         view.cluster_id = stored.cluster_id()?;
+        (view.epoch, view.last_replica) = (stored.epoch, ReplicaId(ids.replicas));
+        view.founders = stored.founders.iter().copied().map(NodeId).collect();
+        let removed = stored.removed_nodes.iter().map(|(node, removed)| (NodeId(*node), removed.clone()));
+        view.removed_nodes = Arc::new(removed.collect());
         view.settings = Arc::new(ClusterSettings { version: settings_version, values: stored.settings.clone() });
         let nodes = stored.nodes.iter().map(|(&node, stored)| Ok((NodeId(node), stored.restore(newest)?)));
         view.nodes = Arc::new(nodes.collect::<Result<_, CatalogError>>()?);
@@ -182,6 +191,12 @@ struct StoredCatalog {
     settings_version: u64,
     #[prost(uint64, tag = "22")]
     features: u64,
+    #[prost(btree_map = "uint32, message", tag = "23")]
+    removed_nodes: BTreeMap<u32, RemovedNode>,
+    #[prost(uint32, repeated, tag = "24")]
+    founders: Vec<u32>,
+    #[prost(uint64, tag = "25")]
+    epoch: u64,
 }
 
 impl StoredCatalog {
@@ -225,6 +240,10 @@ struct StoredNode {
     start: u64,
     #[prost(bool, tag = "9")]
     is_private: bool,
+    #[prost(message, optional, tag = "10")]
+    profile: Option<NodeProfile>,
+    #[prost(message, optional, tag = "11")]
+    membership: Option<Membership>,
 }
 
 impl From<&NodeView> for StoredNode {
@@ -234,7 +253,21 @@ impl From<&NodeView> for StoredNode {
         let NodeView { registered, incarnation, start, catalog_since, is_joining, is_private, .. } = *node;
         let (registered, catalog_since) = (registered.0, catalog_since.0);
         let zone = node.zone.clone();
-        Self { registered, disk, incarnation, listeners, catalog_since, is_joining, zone, start, is_private }
+        let profile = Some(node.profile.clone()).filter(|profile| *profile != NodeProfile::default());
+        let membership = Some(node.membership).filter(|membership| *membership != Membership::default());
+        Self {
+            registered,
+            disk,
+            incarnation,
+            listeners,
+            catalog_since,
+            is_joining,
+            zone,
+            start,
+            is_private,
+            profile,
+            membership,
+        }
     }
 }
 
@@ -248,6 +281,8 @@ impl StoredNode {
             is_joining: self.is_joining,
             zone: self.zone.clone(),
             is_private: self.is_private,
+            profile: self.profile.clone().unwrap_or_default(),
+            membership: self.membership.unwrap_or_default(),
             registered: WallMs(self.registered),
             disk: if self.disk.is_empty() { Uid::default() } else { uid(&self.disk)? },
             incarnation: self.incarnation,
@@ -399,6 +434,10 @@ struct StoredAssignment {
     founders: Vec<u64>,
     #[prost(uint64, optional, tag = "6")]
     joining: Option<u64>,
+    #[prost(message, optional, tag = "7")]
+    movement: Option<Move>,
+    #[prost(message, optional, tag = "8")]
+    recovery: Option<Recovery>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -417,6 +456,8 @@ impl From<&Assignment> for StoredAssignment {
         Self {
             founders,
             joining: assignment.joining.map(|replica| replica.0),
+            movement: assignment.movement,
+            recovery: assignment.recovery,
             group: assignment.group.0,
             generation: assignment.generation.0,
             replicas: assignment.replicas.iter().map(stored).collect(),
@@ -429,7 +470,10 @@ impl StoredAssignment {
     fn restore(self, partition: PartitionId, view: &ClusterView) -> Result<Assignment, CatalogError> {
         let nodes: BTreeSet<u32> = self.replicas.iter().map(|placed| placed.node).collect();
         let known = nodes.iter().all(|&node| view.nodes.contains_key(&NodeId(node)));
-        if nodes.len() != self.replicas.len() || !known || !nodes.contains(&self.preferred_leader) {
+        let has = |id: u64| self.replicas.iter().any(|placed| placed.replica == id);
+        let has_moved =
+            self.movement.is_none_or(|movement| movement.adding.into_iter().chain(movement.removing).all(has));
+        if nodes.len() != self.replicas.len() || !known || !has_moved || !nodes.contains(&self.preferred_leader) {
             return Err(CatalogError::invalid("assignment", format_args!("of partition {partition}")));
         }
         let placed =
@@ -446,6 +490,8 @@ impl StoredAssignment {
             replicas,
             founders,
             joining: self.joining.map(ReplicaId),
+            movement: self.movement,
+            recovery: self.recovery,
             preferred_leader: NodeId(self.preferred_leader),
         })
     }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs};
 
+use crate::movement::{Move, Recovery};
+use crate::node::{Membership, NodeProfile, RemovedNode};
 use crate::work_group::WorkGroups;
 use crate::{Access, IdRanges, TopicConfig, TopicKind};
 
@@ -35,6 +37,14 @@ pub struct ClusterView {
     pub features: u64,
     /// Every node of the cluster.
     pub nodes: Arc<BTreeMap<NodeId, NodeView>>,
+    /// The nodes that were removed. An id may be in use again, with another disk.
+    pub removed_nodes: Arc<BTreeMap<NodeId, RemovedNode>>,
+    /// The first members of the catalog's Raft group; empty until membership is enabled.
+    pub founders: Arc<[NodeId]>,
+    /// How often the catalog was recovered from a minority.
+    pub epoch: u64,
+    /// The newest replica id of any partition. This view cannot judge a replica with a higher one.
+    pub last_replica: ReplicaId,
     /// Who there is, and what each may do.
     pub access: Arc<Access>,
     /// What all nodes have over their own configuration.
@@ -84,6 +94,10 @@ pub struct NodeView {
     pub catalog_since: LogIndex,
     /// Whether that one takes in what the others have, and does not vote yet. One node at a time.
     pub is_joining: bool,
+    /// What it is configured with.
+    pub profile: NodeProfile,
+    /// What the controller and the operator have decided about it.
+    pub membership: Membership,
 }
 
 /// A topic as it was at some version of the catalog.
@@ -165,6 +179,10 @@ pub struct Assignment {
     pub joining: Option<ReplicaId>,
     /// The replica's node that should lead when it can.
     pub preferred_leader: NodeId,
+    /// The move in flight. Both its source and its target are among the replicas.
+    pub movement: Option<Move>,
+    /// The last recovery from a minority.
+    pub recovery: Option<Recovery>,
 }
 
 /// One replica of a partition.
@@ -213,6 +231,11 @@ impl ClusterView {
     /// Every topic, by id.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &Arc<TopicView>> {
         self.topics.values()
+    }
+
+    /// The topics that were created or changed since an earlier view.
+    pub fn changed_topics<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a Arc<TopicView>> {
+        self.topics().filter(|topic| before.topic(topic.id).is_none_or(|old| old.version != topic.version))
     }
 
     /// The topics whose full names come after `name`, in the order of their names.

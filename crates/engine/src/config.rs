@@ -5,6 +5,7 @@ use std::fmt;
 
 use hmac::{Hmac, KeyInit, Mac};
 use lockgate_catalog::access::ApiKey;
+use lockgate_catalog::node::NodeProfile;
 use lockgate_catalog::settings::TopicLimits;
 use lockgate_storage::disk::Path;
 use lockgate_storage::journal::{JournalConfig, JournalIdentity, JournalKind};
@@ -55,7 +56,7 @@ pub struct NodeConfig {
 /// What a node of a cluster knows of the others before it has heard of them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerSettings {
-    /// The nodes with which the cluster begins, the same everywhere, this one among them: where each listens for the others.
+    /// The founders and their peer addresses, the same on each of them. Empty on a node that joined later.
     pub nodes: BTreeMap<NodeId, HostPort>,
     /// What proves that a node belongs to the cluster.
     pub secret: ClusterSecret,
@@ -71,6 +72,21 @@ pub struct PeerSettings {
     pub features: Features,
     /// Which clients may learn its addresses.
     pub exposure: Exposure,
+    /// How it joins, and what it offers.
+    pub member: MemberSettings,
+}
+
+/// A node's settings for membership and placement.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct MemberSettings {
+    /// Peer addresses of members of a running cluster. A node that has any never creates a catalog.
+    pub seeds: Vec<HostPort>,
+    /// What it registers. An empty peer address stands for its entry in [`PeerSettings::nodes`].
+    pub profile: NodeProfile,
+    /// The regions, besides its own, to which it forwards and redirects clients; empty: all.
+    pub allowed_regions: BTreeSet<String>,
+    /// The cluster id in its journals, if it had another one as a standalone node.
+    pub journal_cluster: Option<Uid>,
 }
 
 /// A node's visibility, and the scopes of its listeners.
@@ -170,6 +186,8 @@ impl Default for ScrubSettings {
 
 /// The directory of the catalog's checkpoints.
 pub const METADATA_DIRECTORY: &str = "metadata";
+/// The directory of the catalog's copy on a node that follows it without voting.
+pub const FOLLOWER_DIRECTORY: &str = "view";
 /// The directory of the shards' journals; those of later sets have a number behind it.
 const SHARDS_DIRECTORY: &str = "shards";
 /// The directory that holds a directory for each partition.
@@ -236,7 +254,8 @@ impl NodeConfig {
             JournalKind::Synced => "journal",
             JournalKind::Buffered => "buffered",
         };
-        let identity = JournalIdentity { cluster: self.cluster, node: self.node, shard };
+        let cluster = self.peers.as_ref().and_then(|peers| peers.member.journal_cluster).unwrap_or(self.cluster);
+        let identity = JournalIdentity { cluster, node: self.node, shard };
         let directory = format!("{}/{shard}/{name}", self.journals_directory());
         let mut config = JournalConfig::new(kind, directory, identity);
         config.file_bytes = self.journal.file_bytes;

@@ -498,6 +498,7 @@ impl Controller {
             (Outcome::NodeRegistered | Outcome::FeaturesFinalized | Outcome::ReplicaReplaced, _) => {
                 Ok(proto::AskControllerOk::default().into())
             }
+            (Outcome::ClusterChanged, _) => Ok(proto::AskControllerOk::default().into()),
             (Outcome::NodeReplaced, _) => Ok(proto::ReplaceNodeOk {}.into()),
             (_, Command::CreatePrincipal { .. }) => Ok(proto::CreateUserOk {}.into()),
             (_, Command::SetPassword { .. }) => Ok(proto::SetPasswordOk {}.into()),

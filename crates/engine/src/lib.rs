@@ -42,16 +42,20 @@ mod work;
 
 pub use api::mesh::MeshFrame;
 pub use config::{
-    AccessSettings, ClusterSecret, Exposure, Features, JournalSettings, METADATA_DIRECTORY, NodeConfig, PeerSettings,
-    ScrubSettings, is_journals_directory,
+    AccessSettings, ClusterSecret, Exposure, FOLLOWER_DIRECTORY, Features, JournalSettings, METADATA_DIRECTORY,
+    MemberSettings, NodeConfig, PeerSettings, ScrubSettings, is_journals_directory,
 };
 pub use input::Input;
 pub use latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
-pub use limits::{Limits, RoutingLimits};
+pub use limits::{ClusterLimits, Limits, RoutingLimits};
 /// Users, API keys and grants.
 pub use lockgate_catalog::access;
+/// The bounds of the catalog.
+pub use lockgate_catalog::limits as catalog_limits;
 /// The longest name of a node's zone.
 pub use lockgate_catalog::limits::MAX_ZONE_BYTES;
+/// A node's profile and membership.
+pub use lockgate_catalog::node;
 /// The table of topic settings, for help texts and documentation.
 pub use lockgate_catalog::settings as topic_settings;
 /// What storage plans, for whoever carries it out.
@@ -59,8 +63,8 @@ pub use lockgate_catalog::view::ClusterView;
 /// How far a replica is.
 pub use lockgate_consensus::GroupStatus;
 pub use metrics::{
-    ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, GroupMetrics, ShardMetrics, TopicMetrics, WorkGauges,
-    WorkMetrics,
+    ClusterMetrics, ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, GroupMetrics, ShardMetrics, TopicMetrics,
+    WorkGauges, WorkMetrics,
 };
 pub use moving::{FollowError, MoveError, Moved, follow_shard_count};
 pub use output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};

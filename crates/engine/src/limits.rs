@@ -2,6 +2,10 @@
 
 use lockgate_wire::frame;
 
+mod cluster;
+
+pub use self::cluster::*;
+
 /// The bounds of one node. The server fills them from its settings; the defaults are those of the documentation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Limits {
@@ -63,6 +67,8 @@ pub struct Limits {
     pub drain_ms: u64,
     /// How requests are forwarded.
     pub routing: RoutingLimits,
+    /// Membership and placement.
+    pub cluster: ClusterLimits,
     /// Features are not finalized, so that an upgrade can still be rolled back.
     pub hold_features: bool,
     /// Whether metrics have series per topic.
@@ -134,6 +140,7 @@ impl Default for Limits {
             fetch_wait_ms: 30_000,
             drain_ms: 10_000,
             routing: RoutingLimits::default(),
+            cluster: ClusterLimits::default(),
             hold_features: false,
             per_topic_metrics: false,
         }

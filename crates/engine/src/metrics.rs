@@ -1,11 +1,14 @@
 //! A shard's counters and gauges: plain numbers, copied out whole. The server gives them names and merges shards.
 
+mod cluster;
+
 use std::collections::BTreeMap;
 
 use lockgate_storage::journal::JournalCounters;
 use lockgate_wire::proto::Ack;
 use lockgate_wire::{ErrorKind, MonoTime, Op};
 
+pub use self::cluster::ClusterMetrics;
 use crate::latencies::Latencies;
 
 /// A snapshot of what a shard has counted. Fields without another word count since the start.
@@ -194,6 +197,8 @@ pub struct ShardMetrics {
     pub work: WorkMetrics,
     /// Consumer groups that this shard coordinates.
     pub groups: GroupMetrics,
+    /// Membership and placement.
+    pub cluster: ClusterMetrics,
 }
 
 /// See [`ShardMetrics::work`].

@@ -67,6 +67,8 @@ pub enum EventKind {
     SettingsChanged,
     /// No public broker is reachable.
     NoPublicBroker,
+    /// A node joined, changed its state or was removed.
+    MembershipChanged,
 }
 
 /// How this node stands with another one.
@@ -196,6 +198,8 @@ pub enum Output {
     Ready,
     /// The node's configuration cannot work in this cluster: end the process with this reason.
     StartRefused(String),
+    /// The node was removed from its cluster: shut down gracefully, or refuse to start, with this reason.
+    Removed(String),
     /// The stop is complete: this shard wants nothing more of anybody. Others may still want something of it, and are refused: go
     /// on giving it inputs until all shards of the node have stopped, at most until [`drained_by`](crate::Shard::drained_by).
     Stopped,

@@ -131,6 +131,7 @@ fn name(kind: EventKind) -> &'static str {
         EventKind::GrowthHeldUp => "growth_held_up",
         EventKind::SettingsChanged => "settings_changed",
         EventKind::NoPublicBroker => "no_public_broker",
+        EventKind::MembershipChanged => "membership_changed",
     }
 }
 

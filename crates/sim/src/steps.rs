@@ -100,7 +100,9 @@ pub(crate) fn trace_output(trace: &mut Trace, at: Time, who: Who, output: &Outpu
             let text = format_args!("f{} {lane:?}: {}", token.0, telling::Operation(op));
             trace.step(at, who, "> file", &[token.0], text);
         }
-        Output::StartRefused(reason) => trace.step(at, who, "> start refused", &[], format_args!("{reason}")),
+        Output::StartRefused(reason) | Output::Removed(reason) => {
+            trace.step(at, who, "> start refused", &[], format_args!("{reason}"))
+        }
         Output::Dial { link: PeerLink { node, .. }, .. } => {
             trace.step(at, who, "> dial", &[u64::from(node.0)], format_args!("node {node}"))
         }

@@ -141,6 +141,18 @@ ops! {
     ListReplicas = 193,
     /// Replaces the replicas of a node that lost its data.
     ReplaceNode = 194,
+    /// The state of the nodes and of placement.
+    DescribeCluster = 195,
+    /// Drains, resumes or removes a node.
+    ChangeNode = 196,
+    /// Sets a topic's replication factor.
+    ChangeReplication = 197,
+    /// Cancels replica moves.
+    CancelMoves = 198,
+    /// Continues a partition from a minority of its replicas.
+    RecoverPartition = 199,
+    /// Continues the catalog from one node's copy.
+    RecoverCatalog = 200,
     /// Opens a connection between two nodes.
     PeerHello = 224,
     /// Proves that the connecting node belongs to the cluster.
@@ -165,6 +177,10 @@ ops! {
     ForwardedSession = 234,
     /// Carries a broker's own request to a partition's leader.
     AskLeader = 235,
+    /// A node's liveness report.
+    NodeHeartbeat = 236,
+    /// A follower's long poll for catalog changes.
+    WatchCatalog = 237,
 }
 
 /// Ties a message to its operation, so that a body can only be sent under the number it belongs to.
@@ -249,6 +265,12 @@ bodies! {
     ListNodes: ListNodes, ListNodesOk;
     ListReplicas: ListReplicas, ListReplicasOk;
     ReplaceNode: ReplaceNode, ReplaceNodeOk;
+    DescribeCluster: DescribeCluster, DescribeClusterOk;
+    ChangeNode: ChangeNode, ChangeNodeOk;
+    ChangeReplication: ChangeReplication, ChangeReplicationOk;
+    CancelMoves: CancelMoves, CancelMovesOk;
+    RecoverPartition: RecoverPartition, RecoverPartitionOk;
+    RecoverCatalog: RecoverCatalog, RecoverCatalogOk;
     PeerHello: PeerHello, PeerHelloOk;
     PeerProof: PeerProof, PeerProofOk;
     Replicate: Replicate;
@@ -261,6 +283,8 @@ bodies! {
     Forward: Forward;
     ForwardedSession: ForwardedSession, ForwardedSessionOk;
     AskLeader: AskLeader, AskLeaderOk;
+    NodeHeartbeat: NodeHeartbeat, NodeHeartbeatOk;
+    WatchCatalog: WatchCatalog, WatchCatalogOk;
 }
 
 #[cfg(test)]

@@ -68,7 +68,8 @@ impl Catalog {
                 ));
             }
         }
-        let next = NodeView { registered, catalog_since, is_joining, ..said };
+        let (profile, membership) = known.map(|known| (known.profile.clone(), known.membership)).unwrap_or_default();
+        let next = NodeView { registered, catalog_since, is_joining, profile, membership, ..said };
         Arc::make_mut(&mut self.view.nodes).insert(node, next);
         Ok(Outcome::NodeRegistered)
     }

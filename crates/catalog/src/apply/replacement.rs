@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{Error, ErrorKind, Generation, NodeId, PartitionId, ReplicaId, Uid};
 
+use super::movement::cancel;
 use crate::ids::Ids;
 use crate::view::{CATALOG, catalog_replica_parts};
 use crate::{Assignment, Catalog, NodeView, Outcome, TopicView};
@@ -16,7 +17,13 @@ impl Catalog {
     pub(crate) fn replace_replica(&mut self, partition: PartitionId, replica: ReplicaId) -> Result<Outcome, Error> {
         let refuse = |why: &str| Err(refusal(partition, replica, why));
         let mut next = self.assignment_of(partition, replica)?;
-        if next.replicas.len() < 3 {
+        // Either replica of a move is dispensable. Another one is rebuilt first, and the move is planned again.
+        if next.is_transient(replica) {
+            cancel(&mut next);
+            self.put_assignment(next);
+            return Ok(Outcome::ReplicaReplaced);
+        }
+        if next.established() < 3 {
             return refuse("the remaining replicas do not form a majority that has its data");
         }
         if next.joining.is_some_and(|joining| joining != replica) {
@@ -79,7 +86,7 @@ impl Catalog {
             incarnation: 0,
             start: 0,
             catalog_since: self.applied,
-            is_joining: true,
+            is_joining: !known.membership.is_follower,
             ..known.clone()
         };
         let mut ids = self.ids;
@@ -95,8 +102,12 @@ impl Catalog {
 
     /// Why the catalog has to keep its replica on a node, if it has to.
     fn check_catalog_lives_without(&self, node: NodeId) -> Result<(), String> {
+        if !self.view.is_voter(node) {
+            return Ok(());
+        }
         let mut others = self.view.nodes.iter().filter(|(other, _)| **other != node);
-        if self.view.nodes.len() < 3 {
+        // A new voter that has not caught up was never part of a majority.
+        if self.view.voters().count() < 3 && !self.view.nodes[&node].is_joining {
             return Err("the remaining catalog replicas do not form a majority".into());
         }
         match others.find(|(_, other)| other.is_joining) {
@@ -125,7 +136,11 @@ impl Catalog {
 
     fn node_with(&self, replica: ReplicaId) -> Result<(NodeId, &NodeView), Error> {
         let (node, _) = catalog_replica_parts(replica);
-        let known = self.view.nodes.get(&node).filter(|_| self.view.catalog_replica(node) == replica);
+        let known = self
+            .view
+            .nodes
+            .get(&node)
+            .filter(|_| self.view.is_voter(node) && self.view.catalog_replica(node) == replica);
         let why = || {
             format!(
                 "node {node} already has a different replica; if that is also lost, run `lockgate node replace {node}`"
@@ -142,7 +157,7 @@ impl Catalog {
             .ok_or_else(|| refusal(partition, replica, "the partition no longer has this replica"))
     }
 
-    fn put_assignment(&mut self, next: Assignment) {
+    pub(super) fn put_assignment(&mut self, next: Assignment) {
         let id = next.partition;
         let topic = self.view.topic(id.topic).expect("its assignment was just looked up");
         let mut changed = TopicView::clone(topic);
@@ -153,13 +168,19 @@ impl Catalog {
 }
 
 fn replace(assignment: &mut Assignment, lost: ReplicaId, id: ReplicaId) {
+    cancel(assignment);
+    let is_leaving = assignment.leaving() == Some(lost);
+    assignment.movement.iter_mut().filter(|_| is_leaving).for_each(|movement| movement.removing = Some(id.0));
     assignment.replicas.iter_mut().filter(|placed| placed.replica == lost).for_each(|placed| placed.replica = id);
-    (assignment.joining, assignment.generation) = (Some(id), Generation(assignment.generation.0 + 1));
+    assignment.joining = Some(id).filter(|_| !is_leaving).or(assignment.joining.filter(|joining| *joining != lost));
+    assignment.generation = Generation(assignment.generation.0 + 1);
 }
 
 /// Whether the node has a replica without which a partition has no majority.
 fn needs(topic: &TopicView, node: NodeId) -> bool {
-    topic.partitions.iter().any(|placed| placed.replicas.len() < 3 && placed.replica_on(node).is_some())
+    topic.partitions.iter().any(|placed| {
+        placed.established() < 3 && placed.replica_on(node).is_some_and(|replica| !placed.is_transient(replica))
+    })
 }
 
 /// The topic with other replicas on the node, if it has any there.

@@ -97,7 +97,17 @@ pub(super) fn assign(ids: &mut Ids, partition: PartitionId, nodes: &[NodeId]) ->
         .collect::<Result<Vec<_>, Error>>()?;
     let founders = replicas.iter().map(|placed| placed.replica).collect();
     let (generation, preferred_leader) = (Generation(1), nodes[0]);
-    Ok(Arc::new(Assignment { partition, group, generation, replicas, founders, joining: None, preferred_leader }))
+    Ok(Arc::new(Assignment {
+        partition,
+        group,
+        generation,
+        replicas,
+        founders,
+        joining: None,
+        preferred_leader,
+        movement: None,
+        recovery: None,
+    }))
 }
 
 /// The placement has what the command says, on nodes that are there.

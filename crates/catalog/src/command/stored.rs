@@ -10,6 +10,7 @@ use prost::Message;
 use super::Command;
 use crate::access::Verifiers;
 use crate::access::stored::{StoredCredential, principal_kind, restore_grants, store_grants};
+use crate::change::{ClusterChange, StoredChange};
 use crate::work_group::WorkGroupChange;
 use crate::{CatalogError, TopicKind};
 
@@ -33,6 +34,7 @@ impl Command {
             }
             Self::AlterTopic { name, set, if_version, .. } => Change::AlterTopic(AlterTopic { name, set, if_version }),
             Self::ChangeWorkGroup { change, .. } => Change::WorkGroup(change),
+            Self::ChangeCluster { change, .. } => Change::Cluster(StoredChange { change: Some(change) }),
             Self::DeleteTopic { name, .. } => Change::DeleteTopic(DeleteTopic { name }),
             Self::AddPartitions { name, partitions, placement, .. } => {
                 let placement = placement.into_iter().map(Nodes::from).collect();
@@ -90,6 +92,10 @@ impl Command {
                 Self::AlterTopic { name, set, if_version, time }
             }
             Change::WorkGroup(change) => Self::ChangeWorkGroup { change, time },
+            Change::Cluster(StoredChange { change }) => Self::ChangeCluster {
+                change: change.filter(ClusterChange::is_known).ok_or(CatalogError::UnknownCommand)?,
+                time,
+            },
             Change::DeleteTopic(DeleteTopic { name }) => Self::DeleteTopic { name, time },
             Change::AddPartitions(AddPartitions { name, partitions, placement }) => {
                 let placement = placement.into_iter().map(Vec::from).collect();
@@ -146,7 +152,7 @@ pub(crate) fn topic_kind(number: i32) -> Result<TopicKind, CatalogError> {
 struct StoredCommand {
     #[prost(int64, tag = "1")]
     time: i64,
-    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 16, 17, 18, 19, 25, 26, 27, 30")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 25, 26, 27, 30")]
     change: Option<Change>,
 }
 
@@ -172,6 +178,8 @@ enum Change {
     ReplaceNode(ReplaceNode),
     #[prost(message, tag = "11")]
     FinalizeFeatures(FinalizeFeatures),
+    #[prost(message, tag = "12")]
+    Cluster(StoredChange),
     #[prost(message, tag = "16")]
     CreatePrincipal(CreatePrincipal),
     #[prost(message, tag = "17")]
@@ -223,7 +231,7 @@ struct FinalizeFeatures {
 }
 
 /// Where the clients of a listener reach a node.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Endpoints {
     #[prost(string, repeated, tag = "1")]
     endpoints: Vec<String>,

@@ -51,6 +51,7 @@ impl Handshake {
             features: settings.features.used,
             wall_ms: 0,
             supported_features: settings.features.known,
+            peer_address: String::new(),
         };
         Self { settings, own, seed, nonces: 0, hosts_catalog: core.shard == METADATA_SHARD }
     }

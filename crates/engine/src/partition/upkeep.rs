@@ -320,7 +320,10 @@ impl Partition {
             self.choose_journal(core);
             self.retain(core);
             self.seal(core);
-            self.forget_producers(core);
+            // Other replicas may have stopped already, and would miss the entry.
+            if !stopping {
+                self.forget_producers(core);
+            }
             self.checkpoint(core, stopping);
             self.replica.follow_assignment(core);
             let would_leave = self.would_leave(core);

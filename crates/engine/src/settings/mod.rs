@@ -67,6 +67,13 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         get: |node| PlainValue::Word(if node.limits.routing.force_gateway { "on" } else { "off" }),
         set: |node, value| node.limits.routing.force_gateway = value == PlainValue::Word("on"),
     },
+    number!(
+        "cluster.controllers",
+        count(7),
+        "5",
+        limits.cluster.controllers: u32,
+        "Maximum voters in the catalog's Raft group; nodes with the controller role are promoted up to an odd number."
+    ),
     RuntimeSetting {
         name: "cluster.finalize_features",
         kind: Plain::Choice(&["auto", "manual"]),
@@ -75,6 +82,13 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         get: |node| PlainValue::Word(if node.limits.hold_features { "manual" } else { "auto" }),
         set: |node, value| node.limits.hold_features = value == PlainValue::Word("manual"),
     },
+    number!(
+        "cluster.node_timeout",
+        duration(1_000, 600_000),
+        "3s",
+        limits.cluster.node_timeout_ms: u64,
+        "A node that sends no heartbeat for this long is dead; nodes send six heartbeats in this time."
+    ),
     number!(
         "limits.cursors_per_partition",
         // A replica that lags is given all cursors and producers of a partition in one frame.
@@ -125,6 +139,43 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         get: |node| PlainValue::Word(if node.limits.per_topic_metrics { "on" } else { "off" }),
         set: |node, value| node.limits.per_topic_metrics = value == PlainValue::Word("on"),
     },
+    RuntimeSetting {
+        name: "placement.balance",
+        kind: Plain::Choice(&["auto", "off"]),
+        default: "auto",
+        help: "auto moves replicas and preferred leaders to even out the brokers; off makes only the moves that are required.",
+        get: |node| PlainValue::Word(if node.limits.cluster.balances { "auto" } else { "off" }),
+        set: |node, value| node.limits.cluster.balances = value == PlainValue::Word("auto"),
+    },
+    number!(
+        "placement.max_moves_per_node",
+        count(256),
+        "8",
+        limits.cluster.max_moves_per_node: u32,
+        "Maximum replica moves in flight to or from one node."
+    ),
+    number!(
+        "placement.move_bytes_per_second",
+        Plain::Bytes { min: 64 << 10, max: 64 << 30, multiple_of: 1 },
+        "64MiB",
+        limits.cluster.move_bytes_per_second: u64,
+        "Maximum rate at which a node copies replicas that move to it; it must exceed their publish rate."
+    ),
+    RuntimeSetting {
+        name: "placement.moves",
+        kind: Plain::Choice(&["running", "paused"]),
+        default: "running",
+        help: "paused starts no replica moves and suspends the copying of those in flight.",
+        get: |node| PlainValue::Word(if node.limits.cluster.moves_paused { "paused" } else { "running" }),
+        set: |node, value| node.limits.cluster.moves_paused = value == PlainValue::Word("paused"),
+    },
+    number!(
+        "placement.replace_after",
+        duration(1_000, 365 * 24 * 3_600_000),
+        "600s",
+        limits.cluster.replace_after_ms: u64,
+        "The replicas of a node that has been down for this long are rebuilt on other nodes."
+    ),
     number!(
         "routing.forward_timeout_ms",
         Plain::Millis { min: 100, max: 600_000 },

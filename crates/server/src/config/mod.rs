@@ -22,7 +22,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lockgate_engine::{AccessSettings, JournalSettings, Limits, NodeConfig, ResumeKey, RoutingLimits, ScrubSettings};
+use lockgate_engine::{
+    AccessSettings, ClusterLimits, JournalSettings, Limits, NodeConfig, ResumeKey, RoutingLimits, ScrubSettings,
+};
 use lockgate_wire::NodeId;
 
 pub use crate::admin::telemetry::Telemetry;
@@ -349,6 +351,15 @@ impl Config {
                     forward_timeout_ms: values.number("routing.forward_timeout_ms"),
                     upstream_connect_timeout_ms: values.number("routing.upstream_connect_timeout_ms"),
                     upstream_idle_close_ms: values.number("routing.upstream_idle_close_ms"),
+                },
+                cluster: ClusterLimits {
+                    controllers: values.number("cluster.controllers") as u32,
+                    node_timeout_ms: values.number("cluster.node_timeout"),
+                    balances: values.word("placement.balance") == "auto",
+                    max_moves_per_node: values.number("placement.max_moves_per_node") as u32,
+                    move_bytes_per_second: values.number("placement.move_bytes_per_second"),
+                    moves_paused: values.word("placement.moves") == "paused",
+                    replace_after_ms: values.number("placement.replace_after"),
                 },
                 per_topic_metrics: values.word("metrics.per_topic") == "on",
                 hold_features: values.word("cluster.finalize_features") == "manual",

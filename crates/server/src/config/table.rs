@@ -221,6 +221,13 @@ pub const SETTINGS: &[Setting] = &[
         ),
     ),
     runtime("cluster.finalize_features"),
+    runtime("cluster.controllers"),
+    runtime("cluster.node_timeout"),
+    runtime("placement.balance"),
+    runtime("placement.moves"),
+    runtime("placement.max_moves_per_node"),
+    runtime("placement.move_bytes_per_second"),
+    runtime("placement.replace_after"),
     with_flag(
         "--peer-listen",
         setting(

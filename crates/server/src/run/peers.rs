@@ -105,7 +105,17 @@ impl Node {
         }
         let (disk, starts) = (self.data.identity.disk, self.data.identity.starts.clone());
         let (secret, features) = (key.secret, Features::OWN);
-        let settings = PeerSettings { nodes, secret, disk, starts, listeners, zone, features, exposure };
+        let settings = PeerSettings {
+            nodes,
+            secret,
+            disk,
+            starts,
+            listeners,
+            zone,
+            features,
+            exposure,
+            member: Default::default(),
+        };
         let told = events.clone();
         let on_failure = move |error| drop(told.send(Event::Failed(Failure::of("connections between nodes", error))));
         let peers = Peers::start(socket, tls, self.inboxes.clone(), self.status.clone(), on_failure);

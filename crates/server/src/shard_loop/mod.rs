@@ -382,7 +382,9 @@ impl<D: Driver> ShardLoop<D> {
                         on_ready();
                     }
                 }
-                Output::StartRefused(reason) => self.failure = Some(ShardError::StartRefused(reason)),
+                Output::StartRefused(reason) | Output::Removed(reason) => {
+                    self.failure = Some(ShardError::StartRefused(reason))
+                }
                 Output::Stopped => {
                     self.unstopped = None;
                     self.cut_off_before = Some(self.driver.cut_off());

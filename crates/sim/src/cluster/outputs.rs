@@ -41,7 +41,9 @@ impl Cluster {
                 Output::Dial { link, shard, .. } => {
                     self.attempt(Party::Shard(place), link.node.0 as usize - 1, (usize::from(shard.0), link.class));
                 }
-                Output::StartRefused(reason) => self.report("a_sound_node_has_no_complaints", reason),
+                Output::StartRefused(reason) | Output::Removed(reason) => {
+                    self.report("a_sound_node_has_no_complaints", reason)
+                }
                 Output::Mesh { to, frame } => {
                     let input = Input::Mesh { from: ShardId(place.shard as u16), frame };
                     self.send_mesh(place, usize::from(to.0), input);

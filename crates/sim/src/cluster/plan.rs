@@ -246,6 +246,7 @@ fn draw_node(seed: u64, id: u32, nodes: u32, rng: &mut Rng) -> NodeConfig {
         resume_key: ResumeKey::new([id as u8; ResumeKey::BYTES]),
         access: AccessSettings { is_exposed: false, admin_key: Some(admin_key()) },
         peers: Some(PeerSettings {
+            member: Default::default(),
             nodes: (1..=nodes).map(address).collect(),
             secret: ClusterSecret([9; 32]),
             disk: Uid([id as u8; 16]),

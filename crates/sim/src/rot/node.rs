@@ -214,7 +214,9 @@ impl<'a> QuietNode<'a> {
                 self.received.extend(Frame::decode(&mut bytes, u32::MAX).ok().flatten());
                 self.input(shard, Input::Written { connection, bytes: frame.size() });
             }
-            Output::Dial { .. } | Output::StartRefused(_) => unreachable!("the node is standalone"),
+            Output::Dial { .. } | Output::StartRefused(_) | Output::Removed(_) => {
+                unreachable!("the node is standalone")
+            }
             Output::Mesh { to, frame } => {
                 self.input(usize::from(to.0), Input::Mesh { from: ShardId(shard as u16), frame });
             }

@@ -34,7 +34,9 @@ impl World {
                     }
                 }
                 Output::Close { connection, flush_ms } => self.close(connection.0, flush_ms),
-                Output::Dial { .. } | Output::StartRefused(_) => unreachable!("the node is standalone"),
+                Output::Dial { .. } | Output::StartRefused(_) | Output::Removed(_) => {
+                    unreachable!("the node is standalone")
+                }
                 Output::Mesh { to, frame } => self.send_mesh(shard, usize::from(to.0), frame),
                 Output::Journal(write) => self.start_journal_write(shard, write),
                 Output::File { lane, token, op } => {

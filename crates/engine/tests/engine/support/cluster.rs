@@ -66,6 +66,7 @@ pub fn member(number: usize, nodes: usize, shards: u16) -> NodeConfig {
     let mut node = config(shards);
     node.node = NodeId(id);
     node.peers = Some(PeerSettings {
+        member: Default::default(),
         nodes: all.collect(),
         secret: ClusterSecret([9; 32]),
         disk: Uid([id as u8; 16]),

@@ -393,7 +393,7 @@ impl Node {
             Output::Ready => self.ready += 1,
             Output::Settings(_) => {}
             Output::Dial { link, shard: to, .. } => self.wishes.push(Wish::Dial { shard, link, to }),
-            Output::StartRefused(reason) => self.refusal = Some(reason),
+            Output::StartRefused(reason) | Output::Removed(reason) => self.refusal = Some(reason),
             Output::Close { connection, .. } => {
                 self.closed.push(connection);
                 self.silent.insert(connection.0);

@@ -1,0 +1,131 @@
+//! Partitions: moves, preferred leaders, the replication factor, and recovery from a minority.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_wire::{Error, ErrorKind, Generation, NodeId, ReplicaId, TopicId, WallMs};
+
+use super::membership::invalid;
+use crate::change::{PartitionChange, ReplicationChange, StartMove, Step};
+use crate::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR};
+use crate::movement::{Move, MoveReason, Recovery};
+use crate::placement::check_counts;
+use crate::{Assignment, Catalog, ReplicaPlacement, TopicView};
+
+impl Catalog {
+    pub(super) fn change_partitions(&mut self, changes: &[PartitionChange], time: WallMs) -> Result<(), Error> {
+        if changes.len() > MAX_PARTITION_CHANGES {
+            return Err(invalid(format!("{} partition changes; at most {MAX_PARTITION_CHANGES}", changes.len())));
+        }
+        // Each topic is copied once, however many of its partitions change.
+        let mut topics: BTreeMap<TopicId, TopicView> = BTreeMap::new();
+        for change in changes {
+            let (id, version) = (change.partition(), self.applied.0);
+            let Some((current, step)) = change.applies_to(&self.view).cloned().zip(change.step) else { continue };
+            let is_repeated =
+                |topic: &TopicView| topic.partitions[id.partition as usize].generation != current.generation;
+            if topics.get(&id.topic).is_some_and(is_repeated) {
+                continue;
+            }
+            let Some((mut next, topic)) = self.take_step(&current, step, time).zip(self.view.topic(id.topic)) else {
+                continue;
+            };
+            next.generation = Generation(current.generation.0 + 1);
+            let topic = topics.entry(id.topic).or_insert_with(|| TopicView { version, ..TopicView::clone(topic) });
+            topic.partitions[id.partition as usize] = Arc::new(next);
+        }
+        if topics.is_empty() {
+            let message = "the partition has changed meanwhile; check `lockgate cluster status` and retry";
+            return Err(Error::new(ErrorKind::VersionMismatch, message));
+        }
+        topics.into_values().for_each(|topic| self.view.put_topic(topic));
+        Ok(())
+    }
+
+    /// The assignment after a step; `None` if the step does not apply.
+    fn take_step(&mut self, current: &Assignment, step: Step, time: WallMs) -> Option<Assignment> {
+        let mut next = current.clone();
+        match step {
+            Step::Start(start) => self.start_move(&mut next, start, time)?,
+            Step::Advance(()) => advance(&mut next)?,
+            Step::Cancel(()) => current.adding().map(|_| cancel(&mut next))?,
+            Step::Prefer(node) => {
+                current.target().find(|placed| placed.node.0 == node)?;
+                next.preferred_leader = NodeId(node);
+            }
+            Step::Recover(node) => {
+                let (node, replica) = (NodeId(node), current.replica_on(NodeId(node))?);
+                next.recovery = Some(Recovery { survivor: replica.0, fence: self.ids.replicas });
+                (next.replicas, next.preferred_leader) = (vec![ReplicaPlacement { node, replica }], node);
+                (next.movement, next.joining) = (None, None);
+            }
+        }
+        Some(next)
+    }
+
+    fn start_move(&mut self, next: &mut Assignment, start: StartMove, time: WallMs) -> Option<()> {
+        let [from, to] = [start.from, start.to].map(|node| (node > 0).then_some(NodeId(node)));
+        let removing = match from {
+            Some(node) => Some(next.replica_on(node)?.0),
+            None => None,
+        };
+        let after = next.replicas.len() + usize::from(to.is_some()) - usize::from(from.is_some());
+        let is_free = |node: NodeId| self.view.nodes.contains_key(&node) && next.replica_on(node).is_none();
+        let is_valid = from.or(to).is_some() && to.is_none_or(is_free);
+        if !is_valid || next.movement.is_some() || !(1..=MAX_REPLICATION_FACTOR as usize).contains(&after) {
+            return None;
+        }
+        let mut adding = None;
+        if let Some(node) = to {
+            let mut ids = self.ids;
+            let replica = ids.replica().ok()?;
+            (self.ids, adding) = (ids, Some(replica.0));
+            next.replicas.push(ReplicaPlacement { node, replica });
+        }
+        // A replacement on a node that is given up would never catch up.
+        next.joining.take_if(|joining| Some(joining.0) == removing);
+        next.movement = Some(Move { adding, removing, reason: start.reason, started_ms: time.0, to: start.to });
+        release_leadership(next);
+        Some(())
+    }
+
+    pub(super) fn change_replication(&mut self, change: ReplicationChange) -> Result<(), Error> {
+        let ReplicationChange { topic: id, replication_factor } = change;
+        let missing = || Error::new(ErrorKind::TopicNotFound, format!("topic {id} was deleted"));
+        let topic = self.view.topic(TopicId(id)).ok_or_else(missing)?;
+        check_counts(1, replication_factor)?;
+        self.view.put_topic(TopicView { replication_factor, version: self.applied.0, ..TopicView::clone(topic) });
+        Ok(())
+    }
+}
+
+fn advance(next: &mut Assignment) -> Option<()> {
+    let mut movement = next.movement.take()?;
+    if movement.adding.take().is_none() {
+        next.replicas.retain(|placed| Some(placed.replica.0) != movement.removing);
+        next.joining.take_if(|joining| Some(joining.0) == movement.removing);
+    } else if movement.removing.is_some() {
+        next.movement = Some(movement);
+        release_leadership(next);
+    }
+    Some(())
+}
+
+/// Turns a move that is still copying into the removal of its new replica. Any other move is left alone.
+pub(super) fn cancel(assignment: &mut Assignment) {
+    if let Some(movement) = assignment.movement.as_mut().filter(|movement| movement.adding.is_some()) {
+        (movement.removing, movement.to) = (movement.adding.take(), 0);
+        movement.set_reason(MoveReason::Cancelled);
+        release_leadership(assignment);
+    }
+}
+
+/// A leaving replica stops being the preferred leader, in favour of the move's target if there is one.
+fn release_leadership(assignment: &mut Assignment) {
+    let leaving: Option<ReplicaId> = assignment.leaving();
+    if leaving.is_some() && assignment.replica_on(assignment.preferred_leader) == leaving {
+        let to = assignment.movement.map_or(0, |movement| movement.to);
+        let successor = assignment.wanted().min_by_key(|placed| placed.node.0 != to);
+        assignment.preferred_leader = successor.map_or(assignment.preferred_leader, |placed| placed.node);
+    }
+}

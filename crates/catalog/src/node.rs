@@ -1,0 +1,113 @@
+//! What the catalog records about a node's part in the cluster. These types are also their stored form.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::NodeId;
+pub use lockgate_wire::proto::{NodeIntent, NodeState};
+use prost::Message;
+
+use crate::limits::DEFAULT_WEIGHT;
+use crate::{ClusterView, NodeView};
+
+/// A node's configuration. The default is that of a node that registered before membership was enabled.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NodeProfile {
+    /// Where other nodes connect to it.
+    #[prost(string, tag = "1")]
+    pub peer_address: String,
+    /// It must not vote on the catalog.
+    #[prost(bool, tag = "2")]
+    pub lacks_controller_role: bool,
+    /// It must not hold partitions.
+    #[prost(bool, tag = "3")]
+    pub lacks_broker_role: bool,
+    /// Empty: none.
+    #[prost(string, tag = "4")]
+    pub region: String,
+    /// The operator's labels.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub labels: BTreeMap<String, String>,
+    /// Its share of the replicas; 0: the default. Read it with [`NodeView::weight`].
+    #[prost(uint32, tag = "6")]
+    pub weight: u32,
+    /// The most replicas that it may hold; 0: unlimited.
+    #[prost(uint32, tag = "7")]
+    pub max_replicas: u32,
+}
+
+/// A node's state. The default is a live voter, as every founder starts.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Membership {
+    /// Its liveness, as the controller sees it.
+    #[prost(enumeration = "NodeState", tag = "1")]
+    pub state: i32,
+    /// When that last changed, as Unix time.
+    #[prost(int64, tag = "2")]
+    pub since_ms: i64,
+    /// What the operator wants.
+    #[prost(enumeration = "NodeIntent", tag = "3")]
+    pub intent: i32,
+    /// It follows the catalog without a replica in its Raft group.
+    #[prost(bool, tag = "4")]
+    pub is_follower: bool,
+}
+
+/// The tombstone of a node.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RemovedNode {
+    /// Its disk id, which can never join again.
+    #[prost(bytes = "vec", tag = "1")]
+    pub disk: Vec<u8>,
+    /// When it was removed, as Unix time.
+    #[prost(int64, tag = "2")]
+    pub time_ms: i64,
+}
+
+/// The word for a state in messages and metrics.
+pub fn state_name(state: NodeState) -> &'static str {
+    match state {
+        NodeState::Live => "live",
+        NodeState::Draining => "draining",
+        NodeState::Left => "left",
+        NodeState::Dead => "dead",
+    }
+}
+
+impl NodeView {
+    /// Whether it sends heartbeats.
+    pub fn is_running(&self) -> bool {
+        matches!(self.membership.state(), NodeState::Live | NodeState::Draining)
+    }
+
+    /// Whether the operator has drained it or is removing it.
+    pub fn is_drained(&self) -> bool {
+        self.membership.intent() != NodeIntent::Serve
+    }
+
+    /// Whether the operator is removing it.
+    pub fn is_being_removed(&self) -> bool {
+        self.membership.intent() == NodeIntent::Remove
+    }
+
+    /// Its share of the replicas, relative to other nodes.
+    pub fn weight(&self) -> u32 {
+        if self.profile.weight == 0 { DEFAULT_WEIGHT } else { self.profile.weight }
+    }
+}
+
+impl ClusterView {
+    /// Whether a node is, or is becoming, a voter of the catalog.
+    pub fn is_voter(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|known| !known.membership.is_follower)
+    }
+
+    /// The nodes that are, or are becoming, voters of the catalog.
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> + Clone {
+        self.nodes.iter().filter(|(_, known)| !known.membership.is_follower).map(|(node, _)| *node)
+    }
+
+    /// Whether the node with this disk was removed.
+    pub fn is_removed(&self, node: NodeId, disk: &[u8]) -> bool {
+        self.removed_nodes.get(&node).is_some_and(|removed| removed.disk == disk)
+    }
+}

@@ -1,0 +1,75 @@
+//! The bounds and intervals of membership and placement.
+
+/// The `cluster.*` and `placement.*` settings. The catalog leader's values decide.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClusterLimits {
+    /// The most voters of the catalog.
+    pub controllers: u32,
+    /// A node without a heartbeat for this long is dead.
+    pub node_timeout_ms: u64,
+    /// Whether replicas and leaders are evened out.
+    pub balances: bool,
+    /// Moves in flight to or from one node.
+    pub max_moves_per_node: u32,
+    /// The copy rate of a node. Each shard has an equal share.
+    pub move_bytes_per_second: u64,
+    /// Whether moves are paused.
+    pub moves_paused: bool,
+    /// How long a node may be down before its replicas are rebuilt elsewhere.
+    pub replace_after_ms: u64,
+}
+
+impl Default for ClusterLimits {
+    fn default() -> Self {
+        Self {
+            controllers: 5,
+            node_timeout_ms: 3_000,
+            balances: true,
+            max_moves_per_node: 8,
+            move_bytes_per_second: 64 << 20,
+            moves_paused: false,
+            replace_after_ms: 600_000,
+        }
+    }
+}
+
+impl ClusterLimits {
+    /// The interval between a node's heartbeats.
+    pub fn heartbeat_ms(&self) -> u64 {
+        self.node_timeout_ms / 6
+    }
+}
+
+/// How long the catalog leader holds a follower's poll when nothing changes.
+pub const WATCH_MS: u64 = 2_000;
+/// How long a follower waits for the response to a poll, which may be a large snapshot.
+pub const WATCH_TIMEOUT_MS: u64 = 30_000;
+/// The pause before a follower repeats a poll that failed.
+pub const WATCH_RETRY_MS: u64 = 100;
+/// Commands that a voter keeps for followers. One that is further behind gets a snapshot.
+pub const FEED_COMMANDS: usize = 4_096;
+/// Their bytes.
+pub const FEED_BYTES: usize = 4 << 20;
+/// Files of changes after which a follower stores a snapshot instead.
+pub const FOLLOWER_CHANGE_FILES: usize = 256;
+/// The shortest interval between two placement plans.
+pub const PLAN_EVERY_MS: u64 = 250;
+/// Each this many partitions add a millisecond to that interval, which bounds planning's share of shard 0.
+pub const PLAN_PARTITIONS_PER_MS: u64 = 20;
+/// Time makes a plan stale too, so one is made this often even if nothing has changed.
+pub const REPLAN_IDLE_FACTOR: u64 = 8;
+/// A new catalog leader replaces no node for this long, or for `placement.replace_after` if that is shorter: after
+/// an outage of the whole cluster, the nodes start at different times.
+pub const REPLACE_GRACE_MS: u64 = 120_000;
+/// How often a leader checks whether a move can take its next step.
+pub const MOVE_STEP_MS: u64 = 100;
+/// Leaderless replicas that one shard reports in a heartbeat.
+pub const LEADERLESS_REPORTED: usize = 1_000;
+/// Items in each list of a cluster description.
+pub const DESCRIBED_ITEMS: usize = 1_000;
+/// How long the catalog must have been leaderless before it may be recovered.
+pub const RECOVER_AFTER_MS: u64 = 3_000;
+/// A recovery skips this many Raft terms, so that no fenced replica has a higher one.
+pub const RECOVERY_TERMS: u64 = 1 << 16;
+/// A recovery of the catalog skips this many log indexes, for the same reason.
+pub const RECOVERY_INDEXES: u64 = 1 << 24;
