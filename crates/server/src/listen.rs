@@ -12,6 +12,7 @@ use rustls::pki_types::ServerName;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::shard_loop::inbox::{InboxSender, Message};
+use crate::shard_loop::peer_connections_max;
 use crate::status::NodeStatus;
 use crate::tls::Certificate;
 
@@ -88,6 +89,8 @@ pub(crate) struct AcceptLimits {
     pub(crate) per_shard: usize,
     /// Of all shards: the descriptors that files do not need.
     pub(crate) node: usize,
+    /// Connections with other nodes reduce that, but not below this.
+    pub(crate) node_min: usize,
 }
 
 /// The way of new connections to their shards, for all threads that accept some.
@@ -112,7 +115,8 @@ impl Entrance {
     pub(crate) fn let_in(&self, stream: TcpStream, peer: SocketAddr, listener: &Arc<Listener>) -> bool {
         let mut refused = self.refused();
         let load = |shard: usize| self.status.shards[shard].connections.load(Ordering::Relaxed);
-        let AcceptLimits { skip_zero, per_shard, node } = self.limits;
+        let AcceptLimits { skip_zero, per_shard, node, node_min } = self.limits;
+        let node = node.saturating_sub(peer_connections_max(&self.status) * self.inboxes.len()).max(node_min);
         let first = usize::from(skip_zero && self.inboxes.len() > 1);
         let shard =
             (first..self.inboxes.len()).min_by_key(|shard| load(*shard)).expect("a node has at least one shard");
@@ -308,7 +312,7 @@ mod tests {
     }
 
     fn start(shards: u16, per_shard: usize, node: usize) -> World {
-        start_with(shards, AcceptLimits { skip_zero: false, per_shard, node })
+        start_with(shards, AcceptLimits { skip_zero: false, per_shard, node, node_min: 0 })
     }
 
     fn start_with(shards: u16, limits: AcceptLimits) -> World {
@@ -351,7 +355,7 @@ mod tests {
 
     #[test]
     fn shard_0_gets_no_client_if_it_is_to_be_skipped_unless_it_is_the_only_one() {
-        let limits = AcceptLimits { skip_zero: true, per_shard: 100, node: 100 };
+        let limits = AcceptLimits { skip_zero: true, per_shard: 100, node: 100, node_min: 0 };
         for (shards, expected) in [(3, [0, 2, 2]), (1, [4, 0, 0])] {
             let world = start_with(shards, limits);
             let clients = [(); 4].map(|()| TcpStream::connect(world.address).unwrap());

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use lockgate_engine::catalog_limits::MAX_NODE_ID;
 use lockgate_engine::{LATENCY_BOUNDS_US, Latencies, NodeConfig, ShardMetrics, Standing, latency_bucket};
 use lockgate_wire::{ConnectionId, NodeId, ShardId};
 
@@ -17,8 +18,10 @@ use crate::events::Events;
 use crate::tls::Certificates;
 
 /// What a start says that has done its own part.
-pub(crate) const WAITS_FOR_PEERS: &str =
+const WAITS_FOR_PEERS: &str =
     "waiting for other nodes: bootstrapping a cluster requires all of them, a restart requires a majority";
+/// The same for a node with seeds.
+const WAITS_FOR_MEMBERS: &str = "waiting for other nodes: joining requires a member that reaches the catalog leader";
 
 /// A node's life.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -63,6 +66,8 @@ pub(crate) struct NodeStatus {
     pub(crate) certificates: Certificates,
     /// Access policy of the admin port.
     pub(crate) admin_access: Access,
+    /// The nodes in the newest view, or the founders if those are more; 0: the node is standalone.
+    pub(crate) cluster_size: AtomicUsize,
     /// How the cluster's other nodes stand with this one, and the words for it.
     peers: Mutex<BTreeMap<NodeId, (Standing, String)>>,
 }
@@ -132,6 +137,7 @@ impl NodeStatus {
             quic_ways_in: Mutex::default(),
             certificates: Certificates::default(),
             admin_access: Access::default(),
+            cluster_size: AtomicUsize::new(0),
             peers: Mutex::default(),
         }
     }
@@ -143,6 +149,12 @@ impl NodeStatus {
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Standing, String)>> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What a start needs of the other nodes.
+    pub(crate) fn waits_for(&self) -> &'static str {
+        let has_seeds = self.peers().keys().any(|node| node.0 > MAX_NODE_ID);
+        if has_seeds { WAITS_FOR_MEMBERS } else { WAITS_FOR_PEERS }
     }
 
     /// What is wrong with the other nodes, while a start has done its own part and waits for them.

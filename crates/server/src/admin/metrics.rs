@@ -1,9 +1,11 @@
 //! Metrics as text. `/metrics` and its documentation are made from one [table](METRICS). Shards are merged: a number is
 //! their sum.
 
+mod cluster;
 mod groups;
 mod table;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -39,11 +41,18 @@ pub struct Metric {
     pub name: &'static str,
     /// What it is.
     pub kind: MetricKind,
-    /// Its label, if it has one.
+    /// Its label, if it has one. Several labels, and their values, are separated by commas.
     pub label: Option<&'static str>,
     /// One sentence.
     pub help: &'static str,
     source: Source,
+}
+
+impl Metric {
+    /// The names and values of a reading's labels.
+    pub(super) fn labels<'a>(&self, values: &'a str) -> impl Iterator<Item = (&'static str, &'a str)> {
+        self.label.into_iter().flat_map(|names| names.split(',')).zip(values.split(','))
+    }
 }
 
 /// Takes one number out of a shard's.
@@ -62,6 +71,8 @@ enum Source {
     Labelled(&'static [(&'static str, Read)]),
     /// A number per topic, summed over shards.
     Topics(fn(&TopicMetrics) -> u64),
+    /// A number per combination of label values that shard 0 has.
+    Series(fn(&Published) -> Vec<(String, u64)>),
     /// A number of the node.
     Node(fn(&Snapshot) -> u64),
     /// One that not every node has.
@@ -107,7 +118,7 @@ pub fn documentation() -> String {
     let mut text = String::from("| metric | kind | label | meaning |\n|---|---|---|---|\n");
     for Metric { name, kind, label, help, .. } in METRICS {
         let kind = format!("{kind:?}").to_lowercase();
-        let label = label.map(|label| format!("`{label}`")).unwrap_or_default();
+        let label = label.map(|label| format!("`{}`", label.replace(',', "`, `"))).unwrap_or_default();
         text.push_str(&format!("| `{name}` | {kind} | {label} | {help} |\n"));
     }
     text
@@ -132,10 +143,14 @@ impl Snapshot {
     }
 
     /// What a metric says, by the value of its label; "" without one.
-    pub(super) fn read(&self, metric: &Metric) -> Vec<(&str, Reading)> {
+    pub(super) fn read(&self, metric: &Metric) -> Vec<(Cow<'_, str>, Reading)> {
         let shards = |read: Read| self.shards.iter().map(move |shard| read(shard));
         let one = |reading| vec![("", reading)];
-        match &metric.source {
+        let readings: Vec<(&str, Reading)> = match &metric.source {
+            Source::Series(read) => {
+                let series = self.shards.first().map(|shard| read(shard)).unwrap_or_default();
+                return series.into_iter().map(|(values, number)| (values.into(), Reading::Number(number))).collect();
+            }
             Source::Shards(read) => one(Reading::Number(shards(*read).sum())),
             Source::Least(read) => one(Reading::Number(shards(*read).min().unwrap_or(0))),
             Source::Node(read) => one(Reading::Number(read(self))),
@@ -163,7 +178,8 @@ impl Snapshot {
             Source::Latencies(values) => {
                 values.iter().map(|(value, read)| (*value, Reading::Latencies(self.latencies(*read)))).collect()
             }
-        }
+        };
+        readings.into_iter().map(|(value, reading)| (value.into(), reading)).collect()
     }
 
     fn latencies(&self, read: ReadLatencies) -> Latencies {
@@ -182,7 +198,7 @@ impl Snapshot {
         let name = metric.name.strip_suffix("_total").unwrap_or(metric.name);
         let mut family = encoder.encode_descriptor(name, metric.help, None, kind)?;
         for (value, reading) in self.read(metric) {
-            let labels: Vec<(&str, &str)> = metric.label.iter().map(|label| (*label, value)).collect();
+            let labels: Vec<(&str, &str)> = metric.labels(&value).collect();
             encode(metric.kind, &reading, family.encode_family(&labels)?)?;
         }
         Ok(())

@@ -31,7 +31,7 @@ use tokio::time::timeout;
 use self::access::ShowDetails;
 use self::bounded::Bounded;
 use self::telemetry::Telemetry;
-use crate::status::{NodeStatus, Phase, WAITS_FOR_PEERS};
+use crate::status::{NodeStatus, Phase};
 use crate::tls::{Certificate, Certificates, LOOK_EVERY};
 
 /// The name of the signal that service managers send.
@@ -180,7 +180,7 @@ async fn ready(
 fn missing(status: &NodeStatus) -> Vec<String> {
     let awaited = status.awaited_peers();
     if !awaited.is_empty() {
-        return std::iter::once(WAITS_FOR_PEERS.to_owned()).chain(awaited).collect();
+        return std::iter::once(status.waits_for().to_owned()).chain(awaited).collect();
     }
     let open = status.shards.iter().enumerate().filter_map(|(number, shard)| {
         match (shard.recovered.load(Ordering::Acquire), shard.ready.load(Ordering::Acquire)) {

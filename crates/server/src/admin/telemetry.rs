@@ -108,7 +108,7 @@ fn encode_one(metric: &Metric, snapshot: &Snapshot, time: &Value) -> Value {
             Reading::Seconds(seconds) => json!({ "asDouble": seconds }),
             Reading::Latencies(latencies) => histogram(&latencies),
         };
-        point["attributes"] = metric.label.iter().map(|label| attribute(label, value)).collect();
+        point["attributes"] = metric.labels(&value).map(|(label, value)| attribute(label, value)).collect();
         for (name, moment) in time.as_object().into_iter().flatten() {
             point[name] = moment.clone();
         }

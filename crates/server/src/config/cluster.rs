@@ -1,16 +1,22 @@
 //! The cluster that a node is part of: what is said of it, and whether that makes sense.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use lockgate_engine::catalog_limits::MAX_NODE_ID;
+use lockgate_engine::node::NodeProfile;
 use lockgate_wire::{HostPort, NodeId};
 
+use super::profile::{self, ROLES};
 use super::relations::error;
-use super::{ConfigError, Values};
+use super::table::MAX_FIRST_NODES;
+use super::{ConfigError, Place, Value, Values};
+use crate::data_dir::Entry;
 use crate::tls::TlsFiles;
 
 const NODES: &str = "cluster.nodes";
+const JOIN: &str = "cluster.join";
 const SECRET_FILE: &str = "cluster.secret_file";
 const PEER_LISTEN: &str = "peer.listen";
 const VISIBILITY: &str = "broker.visibility";
@@ -24,8 +30,14 @@ const TLS: [&str; 3] = ["peer.tls.cert_file", "peer.tls.key_file", "peer.tls.ca_
 pub struct ClusterConfig {
     /// Where it listens for them.
     pub peer_listen: SocketAddr,
-    /// The nodes with which the cluster begins, this one among them: where each can be reached by the others.
+    /// The address that they dial.
+    pub peer_address: HostPort,
+    /// The founders, including this node, and their peer addresses. Empty on a node that joins a running cluster.
     pub nodes: BTreeMap<NodeId, HostPort>,
+    /// Peer addresses of other members of a running cluster.
+    pub seeds: Vec<HostPort>,
+    /// How it becomes a member.
+    pub entry: Entry,
     /// The file with the cluster's secret.
     pub secret_file: PathBuf,
     /// The certificate that it shows them, and the authorities of theirs; `None`: they speak without TLS.
@@ -34,55 +46,84 @@ pub struct ClusterConfig {
     pub zone: String,
     /// Whether clients reach this node only through a public broker.
     pub is_private: bool,
+    /// What it registers in the catalog.
+    pub profile: NodeProfile,
+    /// The other regions to which it routes clients; empty: all.
+    pub allowed_regions: BTreeSet<String>,
+}
+
+/// Derives the settings that depend on others.
+pub(super) fn derive(values: &mut Values) {
+    let advertised = hosts(values, PEER_ADVERTISE).pop();
+    // `--join` also names the founders: it does if the entry at this node's id can be this node.
+    let listed = hosts(values, JOIN);
+    let entry = listed.get(values.number(NODE_ID) as usize - 1).filter(|_| listed.len() <= MAX_FIRST_NODES);
+    let is_founder = entry.is_some_and(|entry| advertised.as_ref().is_none_or(|own| own == entry));
+    if is_founder && matches!(values.place(JOIN), Place::Flag(_)) {
+        values.transfer(JOIN, NODES);
+    }
+    if let Some(HostPort { host, port }) = advertised {
+        let for_a_name = if is_loopback(&host) { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED };
+        let ip = host.parse().unwrap_or(IpAddr::V4(for_a_name));
+        values.change_default(PEER_LISTEN, Value::Address(SocketAddr::new(ip, port)));
+    }
 }
 
 impl ClusterConfig {
     /// What the settings say; `None`: the node stands alone, or it is not said enough, which is an error.
     pub(super) fn of(values: &Values, errors: &mut Vec<ConfigError>) -> Option<Self> {
         check_tls(values, errors);
-        let (nodes, secret_file) = (nodes(values), values.file(SECRET_FILE));
-        check_visibility(values, &nodes, errors);
-        check_peer_advertise(values, &nodes, errors);
-        let missing = match (nodes.is_empty(), secret_file) {
-            (true, None) => return None,
-            (false, Some(secret_file)) => {
-                let peer_listen = values.address(PEER_LISTEN);
-                let cluster = Self {
-                    peer_listen,
-                    nodes,
-                    secret_file: secret_file.clone(),
-                    tls: values.tls(TLS),
-                    zone: values.name("node.zone"),
-                    is_private: is_private(values),
-                };
-                cluster.check(values, errors);
-                return Some(cluster);
-            }
-            (false, None) => error(
-                values,
-                &[NODES],
-                "nodes authenticate each other with the cluster secret; create it once with `lockgate cluster secret \
-                 > FILE`, copy the file to every node and set cluster.secret_file"
-                    .into(),
-            ),
-            (true, Some(_)) => error(
-                values,
-                &[SECRET_FILE],
-                "a cluster secret requires cluster.nodes; list the addresses of all nodes, including this one, \
-                 identically on every node"
-                    .into(),
-            ),
+        let mut nodes: BTreeMap<NodeId, HostPort> = (1..).map(NodeId).zip(hosts(values, NODES)).collect();
+        let mut seeds = hosts(values, JOIN);
+        let is_alone = nodes.len() < 2 && seeds.is_empty();
+        if is_private(values) && is_alone {
+            let problem = "a private broker needs a public one in the same cluster, and this node is standalone; join \
+                           a cluster with --join, or set broker.visibility = public";
+            errors.push(error(values, &[VISIBILITY], problem.into()));
+        }
+        let Some(secret_file) = values.file(SECRET_FILE) else {
+            errors.extend(missing_secret(values));
+            return None;
         };
-        errors.push(missing);
-        None
+        let (node, peer_listen) = (NodeId(values.number(NODE_ID) as u32), values.address(PEER_LISTEN));
+        let own = hosts(values, PEER_ADVERTISE).pop().or_else(|| nodes.get(&node).cloned());
+        let peer_address = own.unwrap_or_else(|| host_port(peer_listen));
+        let entry = match (seeds.is_empty(), nodes.len()) {
+            (false, _) => Entry::Joiner,
+            // With `--join`, the operator may have meant the address of another cluster's member.
+            (true, 0 | 1) if !matches!(values.place(NODES), Place::Flag(_)) => Entry::SoleFounder,
+            (true, _) => Entry::Founder,
+        };
+        if nodes.is_empty() && seeds.is_empty() {
+            nodes.insert(NodeId(1), peer_address.clone());
+        }
+        // Members may share one list.
+        let mut seen = BTreeSet::from([peer_address.clone()]);
+        seeds.retain(|seed| seen.insert(seed.clone()));
+        let cluster = Self {
+            peer_listen,
+            profile: profile::of(values, &peer_address),
+            peer_address,
+            nodes,
+            seeds,
+            entry,
+            secret_file: secret_file.clone(),
+            tls: values.tls(TLS),
+            zone: values.name("node.zone"),
+            is_private: is_private(values),
+            allowed_regions: values.list("routing.allowed_regions").into_iter().collect(),
+        };
+        let problem = cluster.check_node(values, node).and_then(|()| cluster.check_address(values, node));
+        errors.extend(problem.err());
+        errors.extend(cluster.check_listen(values, node));
+        Some(cluster)
     }
 
-    fn check(&self, values: &Values, errors: &mut Vec<ConfigError>) {
-        let node = NodeId(values.number(NODE_ID) as u32);
-        let mut wrong = |names: &[&'static str], problem: String| errors.push(error(values, names, problem));
+    fn check_node(&self, values: &Values, node: NodeId) -> Result<(), ConfigError> {
+        let wrong = |names: &[&'static str], problem: String| Err(error(values, names, problem));
         for (one, address) in &self.nodes {
             if let Some((other, _)) = self.nodes.range(NodeId(one.0 + 1)..).find(|(_, other)| *other == address) {
-                wrong(
+                return wrong(
                     &[NODES],
                     format!(
                         "{address} is listed for both node {one} and node {other}; each node needs its own address"
@@ -90,47 +131,95 @@ impl ClusterConfig {
                 );
             }
         }
-        let Some(own) = self.nodes.get(&node) else {
-            let count = self.nodes.len();
-            let problem = format!(
-                "this is node {node}, but the list has only {count}; set node.id to the position of this node's \
-                 address in the list, counting from 1"
-            );
-            return wrong(&[NODE_ID, NODES], problem);
+        let (count, own) = (self.nodes.len(), &self.peer_address);
+        if node.0 > MAX_NODE_ID {
+            wrong(&[NODE_ID], format!("{node} is too high: the ids of a cluster's nodes go up to {MAX_NODE_ID}"))
+        } else if self.entry == Entry::Joiner && self.seeds.is_empty() {
+            wrong(&[JOIN], format!("{own} is this node's own peer address; list other members of the cluster"))
+        } else if count > 0 && !self.nodes.contains_key(&node) {
+            let problem = match values.list(NODES).is_empty() {
+                true => format!(
+                    "only node 1 creates a cluster, and this is node {node}; give it the peer address of any member \
+                     with --join (cluster.join)"
+                ),
+                false => format!(
+                    "this is node {node}, but the list has only {count}; set node.id to the position of this node's \
+                     address in the list, counting from 1, or use cluster.join instead to join a running cluster"
+                ),
+            };
+            wrong(&[NODE_ID, NODES], problem)
+        } else if self.entry != Entry::Joiner && count == 1 && self.profile.lacks_controller_role {
+            let problem = "a node that creates a cluster alone needs the controller role; add the role, or join a \
+                           running cluster with --join (cluster.join)";
+            wrong(&[ROLES], problem.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_address(&self, values: &Values, node: NodeId) -> Result<(), ConfigError> {
+        let (own, listed) = (&self.peer_address, self.nodes.get(&node));
+        // An entry of `cluster.nodes` is used as it is.
+        if values.list(PEER_ADVERTISE).is_empty() && !values.list(NODES).is_empty() {
+            return Ok(());
+        }
+        let mut others = self.nodes.values().chain(&self.seeds);
+        let problem = if own.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
+            format!(
+                "{own} is a wildcard address, which other nodes cannot dial; set {PEER_ADVERTISE} to an address of \
+                 this machine"
+            )
+        } else if is_loopback(&own.host) && others.any(|other| !is_loopback(&other.host)) {
+            format!(
+                "{own} is a loopback address, and the cluster has nodes on other machines; set {PEER_ADVERTISE} to an \
+                 address that they can reach"
+            )
+        } else if let Some(listed) = listed.filter(|listed| *listed != own) {
+            format!(
+                "{own} differs from {listed}, the entry of node {node} in cluster.nodes; correct one of them, or node.id"
+            )
+        } else {
+            return Ok(());
         };
-        let listen = self.peer_listen;
-        let listed = HostPort { host: listen.ip().to_string(), port: listen.port() };
+        Err(error(values, &[PEER_ADVERTISE, PEER_LISTEN], problem))
+    }
+
+    fn check_listen(&self, values: &Values, node: NodeId) -> Option<ConfigError> {
+        let (listen, own) = (self.peer_listen, &self.peer_address);
         if listen.port() == 0 {
-            let problem = format!(
-                "port 0 selects a random port, but the other nodes connect to this node at {own}, as listed in \
-                 cluster.nodes"
-            );
-            wrong(&[PEER_LISTEN], problem);
-        } else if let Some((other, _)) =
-            self.nodes.iter().find(|(other, address)| **other != node && **address == listed)
-        {
+            let problem = match own.port {
+                0 => "port 0 selects a random port, but the other nodes need a fixed one".into(),
+                _ => format!("port 0 selects a random port, but the other nodes connect to this node at {own}"),
+            };
+            return Some(error(values, &[PEER_LISTEN], problem));
+        }
+        let is_other = |(other, address): &(&NodeId, &HostPort)| **other != node && **address == host_port(listen);
+        if let Some((other, _)) = self.nodes.iter().find(is_other).filter(|_| self.nodes.contains_key(&node)) {
             let problem = format!(
                 "{listen} is the address of node {other} in cluster.nodes, but this is node {node}; set node.id = \
                  {other}, or listen on the address of node {node}: {own}"
             );
-            wrong(&[PEER_LISTEN, NODE_ID], problem);
+            return Some(error(values, &[PEER_LISTEN, NODE_ID], problem));
         }
-        for name in ["listen", "admin.listen"] {
-            if values.address(name) == listen && listen.port() != 0 {
-                wrong(
-                    &[PEER_LISTEN, name],
-                    format!("{listen} is already used by {name}; peer connections need a separate address"),
-                );
-            }
-        }
+        let name = ["listen", "admin.listen"].into_iter().find(|name| values.address(name) == listen)?;
+        let problem = format!("{listen} is already used by {name}; peer connections need a separate address");
+        Some(error(values, &[PEER_LISTEN, PEER_ADVERTISE, name], problem))
     }
 
-    /// Whether the others, who look for this node where the list says, may miss where it listens. Something that forwards their
-    /// connections may stand between, so this is no error.
-    pub(crate) fn may_be_missed(&self, node: NodeId) -> bool {
-        let Some(own) = self.nodes.get(&node) else { return false };
+    /// Whether the address that other nodes dial may miss the one on which this node listens. That is no error, because
+    /// their connections may be forwarded.
+    pub(crate) fn may_be_missed(&self) -> bool {
+        let own = &self.peer_address;
         own.port != self.peer_listen.port() || self.peer_listen.ip().is_loopback() && !is_loopback(&own.host)
     }
+}
+
+/// The error for a setting that needs a cluster, on a node without a cluster secret.
+fn missing_secret(values: &Values) -> Option<ConfigError> {
+    let given = [NODES, JOIN, PEER_ADVERTISE].into_iter().find(|name| !values.list(name).is_empty())?;
+    let problem = "nodes authenticate each other with the cluster secret; create it once with `lockgate cluster secret \
+                   > FILE`, copy the file to every node and set cluster.secret_file";
+    Some(error(values, &[given], problem.into()))
 }
 
 /// A node without one of the three could not show who it is, or not know who others are.
@@ -146,43 +235,13 @@ fn is_private(values: &Values) -> bool {
     values.word(VISIBILITY) == "private"
 }
 
-fn check_visibility(values: &Values, nodes: &BTreeMap<NodeId, HostPort>, errors: &mut Vec<ConfigError>) {
-    if is_private(values) && nodes.len() < 2 {
-        let problem = "a private broker needs a public one in the same cluster, and this node is standalone; list the \
-                       cluster's nodes in cluster.nodes, or set broker.visibility = public";
-        errors.push(error(values, &[VISIBILITY], problem.into()));
-    }
+fn hosts(values: &Values, name: &'static str) -> Vec<HostPort> {
+    let addresses = values.list(name).into_iter();
+    addresses.map(|text| HostPort::parse(&text).expect("a list of host:port has nothing else")).collect()
 }
 
-/// Other nodes dial the addresses in `cluster.nodes`, so a different advertised address would be ignored.
-fn check_peer_advertise(values: &Values, nodes: &BTreeMap<NodeId, HostPort>, errors: &mut Vec<ConfigError>) {
-    let Some(address) = values.list(PEER_ADVERTISE).first().and_then(|text| HostPort::parse(text).ok()) else { return };
-    let node = NodeId(values.number(NODE_ID) as u32);
-    let problem = if address.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
-        format!("{address} is a wildcard address, which other nodes cannot dial; use an address of this machine")
-    } else if is_loopback(&address.host) && nodes.values().any(|other| !is_loopback(&other.host)) {
-        format!(
-            "{address} is a loopback address, and cluster.nodes lists other machines; use an address that they can reach"
-        )
-    } else {
-        match nodes.get(&node) {
-            None if nodes.is_empty() => format!("{address} is for the other nodes of a cluster; set cluster.nodes too"),
-            Some(listed) if *listed != address => {
-                format!(
-                    "{address} differs from {listed}, the entry of node {node} in cluster.nodes; correct one of them, or node.id"
-                )
-            }
-            _ => return,
-        }
-    };
-    errors.push(error(values, &[PEER_ADVERTISE], problem));
-}
-
-/// The addresses by the numbers of their nodes.
-fn nodes(values: &Values) -> BTreeMap<NodeId, HostPort> {
-    let addresses = values.list(NODES).into_iter();
-    let addresses = addresses.map(|text| HostPort::parse(&text).expect("a list of host:port has nothing else"));
-    (1..).map(NodeId).zip(addresses).collect()
+fn host_port(address: SocketAddr) -> HostPort {
+    HostPort { host: address.ip().to_string(), port: address.port() }
 }
 
 /// Whether a host is surely this machine and no other.

@@ -5,8 +5,11 @@
 
 mod cluster;
 mod file;
+#[cfg(test)]
+mod joining_tests;
 mod listeners;
 mod memory;
+mod profile;
 mod relations;
 pub mod table;
 #[cfg(test)]
@@ -231,6 +234,7 @@ impl Config {
         let mut values = Values::collect(sources, &mut errors);
         let placement = values.placement(&sources.machine.topology, &mut errors);
         relations::check(&values, &mut errors);
+        cluster::derive(&mut values);
         let cluster = ClusterConfig::of(&values, &mut errors);
         let has_certificate = values.file("tls.cert_file").is_some();
         let mut listeners = vec![ListenerConfig {
@@ -257,11 +261,11 @@ impl Config {
         self.listeners.iter().any(|one| !one.bind.ip().is_loopback())
     }
 
-    /// What all shards of this start are told.
+    /// What all shards of this start are told, without the peers. The cluster id is the one in the journals.
     pub(crate) fn for_node(&self, identity: &Identity, resume_key: ResumeKey) -> NodeConfig {
         NodeConfig {
             node: identity.node,
-            cluster: identity.cluster,
+            cluster: identity.journal_cluster.unwrap_or(identity.cluster),
             shards: identity.shards,
             journals: identity.journals,
             incarnation: identity.incarnation,

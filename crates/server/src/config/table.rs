@@ -1,6 +1,7 @@
 //! The one table of settings. Validation, the environment's names, the flags and the printed documentation come from it.
 
 use lockgate_engine::MAX_ZONE_BYTES;
+use lockgate_engine::catalog_limits::{MAX_LABEL_BYTES, MAX_WEIGHT};
 use lockgate_engine::limits::JOURNAL_WRITE_BYTES_MIN;
 use lockgate_engine::settings::{Plain, SETTINGS as RUNTIME};
 
@@ -39,6 +40,8 @@ pub const MAX_SHARDS: u16 = 256;
 
 /// Most nodes with which a cluster begins: as many replicas as its metadata may have.
 pub const MAX_FIRST_NODES: usize = 7;
+/// Most addresses in `cluster.join`.
+pub const MAX_SEEDS: usize = 32;
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
@@ -201,14 +204,20 @@ pub const SETTINGS: &[Setting] = &[
             "The node's id; a data directory is permanently bound to one id.",
         ),
     ),
+    setting(
+        "cluster.nodes",
+        Kind::Hosts { max: MAX_FIRST_NODES },
+        "",
+        "Peer addresses of the nodes that create a cluster together: the same list on each of them, node 1 first.",
+    ),
     with_flag(
         "--join",
         setting(
-            "cluster.nodes",
-            Kind::Hosts { max: MAX_FIRST_NODES },
+            "cluster.join",
+            Kind::Hosts { max: MAX_SEEDS },
             "",
-            "Peer addresses of the cluster's initial nodes: the same list on every node, node 1 first. If unset, the \
-             node runs standalone.",
+            "Peer addresses of any members of the running cluster to join. The flag sets cluster.nodes instead if its \
+             list has an entry at position node.id, unless broker.peer_advertise differs from that entry.",
         ),
     ),
     with_flag(
@@ -217,7 +226,7 @@ pub const SETTINGS: &[Setting] = &[
             "cluster.secret_file",
             Kind::File,
             "",
-            "File with the cluster secret, which authenticates nodes to each other; the same on every node.",
+            "File with the cluster secret, which authenticates nodes to each other. Without it, the node is standalone; with it alone, node 1 creates a cluster.",
         ),
     ),
     runtime("cluster.finalize_features"),
@@ -234,7 +243,7 @@ pub const SETTINGS: &[Setting] = &[
             "peer.listen",
             Kind::Address,
             "127.0.0.1:7401",
-            "Address for connections from other nodes; used only in a cluster.",
+            "Address for connections from other nodes; used only in a cluster. If broker.peer_advertise is set, the default is that address, or its port on all interfaces for a host name.",
         ),
     ),
     setting(
@@ -243,6 +252,34 @@ pub const SETTINGS: &[Setting] = &[
         "",
         "This node's failure domain, such as a rack or building; replicas of a partition are placed in different \
          zones. Used only in a cluster.",
+    ),
+    with_flag(
+        "--roles",
+        setting(
+            "node.roles",
+            Kind::Roles,
+            "controller,broker",
+            "A controller may vote on the catalog; a broker holds partitions. Used only in a cluster.",
+        ),
+    ),
+    setting(
+        "node.region",
+        Kind::Name { max: MAX_LABEL_BYTES },
+        "",
+        "This node's region, for routing.allowed_regions and metrics. Used only in a cluster.",
+    ),
+    setting("node.labels", Kind::Labels, "", "Labels that `lockgate node describe` shows. Used only in a cluster."),
+    setting(
+        "node.weight",
+        count(1, MAX_WEIGHT as u64),
+        "100",
+        "This broker's share of the replicas, relative to the weights of the other brokers.",
+    ),
+    setting(
+        "node.max_replicas",
+        count(0, u32::MAX as u64),
+        "0",
+        "Maximum replicas that are placed on this broker in a cluster; 0 is unlimited.",
     ),
     setting(
         "peer.tls.cert_file",
@@ -282,10 +319,16 @@ pub const SETTINGS: &[Setting] = &[
             "broker.peer_advertise",
             Kind::Hosts { max: 1 },
             "",
-            "The address that other nodes dial. Defaults to this node's entry in cluster.nodes, and must equal it.",
+            "The address that other nodes dial. Defaults to this node's entry in cluster.nodes, or else to peer.listen.",
         ),
     ),
     runtime("broker.force_gateway"),
+    setting(
+        "routing.allowed_regions",
+        Kind::Names { max: 64 },
+        "",
+        "Regions, besides its own, to which this broker forwards and redirects clients; if empty, all regions.",
+    ),
     runtime("routing.max_upstream_sessions"),
     runtime("routing.max_upstream_sessions_per_owner"),
     runtime("routing.max_inflight_forward_bytes"),

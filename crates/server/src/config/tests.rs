@@ -9,7 +9,7 @@ fn machine() -> Machine {
     Machine { cores: 4, topology: Topology { cpus }, memory_bytes: 8 << 30 }
 }
 
-fn sources(file: &str, environment: &[(&str, &str)], flags: &[(&'static str, &str)]) -> Sources {
+pub(super) fn sources(file: &str, environment: &[(&str, &str)], flags: &[(&'static str, &str)]) -> Sources {
     Sources {
         file: (!file.is_empty()).then(|| ("lockgate.toml".to_owned(), file.to_owned())),
         environment: environment.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
@@ -18,7 +18,7 @@ fn sources(file: &str, environment: &[(&str, &str)], flags: &[(&'static str, &st
     }
 }
 
-fn refusals(file: &str, environment: &[(&str, &str)], flags: &[(&'static str, &str)]) -> Vec<String> {
+pub(super) fn refusals(file: &str, environment: &[(&str, &str)], flags: &[(&'static str, &str)]) -> Vec<String> {
     let errors = Config::load(&sources(file, environment, flags)).expect_err("must be refused");
     errors.iter().map(ToString::to_string).collect()
 }
@@ -305,11 +305,6 @@ fn a_cluster_that_makes_no_sense_is_told_with_what_to_do() {
         ["LOCKGATE_CLUSTER_NODES: cluster.nodes: nodes authenticate each other with the cluster secret; create it \
              once with `lockgate cluster secret > FILE`, copy the file to every node and set cluster.secret_file"]
     );
-    assert_eq!(
-        refusals("", &OF_A_CLUSTER[1..], &[]),
-        ["LOCKGATE_CLUSTER_SECRET_FILE: cluster.secret_file: a cluster secret requires cluster.nodes; list the \
-             addresses of all nodes, including this one, identically on every node"]
-    );
     for (variable, value, expected) in [
         (
             "LOCKGATE_NODE_ID",
@@ -369,7 +364,7 @@ fn nodes_speak_tls_with_a_certificate_its_key_and_authorities_or_not_at_all() {
 fn a_node_that_others_may_miss_is_known_before_they_do() {
     let may_be_missed = |nodes: &str, listen: &str| {
         let variables = [("LOCKGATE_CLUSTER_NODES", nodes), OF_A_CLUSTER[1], ("LOCKGATE_PEER_LISTEN", listen)];
-        Config::load(&sources("", &variables, &[])).unwrap().cluster.unwrap().may_be_missed(NodeId(1))
+        Config::load(&sources("", &variables, &[])).unwrap().cluster.unwrap().may_be_missed()
     };
     assert!(may_be_missed("n1:7401", "127.0.0.1:7401"), "other machines do not reach it");
     assert!(may_be_missed("127.0.0.1:7411", "127.0.0.1:7401"), "another port");

@@ -3,10 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use lockgate_engine::catalog_limits::{MAX_LABEL_BYTES, MAX_LABELS};
 pub(crate) use lockgate_engine::settings::size;
 use lockgate_engine::settings::{Plain, PlainValue};
 use lockgate_wire::HostPort;
 
+use super::profile;
 use crate::cpus::CpuAllocation;
 
 /// A setting's type with its bounds.
@@ -35,6 +37,15 @@ pub enum Kind {
         /// Most of them.
         max: usize,
     },
+    /// A list of names, separated by commas; may be empty.
+    Names {
+        /// Most entries.
+        max: usize,
+    },
+    /// A node's roles, at least one.
+    Roles,
+    /// A list of `name=value`, separated by commas; may be empty.
+    Labels,
     /// Which processors to use.
     Cpus,
 }
@@ -46,7 +57,7 @@ pub enum Value {
     Number(u64),
     /// An address to listen on.
     Address(SocketAddr),
-    /// Names and ports, or origins, as written.
+    /// The entries of a list.
     Hosts(Vec<String>),
     /// A directory.
     Directory(PathBuf),
@@ -71,6 +82,14 @@ impl Kind {
             Self::Directory => "the path of a directory".into(),
             Self::File => "the path of a file, or empty".into(),
             Self::Name { max } => format!("at most {max} letters, digits, dots, underscores and hyphens"),
+            Self::Names { max } => {
+                format!("at most {max} names of letters, digits, dots, underscores and hyphens, separated by commas")
+            }
+            Self::Roles => "controller, broker, or both separated by a comma".into(),
+            Self::Labels => format!(
+                "at most {MAX_LABELS} name=value pairs, separated by commas, with distinct names like disk or \
+                 example.com/row, and at most {MAX_LABEL_BYTES} bytes in a name or value"
+            ),
             Self::Cpus => CpuAllocation::ALLOWED.into(),
         }
     }
@@ -100,6 +119,9 @@ impl Kind {
                 let is_meant = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
                 (text.len() <= max && text.bytes().all(is_meant)).then(|| Value::Name(text.into()))
             }
+            Self::Names { max } => profile::parse_names(text).filter(|names| names.len() <= max).map(Value::Hosts),
+            Self::Roles => profile::parse_roles(text).map(Value::Hosts),
+            Self::Labels => profile::parse_labels(text).map(Value::Hosts),
             Self::Cpus => CpuAllocation::parse(text).map(Value::Cpus),
         }
     }

@@ -87,6 +87,19 @@ impl Values {
         }
     }
 
+    /// Moves a list that was given for one setting to another, and leaves the first one empty.
+    pub(super) fn transfer(&mut self, from: &'static str, to: &'static str) {
+        let given = self.settings.insert(from, (Value::Hosts(Vec::new()), Place::Default));
+        self.settings.extend(given.map(|given| (to, given)));
+    }
+
+    /// Replaces the value of a setting that was not given.
+    pub(super) fn change_default(&mut self, name: &'static str, value: Value) {
+        if *self.place(name) == Place::Default {
+            self.settings.insert(name, (value, Place::Default));
+        }
+    }
+
     pub(crate) fn get(&self, name: &'static str) -> &Value {
         &self.entry(name).0
     }

@@ -24,9 +24,13 @@ pub(super) fn collect(values: &Values, environment: &BTreeMap<String, String>) -
             client_tls.join(", ")
         ));
     }
-    if matches!(values.place("peer.listen"), Place::Flag(_)) && values.list("cluster.nodes").is_empty() {
-        warnings
-            .push("--peer-listen has no effect: this node is standalone; list the cluster's nodes in --join".into());
+    let is_standalone = values.file("cluster.secret_file").is_none();
+    for name in ["peer.listen", "node.roles"] {
+        if is_standalone && let Place::Flag(flag) = values.place(name) {
+            warnings.push(format!(
+                "{flag} has no effect: this node is standalone; a cluster's nodes need --cluster-secret-file"
+            ));
+        }
     }
     warnings
 }

@@ -27,7 +27,7 @@ use crate::cluster_key::ClusterKey;
 use crate::disk::{DIRECTORY_MODE, RealDisk};
 pub use admin_key::FILE as ADMIN_KEY_FILE;
 pub(crate) use identity::random;
-pub use identity::{Identity, IdentityError};
+pub use identity::{Entry, Identity, IdentityError};
 pub(crate) use lock::Lock;
 pub use reading::ReadDir;
 
@@ -103,31 +103,44 @@ pub enum DataDirError {
 impl DataDir {
     /// Opens the directory for a node with this number in this cluster, or makes it with this many shards. One that has another
     /// count keeps it until its partitions are moved. Without a cluster the node stands alone.
-    pub fn open(path: &Path, node: NodeId, shards: u16, cluster: Option<&ClusterKey>) -> Result<DataDir, DataDirError> {
-        let id = cluster.map(|key| key.cluster);
+    pub fn open(
+        path: &Path,
+        node: NodeId,
+        shards: u16,
+        cluster: Option<(&ClusterKey, Entry)>,
+    ) -> Result<DataDir, DataDirError> {
+        let (key, entry) = cluster.unzip();
+        let id = key.map(|key| key.cluster);
         make_or_check(path)?;
         let disk = Arc::new(RealDisk::locked(path, Lock::for_server(path)?));
         let failed = |error| DataDirError::Identity { path: path.into(), error };
         let found = Identity::read(&*disk).map_err(failed)?;
         let is_new = found.is_none();
-        match &found {
-            Some(identity) => identity.check_cluster(id).map_err(failed)?,
-            None => {
-                refuse_foreign(path)?;
-                // Whoever has made the directory may not have synced its name, and all that is in it would go with that. The
-                // directory above may be closed to this process.
-                if let Err(error) = sync_parent(path) {
-                    tracing::warn!("the data directory's entry in its parent may not be durable: {error}");
-                }
+        let founds_cluster = id.is_some() && found.as_ref().is_some_and(|identity| !identity.is_member);
+        let found = found.map(|identity| identity.in_cluster(id.zip(entry))).transpose().map_err(failed)?;
+        if is_new {
+            refuse_foreign(path)?;
+            // Whoever has made the directory may not have synced its name, and all that is in it would go with that. The
+            // directory above may be closed to this process.
+            if let Err(error) = sync_parent(path) {
+                tracing::warn!("the data directory's entry in its parent may not be durable: {error}");
             }
         }
         // Before the identity: a start that was cut short makes it again, and nobody is locked out.
-        let admin_key = if is_new { Some(admin_key::make(path, cluster)?) } else { admin_key::read(path) };
+        // A running cluster has its keys already.
+        let makes_key = is_new && entry != Some(Entry::Joiner);
+        let admin_key = if makes_key { Some(admin_key::make(path, key)?) } else { admin_key::read(path) };
         let identity = match found {
             Some(identity) => identity.next_start(node).map_err(failed)?,
             None => Identity::new(node, shards, id).map_err(failed)?,
         };
         identity.write(&*disk).map_err(failed)?;
+        if founds_cluster {
+            tracing::info!(
+                "the standalone node is now node {node} of cluster {}, and keeps its data",
+                identity.cluster
+            );
+        }
         let resume_key = resume_key::read_or_make(&*disk).map_err(failed)?;
         Ok(DataDir { disk, identity, resume_key, admin_key, is_new })
     }

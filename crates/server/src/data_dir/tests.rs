@@ -6,6 +6,7 @@ use lockgate_storage::disk::memory::MemoryDisk;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry};
 use lockgate_wire::Uid;
 
+use super::Entry as Start;
 use super::*;
 
 fn open(path: &Path) -> Result<DataDir, DataDirError> {
@@ -161,10 +162,12 @@ fn rewrite(path: &Path, from: &str, to: &str) {
 }
 
 #[test]
-fn a_directory_stays_in_its_cluster_and_one_without_stays_alone() {
+fn a_directory_stays_in_its_cluster_and_a_standalone_one_joins_no_other_nodes() {
     let key = |cluster| ClusterKey { cluster, secret: ClusterSecret([3; 32]) };
     let (one, other) = (Some(Uid([1; 16])), Some(Uid([2; 16])));
-    let open = |path: &Path, cluster: Option<Uid>| DataDir::open(path, NodeId(1), 2, cluster.map(key).as_ref());
+    let open = |path: &Path, cluster: Option<Uid>| {
+        DataDir::open(path, NodeId(1), 2, cluster.map(key).as_ref().zip(Some(Start::Founder)))
+    };
     let ((_r1, member), (_r2, alone)) = (fresh(), fresh());
     let identity = open(&member, one).unwrap().identity;
     assert_eq!((identity.cluster, identity.is_member), (Uid([1; 16]), true), "the secret's cluster is taken");
@@ -172,7 +175,7 @@ fn a_directory_stays_in_its_cluster_and_one_without_stays_alone() {
     let own = Identity::read(&RealDisk::new(&alone)).unwrap().unwrap().cluster;
     for (path, cluster, expected, advice) in [
         (&member, other, "it belongs to a node of cluster 0101", "use its own cluster's secret"),
-        (&member, None, "it belongs to a node of cluster 0101", "set cluster.nodes and cluster.secret_file"),
+        (&member, None, "it belongs to a node of cluster 0101", "set cluster.secret_file"),
         (&alone, one, "it belongs to a standalone node", "use an empty directory"),
         (&alone, Some(own), "it belongs to a standalone node", "use an empty directory"),
     ] {
@@ -182,6 +185,24 @@ fn a_directory_stays_in_its_cluster_and_one_without_stays_alone() {
     // Refusals left no trace.
     assert_is_next(&open(&member, one).unwrap().identity, &identity);
     assert_eq!(open(&alone, None).unwrap().identity.incarnation, 2);
+}
+
+#[test]
+fn a_standalone_directory_founds_a_cluster_and_remembers_the_id_in_its_journals() {
+    for has_own_secret in [false, true] {
+        let (_root, path) = fresh();
+        let DataDir { identity: before, admin_key, .. } = DataDir::open(&path, NodeId(1), 2, None).unwrap();
+        let cluster = if has_own_secret { before.cluster } else { Uid([1; 16]) };
+        let key = ClusterKey { cluster, secret: ClusterSecret([3; 32]) };
+        let open = |entry| DataDir::open(&path, NodeId(1), 2, Some((&key, entry)));
+        assert!(open(Start::Joiner).unwrap_err().to_string().contains("without --join"));
+        for entry in [Start::SoleFounder, Start::Joiner] {
+            let DataDir { identity, admin_key: kept, .. } = &open(entry).unwrap();
+            assert_eq!((identity.cluster, identity.disk, identity.is_member), (cluster, before.disk, true));
+            assert_eq!(identity.journal_cluster, (!has_own_secret).then_some(before.cluster));
+            assert_eq!(kept.as_ref().map(ApiKey::reveal), admin_key.as_ref().map(ApiKey::reveal));
+        }
+    }
 }
 
 #[test]

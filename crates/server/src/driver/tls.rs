@@ -184,7 +184,7 @@ fn flaw(error: &CertificateError, ca: &str) -> String {
         }
         // Only nodes are called by a name.
         CertificateError::NotValidForNameContext { .. } => {
-            format!("{error}; it must be valid for the node's host in cluster.nodes")
+            format!("{error}; it must be valid for the host of the node's peer address")
         }
         error => error.to_string(),
     }

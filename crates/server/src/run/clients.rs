@@ -11,7 +11,6 @@ use super::{Failure, ServerError};
 use crate::config::Config;
 use crate::listen::{AcceptLimits, Acceptor, Bound, Entrance, Listener};
 use crate::quic::{Quic, Served, Shared};
-use crate::shard_loop::peers_max;
 use crate::status::Phase;
 use crate::tls::Certificate;
 
@@ -66,10 +65,12 @@ impl Node {
     ) -> Result<(), ServerError> {
         let told = events.clone();
         let on_failure = move |error: std::io::Error| drop(told.send(Event::Failed(Failure::of("acceptor", error))));
+        let (node, node_min) = descriptors_for_connections(self.data.disk.max_open_files(), config);
         let limits = AcceptLimits {
             skip_zero: config.skip_zero_for_clients,
             per_shard: config.limits.connections_per_shard as usize,
-            node: descriptors_for_connections(self.data.disk.max_open_files(), config),
+            node,
+            node_min,
         };
         let (mut sockets, mut by_quic) = (Vec::new(), Vec::new());
         for (mut bound, one) in door.sockets.into_iter().zip(&config.listeners) {
@@ -123,13 +124,11 @@ pub(super) fn take_descriptors() {
     }
 }
 
-/// Leaves clients the descriptors that neither files nor other nodes need: a journal that cannot open its next file fails for good, a
-/// client that is turned away comes back.
-fn descriptors_for_connections(max_open_files: usize, config: &Config) -> usize {
+/// The descriptors that files do not need, and the half of all that clients get regardless. A journal that cannot open
+/// its next file fails permanently, whereas a rejected client retries.
+fn descriptors_for_connections(max_open_files: usize, config: &Config) -> (usize, usize) {
     let all = getrlimit(Resource::Nofile).current;
     let all = all.map_or(usize::MAX, |all| usize::try_from(all).unwrap_or(usize::MAX));
-    let of_peers = config.cluster.as_ref().map_or(0, |cluster| peers_max(cluster.nodes.len(), config.shards));
-    let per_shard = DESCRIPTORS_PER_SHARD + of_peers;
-    let files = max_open_files + OTHER_DESCRIPTORS + per_shard * usize::from(config.shards);
-    all - files.min(all / 2)
+    let files = max_open_files + OTHER_DESCRIPTORS + DESCRIPTORS_PER_SHARD * usize::from(config.shards);
+    (all.saturating_sub(files), all - all / 2)
 }

@@ -80,6 +80,8 @@ pub enum ServerError {
     },
     /// Most of the cluster's nodes have another secret; what one of them said.
     Foreign(String),
+    /// The node was removed from its cluster; the reason and the remedy.
+    Removed(String),
     /// A signal or a caller ended the start; nothing failed.
     StoppedWhileStarting,
     /// Parts of the node failed; all of them, in the order in which they were noticed.
@@ -140,6 +142,7 @@ impl fmt::Display for ServerError {
                 "a majority of the cluster's nodes have a different secret ({said}). Copy their secret to \
                  cluster.secret_file; if this node was never ready, also empty its data directory"
             ),
+            Self::Removed(reason) => f.write_str(reason),
             Self::StoppedWhileStarting => f.write_str("shutdown was requested during startup"),
             Self::Failed(failures) => list(f, failures),
             Self::NotStopped { shards, waited_ms, failures } => {

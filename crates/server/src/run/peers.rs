@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crossbeam_channel::Sender;
-use lockgate_engine::{Exposure, Features, PeerSettings, Standing};
+use lockgate_engine::{Exposure, Features, MemberSettings, PeerSettings, Standing};
 use lockgate_wire::{HostPort, NodeId};
 
 use super::clients::{Door, bind};
@@ -14,6 +15,7 @@ use super::supervise::{Event, Node};
 use super::{Failure, ServerError};
 use crate::cluster_key::ClusterKey;
 use crate::config::{ClusterConfig, Config, ListenerConfig, is_loopback};
+use crate::data_dir::Entry;
 use crate::listen::Bound;
 use crate::peers::{Dialler, Peers};
 use crate::tls::Certificate;
@@ -28,12 +30,15 @@ pub(super) struct Gate {
     listeners: BTreeMap<String, Vec<String>>,
     zone: String,
     exposure: Exposure,
+    entry: Entry,
+    member: MemberSettings,
 }
 
 impl Gate {
     /// Takes the address, and reads the cluster's secret and the node's certificate. Nobody can connect. `None`: the node stands alone.
     pub(super) fn hold(config: &Config, door: &Door) -> Result<Option<Self>, ServerError> {
-        let Some(cluster @ ClusterConfig { peer_listen, nodes, secret_file, tls, zone, is_private }) = &config.cluster
+        let Some(cluster @ ClusterConfig { peer_listen, nodes, secret_file, tls, zone, is_private, entry, .. }) =
+            &config.cluster
         else {
             return Ok(None);
         };
@@ -41,11 +46,13 @@ impl Gate {
         let key = key.map_err(|error| ServerError::ClusterKey { file: secret_file.clone(), error })?;
         let tls = tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?.map(Arc::new);
         let socket = bind("other nodes", *peer_listen)?;
-        let own = &nodes[&config.node];
-        if cluster.may_be_missed(config.node) {
+        let own = &cluster.peer_address;
+        if cluster.may_be_missed() {
+            let hint =
+                if *entry == Entry::Founder { ". To join a running cluster instead, add --peer-advertise" } else { "" };
             tracing::warn!(
-                "other nodes connect to this node at {own} (cluster.nodes), but it listens on {peer_listen} \
-                 (peer.listen); they cannot reach it unless their connections are forwarded"
+                "other nodes connect to this node at {own}, but it listens on {peer_listen} (peer.listen); they cannot \
+                 reach it unless their connections are forwarded{hint}"
             );
         }
         if tls.is_none() && !peer_listen.ip().is_loopback() {
@@ -76,11 +83,17 @@ impl Gate {
         let internal =
             config.listeners.iter().filter(|listener| listener.is_internal).map(|listener| listener.name.clone());
         let exposure = Exposure { is_private: *is_private, internal_listeners: internal.collect() };
-        Ok(Some(Self { socket, key, tls, nodes, listeners: ways.collect(), zone, exposure }))
+        let member = MemberSettings {
+            seeds: cluster.seeds.clone(),
+            profile: cluster.profile.clone(),
+            allowed_regions: cluster.allowed_regions.clone(),
+            journal_cluster: None,
+        };
+        Ok(Some(Self { socket, key, tls, nodes, listeners: ways.collect(), zone, exposure, entry: *entry, member }))
     }
 
-    pub(super) fn cluster(&self) -> &ClusterKey {
-        &self.key
+    pub(super) fn cluster(&self) -> (&ClusterKey, Entry) {
+        (&self.key, self.entry)
     }
 
     pub(super) fn certificate(&self) -> Option<Arc<Certificate>> {
@@ -96,26 +109,22 @@ impl Node {
     /// Starts what connects this node with others. Gives what shards are told of them, and by what they reach them.
     pub(super) fn meet_others(
         &mut self,
-        Gate { socket, key, tls, nodes, listeners, zone, exposure }: Gate,
+        Gate { socket, key, tls, nodes, listeners, zone, exposure, member, .. }: Gate,
         events: &Sender<Event>,
     ) -> Result<(PeerSettings, Dialler), ServerError> {
         for (node, address) in nodes.iter().filter(|(node, _)| **node != self.data.identity.node) {
             let words = format!("node {node} at {address} has not responded yet");
             self.status.note_peer(*node, Standing::Away, words);
         }
+        // The engine reports on a seed under the id of its link.
+        for (link, address) in (0..).map(|index| NodeId(u32::MAX - index)).zip(&member.seeds) {
+            self.status.note_peer(link, Standing::Away, format!("the member at {address} has not responded yet"));
+        }
+        self.status.cluster_size.store(nodes.len().max(1), Ordering::Relaxed);
+        let member = MemberSettings { journal_cluster: self.data.identity.journal_cluster, ..member };
         let (disk, starts) = (self.data.identity.disk, self.data.identity.starts.clone());
         let (secret, features) = (key.secret, Features::OWN);
-        let settings = PeerSettings {
-            nodes,
-            secret,
-            disk,
-            starts,
-            listeners,
-            zone,
-            features,
-            exposure,
-            member: Default::default(),
-        };
+        let settings = PeerSettings { nodes, secret, disk, starts, listeners, zone, features, exposure, member };
         let told = events.clone();
         let on_failure = move |error| drop(told.send(Event::Failed(Failure::of("connections between nodes", error))));
         let peers = Peers::start(socket, tls, self.inboxes.clone(), self.status.clone(), on_failure);

@@ -69,7 +69,7 @@ impl Node {
         node.access.admin_key.clone_from(&self.data.admin_key);
         node.boot = boot();
         let (peers, dialler) = gate.map(|gate| self.meet_others(gate, events)).transpose()?.unzip();
-        node.peers = peers;
+        (node.cluster, node.peers) = (self.data.identity.cluster, peers);
         let node = Arc::new(node);
         let clock = Clock::start();
         let mut shards: Vec<ShardBody> = Vec::new();
@@ -81,6 +81,8 @@ impl Node {
                 // The supervisor is gone only when the node has ended.
                 drop(told.send(Event::ShardReady(id)));
             });
+            let told = events.clone();
+            let on_removed = Box::new(move |reason| drop(told.send(Event::Removed(reason))));
             let setup = ShardSetup {
                 id,
                 placement: config.placement.clone(),
@@ -95,6 +97,7 @@ impl Node {
                 status: self.status.clone(),
                 dialler: dialler.clone(),
                 on_ready,
+                on_removed,
             };
             shards.push(Box::new(move || shard_loop::run(setup)));
         }

@@ -17,13 +17,13 @@ use crate::admin::access::Access;
 use crate::admin::{Admin, OnSignal, SIGTERM};
 use crate::cluster_key::ClusterKey;
 use crate::config::Config;
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, Entry};
 use crate::listen::{Acceptor, Bound};
 use crate::peers::Peers;
 use crate::quic::Quic;
 use crate::shard_loop::inbox::{InboxSender, Message};
 use crate::shard_loop::journal_thread::{WriteMode, probe};
-use crate::status::{NodeStatus, Phase, WAITS_FOR_PEERS};
+use crate::status::{NodeStatus, Phase};
 use crate::tls::Certificates;
 
 /// What a shard is given beyond the drain timeout before it counts as stuck.
@@ -47,6 +47,8 @@ pub(super) enum Event {
     StopWanted,
     /// All replicas of a shard serve.
     ShardReady(ShardId),
+    /// The node was removed from its cluster, for this reason.
+    Removed(String),
     /// A shard's thread is about to end.
     ShardEnded { shard: ShardId, failure: Option<String> },
     /// The thread of QUIC is about to end; with what failed if it was not told to.
@@ -84,7 +86,7 @@ impl Node {
     /// A node without shards, which answers probes.
     pub(super) fn begin(
         config: &Config,
-        cluster: Option<&ClusterKey>,
+        cluster: Option<(&ClusterKey, Entry)>,
         admin: Bound,
         certificates: Certificates,
         with_signals: bool,
@@ -173,6 +175,7 @@ impl Node {
         while !waiting.is_empty() {
             match self.events.recv_timeout(PROGRESS_EVERY) {
                 Ok(Event::ShardReady(shard)) => drop(waiting.remove(&shard)),
+                Ok(Event::Removed(reason)) => return Err(ServerError::Removed(reason)),
                 Ok(event) => {
                     if let Some(failures) = self.reason_to_stop(event) {
                         return Err(aborted_start(failures));
@@ -188,7 +191,8 @@ impl Node {
                     let awaited = self.status.awaited_peers();
                     if !awaited.is_empty() {
                         let awaited = awaited.join("; ");
-                        tracing::warn!(seconds = begin.elapsed().as_secs(), "{WAITS_FOR_PEERS}: {awaited}");
+                        let rule = self.status.waits_for();
+                        tracing::warn!(seconds = begin.elapsed().as_secs(), "{rule}: {awaited}");
                         continue;
                     }
                     let recovering = |shard: &&ShardId| !self.status.shard(**shard).recovered.load(Ordering::Acquire);
@@ -233,6 +237,10 @@ impl Node {
                 Some(failures)
             }
             Event::StopWanted => Some(Vec::new()),
+            Event::Removed(reason) => {
+                self.status.events.happened(Level::Info, "removed", &reason);
+                Some(Vec::new())
+            }
             Event::ShardEnded { shard, failure } => {
                 self.running.remove(&shard);
                 let what = failure.unwrap_or_else(|| "it exited unexpectedly".into());
@@ -352,7 +360,7 @@ impl Node {
                         quic.end_by(Instant::now());
                     }
                 }
-                Ok(Event::ShardReady(_) | Event::StopWanted) => {}
+                Ok(Event::ShardReady(_) | Event::StopWanted | Event::Removed(_)) => {}
                 // Only a try for those that were not told yet.
                 Err(RecvTimeoutError::Timeout) if wait < left => {}
                 Err(_) => return,

@@ -44,7 +44,7 @@ use inbox::{InboxSender, Message};
 use journal_thread::WriteMode;
 use outbox::Outbox;
 use peers::Peers;
-pub(crate) use peers::peers_max;
+pub(crate) use peers::peer_connections_max;
 use vigil::keep_vigil;
 use workers::{FileJob, Worker, WorkerContext};
 
@@ -77,6 +77,8 @@ pub(crate) struct ShardSetup<D> {
     pub(crate) dialler: Option<Dialler>,
     /// Called once, when the engine says that its replicas serve.
     pub(crate) on_ready: Box<dyn FnOnce() + Send>,
+    /// Called once, with the reason, when the node was removed from its cluster.
+    pub(crate) on_removed: Box<dyn FnOnce(String) + Send>,
 }
 
 /// Why a shard ended before it was told to, or could not start.
@@ -162,6 +164,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         context,
         out,
         on_ready: Some(setup.on_ready),
+        on_removed: Some(setup.on_removed),
         status: setup.status,
         metrics: LoopMetrics::default(),
         publish_at: now.mono.plus_ms(PUBLISH_EVERY_MS),
@@ -203,6 +206,7 @@ struct ShardLoop<D> {
     context: WorkerContext,
     out: Vec<Output>,
     on_ready: Option<Box<dyn FnOnce() + Send>>,
+    on_removed: Option<Box<dyn FnOnce(String) + Send>>,
     status: Arc<NodeStatus>,
     metrics: LoopMetrics,
     /// When the numbers are published next, if something happens.
@@ -370,6 +374,7 @@ impl<D: Driver> ShardLoop<D> {
                 },
                 Output::Secret { token, job } => self.work_on_secret(token, job),
                 Output::View(view) => {
+                    self.peers.follow(&self.status, &view);
                     let own = self.id;
                     for other in (0..self.inboxes.len() as u16).map(ShardId).filter(|shard| *shard != own) {
                         self.send(other, Message::View(view.clone()));
@@ -382,8 +387,11 @@ impl<D: Driver> ShardLoop<D> {
                         on_ready();
                     }
                 }
-                Output::StartRefused(reason) | Output::Removed(reason) => {
-                    self.failure = Some(ShardError::StartRefused(reason))
+                Output::StartRefused(reason) => self.failure = Some(ShardError::StartRefused(reason)),
+                Output::Removed(reason) => {
+                    if let Some(on_removed) = self.on_removed.take() {
+                        on_removed(reason);
+                    }
                 }
                 Output::Stopped => {
                     self.unstopped = None;

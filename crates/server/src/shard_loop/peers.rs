@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use lockgate_engine::{Input, NodeConfig, PeerLink};
+use lockgate_engine::{ClusterView, Input, NodeConfig, PeerLink};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, HostPort, Now, ShardId};
 
@@ -27,8 +27,16 @@ const LINK_CLASSES: usize = 2;
 
 /// Connections with other nodes up to which one of so many shards takes those that others open, in a cluster of so many nodes: each shard
 /// of another node opens one to this node, and there may be many more shards there than here.
-pub(crate) fn peers_max(nodes: usize, shards: u16) -> usize {
+fn peers_max(nodes: usize, shards: u16) -> usize {
     STRANGERS_MAX + LINK_CLASSES * (nodes - 1) * (usize::from(MAX_SHARDS.div_ceil(shards)) + 1)
+}
+
+/// [`peers_max`] for the cluster's current size.
+pub(crate) fn peer_connections_max(status: &NodeStatus) -> usize {
+    match status.cluster_size.load(Ordering::Relaxed) {
+        0 => 0,
+        nodes => peers_max(nodes, status.shards.len() as u16),
+    }
 }
 
 /// See the module.
@@ -36,8 +44,8 @@ pub(super) struct Peers {
     shard: ShardId,
     /// `None`: the node stands alone.
     dialler: Option<Dialler>,
-    /// See [`peers_max`].
-    max: usize,
+    /// The configured founders, which may connect before a view has them.
+    founders: usize,
     /// With the address of who has opened them; `None`: this shard.
     open: BTreeMap<ConnectionId, Option<Arc<str>>>,
     refused: RateLimit,
@@ -45,8 +53,15 @@ pub(super) struct Peers {
 
 impl Peers {
     pub(super) fn new(shard: ShardId, node: &NodeConfig, dialler: Option<Dialler>) -> Self {
-        let max = node.peers.as_ref().map_or(0, |peers| peers_max(peers.nodes.len(), node.shards));
-        Self { shard, dialler, max, open: BTreeMap::new(), refused: RateLimit::default() }
+        let founders = node.peers.as_ref().map_or(0, |peers| peers.nodes.len());
+        Self { shard, dialler, founders, open: BTreeMap::new(), refused: RateLimit::default() }
+    }
+
+    /// Makes the node's connection limits follow the size of the cluster.
+    pub(super) fn follow(&self, status: &NodeStatus, view: &ClusterView) {
+        if self.dialler.is_some() {
+            status.cluster_size.store(view.nodes.len().max(self.founders).max(1), Ordering::Relaxed);
+        }
     }
 
     /// Forgets a connection that is gone. False: it was a client's.
@@ -85,7 +100,7 @@ impl<D: Driver> ShardLoop<D> {
         peer: Arc<str>,
         dialled: Option<PeerLink>,
     ) {
-        let max = self.peers.max;
+        let max = peer_connections_max(&self.status);
         let opened = match dialled {
             None if self.peers.len() >= max => {
                 Err(io::Error::other(format!("this shard is at its limit of {max} peer connections")))

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use lockgate_engine::{ForwardLimit, ForwardOp, ForwardOutcome};
 use lockgate_wire::proto::Ack;
 
+use super::cluster::CLUSTER_METRICS;
 use super::groups::GROUP_METRICS;
 use super::{Metric, MetricKind, Read, ReadLatencies, Snapshot, Source};
 use crate::driver::way_in::{Refusal, Way};
@@ -67,10 +68,12 @@ pub(super) const fn topic(
 
 /// Every metric of a node.
 pub const METRICS: &[Metric] = &{
-    let mut all = [BROKER_METRICS[0]; BROKER_METRICS.len() + GROUP_METRICS.len()];
-    let (broker, groups) = all.split_at_mut(BROKER_METRICS.len());
+    let mut all = [BROKER_METRICS[0]; BROKER_METRICS.len() + GROUP_METRICS.len() + CLUSTER_METRICS.len()];
+    let (broker, rest) = all.split_at_mut(BROKER_METRICS.len());
+    let (groups, cluster) = rest.split_at_mut(GROUP_METRICS.len());
     broker.copy_from_slice(BROKER_METRICS);
     groups.copy_from_slice(GROUP_METRICS);
+    cluster.copy_from_slice(CLUSTER_METRICS);
     all
 };
 

@@ -64,7 +64,7 @@ pub(super) fn nodes_that_do_not_fit_are_both_told_why<K: Kernel>(mut world: Worl
         (
             node(Some(&elsewhere), name),
             node(Some(&elsewhere), None),
-            &["it must be valid for the node's host in cluster.nodes", "it is for another name"],
+            &["it must be valid for the host of the node's peer address", "it is for another name"],
         ),
         (node(Some(&one), name), node(None, None), &["this node does not; set peer.tls", "does not use TLS"]),
         // The other one gets this as a frame.
