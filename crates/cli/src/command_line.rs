@@ -34,10 +34,10 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a broker
     Server(ServerArgs),
-    /// Set up a cluster of several brokers
+    /// Set up, inspect and recover a cluster, and control its replica moves
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// List, describe and replace the nodes of a cluster
+    /// List, describe, drain, remove and replace the nodes of a cluster
     #[command(subcommand)]
     Node(NodeCommand),
     /// Create, list, describe, alter and delete topics

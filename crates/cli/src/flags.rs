@@ -59,6 +59,7 @@ impl Flags {
                 unused(&["partitions", "replicas", "fsync"], "--topic selects an existing topic");
             }
             ["bench", "produce" | "consume" | "e2e"] => {}
+            ["cluster", "status" | "moves" | "recover", ..] => {}
             ["bench" | "demo" | "cluster" | "config" | "storage" | "completions", ..] => {
                 unused(&CONNECTION, &format!("`lockgate {name}` does not connect to a running broker"));
             }

@@ -1,7 +1,7 @@
 //! Standard output: for people as text, for programs as JSON. That its reader is gone is no failure, and hides none.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::AsFd;
 
 use serde_json::Value;
@@ -72,6 +72,17 @@ pub(crate) fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<I
 /// A line on standard error. Where nobody reads it, a command ends as it would have.
 pub(crate) fn complain(text: impl Display) {
     drop(writeln!(io::stderr().lock(), "{text}"));
+}
+
+/// Asks the user to type `yes`. Without a terminal the answer is no.
+pub(crate) fn ask(question: &str) -> Result<bool, Failure> {
+    if !io::stdin().is_terminal() {
+        return Ok(false);
+    }
+    write!(io::stderr(), "{question} Type yes: ").map_err(Failure::io("asking"))?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(Failure::io("reading the answer"))?;
+    Ok(answer.trim() == "yes")
 }
 
 /// A note for people on standard error, unless they want none.

@@ -30,4 +30,6 @@ pub use cluster_key::{ClusterKey, ClusterKeyError};
 pub use config::{Config, ConfigError, Sources};
 pub use disk::RealDisk;
 pub use driver::decoders;
+pub use lockgate_engine::limits::DESCRIBED_ITEMS;
+pub use lockgate_engine::node::state_name;
 pub use run::{Addresses, Failure, Server, ServerError, run};

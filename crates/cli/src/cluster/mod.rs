@@ -1,20 +1,54 @@
-//! `lockgate cluster`: what several brokers need to be one cluster.
+//! `lockgate cluster`: creating, inspecting and recovering a cluster.
 
+mod moves;
+mod recover;
 mod secret;
+mod selection;
+mod view;
+
+use std::time::Duration;
 
 use clap::Subcommand;
+use lockgate_wire::proto::{NodeState, NodeStatus};
 
+use self::selection::Selection;
+pub(crate) use self::view::{eligibility, ids, short};
 use crate::args::Global;
+use crate::connect::{self, connect};
 use crate::failure::Failure;
+use crate::output;
+
+/// The interval at which a waiting command describes the cluster.
+pub(crate) const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Generate the secret for a new cluster; copy it to every node
     Secret(secret::Secret),
+    /// Show the health of the catalog, the nodes and the partitions
+    Status,
+    /// List, pause, resume or cancel replica moves
+    Moves(moves::Moves),
+    /// Continue the catalog and partitions that have lost a majority of their replicas; may lose acknowledged data
+    Recover(recover::Recover),
 }
 
 pub(crate) fn run(command: ClusterCommand, global: &Global) -> Result<(), Failure> {
     match command {
         ClusterCommand::Secret(args) => secret::run(&args, global),
+        ClusterCommand::Status => connect::run(global, status(global)),
+        ClusterCommand::Moves(args) => {
+            connect::run(global, async { moves::run(args, &connect(global).await?, global).await })
+        }
+        ClusterCommand::Recover(args) => connect::run(global, recover::run(&args, global)),
     }
+}
+
+async fn status(global: &Global) -> Result<(), Failure> {
+    let status = connect(global).await?.admin().cluster().describe().await?;
+    output::print(global, || view::status_text(&status), || view::status_json(&status))
+}
+
+fn is_down(node: &NodeStatus) -> bool {
+    matches!(node.state(), NodeState::Dead | NodeState::Left)
 }

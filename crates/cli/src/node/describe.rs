@@ -3,7 +3,7 @@
 use clap::Args;
 use lockgate_client::Admin;
 
-use super::view;
+use super::{member, view};
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::output;
@@ -20,10 +20,12 @@ pub(crate) async fn run(args: &Describe, admin: &Admin, global: &Global) -> Resu
         return Err(Failure::Usage(format!("node {} does not exist; see lockgate node list", args.node)));
     };
     let replicas = admin.replicas_of(args.node).await?;
+    let statuses = member::statuses(admin).await;
+    let status = statuses.get(&args.node);
     let answers = listed.answered_by == node.node_id;
     output::print(
         global,
-        || view::describe_text(node, answers, listed.nodes.len() > 1, &replicas),
-        || view::describe_json(node, answers, &replicas),
+        || view::describe_text(node, status, answers, listed.nodes.len() > 1, &replicas),
+        || view::describe_json(node, status, answers, &replicas),
     )
 }

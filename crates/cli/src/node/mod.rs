@@ -1,12 +1,16 @@
 //! `lockgate node`: the brokers of a cluster, as the one that answers sees them.
 
+mod change;
 mod describe;
 mod list;
+mod member;
 mod replace;
 mod view;
 
 use clap::Subcommand;
+use lockgate_wire::proto::NodeIntent;
 
+pub(crate) use self::member::{intent_name, membership, state_name};
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;
@@ -17,15 +21,25 @@ pub(crate) enum NodeCommand {
     List,
     /// Show a node and its partitions
     Describe(describe::Describe),
+    /// Transfer a node's leaderships and give it no new replicas, until it is resumed; its replicas stay
+    Drain(change::Change),
+    /// End a node's drain, or its removal if that is incomplete
+    Resume(change::Resume),
+    /// Move a node's replicas to other nodes, and then remove it from the cluster; its process exits
+    Remove(change::Change),
     /// Declare a node's data permanently lost, so that it can rejoin with an empty data directory
     Replace(replace::Replace),
 }
 
 pub(crate) async fn run(command: NodeCommand, global: &Global) -> Result<(), Failure> {
-    let admin = connect(global).await?.admin();
+    let client = connect(global).await?;
+    let admin = client.admin();
     match command {
         NodeCommand::List => list::run(&admin, global).await,
         NodeCommand::Describe(args) => describe::run(&args, &admin, global).await,
+        NodeCommand::Drain(args) => change::run(&args, NodeIntent::Drain, &client, global).await,
+        NodeCommand::Resume(args) => change::resume(&args, &client, global).await,
+        NodeCommand::Remove(args) => change::run(&args, NodeIntent::Remove, &client, global).await,
         NodeCommand::Replace(args) => replace::run(&args, &admin, global).await,
     }
 }

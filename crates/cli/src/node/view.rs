@@ -2,13 +2,15 @@
 
 use lockgate_server::config::DEFAULT_LISTENER;
 use lockgate_wire::TopicName;
-use lockgate_wire::proto::{ListNodesOk, NodeListener, NodeSummary, ReplicaSummary};
+use lockgate_wire::proto::{ListNodesOk, NodeListener, NodeStatus, NodeSummary, ReplicaSummary};
 use serde_json::{Map, Value, json};
 
+use super::member::{self, Statuses};
 use crate::output;
 
 pub(super) fn list_text(listed: &ListNodesOk) -> String {
     let rows = listed.nodes.iter().map(|node| {
+        let [roles, membership] = member::columns(node);
         [
             node.node_id.to_string(),
             clients(node, listed.answered_by == node.node_id),
@@ -16,18 +18,25 @@ pub(super) fn list_text(listed: &ListNodesOk) -> String {
             version(node).into(),
             node.leads.to_string(),
             node.holds.to_string(),
+            roles,
+            membership,
             state(node, listed.answered_by == node.node_id),
         ]
     });
-    output::table(["NODE", "CLIENTS", "INCARNATION", "VERSION", "LEADS", "HOLDS", "STATE"], rows)
+    output::table(["NODE", "CLIENTS", "INCARNATION", "VERSION", "LEADS", "HOLDS", "ROLES", "MEMBERSHIP", "STATE"], rows)
 }
 
-pub(super) fn list_json(listed: &ListNodesOk) -> Value {
-    listed.nodes.iter().map(|node| Value::from(node_json(node, listed.answered_by == node.node_id))).collect()
+pub(super) fn list_json(listed: &ListNodesOk, statuses: &Statuses) -> Value {
+    listed
+        .nodes
+        .iter()
+        .map(|node| Value::from(node_json(node, statuses.get(&node.node_id), listed.answered_by == node.node_id)))
+        .collect()
 }
 
 pub(super) fn describe_text(
     node: &NodeSummary,
+    status: Option<&NodeStatus>,
     answers: bool,
     is_cluster: bool,
     replicas: &[ReplicaSummary],
@@ -38,11 +47,12 @@ pub(super) fn describe_text(
         address => address,
     };
     let mut text = format!(
-        "node {}: {}\nclients: {}\nother nodes: {peers}\nzone: {}\nincarnation {}, version {}\nleads {} of its {}",
+        "node {}: {}\nclients: {}\nother nodes: {peers}\nzone: {}\n{}incarnation {}, version {}\nleads {} of its {}",
         node.node_id,
         state(node, answers),
         clients(node, answers),
         if node.zone.is_empty() { "none" } else { &node.zone },
+        member::text(node, status),
         start(node),
         version(node),
         node.leads,
@@ -67,19 +77,24 @@ pub(super) fn describe_text(
     format!("{text}\n\n{}", output::table(["TOPIC", "PARTITION", "LEADER"], rows))
 }
 
-pub(super) fn describe_json(node: &NodeSummary, answers: bool, replicas: &[ReplicaSummary]) -> Value {
+pub(super) fn describe_json(
+    node: &NodeSummary,
+    status: Option<&NodeStatus>,
+    answers: bool,
+    replicas: &[ReplicaSummary],
+) -> Value {
     let replicas = replicas.iter().map(|replica| {
         json!({
             "topic": replica.topic, "topic_id": replica.topic_id, "partition": replica.partition,
             "leader": Some(replica.leader_node).filter(|leader| *leader != 0),
         })
     });
-    let mut described = node_json(node, answers);
+    let mut described = node_json(node, status, answers);
     described.insert("partitions".into(), replicas.collect());
     described.into()
 }
 
-fn node_json(node: &NodeSummary, answers: bool) -> Map<String, Value> {
+fn node_json(node: &NodeSummary, status: Option<&NodeStatus>, answers: bool) -> Map<String, Value> {
     let listeners = node.listeners.iter().map(|NodeListener { name, endpoints }| (name.clone(), json!(endpoints)));
     let unreached = (!node.is_reached).then(|| json!({ "ms": node.unreached_ms, "why": node.unreached_why }));
     let fields = [
@@ -97,7 +112,7 @@ fn node_json(node: &NodeSummary, answers: bool) -> Map<String, Value> {
         ("holds", json!(node.holds)),
         ("leads_catalog", json!(node.leads_catalog)),
     ];
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    fields.into_iter().chain(member::json(node, status)).map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 fn clients(node: &NodeSummary, answers: bool) -> String {
@@ -162,9 +177,9 @@ mod tests {
         let node = NodeSummary { node_id: 2, unreached_ms: 5_000, unreached_why: why(), ..NodeSummary::default() };
         let listed = ListNodesOk { answered_by: 1, nodes: vec![node] };
         let text = list_text(&listed);
-        let row = "2     unknown  none         unknown  0      0      unreachable for 5 s: n2:7401: refused";
+        let row = "2     unknown  none         unknown  0      0      unknown  unknown     unreachable for 5 s: n2:7401: refused";
         assert_eq!(text.lines().nth(1), Some(row));
-        let json = list_json(&listed);
+        let json = list_json(&listed, &Statuses::new());
         assert_eq!((&json[0]["version"], &json[0]["unreached"]["why"]), (&Value::Null, &json!(why())));
     }
 
@@ -172,7 +187,7 @@ mod tests {
     fn partitions_that_are_not_shown_are_told_of() {
         let node = NodeSummary { node_id: 1, is_reached: true, leads: 2, holds: 3, ..NodeSummary::default() };
         let replica = ReplicaSummary { topic: "default/default/orders".into(), leader_node: 1, ..Default::default() };
-        let text = describe_text(&node, true, false, &[replica]);
+        let text = describe_text(&node, None, true, false, &[replica]);
         assert!(
             text.contains("leads 2 of its 3 partitions; 2 in topics that you have no permission to see\n"),
             "{text}"

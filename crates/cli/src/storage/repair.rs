@@ -1,7 +1,7 @@
 //! `lockgate storage repair`.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -93,7 +93,7 @@ pub(super) fn run(args: &Repair, global: &Global) -> Result<(), Failure> {
             &proposed,
             "nothing has been changed yet; back up the data directory to keep the data to be discarded",
         )?;
-        if !agrees(proposed.repairable)? {
+        if !output::ask(&format!("Permanently discard this data, {} in total?", proposed.repairable))? {
             return Err(Failure::Usage("nothing was changed: answer `yes`, or pass --yes".into()));
         }
     }
@@ -187,16 +187,4 @@ fn hopeless(report: &Report) -> Result<(), Failure> {
         (shards, _) => format!("nothing was repaired in {shards} of the shards"),
     };
     Err(Failure::Damaged(what))
-}
-
-/// Asks whoever sits there. Nobody: no.
-fn agrees(repairs: usize) -> Result<bool, Failure> {
-    if !io::stdin().is_terminal() {
-        return Ok(false);
-    }
-    eprint!("Permanently discard this data, {repairs} in total? Type yes: ");
-    io::stderr().flush().map_err(Failure::io("asking"))?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(Failure::io("reading the answer"))?;
-    Ok(answer.trim() == "yes")
 }

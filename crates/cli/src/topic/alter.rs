@@ -13,18 +13,27 @@ pub(crate) struct Alter {
     /// Topic name
     name: String,
     /// New value of a setting; an empty value (`K=`) restores the default
-    #[arg(short = 'c', long = "set", value_name = "K=V", value_parser = parse_pair, required_unless_present = "partitions")]
+    #[arg(short = 'c', long = "set", value_name = "K=V", value_parser = parse_pair, required_unless_present_any = ["partitions", "replicas"])]
     settings: Vec<(String, String)>,
     /// New partition count: more than the current one, up to 1024. Keys may map to different partitions afterwards
     #[arg(short, long, value_name = "N")]
     partitions: Option<u32>,
+    /// New replication factor, up to 7 and the number of brokers; replicas are then added or removed in the background
+    #[arg(short, long, value_name = "N")]
+    replicas: Option<u32>,
 }
 
 pub(crate) async fn run(args: Alter, admin: &Admin, global: &Global) -> Result<(), Failure> {
-    let Alter { name, settings, partitions } = args;
+    let Alter { name, settings, partitions, replicas } = args;
     if !settings.is_empty() {
         let version = admin.alter_topic(&name, settings.into_iter().collect(), None).await?;
         output::confirm(global, || format!("altered topic {name}"), || json!({ "topic": name, "version": version }))?;
+    }
+    if let Some(replicas) = replicas {
+        admin.cluster().set_replication_factor(&name, replicas).await?;
+        let text =
+            || format!("topic {name} has replication factor {replicas}; follow it with `lockgate cluster moves`");
+        output::confirm(global, text, || json!({ "topic": name, "replication_factor": replicas }))?;
     }
     if let Some(partitions) = partitions {
         let version = admin.add_partitions(&name, partitions).await?;

@@ -1,9 +1,9 @@
 //! How topics look, as text and as JSON.
 
-use lockgate_wire::TopicName;
 use lockgate_wire::proto::{DescribeTopicOk, PartitionDescription, Setting, SettingOrigin, TopicKind, TopicSummary};
 use serde_json::{Value, json};
 
+use crate::cluster::{ids, short};
 use crate::output;
 use crate::time::time_text;
 
@@ -55,7 +55,7 @@ fn possible_loss(partition: &PartitionDescription) -> Option<String> {
     let loss = partition.last_possible_loss.as_ref()?;
     Some(format!(
         "\n\nPartition {} may have lost records: those acknowledged before {} may be missing from offset {} on. \
-         Either the machine crashed before they were synced, or a repair discarded them. Their offsets may have been \
+         Either the machine crashed before they were synced, or a repair or recovery discarded them. Their offsets may have been \
          reused.",
         partition.partition,
         time_text(loss.found_ms),
@@ -69,8 +69,8 @@ fn partition_row(partition: &PartitionDescription) -> [String; 9] {
         partition.partition.to_string(),
         leader(partition).map_or_else(|| "none".into(), |node| node.to_string()),
         partition.leader_epoch.to_string(),
-        nodes(&partition.replica_nodes),
-        nodes(&partition.in_sync_nodes),
+        ids(&partition.replica_nodes),
+        ids(&partition.in_sync_nodes),
         partition.earliest_offset.to_string(),
         partition.high_watermark.to_string(),
         output::bytes(partition.size_bytes as f64),
@@ -105,11 +105,6 @@ pub(super) fn describe_json(topic: &DescribeTopicOk) -> Value {
     })
 }
 
-/// The shortest name that means the topic.
-fn short(name: &str) -> String {
-    TopicName::parse(name).map_or_else(|_| name.to_owned(), |name| name.short().to_owned())
-}
-
 fn kind(kind: TopicKind) -> &'static str {
     match kind {
         TopicKind::Stream => "stream",
@@ -127,10 +122,6 @@ fn origin(setting: &Setting) -> &'static str {
 
 fn leader(partition: &PartitionDescription) -> Option<u32> {
     Some(partition.leader_node).filter(|node| *node != 0)
-}
-
-fn nodes(nodes: &[u32]) -> String {
-    nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use lockgate_wire::{Offset, TopicId, proto};
 
 use super::client::Client;
+use super::cluster::ClusterAdmin;
 use crate::core::{Resend, Topic};
 use crate::error::ClientError;
 
@@ -38,6 +39,11 @@ pub struct TopicSpec {
 impl Admin {
     pub(super) fn new(client: Client) -> Self {
         Self { client }
+    }
+
+    /// Returns a handle for managing the cluster's membership, replica moves and recovery.
+    pub fn cluster(&self) -> ClusterAdmin {
+        ClusterAdmin::new(self.client.clone())
     }
 
     /// Creates a topic and returns its id.

@@ -3,6 +3,7 @@
 mod access;
 mod admin;
 mod client;
+mod cluster;
 mod connection;
 mod cursors;
 mod delivery;
@@ -21,6 +22,7 @@ mod worker;
 pub use self::access::Access;
 pub use self::admin::{Admin, TopicSpec};
 pub use self::client::{Client, Fetched, Offsets};
+pub use self::cluster::ClusterAdmin;
 pub use self::cursors::Cursors;
 pub use self::delivery::Delivery;
 pub use self::group::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};

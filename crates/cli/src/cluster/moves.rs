@@ -1,0 +1,57 @@
+//! `lockgate cluster moves`.
+
+use clap::{Args, Subcommand};
+use lockgate_client::Client;
+use serde_json::json;
+
+use super::{Selection, view};
+use crate::args::Global;
+use crate::failure::Failure;
+use crate::output;
+
+#[derive(Debug, Args)]
+pub(crate) struct Moves {
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Start no more moves, and suspend the copying of those in flight
+    Pause,
+    /// End a pause
+    Resume,
+    /// Pause all moves, and cancel those that are still copying
+    Cancel(Selection),
+}
+
+pub(super) async fn run(args: Moves, client: &Client, global: &Global) -> Result<(), Failure> {
+    let cluster = client.admin().cluster();
+    match args.action {
+        None => {
+            let status = cluster.describe().await?;
+            output::print(global, || view::moves_text(&status), || view::moves_json(&status))
+        }
+        Some(Action::Pause) => {
+            cluster.pause_moves().await?;
+            output::confirm(global, || "paused replica moves".into(), || json!({ "paused": true }))
+        }
+        Some(Action::Resume) => {
+            cluster.resume_moves().await?;
+            output::confirm(global, || "resumed replica moves".into(), || json!({ "paused": false }))
+        }
+        Some(Action::Cancel(selection)) => {
+            // A mistyped name must not leave the moves paused.
+            selection.check(client).await?;
+            cluster.pause_moves().await?;
+            let cancelled = cluster.cancel_moves(selection.topic.as_deref(), selection.partition).await?;
+            let text = || {
+                format!(
+                    "cancelled {}; all moves are paused, and `lockgate cluster moves resume` plans them again",
+                    output::count(cancelled.into(), "move")
+                )
+            };
+            output::confirm(global, text, || json!({ "paused": true, "cancelled": cancelled }))
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Administration of a cluster's membership, replica moves and disaster recovery.
+
+use lockgate_wire::proto::{self, NodeIntent};
+
+use super::client::Client;
+use crate::core::Resend;
+use crate::error::ClientError;
+
+/// Manages a cluster's nodes and the placement of its replicas. Created cheaply by
+/// [`Admin::cluster`](crate::Admin::cluster).
+///
+/// A change returns once the catalog has recorded it; [`describe`](Self::describe) shows its progress. Cancel safety: a
+/// change whose future is dropped may still be applied.
+///
+/// # Errors
+/// Every call may fail with [`ClientError::Unavailable`], and every change with [`ClientError::OutcomeUnknown`]. A
+/// standalone broker, or a cluster whose upgrade is not finalized, rejects changes with the kind `not_supported`.
+#[derive(Clone)]
+pub struct ClusterAdmin {
+    client: Client,
+}
+
+impl ClusterAdmin {
+    pub(super) fn new(client: Client) -> Self {
+        Self { client }
+    }
+
+    /// Returns the state of the nodes, the moves in flight, and the partitions that are stalled or unplaceable.
+    pub async fn describe(&self) -> Result<proto::DescribeClusterOk, ClientError> {
+        self.client.call(&proto::DescribeCluster {}, Resend::Safe).await
+    }
+
+    /// Makes a node transfer its leaderships and accept no new replicas, until it is resumed. Its replicas stay.
+    pub async fn drain_node(&self, node_id: u32) -> Result<(), ClientError> {
+        self.change_node(node_id, NodeIntent::Drain).await
+    }
+
+    /// Ends a node's drain, or its removal if that is incomplete.
+    pub async fn resume_node(&self, node_id: u32) -> Result<(), ClientError> {
+        self.change_node(node_id, NodeIntent::Serve).await
+    }
+
+    /// Drains a node, moves its replicas away, and then removes it from the cluster, which ends its process. Rejected if
+    /// too few brokers would remain for a topic's replication factor.
+    pub async fn remove_node(&self, node_id: u32) -> Result<(), ClientError> {
+        self.change_node(node_id, NodeIntent::Remove).await
+    }
+
+    async fn change_node(&self, node_id: u32, intent: NodeIntent) -> Result<(), ClientError> {
+        let change = proto::ChangeNode { node_id, intent: intent as i32 };
+        self.client.call::<_, proto::ChangeNodeOk>(&change, Resend::Repeatable).await.map(drop)
+    }
+
+    /// Sets a topic's replication factor. Moves then add or remove its replicas.
+    pub async fn set_replication_factor(&self, topic: &str, replication_factor: u32) -> Result<(), ClientError> {
+        let change = proto::ChangeReplication { name: topic.to_owned(), replication_factor };
+        self.client.call::<_, proto::ChangeReplicationOk>(&change, Resend::Repeatable).await.map(drop)
+    }
+
+    /// Starts no more moves, and suspends the copying of those in flight. This sets `placement.moves`.
+    pub async fn pause_moves(&self) -> Result<(), ClientError> {
+        self.set_moves("paused").await
+    }
+
+    /// Ends a pause.
+    pub async fn resume_moves(&self) -> Result<(), ClientError> {
+        self.set_moves("running").await
+    }
+
+    async fn set_moves(&self, value: &str) -> Result<(), ClientError> {
+        let change = proto::ChangeSettings { set: [("placement.moves".into(), value.into())].into(), if_version: None };
+        self.client.call::<_, proto::ChangeSettingsOk>(&change, Resend::Repeatable).await.map(drop)
+    }
+
+    /// Cancels the moves that are still copying, of all topics, one topic or one of its partitions, and returns their
+    /// number. [Pause](Self::pause_moves) first, or they are planned again.
+    pub async fn cancel_moves(&self, topic: Option<&str>, partition: Option<u32>) -> Result<u32, ClientError> {
+        let cancel = proto::CancelMoves { topic: topic.unwrap_or_default().to_owned(), partition };
+        let ok: proto::CancelMovesOk = self.client.call(&cancel, Resend::Never).await?;
+        Ok(ok.cancelled)
+    }
+
+    /// Continues a stalled partition from its surviving replica on this node, and fences the others. **Acknowledged
+    /// records may be lost.** Rejected if the partition has changed since it was described.
+    pub async fn recover_partition(&self, stalled: &proto::StalledPartition, node_id: u32) -> Result<(), ClientError> {
+        let (topic, partition, generation) = (stalled.topic.clone(), stalled.partition, stalled.generation);
+        let recover = proto::RecoverPartition { topic, partition, generation, node_id };
+        self.client.call::<_, proto::RecoverPartitionOk>(&recover, Resend::Never).await.map(drop)
+    }
+
+    /// Returns what [`recover_catalog`](Self::recover_catalog) would do, or why it would be rejected.
+    pub async fn check_catalog_recovery(&self) -> Result<proto::RecoverCatalogOk, ClientError> {
+        self.client.call(&proto::RecoverCatalog { dry_run: true }, Resend::Safe).await
+    }
+
+    /// Continues a leaderless catalog from the copy on the responding node, and fences the other controllers.
+    /// **Acknowledged catalog changes may be lost.** Rejected if a reachable node has a newer copy or knows a leader.
+    pub async fn recover_catalog(&self) -> Result<proto::RecoverCatalogOk, ClientError> {
+        self.client.call(&proto::RecoverCatalog { dry_run: false }, Resend::Never).await
+    }
+}
