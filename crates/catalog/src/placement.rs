@@ -1,17 +1,22 @@
-//! Where a new topic's partitions go: rendezvous hashing over the brokers.
+//! Where new partitions go.
 //!
-//! Every (topic, partition, node) has a score; a partition goes to the nodes with the highest ones, the first is its
-//! preferred leader. No state, no round robin: the same view gives the same answer, and a node that comes or goes moves
-//! only what has to move. Each zone gives one replica before any gives a second, and brokers that are away come after the
-//! others of their zone. The hash is written out here because its values are a promise: they must not change with a library.
+//! With the membership feature, placement follows the planner's rules: eligible nodes first, then zones, then the lowest
+//! load per weight. Until a rolling upgrade has enabled it, placement is by rendezvous hashing, as on the older nodes:
+//! every (topic, partition, node) has a score, and the highest ones win. The hash is written out here because its values
+//! must not change with a library.
+
+mod balanced;
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use lockgate_wire::{Error, ErrorKind, NodeId};
 
+use crate::features::MEMBERSHIP;
 use crate::limits::{MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR};
+use crate::planner::nodes::is_broker;
 use crate::settings::kind_word;
-use crate::{ClusterView, TopicKind};
+use crate::{Assignment, ClusterView, TopicKind};
 
 /// The nodes of each partition of a new topic, the preferred leader first. `name` is the full name: it spreads topics.
 pub fn place(
@@ -22,12 +27,32 @@ pub fn place(
     replication_factor: u32,
 ) -> Result<Vec<Vec<NodeId>>, Error> {
     check_served(kind)?;
+    extend(view, name, &[], partitions, replication_factor)
+}
+
+/// How many nodes have the broker role and are not being removed.
+pub fn broker_count(view: &ClusterView) -> usize {
+    view.nodes.values().filter(|node| is_broker(node)).count()
+}
+
+/// As [`place`], for the partitions that follow the `existing` ones, up to `partitions` in all.
+pub(crate) fn extend(
+    view: &ClusterView,
+    name: &str,
+    existing: &[Arc<Assignment>],
+    partitions: u32,
+    replication_factor: u32,
+) -> Result<Vec<Vec<NodeId>>, Error> {
     check_counts(partitions, replication_factor)?;
-    let all = view.nodes.len();
+    let all = broker_count(view);
     if replication_factor as usize > all {
         let brokers = if all == 1 { "1 broker" } else { &format!("{all} brokers") };
         let message = format!("{replication_factor} replicas require as many brokers; the cluster has {brokers}");
         return Err(Error::new(ErrorKind::NotSupported, message).with_limit(all as u64));
+    }
+    let added = existing.len() as u32..partitions;
+    if view.has_features(MEMBERSHIP) {
+        return balanced::place(view, name, existing, added.len(), replication_factor as usize);
     }
     let place_one = |partition| {
         let mut nodes: Vec<NodeId> = view.nodes.keys().copied().collect();
@@ -44,7 +69,7 @@ pub fn place(
         }
         placed
     };
-    Ok((0..partitions).map(place_one).collect())
+    Ok(added.map(place_one).collect())
 }
 
 /// Whether what makes one fail may do so with the other.
@@ -79,8 +104,11 @@ pub(crate) fn check_counts(partitions: u32, replication_factor: u32) -> Result<(
 /// How much this node wants the partition. Key and node are hashed apart and then mixed, so that nodes with neighbouring
 /// numbers have nothing in common.
 fn score(name: &str, partition: u32, node: NodeId) -> u64 {
-    let key = mix(fnv1a(name.as_bytes()) ^ mix(u64::from(partition)));
-    mix(key ^ mix(u64::from(node.0)).rotate_left(32))
+    mix(partition_key(name, partition) ^ mix(u64::from(node.0)).rotate_left(32))
+}
+
+fn partition_key(name: &str, partition: u32) -> u64 {
+    mix(fnv1a(name.as_bytes()) ^ mix(u64::from(partition)))
 }
 
 /// FNV-1a, 64 bits.
@@ -89,7 +117,7 @@ fn fnv1a(bytes: &[u8]) -> u64 {
 }
 
 /// The finaliser of SplitMix64: every bit of the input moves every bit of the output.
-fn mix(value: u64) -> u64 {
+pub(crate) fn mix(value: u64) -> u64 {
     let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -4,13 +4,14 @@
 //! Shards read it without a lock. The catalog works on the same structure, which is why only it can change one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs};
 
+use crate::load::{Load, Loads};
 use crate::movement::{Move, Recovery};
 use crate::node::{Membership, NodeProfile, RemovedNode};
+use crate::paged_map::PagedMap;
 use crate::work_group::WorkGroups;
 use crate::{Access, IdRanges, TopicConfig, TopicKind};
 
@@ -49,8 +50,9 @@ pub struct ClusterView {
     pub access: Arc<Access>,
     /// What all nodes have over their own configuration.
     pub settings: Arc<ClusterSettings>,
-    topics: Arc<BTreeMap<TopicId, Arc<TopicView>>>,
-    names: Arc<BTreeMap<Arc<str>, TopicId>>,
+    topics: PagedMap<TopicId, Arc<TopicView>>,
+    names: PagedMap<Arc<str>, TopicId>,
+    pub(crate) loads: Arc<Loads>,
     partitions: usize,
     pub(crate) deleted_topics: Arc<IdRanges>,
     pub(crate) deleted_groups: Arc<IdRanges>,
@@ -233,15 +235,16 @@ impl ClusterView {
         self.topics.values()
     }
 
-    /// The topics that were created or changed since an earlier view.
+    /// The topics that were created or changed since an earlier view. The cost follows the change if this view
+    /// descends from that one.
     pub fn changed_topics<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a Arc<TopicView>> {
-        self.topics().filter(|topic| before.topic(topic.id).is_none_or(|old| old.version != topic.version))
+        let candidates = self.topics.unshared(&before.topics).map(|(_, topic)| topic);
+        candidates.filter(|topic| before.topic(topic.id).is_none_or(|old| old.version != topic.version))
     }
 
     /// The topics whose full names come after `name`, in the order of their names.
     pub fn topics_after(&self, name: &str) -> impl Iterator<Item = &Arc<TopicView>> {
-        let range = self.names.range::<str, _>((Bound::Excluded(name), Bound::Unbounded));
-        range.map(|(_, id)| &self.topics[id])
+        self.names.values_after(name).filter_map(|id| self.topic(*id))
     }
 
     /// Every partition of every topic, by topic id and number.
@@ -259,6 +262,11 @@ impl ClusterView {
         self.partitions
     }
 
+    /// How many replicas and preferred leaders a node has.
+    pub fn load(&self, node: NodeId) -> Load {
+        self.loads.of(node)
+    }
+
     /// Whether the group was deleted by a committed command. Its data may be removed then, and only then: a group that is
     /// merely unknown to this view must be kept.
     pub fn is_deleted(&self, group: GroupId) -> bool {
@@ -273,10 +281,11 @@ impl ClusterView {
     /// Puts a topic in, or in the place of its former version.
     pub(crate) fn put_topic(&mut self, topic: TopicView) {
         let (id, name, added) = (topic.id, Arc::from(topic.name.as_str()), topic.partitions.len());
-        match Arc::make_mut(&mut self.topics).insert(id, Arc::new(topic)) {
+        Loads::update(&mut self.loads, self.topics.get(&id).map(Arc::as_ref), Some(&topic));
+        match self.topics.insert(id, Arc::new(topic)) {
             Some(former) => self.partitions -= former.partitions.len(),
             None => {
-                let taken = Arc::make_mut(&mut self.names).insert(name, id);
+                let taken = self.names.insert(name, id);
                 assert!(taken.is_none(), "topic {id} takes the name of another one");
             }
         }
@@ -285,8 +294,9 @@ impl ClusterView {
 
     /// Takes a topic out and leaves its tombstones.
     pub(crate) fn delete_topic(&mut self, id: TopicId) {
-        let topic = Arc::make_mut(&mut self.topics).remove(&id).expect("only a topic that was looked up is deleted");
-        Arc::make_mut(&mut self.names).remove(topic.name.as_str());
+        let topic = self.topics.remove(&id).expect("only a topic that was looked up is deleted");
+        self.names.remove(topic.name.as_str());
+        Loads::update(&mut self.loads, Some(&topic), None);
         Arc::make_mut(&mut self.deleted_topics).insert(id.0);
         let groups = Arc::make_mut(&mut self.deleted_groups);
         topic.partitions.iter().for_each(|partition| groups.insert(partition.group.0));

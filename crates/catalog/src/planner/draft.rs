@@ -1,0 +1,173 @@
+//! A plan under construction: the partitions, the loads as the changes so far leave them, and pacing.
+
+use std::ops::Range;
+
+use super::index::Index;
+use super::nodes::Nodes;
+use super::{MAX_UNPLACEABLE_LISTED, Plan, Policy};
+use crate::change::{PartitionChange, StartMove, Step};
+use crate::limits::MAX_PARTITION_CHANGES;
+use crate::load::final_leader;
+use crate::movement::MoveReason;
+use crate::{Assignment, ClusterView};
+
+/// Whether a partition may be changed for the sake of balance.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Availability {
+    Free,
+    /// After a change that is in flight, planned or due.
+    Busy,
+    /// Not while a replica is down or being rebuilt.
+    Degraded,
+}
+
+pub(super) struct Partition<'a> {
+    pub(super) assignment: &'a Assignment,
+    /// The positions of its topic's partitions.
+    pub(super) topic: Range<usize>,
+    pub(super) replication_factor: usize,
+    pub(super) availability: Availability,
+    /// Its established replicas on running nodes, without one that is being rebuilt.
+    pub(super) voting: usize,
+    /// Its preferred leader once its move has completed.
+    pub(super) leader: usize,
+    members: Range<usize>,
+}
+
+impl Partition<'_> {
+    pub(super) fn has_majority(&self) -> bool {
+        2 * self.voting > self.assignment.established()
+    }
+}
+
+/// Nodes and partitions are named by position.
+pub(super) struct Draft<'a> {
+    pub(super) plan: Plan,
+    pub(super) nodes: Nodes,
+    pub(super) partitions: Vec<Partition<'a>>,
+    pub(super) replicas: Index,
+    /// The members of all partitions, in one allocation.
+    members: Vec<usize>,
+    policy: Policy,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(view: &'a ClusterView, policy: Policy, nodes: Nodes) -> Self {
+        let (partitions, replicas) = (Vec::with_capacity(view.partition_count()), Index::new(nodes.len()));
+        let members = Vec::with_capacity(nodes.iter().map(|node| node.load.replicas).sum());
+        let mut draft = Self { plan: Plan::default(), nodes, partitions, replicas, members, policy };
+        for topic in view.topics() {
+            let positions = draft.partitions.len()..draft.partitions.len() + topic.partitions.len();
+            for assignment in &topic.partitions {
+                draft.add(assignment, positions.clone(), topic.replication_factor as usize);
+            }
+        }
+        draft
+    }
+
+    fn add(&mut self, assignment: &'a Assignment, topic: Range<usize>, replication_factor: usize) {
+        let (first, removing) = (self.members.len(), assignment.movement.and_then(|movement| movement.removing));
+        let (mut running, mut voting) = (0, 0);
+        for placed in &assignment.replicas {
+            let node = self.nodes.position(placed.node);
+            if self.nodes[node].is_running && !assignment.is_transient(placed.replica) {
+                running += 1;
+                voting += usize::from(assignment.joining != Some(placed.replica));
+            }
+            if removing != Some(placed.replica.0) {
+                self.members.push(node);
+                self.replicas.push(node, self.partitions.len());
+            }
+        }
+        let availability = match assignment.movement {
+            _ if voting < assignment.established() => Availability::Degraded,
+            Some(_) => Availability::Busy,
+            None => Availability::Free,
+        };
+        let (leader, members) = (self.nodes.position(final_leader(assignment)), first..self.members.len());
+        let partition = Partition { assignment, topic, replication_factor, availability, voting, leader, members };
+        self.plan.under_replicated += usize::from(running < replication_factor);
+        self.plan.moves_in_flight += usize::from(assignment.movement.is_some());
+        // A move without a majority makes no progress, and must not hold up others.
+        if let Some(movement) = assignment.movement.filter(|_| partition.has_majority()) {
+            for placed in &assignment.replicas {
+                if placed.node.0 == movement.to || removing == Some(placed.replica.0) {
+                    let node = self.nodes.position(placed.node);
+                    self.nodes[node].moves += 1;
+                }
+            }
+        }
+        self.partitions.push(partition);
+    }
+
+    /// The nodes of a partition once its move has completed. This plan's changes are not included.
+    pub(super) fn members(&self, partition: usize) -> &[usize] {
+        &self.members[self.partitions[partition].members.clone()]
+    }
+
+    /// How many replicas of a partition stay in a zone if the one on `from` leaves.
+    pub(super) fn crowd(&self, partition: usize, from: Option<usize>, zone: usize) -> usize {
+        let stays = |node: &usize| Some(*node) != from && self.nodes[*node].eviction.is_none();
+        self.nodes.crowd(self.members(partition).iter().copied().filter(stays), zone)
+    }
+
+    /// How many more changes fit into the plan.
+    pub(super) fn free_changes(&self) -> usize {
+        MAX_PARTITION_CHANGES - self.plan.changes.len()
+    }
+
+    /// Whether pacing allows a move from this node now, or one without a source.
+    pub(super) fn can_send(&self, from: Option<usize>) -> bool {
+        let is_paced = |at: usize| self.nodes[at].is_running && self.nodes[at].moves >= self.policy.max_moves_per_node;
+        !self.policy.is_paused && self.free_changes() > 0 && !from.is_some_and(is_paced)
+    }
+
+    /// Whether an eligible node can receive a replica now. Those that are leaving it still occupy its disk.
+    pub(super) fn can_receive(&self, to: usize) -> bool {
+        let node = &self.nodes[to];
+        node.moves < self.policy.max_moves_per_node && node.load.held < node.max_replicas
+    }
+
+    pub(super) fn push(&mut self, partition: usize, step: Step) {
+        let partition = &mut self.partitions[partition];
+        partition.availability = Availability::Busy;
+        self.plan.changes.push(PartitionChange::new(partition.assignment, step));
+    }
+
+    pub(super) fn start(&mut self, partition: usize, from: Option<usize>, to: Option<usize>, reason: MoveReason) {
+        let Partition { leader, ref topic, .. } = self.partitions[partition];
+        if let Some(from) = from {
+            self.nodes[from].load.replicas -= 1;
+            self.nodes[from].moves += 1;
+            self.replicas.adjust(from, topic, -1);
+        }
+        if let Some(to) = to {
+            let node = &mut self.nodes[to];
+            (node.load.held, node.load.replicas) = (node.load.held + 1, node.load.replicas + 1);
+            node.moves += 1;
+            self.replicas.adjust(to, topic, 1);
+        }
+        if from == Some(leader)
+            && let Some(successor) = to.or(self.members(partition).iter().copied().find(|node| *node != leader))
+        {
+            self.set_leader(partition, successor);
+        }
+        let [from, to] = [from, to].map(|node| node.map_or(0, |at| self.nodes[at].id.0));
+        self.push(partition, Step::Start(StartMove { from, to, reason: reason.into() }));
+        self.plan.has_work = true;
+    }
+
+    pub(super) fn set_leader(&mut self, partition: usize, to: usize) {
+        let from = std::mem::replace(&mut self.partitions[partition].leader, to);
+        self.nodes[from].load.leaders -= 1;
+        self.nodes[to].load.leaders += 1;
+    }
+
+    pub(super) fn report_unplaceable(&mut self, partition: usize, reason: impl FnOnce(&Self) -> String) {
+        self.plan.unplaceable_count += 1;
+        if self.plan.unplaceable.len() < MAX_UNPLACEABLE_LISTED {
+            let entry = (self.partitions[partition].assignment.partition, reason(self));
+            self.plan.unplaceable.push(entry);
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! Required moves: those that restore the replication factor, empty a node, or enforce caps and zones.
+
+use std::cmp::Reverse;
+
+use super::draft::{Availability, Draft};
+use super::nodes::Share;
+use crate::change::Step;
+use crate::movement::MoveReason;
+
+/// What is wrong with a partition, most urgent first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    TooFew,
+    NodeFailure,
+    NodeRemoval,
+    TooMany,
+    Zones,
+}
+
+/// Why a move that is due does not start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Obstacle {
+    /// It starts when others have completed or the pause ends.
+    Pacing,
+    NoTarget,
+    NoMajority,
+    /// The replica on this node is being rebuilt.
+    Rebuilding(usize),
+}
+
+struct Repair<'a, 'b> {
+    draft: &'b mut Draft<'a>,
+    share: Share,
+    eligible: Vec<usize>,
+    /// The eligible nodes that can receive a replica now.
+    ready: Vec<usize>,
+    /// The eligible nodes, grouped by zone.
+    zones: Vec<Vec<usize>>,
+    is_waiting: bool,
+}
+
+/// Plans the required moves and cancellations. Returns whether pacing holds back any.
+pub(super) fn plan(draft: &mut Draft, share: Share) -> bool {
+    let (eligible, ready, zones) = Default::default();
+    let mut repair = Repair { draft, share, eligible, ready, zones, is_waiting: false };
+    repair.list_targets();
+    let (mut needs, zones_matter) = (Vec::new(), repair.draft.nodes.zones_matter());
+    for partition in 0..repair.draft.partitions.len() {
+        if repair.draft.partitions[partition].assignment.movement.is_some() {
+            repair.supervise(partition);
+        } else if let Some(need) = repair.need(partition, zones_matter) {
+            needs.push((need, repair.draft.partitions[partition].voting, partition));
+        }
+    }
+    needs.sort_unstable();
+    let (urgent, zones) = needs.split_at(needs.partition_point(|(need, ..)| *need < Need::Zones));
+    urgent.iter().for_each(|&(need, _, partition)| repair.meet(need, partition));
+    (0..repair.draft.nodes.len()).for_each(|node| repair.enforce_cap(node));
+    zones.iter().for_each(|&(need, _, partition)| repair.meet(need, partition));
+    repair.is_waiting
+}
+
+impl Repair<'_, '_> {
+    fn list_targets(&mut self) {
+        let nodes = &self.draft.nodes;
+        let eligible: Vec<usize> = nodes.eligible().collect();
+        self.ready = eligible.iter().copied().filter(|node| self.draft.can_receive(*node)).collect();
+        if eligible != self.eligible {
+            let mut by_zone = eligible.clone();
+            by_zone.sort_by_key(|node| nodes[*node].zone);
+            self.zones = by_zone.chunk_by(|a, b| nodes[*a].zone == nodes[*b].zone).map(<[usize]>::to_vec).collect();
+            self.eligible = eligible;
+        }
+    }
+
+    /// Cancels a move whose target is gone, and reports one that cannot complete.
+    fn supervise(&mut self, partition: usize) {
+        let (nodes, assignment) = (&self.draft.nodes, self.draft.partitions[partition].assignment);
+        let target = assignment.adding().and_then(|replica| assignment.node_of(replica));
+        let target = target.map(|node| &nodes[nodes.position(node)]);
+        if target.is_some_and(|target| !target.is_running || target.eviction.is_some()) {
+            if self.draft.free_changes() > 0 {
+                self.draft.push(partition, Step::Cancel(()));
+            }
+        } else if !self.draft.partitions[partition].has_majority() {
+            self.report(partition, None, Obstacle::NoMajority);
+        }
+    }
+
+    fn need(&self, partition: usize, zones_matter: bool) -> Option<Need> {
+        let (members, wanted) = (self.draft.members(partition), self.draft.partitions[partition].replication_factor);
+        let evicted = members.iter().filter_map(|node| self.draft.nodes[*node].eviction);
+        let evicted =
+            evicted.map(|why| if why == MoveReason::NodeFailure { Need::NodeFailure } else { Need::NodeRemoval });
+        if members.len() < wanted {
+            Some(Need::TooFew)
+        } else if let Some(need) = evicted.min() {
+            Some(need)
+        } else if members.len() > wanted {
+            Some(Need::TooMany)
+        } else {
+            (zones_matter && self.crowded_source(partition).is_some()).then_some(Need::Zones)
+        }
+    }
+
+    fn meet(&mut self, need: Need, partition: usize) {
+        let (nodes, state) = (&self.draft.nodes, &self.draft.partitions[partition]);
+        let has_surplus = self.draft.members(partition).len() > state.replication_factor;
+        let rebuilding = self.rebuilding(partition).filter(|node| nodes[*node].eviction.is_some());
+        let (from, reason) = match need {
+            // A replica that is being rebuilt on an evicted node would block the partition for good.
+            Need::TooFew if rebuilding.is_none() => (None, MoveReason::ReplicationFactor),
+            Need::Zones => match self.crowded_source(partition) {
+                Some(from) => (Some(from), MoveReason::Zones),
+                None => return,
+            },
+            _ => {
+                let from = rebuilding.or_else(|| self.most_dispensable(partition, has_surplus));
+                (from, from.and_then(|from| nodes[from].eviction).unwrap_or(MoveReason::ReplicationFactor))
+            }
+        };
+        if let Err(obstacle) = self.try_move(partition, from, !has_surplus, reason) {
+            self.report(partition, from, obstacle);
+        }
+    }
+
+    fn rebuilding(&self, partition: usize) -> Option<usize> {
+        let assignment = self.draft.partitions[partition].assignment;
+        assignment.node_of(assignment.joining?).map(|node| self.draft.nodes.position(node))
+    }
+
+    /// The replica to give up first. Without a replacement, the others must keep their majority.
+    fn most_dispensable(&self, partition: usize, is_dropped: bool) -> Option<usize> {
+        let (state, members) = (&self.draft.partitions[partition], self.draft.members(partition));
+        let can_spare_a_vote = !is_dropped || 2 * state.voting.saturating_sub(1) > members.len() - 1;
+        members.iter().copied().max_by_key(|&at| {
+            let node = &self.draft.nodes[at];
+            let standing = (can_spare_a_vote || !node.is_running, node.eviction.is_some(), !node.is_running);
+            let crowd = self.draft.crowd(partition, Some(at), node.zone);
+            let is_ready = node.eviction.is_some() && self.draft.can_send(Some(at));
+            let load = (node.load.replicas > node.max_replicas, node.cost(node.load.replicas));
+            (standing, is_ready, crowd, load, at != state.leader)
+        })
+    }
+
+    /// A replica for which an eligible node offers a zone with fewer replicas of the partition.
+    fn crowded_source(&self, partition: usize) -> Option<usize> {
+        if self.draft.partitions[partition].availability != Availability::Free {
+            return None;
+        }
+        let nodes = &self.draft.nodes;
+        let is_crowded = |&from: &usize| {
+            let crowd = self.draft.crowd(partition, Some(from), nodes[from].zone);
+            crowd > 0 && self.least_crowd(partition, Some(from)).is_some_and(|least| least < crowd)
+        };
+        let sources = self.draft.members(partition).iter().copied().filter(|from| nodes[*from].is_serving);
+        sources.filter(is_crowded).max_by_key(|from| (nodes[*from].cost(nodes[*from].load.replicas), Reverse(*from)))
+    }
+
+    /// The fewest replicas of the partition in any zone that could take one. `None`: no node can.
+    fn least_crowd(&self, partition: usize, from: Option<usize>) -> Option<usize> {
+        let (members, mut least) = (self.draft.members(partition), None);
+        for zone in self.zones.iter().filter(|zone| zone.iter().any(|node| !members.contains(node))) {
+            match self.draft.crowd(partition, from, self.draft.nodes[zone[0]].zone) {
+                0 => return Some(0),
+                crowd => least = Some(crowd.min(least.unwrap_or(crowd))),
+            }
+        }
+        least
+    }
+
+    /// Moves replicas off a serving node until it is within its cap.
+    fn enforce_cap(&mut self, from: usize) {
+        let node = &self.draft.nodes[from];
+        let mut excess = node.load.replicas.saturating_sub(node.max_replicas);
+        if excess == 0 || !node.is_serving {
+            return;
+        }
+        let mut stuck = Vec::new();
+        for partition in self.draft.replicas.scattered(from, 0).collect::<Vec<_>>() {
+            let state = &self.draft.partitions[partition];
+            let is_busy = state.availability == Availability::Busy || state.assignment.movement.is_some();
+            if excess == 0 || is_busy || self.need(partition, false).is_some() {
+                continue;
+            }
+            match self.try_move(partition, Some(from), true, MoveReason::Capacity) {
+                Ok(()) => excess -= 1,
+                Err(Obstacle::Pacing) => {
+                    self.report(partition, Some(from), Obstacle::Pacing);
+                    excess -= 1;
+                }
+                Err(obstacle) => stuck.push((partition, obstacle)),
+            }
+        }
+        stuck.into_iter().take(excess).for_each(|(partition, obstacle)| self.report(partition, Some(from), obstacle));
+    }
+
+    fn try_move(
+        &mut self,
+        partition: usize,
+        from: Option<usize>,
+        adds: bool,
+        reason: MoveReason,
+    ) -> Result<(), Obstacle> {
+        if !self.draft.partitions[partition].has_majority() {
+            return Err(Obstacle::NoMajority);
+        }
+        let is_given_up = |node: usize| from == Some(node) && self.draft.nodes[node].eviction.is_some();
+        if let Some(node) = self.rebuilding(partition).filter(|node| !is_given_up(*node)) {
+            return Err(Obstacle::Rebuilding(node));
+        }
+        let crowd = adds.then(|| self.least_crowd(partition, from).ok_or(Obstacle::NoTarget)).transpose()?;
+        if !self.draft.can_send(from) {
+            return Err(Obstacle::Pacing);
+        }
+        let is_urgent = from.is_none_or(|from| !self.draft.nodes[from].is_running);
+        let to =
+            crowd.map(|crowd| self.target(partition, from, crowd, is_urgent).ok_or(Obstacle::Pacing)).transpose()?;
+        self.draft.start(partition, from, to, reason);
+        self.list_targets();
+        Ok(())
+    }
+
+    /// The least loaded node that can receive the replica now, in a zone with `crowd` replicas of the partition.
+    fn target(&self, partition: usize, from: Option<usize>, crowd: usize, is_urgent: bool) -> Option<usize> {
+        let (nodes, members) = (&self.draft.nodes, self.draft.members(partition));
+        let fits = |to: &usize| !members.contains(to) && self.draft.crowd(partition, from, nodes[*to].zone) == crowd;
+        let cost = |to: usize| nodes[to].cost(nodes[to].load.replicas + 1);
+        let least = self.ready.iter().copied().filter(fits).map(cost).min()?;
+        let topic = &self.draft.partitions[partition].topic;
+        let cheapest = self.ready.iter().copied().filter(|to| cost(*to) == least).filter(fits);
+        let to = cheapest.min_by_key(|to| self.draft.replicas.count(*to, topic))?;
+        // Unless redundancy is at stake, waiting for a better target is cheaper than moving the replica twice.
+        let is_best = || !self.eligible.iter().any(|other| cost(*other) < least && fits(other));
+        (is_urgent || self.share.can_take(&nodes[to]) || is_best()).then_some(to)
+    }
+
+    fn report(&mut self, partition: usize, from: Option<usize>, obstacle: Obstacle) {
+        match obstacle {
+            Obstacle::Pacing => {
+                self.draft.partitions[partition].availability = Availability::Busy;
+                (self.draft.plan.has_work, self.is_waiting) = (true, true);
+            }
+            Obstacle::Rebuilding(node) if self.draft.nodes[node].is_running => self.draft.plan.has_work = true,
+            Obstacle::Rebuilding(node) => self.draft.report_unplaceable(partition, |draft| {
+                let node = draft.nodes[node].id;
+                format!("its replica on node {node} must be rebuilt first, but the node is down; start or remove it")
+            }),
+            Obstacle::NoTarget => self.draft.report_unplaceable(partition, |draft| no_target(draft, partition, from)),
+            Obstacle::NoMajority => self.draft.report_unplaceable(partition, |draft| no_majority(draft, partition)),
+        }
+    }
+}
+
+fn no_target(draft: &Draft, partition: usize, from: Option<usize>) -> String {
+    let (members, wanted) = (draft.members(partition), draft.partitions[partition].replication_factor);
+    let need = match from {
+        Some(from) => format!("its replica on node {} has to move", draft.nodes[from].id),
+        None => format!("it has {} of {wanted} replicas", members.len()),
+    };
+    let is_full = |at: usize| draft.nodes[at].is_serving && !members.contains(&at);
+    if (0..draft.nodes.len()).any(is_full) {
+        format!("{need}, but every node that could take one has reached node.max_replicas; raise it or add a node")
+    } else {
+        format!(
+            "{need}, but no other node is eligible (see `lockgate node list`); add a node, bring one back, or lower the \
+             replication factor"
+        )
+    }
+}
+
+fn no_majority(draft: &Draft, partition: usize) -> String {
+    let state = &draft.partitions[partition];
+    let remedy = if state.voting == 0 { "delete the topic" } else { "run `lockgate cluster recover`" };
+    format!(
+        "{} of its {} replicas are available, and a move needs a majority; start the nodes that are down or, if their \
+         data is lost, {remedy}",
+        state.voting,
+        state.assignment.established()
+    )
+}
