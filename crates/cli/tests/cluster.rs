@@ -70,7 +70,14 @@ fn a_node_that_cannot_be_part_of_its_cluster_says_why() {
     ];
     assert_says(&refusal(&scratch, &settings), "the cluster secret file FILE (cluster.secret_file): …");
     fs::write(scratch.file("secret"), secret(&scratch)).unwrap();
-    assert_says(&refusal(&scratch, &settings), "… belongs to a standalone node …");
+    for setting in ["LOCKGATE_CLUSTER_NODES", "LOCKGATE_CLUSTER_JOIN"] {
+        let others = format!("{address},{}:7402", scratch.host);
+        fs::remove_file(scratch.file("broker.log")).unwrap();
+        assert_says(
+            &refusal(&scratch, &[(setting, &others), settings[1], settings[2]]),
+            "… belongs to a standalone node …",
+        );
+    }
     fs::rename(scratch.file("data"), scratch.file("alone")).unwrap();
     let taken = TcpListener::bind(&address).unwrap();
     assert_says(&refusal(&scratch, &settings), "the address A for other nodes is in use");

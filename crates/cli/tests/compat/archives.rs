@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::fixture;
 use crate::support::bootstrap::{self, NodeOptions};
+use crate::support::members::{Member, Members};
 use crate::support::{Broker, LOCKGATE, Scratch, shown};
 
 /// The archived brokers have a user, so they require authentication.
@@ -123,17 +124,38 @@ fn a_released_standalone_directory_opens_with_nothing_lost_and_accepts_writes() 
     assert_published(&archive, &broker.start_again(&archive));
 }
 
-#[test]
-fn released_cluster_directories_open_with_nothing_lost_and_accept_writes() {
+/// The archive, and its three nodes running.
+fn released_cluster() -> (Scratch, [Scratch; 3], Vec<Broker>) {
     let archive = unpack("cluster.tar.xz", "node-1");
     let nodes: [Scratch; 3] = std::array::from_fn(|_| Scratch::new());
     for (id, node) in (1..).zip(&nodes) {
         fs::rename(archive.file(&format!("node-{id}")), node.file("data")).unwrap();
     }
-    let mut brokers = bootstrap::start(&nodes, &read(&archive, "secret"), |_| NodeOptions::default());
+    let brokers = bootstrap::start(&nodes, &read(&archive, "secret"), |_| NodeOptions::default());
+    (archive, nodes, brokers)
+}
+
+#[test]
+fn released_cluster_directories_open_with_nothing_lost_and_accept_writes() {
+    let (archive, _nodes, mut brokers) = released_cluster();
     assert_contents(&archive, &brokers[0]);
 
     publish_one(&archive, &brokers[0]);
     brokers[0].kill();
     assert_published(&archive, &brokers[1]);
+}
+
+#[test]
+fn a_released_cluster_grows_and_then_loses_all_its_founders_with_nothing_lost() {
+    let (archive, nodes, brokers) = released_cluster();
+    let mut members = Members::new(read(&archive, "secret"));
+    fs::copy(archive.file("admin-key"), members.clients.file("admin-key")).unwrap();
+    members.nodes.extend((1..).zip(nodes.into_iter().zip(brokers).map(|(scratch, broker)| Member { broker, scratch })));
+    members.join(4..=6, &[]);
+    for id in 1..=3 {
+        members.remove(id);
+    }
+    assert_contents(&archive, members.broker(4));
+    publish_one(&archive, members.broker(5));
+    assert_published(&archive, members.broker(6));
 }

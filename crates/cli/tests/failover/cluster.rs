@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::mpsc::channel;
 
-use rustix::process::{Signal, kill_process};
+use rustix::process::Signal;
 
 use super::links::{Condition, Link};
-use crate::support::{Broker, Scratch, Starting, begin, bound, shown, wait_until};
+use crate::support::bootstrap::ready;
+use crate::support::{Broker, Scratch, Starting, begin, shown, wait_until};
 
 pub(crate) const NODES: usize = 3;
 const PEER_PORT: u16 = 7401;
@@ -41,7 +41,9 @@ impl<'a> Cluster<'a> {
         }
         let secret = nodes[0].file("secret").display().to_string();
         let starting = nodes.iter().enumerate().map(|(number, scratch)| {
-            let reached = |to: usize| links.get(&(number, to)).map_or(peer(to), |link| link.address).to_string();
+            // A node registers its own entry, which the others try too. It must not lead around the links.
+            let closed = SocketAddr::new(peer(number).ip(), PEER_PORT + 1);
+            let reached = |to: usize| links.get(&(number, to)).map_or(closed, |link| link.address).to_string();
             let list = (0..NODES).map(reached).collect::<Vec<_>>().join(",");
             let settings = [
                 ("LOCKGATE_NODE_ID", (number + 1).to_string()),
@@ -133,25 +135,4 @@ impl Drop for Cluster<'_> {
 /// From each node to each other one.
 pub(crate) fn pairs() -> impl Iterator<Item = (usize, usize)> {
     (0..NODES).flat_map(|from| (0..NODES).filter(move |to| *to != from).map(move |to| (from, to)))
-}
-
-/// Waits until clients can connect, but not for ever.
-fn ready(starting: Starting) -> Broker {
-    let (told, heard) = channel();
-    let pid = starting.pid();
-    let waiting = std::thread::spawn(move || {
-        let outcome = starting.outcome();
-        told.send(()).unwrap_or_default();
-        outcome
-    });
-    let is_late = heard.recv_timeout(bound(60)).is_err();
-    if is_late {
-        kill_process(pid, Signal::KILL).unwrap();
-    }
-    match waiting.join().unwrap() {
-        Ok(broker) if !is_late => broker,
-        Ok(broker) => panic!("the broker was ready too late; its log:\n{}", broker.log()),
-        Err((_, log)) if is_late => panic!("the broker was not ready in time, and killed for that; its log:\n{log}"),
-        Err((status, log)) => panic!("the broker did not become ready, and ended with {status}; its log:\n{log}"),
-    }
 }

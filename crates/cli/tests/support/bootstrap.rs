@@ -1,8 +1,12 @@
 //! Starts a cluster of brokers with one shard each, every node on the address of its own scratch directory.
 
 use std::fs;
+use std::process::ExitStatus;
+use std::sync::mpsc::channel;
 
-use super::{Broker, LOCKGATE, Scratch, Starting, launch, shown};
+use rustix::process::{Signal, kill_process};
+
+use super::{Broker, LOCKGATE, Scratch, Starting, bound, launch, shown};
 
 /// How one node is started.
 pub(crate) struct NodeOptions {
@@ -44,4 +48,28 @@ pub(crate) fn start(nodes: &[Scratch], secret: &str, options: impl Fn(usize) -> 
     // No node becomes ready before all have started.
     let starting: Vec<Starting> = starting.collect();
     starting.into_iter().map(Starting::wait_ready).collect()
+}
+
+/// Like [`Starting::outcome`], but fails the test if the broker neither becomes ready nor exits in time.
+pub(crate) fn outcome(starting: Starting) -> Result<Broker, (ExitStatus, String)> {
+    let (told, heard) = channel();
+    let pid = starting.pid();
+    let waiting = std::thread::spawn(move || {
+        let outcome = starting.outcome();
+        told.send(()).unwrap_or_default();
+        outcome
+    });
+    if heard.recv_timeout(bound(60)).is_ok() {
+        return waiting.join().unwrap();
+    }
+    kill_process(pid, Signal::KILL).unwrap();
+    let log = waiting.join().unwrap().map_or_else(|(_, log)| log, |broker| broker.log());
+    panic!("the broker was not ready in time, and killed for that; its log:\n{log}")
+}
+
+/// Waits until clients can connect, but not for ever.
+pub(crate) fn ready(starting: Starting) -> Broker {
+    outcome(starting).unwrap_or_else(|(status, log)| {
+        panic!("the broker did not become ready, and ended with {status}; its log:\n{log}")
+    })
 }

@@ -1,0 +1,7 @@
+//! Clusters of real brokers that grow, shrink, move their replicas and recover from disasters.
+
+mod growth;
+mod joining;
+mod placement;
+mod recovery;
+mod roles;
