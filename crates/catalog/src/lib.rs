@@ -26,6 +26,7 @@ pub mod planner;
 pub mod settings;
 mod snapshot;
 pub mod view;
+pub mod voters;
 pub mod work_group;
 
 pub use access::Access;

@@ -41,6 +41,13 @@ pub struct Recovery {
     pub fence: u64,
 }
 
+impl Recovery {
+    /// Whether it excludes this replica.
+    pub fn fences(&self, replica: ReplicaId) -> bool {
+        replica.0 <= self.fence && replica.0 != self.survivor
+    }
+}
+
 impl Assignment {
     /// The replica that a move is still copying.
     pub fn adding(&self) -> Option<ReplicaId> {
@@ -81,6 +88,6 @@ impl Assignment {
 
     /// Whether a recovery has excluded this replica. Its log may have diverged.
     pub fn is_fenced(&self, replica: ReplicaId) -> bool {
-        self.recovery.is_some_and(|recovery| replica.0 <= recovery.fence && replica.0 != recovery.survivor)
+        self.recovery.is_some_and(|recovery| recovery.fences(replica))
     }
 }

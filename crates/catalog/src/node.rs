@@ -106,6 +106,12 @@ impl ClusterView {
         self.nodes.iter().filter(|(_, known)| !known.membership.is_follower).map(|(node, _)| *node)
     }
 
+    /// The nodes that have the broker role and are not being removed.
+    pub fn lasting_brokers(&self) -> impl Iterator<Item = NodeId> {
+        let is_lasting = |known: &NodeView| !known.profile.lacks_broker_role && !known.is_being_removed();
+        self.nodes.iter().filter(move |(_, known)| is_lasting(known)).map(|(node, _)| *node)
+    }
+
     /// Whether the node with this disk was removed.
     pub fn is_removed(&self, node: NodeId, disk: &[u8]) -> bool {
         self.removed_nodes.get(&node).is_some_and(|removed| removed.disk == disk)

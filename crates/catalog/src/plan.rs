@@ -116,8 +116,8 @@ pub fn changes_nothing(view: &ClusterView, command: &Command) -> bool {
         Command::ReplaceReplica { partition, replica, .. } => view.assignment(*partition).is_some_and(|assignment| {
             let others: Vec<_> = assignment.replicas.iter().filter(|other| other.replica != *replica).collect();
             let there = others.iter().filter(|other| !view.away.contains(&other.node)).count();
-            if assignment.is_transient(*replica) {
-                return assignment.leaving() == Some(*replica);
+            if assignment.is_transient(*replica) || assignment.node_of(*replica).is_none() {
+                return assignment.adding() != Some(*replica);
             }
             2 * there <= others.len() || assignment.joining.is_some_and(|joining| joining != *replica)
         }),

@@ -32,6 +32,11 @@ impl Configuration {
         self.voters.len() == 1 && self.learners.is_empty() && !self.is_joint()
     }
 
+    /// Whether this replica is the only member. One that joins a group of one starts with the other's configuration.
+    pub fn is_only(&self, replica: ReplicaId) -> bool {
+        self.is_sole() && self.voters[0] == replica
+    }
+
     /// Whether a change is under way.
     pub fn is_joint(&self) -> bool {
         !self.voters_outgoing.is_empty()

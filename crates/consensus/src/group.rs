@@ -19,6 +19,7 @@ use crate::record::{self, BUFFERED_MARK, LOST_MARK};
 use crate::{Configuration, GroupStatus, ProposeError, Proposed, Role};
 
 mod followers;
+mod force;
 mod in_flight;
 mod members;
 mod patience;
@@ -31,6 +32,7 @@ mod step;
 mod willingness;
 
 pub use followers::Follower;
+pub use force::founding_snapshot;
 pub(crate) use in_flight::Confirmed;
 use in_flight::InFlight;
 use peers::Peers;

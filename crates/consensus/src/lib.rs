@@ -29,7 +29,7 @@ pub use election::{LEASE_MS, TICK_MS};
 pub use entry::{Entry, EntryKind};
 pub use error::{ChangeError, ConsensusError, Damage, ProposeError};
 pub use event::{Event, GroupStatus, Proposed, Role};
-pub use group::{Follower, UNCOMMITTED_BYTES_MAX, Willingness};
+pub use group::{Follower, UNCOMMITTED_BYTES_MAX, Willingness, founding_snapshot};
 pub use host::{Append, Host, Laggard, Nodes};
 pub use living::Base;
 pub use log::RETAINED_BYTES_MAX;

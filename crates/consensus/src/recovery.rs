@@ -434,9 +434,9 @@ impl Replica {
         let entries = joined(written.values().map(|(_, at)| at.entry.clone()), base);
         let last = entries.last().map_or(base.index, |last| last.index);
         // What the engine has written down was committed, also if that is lost. A sole voter commits its whole log when it leads.
-        let written_down = if configuration.is_sole() { LogIndex(0) } else { base.index };
+        let written_down = if configuration.is_only(replica) { LogIndex(0) } else { base.index };
         let commit = commit.max(written_down).min(last);
-        living.applied(if configuration.is_sole() { last } else { commit });
+        living.applied(if configuration.is_only(replica) { last } else { commit });
         for (index, (journal, written)) in written {
             if index > base.index {
                 living.keep(journal, written);

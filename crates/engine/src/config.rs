@@ -76,6 +76,21 @@ pub struct PeerSettings {
     pub member: MemberSettings,
 }
 
+impl PeerSettings {
+    /// Where other nodes connect to this one.
+    pub(crate) fn own_address(&self, own: NodeId) -> String {
+        match self.nodes.get(&own) {
+            Some(listed) if self.member.profile.peer_address.is_empty() => listed.to_string(),
+            _ => self.member.profile.peer_address.clone(),
+        }
+    }
+
+    /// Whether this node may create the catalog.
+    pub(crate) fn may_bootstrap(&self) -> bool {
+        !self.nodes.is_empty() && self.member.seeds.is_empty()
+    }
+}
+
 /// A node's settings for membership and placement.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberSettings {
@@ -217,14 +232,14 @@ impl NodeConfig {
         !self.limits.hold_features
     }
 
-    /// Whether other nodes have the catalog too.
+    /// Whether other nodes may have the catalog too.
     pub(crate) fn shares_catalog(&self) -> bool {
-        self.peers.as_ref().is_some_and(|peers| peers.nodes.len() > 1)
+        self.peers.is_some()
     }
 
     /// Whether the others are a majority: what this node loses of the catalog comes anew from them.
     pub(crate) fn can_be_replaced(&self) -> bool {
-        self.peers.as_ref().is_some_and(|peers| peers.nodes.len() > 2)
+        self.peers.as_ref().is_some_and(|peers| peers.nodes.len() > 2 || !peers.member.seeds.is_empty())
     }
 
     /// The largest batch that this node's frames and journal can carry, whatever a topic allows.

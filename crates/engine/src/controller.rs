@@ -3,7 +3,9 @@
 //! A change is planned against the newest view, proposed, and answered when it is applied and every shard has opened
 //! what it brings, so that whoever was told of a topic finds it served. A refusal that tells of topics waits for that too.
 
+mod apply;
 mod checkpoints;
+mod cluster;
 mod growth;
 mod remote;
 mod waiting;
@@ -11,30 +13,28 @@ mod waiting;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use lockgate_catalog::access::{ApiKey, Grant, PrincipalKind};
 use lockgate_catalog::plan::{self, NewTopic};
 use lockgate_catalog::view::ClusterView;
-use lockgate_catalog::{Catalog, Command, Outcome};
-use lockgate_consensus::{Base, Entry, EntryKind};
-use lockgate_storage::journal::{JournalKind, Purpose};
+use lockgate_catalog::{Catalog, Command};
+use lockgate_consensus::Base;
+use lockgate_storage::journal::Purpose;
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{
-    Error, ErrorKind, GroupId, LogIndex, MonoTime, NodeId, Op, ReplicaId, ShardId, Term, TopicId, proto,
-};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, NodeId, ReplicaId, ShardId, Term, proto};
 
 pub(crate) use self::checkpoints::catalog_of;
 use self::growth::Growths;
 use self::remote::Ask;
 pub(crate) use self::remote::OF_NODE;
-use self::waiting::{Waiting, gives, lets_in, shuts_out, withdraws};
+use self::waiting::{Waiting, gives, lets_in, shuts_out};
 use crate::api::ControllerRequest;
-use crate::api::Origin;
+use crate::api::{Origin, Response};
 use crate::background::Background;
 use crate::config::NodeConfig;
 use crate::core::{Core, FileOwner};
 use crate::limits::{CHECKPOINT_ENTRIES, PRODUCER_ID_BLOCK};
+use crate::metadata::{History, MetadataLog, RaftLog, Resignation};
 use crate::output::Level;
 use crate::settings;
 
@@ -48,6 +48,11 @@ pub(crate) fn metadata_replica(node: &NodeConfig) -> ReplicaId {
     ReplicaId(if node.peers.is_some() { node.node.0.into() } else { 1 })
 }
 
+fn stale_access() -> Error {
+    let message = "users, API keys or permissions changed, and this broker has not applied the change yet; retry";
+    Error::new(ErrorKind::Recovering, message)
+}
+
 /// What a proposed command is for.
 enum Wanted {
     Cluster,
@@ -59,6 +64,12 @@ enum Wanted {
     Opening,
     /// This node says something of itself.
     OfNode,
+    /// An operator's request, with its response.
+    Response(Origin, Box<Response>),
+    /// A change of the planner.
+    Reconciliation,
+    /// The registration of this node.
+    Registration(NodeId),
 }
 
 enum Done {
@@ -71,7 +82,9 @@ enum Done {
 
 /// The controller of a node.
 pub(crate) struct Controller {
+    log: Box<dyn MetadataLog>,
     catalog: Catalog,
+    history: History,
     /// The last committed entry, which the catalog has if it was for it.
     applied: (LogIndex, Term),
     /// The term in which it is led here, once everything before is applied.
@@ -102,10 +115,6 @@ pub(crate) struct Controller {
     growths: Growths,
     /// The newest view that each shard has taken.
     taken: Vec<u64>,
-    /// When it may next have another node lead the catalog.
-    leave_again_at: MonoTime,
-    /// Nodes that others hear and that do not hear this leader, and since when that is known.
-    unheard: BTreeMap<NodeId, MonoTime>,
     /// Producer ids of the last block that are not given out yet.
     producer_ids: std::ops::Range<i64>,
     /// Who waits for the next block.
@@ -133,7 +142,9 @@ impl Controller {
         checkpoints: Vec<LogIndex>,
     ) -> Self {
         Self {
+            log: Box::new(RaftLog::default()),
             catalog,
+            history: History::default(),
             applied,
             serving: None,
             replica,
@@ -151,8 +162,6 @@ impl Controller {
             waiting: Vec::new(),
             growths: Growths::default(),
             taken: vec![0; usize::from(node.shards)],
-            leave_again_at: MonoTime(0),
-            unheard: BTreeMap::new(),
             producer_ids: 0..0,
             producers: VecDeque::new(),
             background: Background::new(FileOwner::Catalog),
@@ -184,6 +193,11 @@ impl Controller {
         Some(Arc::new(view))
     }
 
+    /// The newest replica of a partition that this node may have started before this process.
+    pub(crate) fn begun_before(&self) -> ReplicaId {
+        self.begun_before
+    }
+
     /// Whether the cluster's first commands are under way: nobody shall find it half made.
     fn is_founding(&self) -> bool {
         self.proposed.iter().any(|(_, wanted)| matches!(wanted, Wanted::Cluster))
@@ -192,7 +206,7 @@ impl Controller {
     pub(crate) fn serving(&mut self, core: &mut Core, term: Term) {
         self.serving = Some(term);
         self.view_is_out = false;
-        self.unheard.clear();
+        self.log.activated();
         if !self.catalog.view().is_initialised() {
             let (cluster_id, node, time) = (core.node.cluster, core.node.node, core.now.wall);
             let command = Command::InitCluster { cluster_id, node, time };
@@ -237,7 +251,7 @@ impl Controller {
         (self.serving, self.gives_at, self.shuts_out_at) = (None, LogIndex(0), LogIndex(0));
         let unknown = Error::new(ErrorKind::OutcomeUnknown, "the controller stopped before the change was committed");
         for (_, purpose) in self.proposed.drain(..) {
-            if let Wanted::Request(origin) | Wanted::ApiKey(origin, _) = purpose {
+            if let Wanted::Request(origin) | Wanted::ApiKey(origin, _) | Wanted::Response(origin, _) = purpose {
                 core.refuse(origin, &unknown);
             }
         }
@@ -289,9 +303,7 @@ impl Controller {
             }
             // The node that let him ask is behind. Others may have been told since that he may not do this any more.
             _ if (first_access_version..self.catalog.access().version).contains(&origin.access_version) => {
-                let message =
-                    "users, API keys or permissions changed, and this broker has not applied the change yet; retry";
-                Err(Error::new(ErrorKind::Recovering, message))
+                Err(stale_access())
             }
             ControllerRequest::CreateTopic(topic) => {
                 let kind = topic.kind();
@@ -318,6 +330,7 @@ impl Controller {
             ControllerRequest::ChangeSettings { set, if_version } => {
                 settings::check(set).map(|set| Command::ChangeSettings { set, if_version, time })
             }
+            ControllerRequest::Cluster(_) => return core.bug("a cluster request bypassed the planner"),
             ControllerRequest::ReplaceNode(node) => Ok(Command::ReplaceNode { node, time }),
             // Its own catalog may have no room for what this one has.
             ControllerRequest::OfNode(command) if plan::changes_nothing(&view, &command) => {
@@ -359,33 +372,16 @@ impl Controller {
             Command::DeleteTopic { .. } | Command::DeletePrincipal { .. } => Purpose::Deletion,
             _ => Purpose::Change,
         };
-        if let Some(error) = core.room_refusal(JournalKind::Synced, room) {
-            self.leave_for_want_of_room(core);
-            return Err(error);
-        }
-        let data = command.encode();
-        // Half a write of the journal leaves room for everything that goes with an entry.
-        let (bytes, max) = (data.len(), core.node.journal.max_write_bytes as usize / 2);
-        if bytes > max {
-            let message = format!(
-                "the change needs {bytes} bytes in the catalog log, at most {max} are allowed (half of \
-                 journal.max_write_bytes); split it into smaller requests"
-            );
-            return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(max as u64));
-        }
-        let proposed = core.host.propose(METADATA_GROUP, Bytes::new(), data);
-        let proposed = proposed.map_err(|error| {
-            Error::new(ErrorKind::Overloaded, format!("the controller rejected the change: {error}"))
-        })?;
-        self.proposed.push_back((proposed.index, purpose));
+        let index = self.log.append(core, command.encode(), room)?;
+        self.proposed.push_back((index, purpose));
         if gives(command) {
-            self.gives_at = proposed.index;
+            self.gives_at = index;
         }
         // The first user or key shuts out anonymous clients.
         let is_first = matches!(command, Command::CreatePrincipal { is_founding: false, .. })
             && !self.catalog.access().is_required;
         if shuts_out(command) || is_first {
-            self.shuts_out_at = proposed.index;
+            self.shuts_out_at = index;
         }
         Ok(())
     }
@@ -406,122 +402,6 @@ impl Controller {
         }
     }
 
-    /// Applies committed entries. An error: the catalog cannot go on.
-    pub(crate) fn committed(&mut self, core: &mut Core, entries: Vec<Entry>) -> Result<(), String> {
-        if self.is_stuck {
-            return Ok(());
-        }
-        let (mut last, mut unreadable) = (None, None);
-        for entry in entries {
-            // A checkpoint may be ahead of what the host has replayed.
-            if entry.kind == EntryKind::Normal && entry.index > self.catalog.applied() {
-                match Command::decode(&entry.data) {
-                    Ok(command) => self.apply(core, entry.index, &command),
-                    Err(error) => {
-                        unreadable = Some(format!("entry {}: {error}", entry.index));
-                        break;
-                    }
-                }
-            }
-            last = Some((entry.index, entry.term));
-        }
-        if let Some(last) = last {
-            self.applied = self.applied.max(last);
-            core.host.applied(METADATA_GROUP, last.0);
-        }
-        self.is_stuck = unreadable.is_some();
-        // It goes out once more, as one that others have left behind.
-        self.view_is_out &= !self.is_stuck;
-        unreadable.map_or(Ok(()), Err)
-    }
-
-    fn apply(&mut self, core: &mut Core, index: LogIndex, command: &Command) {
-        let version = self.catalog.version();
-        let result = self.catalog.apply(index, command);
-        self.entries_since_checkpoint += 1;
-        self.view_is_out &= self.catalog.version() == version;
-        // Who begins to lead later finds it in the catalog.
-        if let Ok(Outcome::PartitionsAdded { topic }) = &result
-            && self.serving.is_some()
-        {
-            self.growths.begin(*topic, core.now.mono);
-        }
-        let purpose = match self.proposed.front() {
-            Some((at, _)) if *at == index => self.proposed.pop_front().map(|(_, purpose)| purpose),
-            _ => None,
-        };
-        match (purpose, result) {
-            (Some(Wanted::Request(origin)), Ok(Outcome::PartitionsAdded { topic })) => {
-                self.growths.wait_for(topic, origin, core.now.mono);
-            }
-            // A concurrent request may have created the topic.
-            (Some(Wanted::Request(origin)), _)
-                if origin.op == Op::OpenGroups.number()
-                    && self.catalog.view().topic_by_name(GROUPS_TOPIC).is_some() =>
-            {
-                self.wait(core, origin, Ok(proto::OpenGroupsOk {}.into()), false);
-            }
-            (Some(Wanted::Request(origin)), Ok(outcome)) => self.answer_when_taken(core, origin, outcome, command),
-            (Some(Wanted::Request(origin) | Wanted::ApiKey(origin, _)), Err(error)) => {
-                self.refuse_when_taken(core, origin, &error)
-            }
-            (Some(Wanted::ApiKey(origin, key)), Ok(_)) => {
-                let told = proto::CreateApiKeyOk { api_key: key.reveal().into() };
-                self.wait(core, origin, Ok(told.into()), false);
-            }
-            (Some(Wanted::ProducerIds), Ok(Outcome::ProducerIds { first, count })) => {
-                // 0 is refused in a batch. A block begins with it where the clock was never set.
-                self.producer_ids = first.0.max(1)..first.0 + i64::from(count);
-                self.give_producer_ids(core);
-            }
-            (Some(Wanted::ProducerIds), Err(error)) => {
-                self.producers.drain(..).for_each(|origin| core.refuse(origin, &error));
-            }
-            (Some(Wanted::Cluster), Err(error)) => {
-                core.log(Level::Error, format!("the cluster was not initialised: {error}"))
-            }
-            (Some(Wanted::OfNode), Err(error)) => remote::tell_refusal(core, &error),
-            // The topic was deleted meanwhile.
-            (Some(Wanted::Opening), Err(_)) => {}
-            (None, _) | (Some(_), Ok(_)) => {}
-        }
-    }
-
-    fn answer_when_taken(&mut self, core: &mut Core, origin: Origin, outcome: Outcome, command: &Command) {
-        let told = match (outcome, command) {
-            (Outcome::TopicCreated { topic }, _) => Ok(self.created(topic).into()),
-            (Outcome::TopicAltered { version }, _) => Ok(proto::AlterTopicOk { version }.into()),
-            (Outcome::WorkGroupChanged, _) => Ok(proto::ChangeWorkGroupOk {}.into()),
-            (Outcome::TopicDeleted { .. }, _) => Ok(proto::DeleteTopicOk {}.into()),
-            (Outcome::SettingsChanged { version }, _) => Ok(proto::ChangeSettingsOk { version }.into()),
-            // Only that it was made counts.
-            (Outcome::NodeRegistered | Outcome::FeaturesFinalized | Outcome::ReplicaReplaced, _) => {
-                Ok(proto::AskControllerOk::default().into())
-            }
-            (Outcome::ClusterChanged, _) => Ok(proto::AskControllerOk::default().into()),
-            (Outcome::NodeReplaced, _) => Ok(proto::ReplaceNodeOk {}.into()),
-            (_, Command::CreatePrincipal { .. }) => Ok(proto::CreateUserOk {}.into()),
-            (_, Command::SetPassword { .. }) => Ok(proto::SetPasswordOk {}.into()),
-            (_, Command::DeletePrincipal { .. }) => Ok(proto::DeletePrincipalOk {}.into()),
-            (Outcome::AccessChanged, _) => Ok(proto::ChangeGrantsOk {}.into()),
-            (
-                Outcome::ClusterInitialised
-                | Outcome::ProducerIds { .. }
-                | Outcome::PartitionsAdded { .. }
-                | Outcome::PartitionsOpened { .. },
-                command,
-            ) => {
-                unreachable!("nobody waits here for {command:?}")
-            }
-        };
-        self.wait(core, origin, told, withdraws(command));
-    }
-
-    fn created(&self, topic: TopicId) -> proto::CreateTopicOk {
-        let name = self.catalog.view().topic(topic).map(|topic| topic.name.clone()).unwrap_or_default();
-        proto::CreateTopicOk { topic_id: topic.0, name }
-    }
-
     /// The newest view that every shard has taken.
     fn taken_everywhere(&self) -> u64 {
         self.taken.iter().copied().min().unwrap_or(0)
@@ -539,8 +419,8 @@ impl Controller {
         self.end_asks(core);
         self.answer_growths(core, stopping);
         self.tell_of_growths(core);
-        if self.is_stuck && core.host.is_leader(METADATA_GROUP) {
-            self.pass_on(core);
+        if self.is_stuck {
+            self.log.resign(core, Resignation::Stuck);
         }
         let everywhere = self.taken_everywhere();
         let now = core.now.mono;

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use lockgate_catalog::Command;
 use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::{Event, Host};
 use lockgate_storage::disk::{DiskError, FileOp};
 use lockgate_storage::journal::{JournalKind, Journals, Poison, Purpose};
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, OutFrame, PartitionId, ShardId};
+use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, Now, OutFrame, PartitionId, ReplicaId, ShardId};
 
 use crate::api::mesh::{MeshFrame, Message};
 use crate::api::{Closed, Origin, Outcome, ReaderId, Reply, Response, SessionKey, SessionRef};
@@ -21,6 +22,7 @@ use crate::inspection::Inspection;
 use crate::limits::{BOUND_TOLD_EVERY_MS, CATCH_UP_BYTES_MIN, CATCH_UP_READS, READ_AHEAD_BYTES};
 use crate::metrics::ShardMetrics;
 use crate::output::{About, FileToken, Lane, Level, Output};
+use crate::pacer::Pacer;
 use crate::turns::Turns;
 
 /// The shared state of one shard.
@@ -75,6 +77,12 @@ pub(crate) struct Core {
     /// Likewise counts the partitions that cache records for work groups.
     pub(crate) caching: Arc<()>,
     pub(crate) courier: Courier,
+    pub(crate) pacer: Pacer,
+    /// The partitions' reports for the controller, until the end of the round.
+    pub(crate) reports: Vec<Command>,
+    /// The operator has drained this node, or is removing it.
+    pub(crate) is_drained: bool,
+    is_removed: bool,
 }
 
 /// The component that waits for a file operation.
@@ -96,6 +104,8 @@ pub(crate) enum FileOwner {
     Scrub,
     /// The background work of the catalog.
     Catalog,
+    /// The stored view of the catalog's follower.
+    Follower,
     /// A deleted partition's directory.
     Deletion,
 }
@@ -132,6 +142,28 @@ impl Core {
             catching_up: Arc::default(),
             caching: Arc::default(),
             courier: Courier::default(),
+            pacer: Pacer::default(),
+            reports: Vec::new(),
+            is_drained: false,
+            is_removed: false,
+        }
+    }
+
+    /// Ends the process, because this node was removed from the cluster.
+    pub(crate) fn removed(&mut self, reason: String) {
+        if !std::mem::replace(&mut self.is_removed, true) {
+            self.out.push(Output::Removed(reason));
+        }
+    }
+
+    /// Transfers a group's leadership if a follower is in sync and willing to take it.
+    pub(crate) fn shed_leadership(&mut self, group: GroupId, is_fit: impl Fn(ReplicaId) -> bool) {
+        let willing =
+            self.host.followers(group).filter(|other| other.is_in_sync && other.would_lead && is_fit(other.replica));
+        // The choice differs by group, so that no single node inherits all.
+        if let Some(other) = willing.min_by_key(|other| (other.replica.0 ^ group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+        {
+            let _ = self.host.hand_over(group, other.replica);
         }
     }
 

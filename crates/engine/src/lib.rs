@@ -26,6 +26,7 @@ mod metrics;
 mod moving;
 mod offline;
 mod output;
+mod pacer;
 mod partition;
 mod recovery;
 mod refusals;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use lockgate_consensus::{ConsensusError, RecoveredGroup, SuspectGroup};
+use lockgate_consensus::{Configuration, ConsensusError, RecoveredGroup, SuspectGroup};
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{Disk, DiskError, FileOp};
 use lockgate_storage::journal::{self, Doubts, Position};
@@ -29,6 +29,7 @@ use crate::config::{
 };
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::machine::State;
+use crate::metadata::follower::store;
 use crate::partition::loss::Found;
 use crate::refusals::UNLESS_OTHERS_HAVE_IT;
 use crate::routing::shard_of;
@@ -40,6 +41,8 @@ pub struct RecoveredShard {
     pub(crate) metadata: Option<RecoveredMetadata>,
     /// What there was of the catalog cannot be relied on, and others have it.
     pub(crate) lost_catalog: Option<LostCatalog>,
+    /// `None`: this node has never followed the catalog without voting.
+    pub(crate) followed: Option<store::Recovered>,
     pub(crate) partitions: Vec<RecoveredPartition>,
     pub(crate) suspects: Vec<RecoveredSuspect>,
     /// Replicas that were here and are not to come back.
@@ -255,37 +258,50 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
     let (of_catalog, suspects): (Vec<_>, Vec<_>) =
         read.take_suspects().into_iter().partition(|suspect| suspect.group == METADATA_GROUP);
     let (mut metadata, mut lost_catalog) = (None, None);
+    let followed = if shard == METADATA_SHARD { store::recover(disk, &mut read.report.findings)? } else { None };
+    let has_peers = |members: &Configuration| node.peers.is_some() && members.voters.len() > 2;
+    let mut configurations = of_catalog.iter().filter_map(|suspect| suspect.left.as_ref());
+    let can_be_replaced =
+        node.can_be_replaced() || followed.is_some() || configurations.any(|left| has_peers(&left.configuration));
     let is_damaged = read.is_suspect(METADATA_GROUP);
     if shard == METADATA_SHARD && (is_damaged || !of_catalog.is_empty()) {
         let replicas = of_catalog.iter().map(|suspect| suspect.replica).collect();
         let why = if is_damaged { journal::RecoveryError::Damage(read.damage()).into() } else { RecoveryError::Lost };
-        lost_catalog = Some(lose_catalog(disk, node, replicas, why)?);
+        lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, replicas, why)?);
     }
     let suspects: Vec<_> = suspects.into_iter().map(|suspect| RecoveredSuspect::new(suspect, &read)).collect();
     let removed = read.groups.removed();
     let mut partitions = Vec::new();
     for group in std::mem::take(&mut read.groups).finish()? {
         if group.group == METADATA_GROUP {
-            let replica = group.replica;
+            let (replica, can_be_replaced) = (group.replica, can_be_replaced || has_peers(&group.configuration));
             match recover_metadata(disk, group, &mut read.report) {
                 Ok(recovered) => metadata = Some(recovered),
-                Err(why) => lost_catalog = Some(lose_catalog(disk, node, [replica].into(), why)?),
+                Err(why) => lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, [replica].into(), why)?),
             }
         } else {
             partitions.push(recover_partition(disk, group, &mut read)?);
         }
     }
     let mut leftover = directories(disk)?;
+    // A follower's journal has no catalog, and nothing at all unless this shard has partitions.
+    let has_partitions = match followed {
+        Some(_) => {
+            read.synced.files == 0
+                && leftover.iter().any(|(id, has_data)| *has_data && shard_of(*id, node.shards) == shard)
+        }
+        None => !leftover.is_empty(),
+    };
     if shard == METADATA_SHARD
         && metadata.is_none()
         && lost_catalog.is_none()
-        && let Err(why) = check_nothing_is_known(disk, !leftover.is_empty())
+        && let Err(why) = check_nothing_is_known(disk, has_partitions)
     {
         // Without a journal nobody knows what else was promised here. With one, the catalog was about to begin anew.
         if read.synced.records == 0 {
             return Err(why);
         }
-        lost_catalog = Some(lose_catalog(disk, node, BTreeSet::new(), why)?);
+        lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, BTreeSet::new(), why)?);
     }
     leftover.retain(|id, _| shard_of(*id, node.shards) == shard);
     let recovered = partitions.iter().map(|partition| partition.tag.partition);
@@ -304,6 +320,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
         buffered: read.buffered.position,
         metadata,
         lost_catalog,
+        followed,
         partitions,
         suspects,
         removed,
@@ -338,7 +355,7 @@ fn recover_partition(
     // A log with other replicas gets only what is committed. A leader that knows how far that goes can bring it to who lacks
     // it, also where it needs them to commit anything new.
     if let Ok(RecoveredFiles { segments, state, .. }) = &files
-        && !group.configuration.is_sole()
+        && !group.configuration.is_only(group.replica)
     {
         group.was_applied(segments.end().index, segments.end().term);
         group.was_applied(state.index, state.term);

@@ -386,5 +386,10 @@ pub fn catalog_view(disk: &dyn Disk, node: &NodeConfig) -> Result<ClusterView, R
         RecoveryError::Journal(journal::RecoveryError::Damage(damage)) => RepairError::Catalog(damage),
         error => RepairError::Recovery(error),
     })?;
+    if let Some(followed) =
+        recovered.followed.filter(|one| one.is_newest(node.node, recovered.metadata.as_ref(), false))
+    {
+        return Ok(followed.copy.unwrap_or_default().catalog.view());
+    }
     Ok(recovered.metadata.map_or(Ok(Catalog::default()), RecoveredMetadata::into_catalog)?.view())
 }

@@ -161,7 +161,8 @@ impl Group {
         {
             self.node.raft.become_follower(self.node.raft.term, INVALID_ID);
         }
-        if next == Configuration::sole(self.replica) {
+        // One that does not lead yet needs ticks to be elected.
+        if next == Configuration::sole(self.replica) && self.leads.is_some() {
             self.peers = None;
         } else {
             let peers = self.peers.get_or_insert_default();

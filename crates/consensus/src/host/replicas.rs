@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use lockgate_storage::journal::JournalKind;
-use lockgate_wire::replication::{Envelope, LogEntry, Message};
+use lockgate_wire::replication::{Envelope, LogEntry, Message, Position};
 use lockgate_wire::{GroupId, LogIndex, MonoTime, NodeId, ReplicaId, Term};
 
 use super::{Host, list, recovered_log, suspects_of};
@@ -252,7 +252,19 @@ impl Host {
 
     /// Whether a replica has no others, or is not open.
     pub fn is_sole(&self, group: GroupId) -> bool {
-        self.groups.get(&group).is_none_or(|state| state.configuration().is_sole())
+        self.groups.get(&group).is_none_or(|state| state.configuration().is_only(state.replica()))
+    }
+
+    /// The last entry of a replica's log.
+    pub fn last_position(&self, group: GroupId) -> Option<Position> {
+        self.groups.get(&group).map(Group::last_position)
+    }
+
+    /// Takes one step towards making this replica its group's only member, without a majority. Committed entries that it
+    /// lacks are lost, so the caller must drop all messages of the other members from now on. Call it until
+    /// [`Host::is_sole`].
+    pub fn force_sole(&mut self, group: GroupId, skipped_terms: u64) {
+        self.with(group, |state| state.force_sole(skipped_terms));
     }
 
     /// Says who leads, of those whose logs are the same. All replicas have to be told: it stands for election before them.

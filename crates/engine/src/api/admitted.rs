@@ -147,6 +147,7 @@ pub(crate) enum ControllerRequest {
     Newest,
     /// The node's data is permanently lost.
     ReplaceNode(NodeId),
+    Cluster(ClusterRequest),
     /// A node's report about itself: its registration, or a replica that lost data.
     OfNode(Command),
     ChangeSettings {
@@ -158,6 +159,17 @@ pub(crate) enum ControllerRequest {
         command: Command,
         made: Option<ApiKey>,
     },
+}
+
+/// A request about membership or placement.
+#[derive(Debug)]
+pub(crate) enum ClusterRequest {
+    DescribeCluster(proto::DescribeCluster),
+    ChangeNode(proto::ChangeNode),
+    ChangeReplication(proto::ChangeReplication),
+    CancelMoves(proto::CancelMoves),
+    RecoverPartition(proto::RecoverPartition),
+    RecoverCatalog(proto::RecoverCatalog),
 }
 
 impl ControllerRequest {

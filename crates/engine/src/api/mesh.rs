@@ -18,6 +18,14 @@ use super::{
 /// Sessions whose permissions changed, each with the subscriptions that it lost. Their fetches stop waiting.
 pub(crate) type AccessChanges = BTreeMap<SessionKey, Vec<(PartitionId, SubscriptionId)>>;
 
+/// A shard's part of the node's heartbeat.
+#[derive(Clone, PartialEq, Default)]
+pub(crate) struct ShardHealth {
+    /// Why its disk accepts no new replicas; empty: it does.
+    pub(crate) impairment: &'static str,
+    pub(crate) leaderless: Vec<proto::LeaderlessReplica>,
+}
+
 /// A message between two shards. Opaque outside the engine.
 pub struct MeshFrame(pub(crate) Message);
 
@@ -63,6 +71,8 @@ pub(crate) enum Message {
     },
     /// A report about this node, for the controller.
     OfNode(Command),
+    /// The sender's health has changed.
+    Health(ShardHealth),
     /// Raft messages from another node for replicas of the target.
     Replicas {
         from: NodeId,
@@ -144,6 +154,9 @@ impl fmt::Debug for MeshFrame {
                 write!(f, "partition {partition} has its fence for version {} at {}", fence.version, fence.offset)
             }
             Message::OfNode(command) => write!(f, "for the controller: {command:?}"),
+            Message::Health(health) => {
+                write!(f, "{} leaderless replicas; {}", health.leaderless.len(), health.impairment)
+            }
             Message::Replicas { from, envelopes } => write!(f, "{} Raft messages from node {from}", envelopes.len()),
             Message::Lagging { from, partition, .. } => write!(f, "partition {partition} lags behind node {from}"),
             Message::LeaderIs { partition, term, node } => {

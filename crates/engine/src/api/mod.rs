@@ -1,6 +1,6 @@
 //! The types that a shard's components exchange. None of them is an encoded frame: only a frontend encodes.
 //!
-//! A [`Request`] enters through a frontend. Admission turns it into a [`PartitionRequest`] or a [`ControllerRequest`],
+//! A [`Request`] enters through a frontend. Admission turns it into a [`PartitionRequest`] or a [`ClusterRequest, ControllerRequest`],
 //! which travels with its [`Origin`]. The result comes back as a [`Reply`].
 
 mod admitted;
@@ -13,7 +13,7 @@ mod request;
 mod response;
 
 pub(crate) use self::admitted::{
-    ControllerRequest, CopyRequest, Fence, PartitionRequest, Resubscribe, SecretRequest, Start,
+    ClusterRequest, ControllerRequest, CopyRequest, Fence, PartitionRequest, Resubscribe, SecretRequest, Start,
 };
 pub(crate) use self::groups::{GroupOp, GroupRequest, Heartbeat, WorkRequest, WorkSubscription};
 pub(crate) use self::origin::{

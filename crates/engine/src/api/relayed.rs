@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use lockgate_catalog::Command;
+use lockgate_catalog::change::{ClusterChange, Step};
 use lockgate_wire::{Error, ErrorKind, NodeId, Op, proto};
 use prost::Message;
 
-use super::ControllerRequest;
+use super::{ClusterRequest, ControllerRequest};
 
 /// The operation number that marks a catalog command instead of a client operation.
 const COMMAND: u16 = 0;
@@ -29,6 +30,12 @@ impl ControllerRequest {
             Self::InitProducer => (Op::InitProducer, Vec::new()),
             Self::Newest => (Op::AskController, Vec::new()),
             Self::ReplaceNode(node) => (Op::ReplaceNode, proto::ReplaceNode { node_id: node.0 }.encode_to_vec()),
+            Self::Cluster(ClusterRequest::DescribeCluster(body)) => (Op::DescribeCluster, body.encode_to_vec()),
+            Self::Cluster(ClusterRequest::ChangeNode(body)) => (Op::ChangeNode, body.encode_to_vec()),
+            Self::Cluster(ClusterRequest::ChangeReplication(body)) => (Op::ChangeReplication, body.encode_to_vec()),
+            Self::Cluster(ClusterRequest::CancelMoves(body)) => (Op::CancelMoves, body.encode_to_vec()),
+            Self::Cluster(ClusterRequest::RecoverPartition(body)) => (Op::RecoverPartition, body.encode_to_vec()),
+            Self::Cluster(ClusterRequest::RecoverCatalog(body)) => (Op::RecoverCatalog, body.encode_to_vec()),
             Self::ChangeSettings { set, if_version } => {
                 let body = proto::ChangeSettings { set: set.clone(), if_version: *if_version };
                 (Op::ChangeSettings, body.encode_to_vec())
@@ -39,16 +46,20 @@ impl ControllerRequest {
     }
 
     /// Decodes a request relayed by another node.
-    pub(crate) fn from_peer(op: u16, body: &[u8]) -> Result<Self, Error> {
+    pub(crate) fn from_peer(from: NodeId, op: u16, body: &[u8]) -> Result<Self, Error> {
         fn read<B: Message + Default>(body: &[u8]) -> Result<B, Error> {
             B::decode(body).map_err(|error| invalid_request(&error.to_string()))
         }
         if op == COMMAND {
             let command = Command::decode(body).map_err(|error| invalid_request(&error.to_string()))?;
             return match command {
-                Command::RegisterNode { .. } | Command::ReplaceReplica { .. } | Command::ReplicaJoined { .. } => {
+                Command::RegisterNode { node, .. } if node == from => Ok(Self::OfNode(command)),
+                Command::ChangeCluster { change: ClusterChange::Partitions(ref all), .. }
+                    if all.changes.iter().all(|change| change.step == Some(Step::Advance(()))) =>
+                {
                     Ok(Self::OfNode(command))
                 }
+                Command::ReplaceReplica { .. } | Command::ReplicaJoined { .. } => Ok(Self::OfNode(command)),
                 Command::CreatePrincipal { .. }
                 | Command::SetPassword { .. }
                 | Command::DeletePrincipal { .. }
@@ -78,6 +89,11 @@ impl ControllerRequest {
                 let proto::ReplaceNode { node_id } = read(body)?;
                 Self::ReplaceNode(NodeId(node_id))
             }
+            Some(Op::DescribeCluster) => Self::Cluster(ClusterRequest::DescribeCluster(read(body)?)),
+            Some(Op::ChangeNode) => Self::Cluster(ClusterRequest::ChangeNode(read(body)?)),
+            Some(Op::ChangeReplication) => Self::Cluster(ClusterRequest::ChangeReplication(read(body)?)),
+            Some(Op::CancelMoves) => Self::Cluster(ClusterRequest::CancelMoves(read(body)?)),
+            Some(Op::RecoverPartition) => Self::Cluster(ClusterRequest::RecoverPartition(read(body)?)),
             Some(Op::ChangeSettings) => {
                 let proto::ChangeSettings { set, if_version } = read(body)?;
                 Self::ChangeSettings { set, if_version }

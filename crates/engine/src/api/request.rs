@@ -12,7 +12,8 @@ macro_rules! with_requests {
             ListTopics, AlterTopic, AddPartitions, Purge, CreateUser, SetPassword, CreateApiKey, DeletePrincipal,
             ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode,
             Lease, Settle, Extend, DescribeWork, ListMessages, Discard, ChangeWorkGroup, ListWorkGroups,
-            OpenGroups, GroupHeartbeat, LeaveGroup, CommitOffsets, DescribeGroup, ListGroups, DeleteGroup
+            OpenGroups, GroupHeartbeat, LeaveGroup, CommitOffsets, DescribeGroup, ListGroups, DeleteGroup,
+            DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition, RecoverCatalog
         }
     };
 }

@@ -24,7 +24,9 @@ macro_rules! with_responses {
             Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk), ListWorkGroups(ListWorkGroupsOk),
             OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk), LeaveGroup(LeaveGroupOk),
             CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
-            DeleteGroup(DeleteGroupOk);
+            DeleteGroup(DeleteGroupOk),
+            DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk), ChangeReplication(ChangeReplicationOk),
+            CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk), RecoverCatalog(RecoverCatalogOk);
             Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk)
         }
     };

@@ -6,6 +6,14 @@ use lockgate_wire::{ConnectionId, Error, Frame, NodeId, PartitionId, ReplicaId, 
 
 use crate::api::{CopyRequest, Fence, Outcome};
 
+/// An authenticated peer that waits for a response.
+#[derive(Clone, Copy)]
+pub(crate) struct Caller {
+    pub(crate) node: NodeId,
+    pub(crate) link: ConnectionId,
+    pub(crate) request_id: u64,
+}
+
 /// A message from a peer, or a change in the link to it.
 pub(crate) enum PeerEvent {
     /// The peer became reachable.
@@ -23,13 +31,21 @@ pub(crate) enum PeerEvent {
     /// Raft messages for the replicas on one of this node's shards.
     Replicas { from: NodeId, shard: ShardId, envelopes: Vec<Envelope> },
     /// A controller request that the peer relays for one of its clients.
-    Asked { by: ConnectionId, request_id: u64, ask: proto::AskController },
+    Asked { from: Caller, ask: proto::AskController },
     /// The response to a controller request relayed by this shard: the catalog version and the client's outcome.
     Answered { request_id: u64, answer: Result<(u64, Outcome), Error> },
     /// A request of the peer's [courier](crate::courier).
     Errand { by: ConnectionId, request_id: u64, frame: Frame },
     /// The outcome of a request of this shard's courier.
     ErrandDone { request_id: u64, outcome: Outcome },
+    /// The peer's heartbeat.
+    Heartbeat { from: Caller, heartbeat: proto::NodeHeartbeat },
+    /// The response to this node's heartbeat.
+    HeartbeatDone { from: NodeId, response: proto::NodeHeartbeatOk },
+    /// The peer polls for catalog changes.
+    Watch { from: Caller, watch: proto::WatchCatalog },
+    /// The response to this node's poll, with the snapshot if it has one.
+    Watched { request_id: u64, result: Result<(proto::WatchCatalogOk, Bytes), Error> },
     /// The peer leads these partitions.
     Led { by: NodeId, partitions: Vec<(PartitionId, Term)> },
     /// A request to describe a partition that this node leads.

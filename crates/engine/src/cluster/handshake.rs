@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
-use lockgate_catalog::features;
+use lockgate_catalog::features::{self, MEMBERSHIP};
+use lockgate_catalog::limits::MAX_NODE_ID;
 use lockgate_catalog::view::{ClusterView, NodeView};
 use lockgate_wire::{Error, ErrorKind, NodeId, Uid, proto};
 use prost::Message;
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
+use super::directory::is_seed;
 use crate::config::PeerSettings;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::core::Core;
@@ -34,6 +36,8 @@ pub(super) struct Handshake {
     nonces: u64,
     /// This shard hosts the catalog log, so it may handshake before it has a view.
     hosts_catalog: bool,
+    /// This node belongs to a running cluster, with or without a replica of the catalog.
+    pub(super) is_member: bool,
 }
 
 impl Handshake {
@@ -51,27 +55,30 @@ impl Handshake {
             features: settings.features.used,
             wall_ms: 0,
             supported_features: settings.features.known,
-            peer_address: String::new(),
+            peer_address: settings.own_address(core.node.node),
         };
-        Self { settings, own, seed, nonces: 0, hosts_catalog: core.shard == METADATA_SHARD }
+        let is_member = !settings.may_bootstrap();
+        Self { settings, own, seed, nonces: 0, hosts_catalog: core.shard == METADATA_SHARD, is_member }
     }
 
     /// Applies a committed view. Peers may still use an older one that lists a different disk for this node.
     pub(super) fn apply_view(&mut self, view: &ClusterView) {
         let own = view.nodes.get(&NodeId(self.own.node_id));
         self.own.known_at = if own.is_some_and(|own| own.disk == self.settings.disk) { view.version } else { 0 };
+        self.is_member |= view.has_features(MEMBERSHIP);
         self.own.features = self.settings.features.used | view.features;
     }
 
     /// The first message to a peer.
     pub(super) fn hello(&mut self, core: &Core, to: PeerLink) -> proto::PeerHello {
         let (from, nonce) = (Some(self.own_identity(core)), self.nonce().into());
-        proto::PeerHello { from, to_node: to.node.0, nonce, class: to.class as i32 }
+        proto::PeerHello { from, to_node: if is_seed(to.node) { 0 } else { to.node.0 }, nonce, class: to.class as i32 }
     }
 
     /// This node's identity, including its current catalog state.
     fn own_identity(&self, core: &Core) -> proto::PeerIdentity {
-        let has_promised_nothing = self.hosts_catalog && core.host.has_promised_nothing(METADATA_GROUP);
+        let has_promised_nothing =
+            self.hosts_catalog && !self.is_member && core.host.has_promised_nothing(METADATA_GROUP);
         proto::PeerIdentity { has_promised_nothing, wall_ms: core.now.wall.0, ..self.own.clone() }
     }
 
@@ -121,6 +128,10 @@ impl Handshake {
             ));
         }
         if identity.node_id == self.own.node_id {
+            // The list of seeds may name this node under another address.
+            if identity.disk_id == self.own.disk_id && identity.starts == self.own.starts {
+                return Err(Error::new(ErrorKind::Recovering, "that is this node's own address"));
+            }
             return refuse(format!("two nodes have the id {node}: give each its own node.id"));
         }
         let unknown = identity.features & !self.settings.features.known;
@@ -141,7 +152,10 @@ impl Handshake {
             ));
         }
         // The view cannot judge a node that was admitted after it, and that node may be the only source of a newer one.
-        let known = view.nodes.get(&node).filter(|_| identity.known_at <= view.version);
+        let known = view
+            .nodes
+            .get(&node)
+            .filter(|_| identity.known_at <= view.version && !view.is_removed(node, &identity.disk_id));
         let disk = known.map(|known| known.disk).filter(|disk| *disk != Uid::default());
         if disk.is_some_and(|disk| disk.0[..] != identity.disk_id[..]) {
             return refuse(format!(
@@ -164,20 +178,28 @@ impl Handshake {
                  if that is lost, start with an empty one and run `lockgate node replace {node}` against another node"
             ));
         }
+        let may_join = self.is_member || (view.features | identity.features) & MEMBERSHIP != 0;
         match u16::try_from(identity.shards) {
-            Ok(shards) if shards > 0 && self.settings.nodes.contains_key(&node) => Ok((node, shards)),
             Ok(0) | Err(_) => refuse(format!("node {node} reports {} shards", identity.shards)),
-            Ok(_) => refuse(format!(
-                "node {node} is not in cluster.nodes of node {}: the list must be the same on every node, and nodes \
-                 cannot be added after bootstrap",
-                self.own.node_id
-            )),
+            Ok(_) if !(1..=MAX_NODE_ID).contains(&node.0) => {
+                refuse(format!("node id {node} is not between 1 and {MAX_NODE_ID}"))
+            }
+            Ok(shards) if may_join || self.settings.nodes.contains_key(&node) => Ok((node, shards)),
+            Ok(_) => {
+                let message = format!(
+                    "node {node} is not in cluster.nodes of node {}, and can join only once the cluster feature \
+                     \"membership\" is finalized; start and upgrade all founders, with cluster.finalize_features = auto",
+                    self.own.node_id
+                );
+                Err(Error::new(ErrorKind::Recovering, message))
+            }
         }
     }
 
     /// Checks that the dialler addressed this node.
     pub(super) fn check_recipient(&self, hello: &proto::PeerHello) -> Result<(), Error> {
-        if hello.to_node == self.own.node_id {
+        // A joining node does not know the id of its seed.
+        if [0, self.own.node_id].contains(&hello.to_node) {
             return Ok(());
         }
         let (own, called) = (self.own.node_id, hello.to_node);
@@ -210,6 +232,20 @@ impl Handshake {
     fn mac(&self) -> Hmac<Sha256> {
         Hmac::<Sha256>::new_from_slice(&self.settings.secret.0).expect("HMAC accepts keys of any length")
     }
+}
+
+/// Rejects a node that was removed from the cluster. The view must be a committed one.
+pub(super) fn check_removed(view: &ClusterView, identity: Option<&proto::PeerIdentity>) -> Result<(), Error> {
+    match identity.filter(|identity| view.is_removed(NodeId(identity.node_id), &identity.disk_id)) {
+        Some(identity) => Err(Error::new(ErrorKind::MemberFenced, removal_reason(NodeId(identity.node_id)))),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn removal_reason(node: NodeId) -> String {
+    format!(
+        "node {node} was removed from the cluster; to add it again, start it with an empty data directory and --join"
+    )
 }
 
 /// Whether a peer's incarnation is the latest known one, or a later one on the same data directory.

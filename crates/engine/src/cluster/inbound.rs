@@ -9,8 +9,8 @@ use lockgate_wire::{
     Term, TopicId, proto, replication,
 };
 
-use super::PeerEvent;
-use super::handshake::{Handshake, Proof, secret_mismatch};
+use super::handshake::{Handshake, Proof, check_removed, secret_mismatch};
+use super::{Caller, PeerEvent};
 use crate::api::Fence;
 use crate::core::Core;
 use crate::frontend::native::open_envelope;
@@ -121,6 +121,8 @@ impl Inbound {
                     return Err(secret_mismatch());
                 }
                 let node = *node;
+                // Only now: the peer stops for good, so it must know that this node is genuine.
+                check_removed(&core.view, self.identity.as_ref())?;
                 self.send(core, connection, OutFrame::response(id, &proto::PeerProofOk {}));
                 (self.state, self.last_received) = (State::Authenticated(node), core.now.mono);
                 Ok(None)
@@ -159,6 +161,7 @@ impl Inbound {
 /// Decodes a request from an authenticated peer.
 fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEvent, Error> {
     let request_id = frame.request_id;
+    let from = Caller { node, link: by, request_id };
     let partition = |topic: u64, partition| PartitionId { topic: TopicId(topic), partition };
     Ok(match frame.op() {
         Some(Op::Replicate) => {
@@ -168,7 +171,9 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
                 .map_err(|error| Error::new(ErrorKind::BadFrame, error.to_string()))?;
             PeerEvent::Replicas { from: node, shard, envelopes }
         }
-        Some(Op::AskController) => PeerEvent::Asked { by, request_id, ask: frame.message()? },
+        Some(Op::AskController) => PeerEvent::Asked { from, ask: frame.message()? },
+        Some(Op::NodeHeartbeat) => PeerEvent::Heartbeat { from, heartbeat: frame.message()? },
+        Some(Op::WatchCatalog) => PeerEvent::Watch { from, watch: frame.message()? },
         Some(Op::AskLeader) => {
             PeerEvent::Errand { by, request_id, frame: Frame::nested(frame.payload).map_err(|error| error.to_error())? }
         }

@@ -7,6 +7,7 @@ use lockgate_wire::{
 };
 use prost::Message;
 
+use super::directory::is_seed;
 use super::handshake::Handshake;
 use super::link_log::LinkLog;
 use super::{PeerEvent, PeerStatus};
@@ -23,7 +24,9 @@ use crate::partition::copy::partition_of;
 pub(super) struct Link {
     pub(super) node: NodeId,
     class: LinkClass,
-    address: HostPort,
+    /// Never empty. After a failed attempt the next one is tried.
+    addresses: Vec<HostPort>,
+    attempt: usize,
     state: State,
     backoff_ms: u64,
     /// Set while the peer is unreachable.
@@ -82,19 +85,38 @@ pub(super) enum FrameOutcome {
 }
 
 impl Link {
-    pub(super) fn new(PeerLink { node, class }: PeerLink, address: HostPort, now: MonoTime) -> Self {
+    pub(super) fn new(PeerLink { node, class }: PeerLink, addresses: Vec<HostPort>, now: MonoTime) -> Self {
         let unreachable = Some(Unreachable { since: now, why: "it has not responded yet".into() });
         let state = State::Waiting { until: now };
         Self {
             node,
             class,
-            address,
+            addresses,
+            attempt: 0,
             state,
             backoff_ms: PEER_PAUSE_MS,
             unreachable,
             log: LinkLog::default(),
             identity: None,
         }
+    }
+
+    pub(super) fn address(&self) -> &HostPort {
+        &self.addresses[self.attempt]
+    }
+
+    /// A link that is up keeps its address if that is still listed.
+    pub(super) fn set_addresses(&mut self, addresses: Vec<HostPort>) {
+        if !addresses.is_empty() {
+            self.attempt = addresses.iter().position(|address| address == self.address()).unwrap_or(0);
+            self.addresses = addresses;
+        }
+    }
+
+    /// Gives up the link for good. Returns the event if it was up.
+    pub(super) fn close(self, core: &mut Core) -> Option<PeerEvent> {
+        core.out.extend(self.connection().map(|connection| Output::Close { connection, flush_ms: 0 }));
+        self.shards().map(|_| self.event(false))
     }
 
     fn id(&self) -> PeerLink {
@@ -178,11 +200,15 @@ impl Link {
         let is_new_reason = self.unreachable.as_ref().is_none_or(|before| before.why != why);
         let (level, suffix) = self.log.unreachable(now, standing, &why);
         if self.is_logged(core) && (is_new_reason || level != Level::Debug) {
-            let (node, address) = (self.node, &self.address);
+            let (node, address) = (self.node, self.address());
             // Promise no retry if the secret differs, because that may abort startup.
             let retrying = if standing == Standing::Foreign { "" } else { "; retrying" };
-            let message = format!("no connection to node {node} at {address}: {why}{retrying}{suffix}");
+            let name = if is_seed(node) { "the member".to_owned() } else { format!("node {node}") };
+            let message = format!("no connection to {name} at {address}: {why}{retrying}{suffix}");
             core.tell(level, About::peer(node, standing), message);
+        }
+        if self.unreachable.is_some() {
+            self.attempt = (self.attempt + 1) % self.addresses.len();
         }
         self.unreachable = Some(Unreachable { since, why });
         self.state = State::Waiting { until: now.plus_ms(self.backoff_ms) };
@@ -257,7 +283,8 @@ impl Link {
                 let answer: proto::PeerHelloOk = expect(&frame, Op::PeerHello)?;
                 let identity = proto::PeerIdentity::decode(answer.from.clone()).ok();
                 let proof = handshake.verify_and_prove(hello, &answer)?;
-                let (_, shards) = handshake.check(view, identity.as_ref(), Some(self.node))?;
+                let (_, shards) =
+                    handshake.check(view, identity.as_ref(), Some(self.node).filter(|node| !is_seed(*node)))?;
                 let (connection, deadline) = (*connection, *deadline);
                 self.identity = identity;
                 core.out.push(Output::Send { connection, frame: OutFrame::request(2, &proof) });
@@ -277,7 +304,8 @@ impl Link {
                 });
                 (self.backoff_ms, self.unreachable) = (PEER_PAUSE_MS, None);
                 if self.is_logged(core) {
-                    let message = format!("connected to node {} at {}", self.node, self.address);
+                    let node = self.identity.as_ref().map_or(self.node.0, |identity| identity.node_id);
+                    let message = format!("connected to node {node} at {}", self.address());
                     core.tell(self.log.connected(), About::peer(self.node, Standing::Connected), message);
                     self.compare_clocks(core);
                 }
@@ -312,7 +340,7 @@ impl Link {
         match &mut self.state {
             State::Waiting { until } if *until <= now && !may_dial => *until = now.plus_ms(PEER_PAUSE_MS),
             State::Waiting { until } if *until <= now => {
-                core.out.push(Output::Dial { link: self.id(), address: self.address.clone(), shard: core.shard });
+                core.out.push(Output::Dial { link: self.id(), address: self.address().clone(), shard: core.shard });
                 // Longer than the dial timeout, so that the dialler normally reports its own error first.
                 self.state = State::Dialling { deadline: now.plus_ms(2 * DIAL_MS) };
             }
@@ -386,6 +414,9 @@ fn decode_event(from: NodeId, frame: Frame) -> Result<FrameOutcome, Error> {
         }
         Some(Op::CopyLog) if is_error => PeerEvent::NotCopied { from, partition: partition_of(request_id) },
         Some(Op::CopyLog) => PeerEvent::Copied { from, piece: frame.message()?, payload: frame.payload },
+        Some(Op::NodeHeartbeat) if !is_error => PeerEvent::HeartbeatDone { from, response: frame.message()? },
+        Some(Op::WatchCatalog) if is_error => PeerEvent::Watched { request_id, result: Err(error_of(&frame)) },
+        Some(Op::WatchCatalog) => PeerEvent::Watched { request_id, result: Ok((frame.message()?, frame.payload)) },
         Some(Op::Forward) => PeerEvent::FromOwner { owner: from, envelope: open_envelope(frame)? },
         Some(Op::GoingAway) => PeerEvent::Draining,
         // Other frames only show liveness.

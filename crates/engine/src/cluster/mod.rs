@@ -5,6 +5,8 @@
 //! were lost. The replication link is always kept up; a forward link exists only while the gateway uses it. Nothing is
 //! sent before both sides have proved that they know the cluster's secret.
 
+mod directory;
+mod discovery;
 mod event;
 mod handshake;
 mod inbound;
@@ -15,13 +17,17 @@ mod outbound;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use lockgate_catalog::Catalog;
 use lockgate_catalog::view::{ClusterView, catalog_replica_parts};
 use lockgate_wire::proto::LinkClass;
 use lockgate_wire::replication::{Envelope, Message};
 use lockgate_wire::{ConnectionId, Error, Frame, LogIndex, MonoTime, NodeId, OutFrame, ReplicaId, Term, proto};
 
-pub(crate) use self::event::PeerEvent;
-use self::handshake::Handshake;
+use self::directory::{Directory, is_seed};
+use self::discovery::stop_if_final;
+pub(crate) use self::event::{Caller, PeerEvent};
+pub(crate) use self::handshake::removal_reason;
+use self::handshake::{Handshake, check_removed};
 use self::inbound::Inbound;
 use self::link::{FrameOutcome, Link, Unreachable};
 pub(crate) use self::outbound::replicate;
@@ -36,6 +42,8 @@ use crate::output::{About, Level, Output, PeerLink, Standing};
 /// A shard's outbound links and inbound peer connections.
 pub(crate) struct Peers {
     handshake: Handshake,
+    directory: Directory,
+    next_seeding: MonoTime,
     links: BTreeMap<PeerLink, Link>,
     /// Connections that other nodes have dialled.
     inbound: BTreeMap<ConnectionId, Inbound>,
@@ -48,7 +56,7 @@ pub(crate) struct Peers {
 /// fate is known, because a node may have been replaced since the last committed view.
 pub(crate) struct Presumed {
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) last_replica: ReplicaId,
+    pub(crate) catalog: Catalog,
     pub(crate) end: (LogIndex, Term),
 }
 
@@ -71,11 +79,13 @@ fn forward(node: NodeId) -> PeerLink {
 impl Peers {
     /// The first tick dials the replication links.
     pub(crate) fn new(core: &Core, settings: &Arc<PeerSettings>, seed: u64) -> Self {
-        let others = settings.nodes.iter().filter(|(node, _)| **node != core.node.node);
-        let links = others.map(|(node, address)| (replication(*node), address.clone()));
+        let directory = Directory::new(core.node.node, settings.clone());
+        let link = |node| (replication(node), Link::new(replication(node), directory.addresses(node), core.now.mono));
         Self {
             handshake: Handshake::new(core, settings.clone(), seed),
-            links: links.map(|(id, address)| (id, Link::new(id, address, core.now.mono))).collect(),
+            links: directory.nodes().into_iter().map(link).collect(),
+            directory,
+            next_seeding: core.now.mono,
             inbound: BTreeMap::new(),
             presumed: None,
             is_draining: false,
@@ -85,6 +95,16 @@ impl Peers {
     /// Sets the catalog state that this node may have had before it restarted.
     pub(crate) fn presume(&mut self, presumed: Option<Presumed>) {
         self.presumed = presumed;
+    }
+
+    /// The catalog as its whole log had it at startup, while that may be newer than the view.
+    pub(crate) fn presumed_catalog(&self) -> Option<&Catalog> {
+        self.presumed.as_ref().map(|presumed| &presumed.catalog)
+    }
+
+    /// This node has followed a catalog before, so it must never help to create another.
+    pub(crate) fn mark_as_member(&mut self) {
+        self.handshake.is_member = true;
     }
 
     /// Reports the catalog's applied position. Reaching the end of the presumed log, or a later term, resolves the
@@ -123,7 +143,8 @@ impl Peers {
         self.handshake.apply_view(view);
         let check = |identity: Option<&proto::PeerIdentity>| self.handshake.check(view, Some(identity?), None).err();
         self.inbound.retain(|connection, inbound| {
-            check(inbound.identity()).inspect(|error| reject(core, *connection, error)).is_none()
+            let removed = inbound.node().and_then(|_| check_removed(view, inbound.identity()).err());
+            removed.or_else(|| check(inbound.identity())).inspect(|error| reject(core, *connection, error)).is_none()
         });
         let links = self.links.values_mut().filter(|link| link.has_identified());
         links.filter_map(|link| check(link.identity()).and_then(|error| abort(core, link, error))).collect()
@@ -144,7 +165,10 @@ impl Peers {
 
     /// The replication links, which define reachability.
     fn nodes(&self) -> impl Iterator<Item = &Link> {
-        self.links.iter().filter(|(id, _)| id.class == LinkClass::Replication).map(|(_, link)| link)
+        self.links
+            .iter()
+            .filter(|(id, _)| id.class == LinkClass::Replication && !is_seed(id.node))
+            .map(|(_, link)| link)
     }
 
     /// The shard count of a node, if it is reachable.
@@ -163,13 +187,14 @@ impl Peers {
 
     /// Whether every other node has reported since this start that it has promised nothing for the catalog.
     pub(crate) fn have_promised_nothing(&self) -> bool {
-        self.nodes().all(|link| {
-            let inbound = self.inbound.values().filter(|inbound| inbound.node() == Some(link.node));
-            link.identity()
-                .into_iter()
-                .chain(inbound.filter_map(Inbound::identity))
-                .any(|identity| identity.has_promised_nothing)
-        })
+        !self.handshake.is_member
+            && self.nodes().all(|link| {
+                let inbound = self.inbound.values().filter(|inbound| inbound.node() == Some(link.node));
+                link.identity()
+                    .into_iter()
+                    .chain(inbound.filter_map(Inbound::identity))
+                    .any(|identity| identity.has_promised_nothing)
+            })
     }
 
     /// The features that all other nodes support; none while one is unreachable, since it may have been downgraded.
@@ -264,16 +289,21 @@ impl Peers {
         frame: Frame,
     ) -> Option<PeerEvent> {
         // Only shard 0 has the catalog's log. The others get the presumed view with the view.
-        let presumed = self.presumed.as_ref().map(|presumed| &*presumed.view).or(view.presumed.as_deref());
+        let presumed = self.presumed.as_ref().map(|presumed| presumed.view.clone());
+        let presumed = presumed.as_deref().or(view.presumed.as_deref());
         let view = presumed.unwrap_or(view);
+        let is_new = !view.is_initialised();
         if let Some(inbound) = self.inbound.get_mut(&connection) {
             let was_authenticated = inbound.node().is_some();
             let event = inbound.frame(core, (view, &mut self.handshake), connection, frame);
             if let Some(node) = inbound.node().filter(|_| !was_authenticated && inbound.class == LinkClass::Replication)
             {
+                // A member may be newer than this view, or have a new address. One that is still joining is not dialled.
+                let address = inbound.identity().filter(|one| one.known_at > 0).map(|one| one.peer_address.clone());
                 if self.is_draining {
                     inbound.send(core, connection, OutFrame::push(&proto::GoingAway::default()));
                 }
+                address.into_iter().for_each(|address| self.learn(core, node, &address));
                 self.log_reverse_link(core, node);
             }
             return event.inspect_err(|error| reject(core, connection, error)).ok()?;
@@ -281,6 +311,11 @@ impl Peers {
         let link = link_on(&mut self.links, connection)?;
         match link.frame(core, (view, &mut self.handshake), frame) {
             Ok(FrameOutcome::Nothing) => None,
+            Ok(FrameOutcome::Up) if is_seed(link.node) => {
+                let seed = link.node;
+                self.seed_found(core, seed);
+                None
+            }
             Ok(FrameOutcome::Up) => {
                 let event = link.event(true);
                 if let PeerEvent::Up(node) = event {
@@ -289,7 +324,10 @@ impl Peers {
                 Some(event)
             }
             Ok(FrameOutcome::Event(event)) => Some(*event),
-            Err(error) => abort(core, link, error),
+            Err(error) => {
+                stop_if_final(core, link, &error, is_new);
+                abort(core, link, error)
+            }
         }
     }
 
@@ -302,11 +340,10 @@ impl Peers {
         let (standing, message) = if self.has_inbound(node) {
             (Standing::Connected, format!("node {node} has also connected to this node"))
         } else {
-            let own = core.node.peers.as_ref().and_then(|peers| peers.nodes.get(&core.node.node));
-            let own = own.map(ToString::to_string).unwrap_or_default();
+            let own = core.node.peers.as_ref().map(|peers| peers.own_address(core.node.node)).unwrap_or_default();
             let message = format!(
-                "node {node} responds but has not connected back: it must be able to reach this node at {own}, as \
-                 listed in cluster.nodes; see its log for the cause"
+                "node {node} responds but has not connected back: it must be able to reach this node at {own} \
+                 (cluster.nodes or broker.peer_advertise); see its log for the cause"
             );
             (Standing::Away, message)
         };
@@ -330,6 +367,7 @@ impl Peers {
         for (connection, _) in self.inbound.extract_if(.., |_, inbound| inbound.expires_at() <= now) {
             core.out.push(Output::Close { connection, flush_ms: 0 });
         }
+        lost.extend(self.expire_guests(core));
         lost
     }
 

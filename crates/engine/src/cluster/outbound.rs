@@ -103,6 +103,13 @@ impl Peers {
         inbound.send(core, link, frame);
     }
 
+    /// Sends a peer a response that is already encoded, unless its connection is gone.
+    pub(crate) fn respond_with(&mut self, core: &mut Core, link: ConnectionId, frame: OutFrame) {
+        if let Some(inbound) = self.inbound.get_mut(&link) {
+            inbound.send(core, link, frame);
+        }
+    }
+
     /// Tells the other nodes to stop naming this one as a gateway. A build without forwarding ignores the frame.
     pub(crate) fn announce_shutdown(&mut self, core: &mut Core) {
         self.is_draining = true;
@@ -116,9 +123,9 @@ impl Peers {
     /// Keeps a forward link to a node up, until it is closed.
     pub(crate) fn open_forward_link(&mut self, core: &mut Core, node: NodeId) {
         let id = forward(node);
-        let address = core.node.peers.as_ref().and_then(|settings| settings.nodes.get(&node));
-        if let Some(address) = address.filter(|_| !self.links.contains_key(&id)) {
-            let mut link = Link::new(id, address.clone(), core.now.mono);
+        if let Some(address) = self.address_of(node).filter(|_| !self.links.contains_key(&id)) {
+            let mut link = Link::new(id, vec![address.clone()], core.now.mono);
+            link.set_addresses(self.directory.addresses(node));
             link.tick(core, true);
             self.links.insert(id, link);
         }

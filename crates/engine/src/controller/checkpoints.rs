@@ -71,8 +71,7 @@ impl Controller {
             self.checkpointing = false;
             // What was replayed is in it, as soon as all of it was.
             self.is_behind_base &= !self.is_caught_up();
-            // A journal that refuses it has failed or ends, and says so itself.
-            let _ = core.host.mark_base(METADATA_GROUP, base, &mut core.journals);
+            self.log.checkpointed(core, base);
             note(&mut self.checkpoints, base.index);
             if let Some(op) = let_go(&mut self.checkpoints, base.index) {
                 self.background.plan(vec![op], Done::Removed);

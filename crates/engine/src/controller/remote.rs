@@ -8,7 +8,7 @@ use bytes::Bytes;
 use lockgate_catalog::access::ApiKey;
 use lockgate_catalog::view::catalog_replica_parts;
 use lockgate_catalog::{Catalog, Command, plan};
-use lockgate_consensus::{Base, Host, LEASE_MS};
+use lockgate_consensus::{Base, Host};
 use lockgate_storage::disk::FileOp;
 use lockgate_wire::replication::{Envelope, Message};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, NodeId, Offset, Op, OutFrame, ReplicaId, Term, proto};
@@ -22,9 +22,8 @@ use crate::api::{Origin, Outcome};
 use crate::cluster::Peers;
 use crate::config::{METADATA_DIRECTORY, copying_file};
 use crate::core::Core;
-use crate::limits::{
-    CATALOG_BYTES_MAX, CONTROLLER_ASK_MS, CONTROLLER_ASKS, LEAVE_AGAIN_MS, PASS_ON_AGAIN_MS, UNHEARD_MS, VIEW_WAIT_MS,
-};
+use crate::limits::{CATALOG_BYTES_MAX, CONTROLLER_ASK_MS, CONTROLLER_ASKS, VIEW_WAIT_MS};
+use crate::metadata::Resignation;
 use crate::output::Level;
 
 /// The request id under which a node says something of itself. It waits for no answer but a refusal.
@@ -44,7 +43,7 @@ pub(super) struct Ask {
 impl Ask {
     /// Nobody knows what became of it.
     fn lose(self, core: &mut Core) {
-        let is_harmless = self.origin.op == Op::InitProducer.number();
+        let is_harmless = [Op::InitProducer, Op::DescribeCluster].map(Op::number).contains(&self.origin.op);
         let error = if is_harmless {
             Error::new(ErrorKind::LeaderUnknown, "the catalog leader did not respond; retry shortly")
         } else {
@@ -155,7 +154,7 @@ impl Controller {
     }
 
     /// Whether the catalog has everything that this node has seen committed before.
-    pub(super) fn is_caught_up(&self) -> bool {
+    pub(crate) fn is_caught_up(&self) -> bool {
         self.serving.is_some() || self.follows_from.is_some_and(|from| self.applied.0 >= from)
     }
 
@@ -200,6 +199,16 @@ impl Controller {
         true
     }
 
+    /// This node stops having a replica, unless one of its files is being written.
+    pub(crate) fn retire(&mut self, core: &mut Core) -> bool {
+        let has_retired = self.begin_anew(core, self.replica);
+        if has_retired {
+            // It is never caught up, so it writes no checkpoint.
+            self.follow(LogIndex::MAX);
+        }
+        has_retired
+    }
+
     /// Whether a node has said something of itself that is not applied here. Where the others' disks are faster, they go by it already.
     pub(crate) fn lacks_word_of_node(&self) -> bool {
         self.proposed.iter().any(|(_, wanted)| match wanted {
@@ -224,71 +233,20 @@ impl Controller {
 
     /// Whether others may have made something under another leader, of which this one has not heard: it can say of nothing that it is not
     /// there.
-    pub(super) fn may_be_behind(&mut self, core: &mut Core) -> bool {
-        let has_lease = core.host.is_sole(METADATA_GROUP) || core.host.has_lease(METADATA_GROUP, core.now.mono);
-        if !has_lease {
-            self.leave_for_want_of_lease(core);
-        }
-        !has_lease
+    pub(crate) fn may_be_behind(&mut self, core: &mut Core) -> bool {
+        !self.log.is_current(core)
     }
 
-    /// Has another node lead the catalog, as this one has no room for what is new: that one may have some.
-    pub(super) fn leave_for_want_of_room(&mut self, core: &mut Core) {
-        if core.host.have_room(METADATA_GROUP, false) {
-            self.leave(core);
+    /// Lets another node lead the catalog, if this one does.
+    pub(crate) fn resign(&mut self, core: &mut Core, reason: Resignation) {
+        if self.serving.is_some() {
+            self.log.resign(core, reason);
         }
     }
 
-    /// The same where a majority follows this one, and it has no lease all the same: it has asked somebody to take over who did not, and could
-    /// not say what is newest for the rest of its term.
-    fn leave_for_want_of_lease(&mut self, core: &mut Core) {
-        let followed_at = core.host.led_at(METADATA_GROUP);
-        if followed_at.is_some_and(|at| core.now.mono < at.plus_ms(LEASE_MS)) {
-            self.leave(core);
-        }
-    }
-
-    /// A node does not hear this leader, which has not reached it since it was `lost`. Who passed that on reaches all, and takes over if it lasts.
-    pub(crate) fn leave_for_unheard(
-        &mut self,
-        core: &mut Core,
-        (node, lost): (NodeId, MonoTime),
-        successor: ReplicaId,
-    ) {
-        let now = core.now.mono;
-        if self.serving.is_none() || now < self.leave_again_at {
-            return;
-        }
-        let since = self.unheard.entry(node).or_insert(now);
-        // It was reached since then.
-        if *since < lost {
-            *since = now;
-        }
-        // What cannot be made now is tried again with the next word of it.
-        if now >= since.plus_ms(UNHEARD_MS) && core.host.hand_over(METADATA_GROUP, successor).is_ok() {
-            self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
-        }
-    }
-
-    /// Has the next one lead the catalog, in the order of their ids. One that cannot go on either does the same, so everybody gets a turn.
-    pub(super) fn pass_on(&mut self, core: &mut Core) {
-        let (now, own) = (core.now.mono, self.replica);
-        let members = core.host.configuration(METADATA_GROUP).filter(|_| now >= self.leave_again_at);
-        let voters = members.into_iter().flat_map(|members| members.voters.iter().copied());
-        let (behind, before): (Vec<ReplicaId>, Vec<ReplicaId>) = voters.partition(|voter| *voter > own);
-        let mut next = behind.into_iter().chain(before);
-        if next.any(|voter| core.host.hand_over(METADATA_GROUP, voter).is_ok()) {
-            self.leave_again_at = now.plus_ms(PASS_ON_AGAIN_MS);
-        }
-    }
-
-    /// Changes wait during each try, so there is a pause between two.
-    fn leave(&mut self, core: &mut Core) {
-        let now = core.now.mono;
-        if now >= self.leave_again_at {
-            self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
-            core.host.hand_over_to_any(METADATA_GROUP);
-        }
+    /// Whether a snapshot is being written.
+    pub(crate) fn is_staging(&self) -> bool {
+        self.staged.is_some()
     }
 
     /// The catalog as a follower may have it in the place of a log that this leader no longer has.
@@ -354,7 +312,7 @@ impl Controller {
 
 /// What this node said of itself is not taken by the catalog. Where that passes, it is said again, and nobody has to act.
 pub(super) fn tell_refusal(core: &mut Core, error: &Error) {
-    if error.advice() == proto::Advice::Terminal {
+    if error.advice() == proto::Advice::Terminal && error.kind != ErrorKind::VersionMismatch {
         let why = &error.message;
         core.log(Level::Error, format!("the cluster rejected this node's registration: {why}"));
     }

@@ -56,8 +56,8 @@ pub const FOLLOWER_CHANGE_FILES: usize = 256;
 pub const PLAN_EVERY_MS: u64 = 250;
 /// Each this many partitions add a millisecond to that interval, which bounds planning's share of shard 0.
 pub const PLAN_PARTITIONS_PER_MS: u64 = 20;
-/// Time makes a plan stale too, so one is made this often even if nothing has changed.
-pub const REPLAN_IDLE_FACTOR: u64 = 8;
+/// How long a shard keeps dialling a node that is not in its view.
+pub const GUEST_MS: u64 = 10_000;
 /// A new catalog leader replaces no node for this long, or for `placement.replace_after` if that is shorter: after
 /// an outage of the whole cluster, the nodes start at different times.
 pub const REPLACE_GRACE_MS: u64 = 120_000;

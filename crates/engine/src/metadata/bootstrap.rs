@@ -7,11 +7,14 @@
 
 use bytes::Bytes;
 use lockgate_catalog::Catalog;
-use lockgate_catalog::view::catalog_replica_parts;
+use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::view::{ClusterView, catalog_replica_parts};
 use lockgate_consensus::{Configuration, ConsensusError, Nodes};
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::{LogIndex, NodeId, ReplicaId};
 
+use super::follower::Follower;
+use super::follower::store::Recovered;
 use super::{Context, Metadata};
 use crate::cluster::{Peers, Presumed};
 use crate::controller::{Controller, METADATA_GROUP, metadata_replica};
@@ -22,19 +25,38 @@ use crate::recovery::{LostCatalog, RecoveredMetadata};
 impl Metadata {
     pub(crate) fn open(
         core: &mut Core,
-        peers: Option<&mut Peers>,
-        recovered: Option<RecoveredMetadata>,
-        lost: Option<LostCatalog>,
+        mut peers: Option<&mut Peers>,
+        (recovered, lost, followed): (Option<RecoveredMetadata>, Option<LostCatalog>, Option<Recovered>),
     ) -> Self {
+        let is_member = followed.is_some();
+        let followed = followed.unwrap_or_default();
+        let is_usable = followed.is_newest(core.node.node, recovered.as_ref(), lost.is_some());
+        let follower = Follower::open(followed, is_usable);
         let (controller, result) = match (lost, recovered) {
             (Some(lost), _) => (open_lost(core, &lost), Ok(())),
-            (None, Some(recovered)) => reopen(core, peers, recovered),
-            (None, None) => create(core),
+            (None, Some(recovered)) => reopen(core, peers.as_deref_mut(), recovered),
+            (None, None) => create(core, is_member),
         };
         if let Err(error) = result {
             core.log(Level::Error, format!("the catalog cannot be opened: {error}"));
         }
-        Self { controller, registration: Default::default() }
+        if let Some(peers) = peers {
+            if is_member {
+                peers.mark_as_member();
+            }
+            // The first view may need an election, and that needs links.
+            peers.presumed_view().into_iter().for_each(|view| drop(peers.follow_view(core, &view)));
+        }
+        Self {
+            controller,
+            registration: Default::default(),
+            heartbeats: Default::default(),
+            follower,
+            is_outside_quorum: false,
+            feed: Default::default(),
+            planner: None,
+            recovering: None,
+        }
     }
 
     /// Starts the catalog together with the other nodes, once none of them has any of it.
@@ -42,32 +64,62 @@ impl Metadata {
         if !cx.view.is_initialised()
             && has_no_replica(cx.core)
             && cx.peers.as_ref().is_some_and(|peers| peers.have_promised_nothing())
-            && let Err(error) = join(cx.core, self.controller.replica())
+            && let Err(error) = join(cx.core, cx.view, self.controller.replica())
         {
             cx.core.log(Level::Error, format!("cannot bootstrap the catalog on this node: {error}"));
         }
     }
 
     /// The catalog's leader addressed a replica that is not running here: this node's first, or its replacement.
-    pub(crate) fn addressed_as(&mut self, core: &mut Core, replica: ReplicaId) {
-        let controller = &mut self.controller;
+    pub(crate) fn addressed_as(&mut self, cx: &mut Context<'_>, replica: ReplicaId) {
+        let (own, (node, since)) = (cx.core.node.node, catalog_replica_parts(replica));
+        let has_membership = cx.view.has_features(MEMBERSHIP);
+        let is_wanted = cx.view.is_voter(own) && cx.view.catalog_replica(own) == replica;
+        // The view decides if it is new enough, since this node may have had that replica and deleted it. A follower
+        // waits for such a view, which also names the founders.
+        let is_decided = has_membership && cx.view.version >= since.0;
+        let can_follow = has_membership || cx.peers.as_ref().is_some_and(|peers| peers.any_has_membership());
+        let has_to_wait = can_follow && (!self.is_voting(cx) || !has_membership);
+        if !is_wanted && (is_decided || has_to_wait) {
+            // A voter that lags too far to know of membership gets it as a follower.
+            self.is_outside_quorum |= !has_membership && self.controller.replica() < replica;
+            return;
+        }
+        let (core, controller) = (&mut *cx.core, &mut self.controller);
         if has_no_replica(core) && controller.replica() == replica {
             // With an earlier disk, this node may have voted and acknowledged entries under that id.
             controller.lose(core);
             core.host.suspect(METADATA_GROUP, replica);
             let message = "the cluster was bootstrapped without this node, which receives the catalog from its peers; no action \
-                 is needed";
+                           is needed";
             return core.log(Level::Info, message);
         }
-        let is_successor = catalog_replica_parts(replica).0 == core.node.node && controller.replica() < replica;
+        let had_replica = !has_no_replica(core);
         // If it cannot start now, the leader will try again.
-        if !is_successor || !controller.begin_anew(core, replica) {
-            return;
+        if node == own && controller.replica() < replica && self.start_replica(cx, replica) && had_replica {
+            cx.core.log(Level::Warn, "the catalog is being rebuilt here: removing local data and copying from peers");
         }
-        core.log(Level::Warn, "the catalog is being rebuilt here: removing local data and copying from peers");
-        core.host.remove(METADATA_GROUP);
-        if let Err(error) = join(core, replica) {
-            core.log(Level::Error, format!("cannot rebuild the catalog replica: {error}"));
+    }
+
+    /// Starts an empty replica in place of any that this node has. Returns false while that one's files are being written.
+    pub(super) fn start_replica(&mut self, cx: &mut Context<'_>, replica: ReplicaId) -> bool {
+        if !self.controller.begin_anew(cx.core, replica) {
+            return false;
+        }
+        self.is_outside_quorum = false;
+        self.follower.pause();
+        cx.core.host.remove(METADATA_GROUP);
+        if let Err(error) = join(cx.core, cx.view, replica) {
+            cx.core.log(Level::Error, format!("cannot start the catalog replica: {error}"));
+        }
+        true
+    }
+
+    /// Deletes this node's replica, which the catalog's group no longer has.
+    pub(super) fn stop_replica(&mut self, cx: &mut Context<'_>) {
+        if !cx.core.host.is_poisoned() && self.controller.retire(cx.core) {
+            cx.core.host.remove(METADATA_GROUP);
+            cx.core.log(Level::Info, "this node no longer votes on the catalog, and follows it instead");
         }
     }
 }
@@ -81,7 +133,7 @@ fn reopen(core: &mut Core, peers: Option<&mut Peers>, recovered: RecoveredMetada
     let presumed = Some(recovered.presumed()).filter(is_usable);
     let RecoveredMetadata { group, catalog, applied, checkpoints } = recovered;
     let mut controller = Controller::new(&core.node, replica, catalog, applied, checkpoints);
-    controller.began_with(presumed.as_ref().map_or(ReplicaId(0), |presumed| presumed.last_replica));
+    controller.began_with(presumed.as_ref().map_or(ReplicaId(0), |presumed| presumed.view.last_replica));
     if let Some(peers) = peers {
         peers.presume(presumed);
         peers.applied(applied);
@@ -94,15 +146,20 @@ fn reopen(core: &mut Core, peers: Option<&mut Peers>, recovered: RecoveredMetada
     }
     // The previous process may have died before creating it, or the disk was full.
     controller.make_directory(core);
-    let nodes = founders(core).into_iter().chain(locations(&group.configuration)).collect();
+    let nodes = locations(&group.configuration).chain(founders(core, &ClusterView::default())).collect();
     (controller, core.host.rejoin(group, &nodes, applied, JournalKind::Synced))
 }
 
-fn create(core: &mut Core) -> Opened {
+fn create(core: &mut Core, is_member: bool) -> Opened {
     let replica = metadata_replica(&core.node);
     let mut controller = empty(core, replica);
     controller.make_directory(core);
-    if !core.node.shares_catalog() {
+    let may_bootstrap = !is_member && core.node.peers.as_ref().is_none_or(|peers| peers.may_bootstrap());
+    if !may_bootstrap {
+        controller.follow(LogIndex::MAX);
+        return (controller, Ok(()));
+    }
+    if core.node.peers.as_ref().is_none_or(|peers| peers.nodes.len() == 1) {
         return (controller, core.host.bootstrap(METADATA_GROUP, replica, Bytes::new(), JournalKind::Synced));
     }
     controller.follow(LogIndex(0));
@@ -132,15 +189,16 @@ fn has_no_replica(core: &Core) -> bool {
 }
 
 /// Starts an empty replica of the catalog.
-fn join(core: &mut Core, replica: ReplicaId) -> Result<(), ConsensusError> {
-    let nodes = founders(core);
+fn join(core: &mut Core, view: &ClusterView, replica: ReplicaId) -> Result<(), ConsensusError> {
+    let nodes = founders(core, view);
     let first = Configuration { voters: nodes.keys().copied().collect(), ..Configuration::default() };
     core.host.join((METADATA_GROUP, replica), first, &nodes, Bytes::new(), JournalKind::Synced)
 }
 
 /// The catalog's first replicas: each initial node has one under its own id.
-fn founders(core: &Core) -> Nodes {
-    let nodes = core.node.peers.iter().flat_map(|peers| peers.nodes.keys());
+fn founders(core: &Core, view: &ClusterView) -> Nodes {
+    let configured = core.node.peers.iter().flat_map(|peers| peers.nodes.keys());
+    let nodes = view.founders.iter().chain(configured.filter(|_| view.founders.is_empty()));
     nodes.map(|node| (ReplicaId(node.0.into()), *node)).collect()
 }
 

@@ -9,7 +9,7 @@ use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::replication::{Election, Envelope, Message};
 use lockgate_wire::{NodeId, ReplicaId};
 
-use super::{Context, Metadata};
+use super::{Context, Metadata, Resignation};
 use crate::cluster::replicate;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::core::Core;
@@ -19,9 +19,15 @@ use crate::partition::members::next_members;
 impl Metadata {
     /// Tells the Raft host where the view has the catalog's replicas.
     pub(crate) fn locate_replicas(&self, core: &mut Core, view: &ClusterView) {
-        let node = core.node.clone();
-        for node in node.peers.iter().flat_map(|peers| peers.nodes.keys()) {
-            core.host.locate(METADATA_GROUP, view.catalog_replica(*node), *node);
+        let configured = core.node.peers.iter().flat_map(|peers| peers.nodes.keys().copied());
+        let nodes: BTreeSet<NodeId> = configured.filter(|_| view.founders.is_empty()).chain(view.voters()).collect();
+        let members = core.host.configuration(METADATA_GROUP).into_iter().flat_map(Configuration::members);
+        let replicas: Vec<ReplicaId> =
+            nodes.into_iter().map(|node| view.catalog_replica(node)).chain(members).collect();
+        for replica in replicas {
+            if core.node.peers.is_some() && core.host.node_of(METADATA_GROUP, replica).is_none() {
+                core.host.locate(METADATA_GROUP, replica, catalog_replica_parts(replica).0);
+            }
         }
     }
 
@@ -34,9 +40,17 @@ impl Metadata {
         let joining =
             view.nodes.iter().find(|(_, known)| known.is_joining).map(|(node, _)| view.catalog_replica(*node));
         let joined = joining.filter(|replica| members.is_some_and(|members| members.voters.contains(replica)));
+        // The shard's view may be a round behind the leader's catalog.
+        let newest = self.controller.catalog().view();
         let next = members
-            .and_then(|members| next_members(&members.voters, &members.learners, &wanted_replicas(view, members)));
+            .and_then(|members| next_members(&members.voters, &members.learners, &wanted_replicas(&newest, members)));
+        if self.controller.leads_in().is_some() && (core.is_drained || !newest.is_voter(core.node.node)) {
+            let is_fit =
+                |node| newest.is_voter(node) && newest.nodes.get(&node).is_some_and(|known| !known.is_drained());
+            core.shed_leadership(METADATA_GROUP, |replica| is_fit(catalog_replica_parts(replica).0));
+        }
         if let Some((voters, learners)) = next {
+            self.locate_replicas(core, &newest);
             let _ = core.host.change(METADATA_GROUP, voters, learners);
         }
         if self.controller.is_lost() {
@@ -67,16 +81,16 @@ impl Metadata {
         } else if voter == from
             && let Some(lost) = peers.status(candidate).and_then(|status| Some(status.unreachable?.since))
         {
-            self.controller.leave_for_unheard(cx.core, (candidate, lost), envelope.to);
+            self.controller
+                .resign(cx.core, Resignation::Unheard { node: candidate, since: lost, successor: envelope.to });
         }
     }
 }
 
 /// The replicas that the catalog's group should reach from these members.
 pub(crate) fn wanted_replicas(view: &ClusterView, members: &Configuration) -> Vec<ReplicaId> {
-    // Membership is in the log; `cluster.nodes` only has addresses. A replaced replica leaves before the next joins.
+    // A founder is a member before it has registered. A replaced replica leaves before the next joins.
     let current = members.voters.iter().chain(&members.learners).map(|replica| catalog_replica_parts(*replica).0);
-    let joining = view.nodes.iter().filter(|(_, known)| known.is_joining).map(|(node, _)| *node);
-    let nodes: BTreeSet<NodeId> = current.chain(joining).collect();
+    let nodes: BTreeSet<NodeId> = current.filter(|node| !view.nodes.contains_key(node)).chain(view.voters()).collect();
     nodes.into_iter().map(|node| view.catalog_replica(node)).collect()
 }

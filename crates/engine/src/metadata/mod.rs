@@ -1,23 +1,45 @@
 //! The node's part in the catalog: its replica, its registration, and requests for the controller. Lives on shard 0.
 
 mod bootstrap;
+mod control;
+mod feed;
+pub(crate) mod follower;
+mod heartbeat;
+mod liveness;
+mod log;
 mod membership;
+mod operations;
+mod planner;
 pub(crate) mod queries;
+mod recovery;
 mod refresh;
 mod registration;
+mod report;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::features::GROUPS;
+use lockgate_catalog::features::{GROUPS, MEMBERSHIP};
 use lockgate_catalog::view::{CATALOG, ClusterView, catalog_replica_parts};
 use lockgate_consensus::Event;
-use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, proto};
+use lockgate_storage::disk::DiskResult;
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId, proto};
 
+use self::feed::Feed;
+pub(crate) use self::feed::History;
+use self::follower::Follower;
+use self::heartbeat::Heartbeats;
+pub(crate) use self::log::{MetadataLog, RaftLog, Resignation};
 pub(crate) use self::membership::wanted_replicas;
+use self::planner::Planner;
 pub(crate) use self::refresh::{Refresh, in_doubt};
 use self::registration::Registration;
-use crate::api::{ControllerRequest, Fence, Origin, groups_not_enabled};
+pub(crate) use self::report::redact;
+use crate::api::mesh::ShardHealth;
+use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, groups_not_enabled};
 use crate::cluster::Peers;
 use crate::controller::{Controller, METADATA_GROUP, OF_NODE};
 use crate::core::Core;
@@ -28,6 +50,15 @@ use crate::routing::Leaders;
 pub(crate) struct Metadata {
     pub(crate) controller: Controller,
     registration: Registration,
+    heartbeats: Heartbeats,
+    follower: Follower,
+    /// The leader has reported that this node's replica is no longer in the catalog's group.
+    is_outside_quorum: bool,
+    feed: Feed,
+    /// On the leader, once membership is enabled.
+    planner: Option<Planner>,
+    /// The request that waits for a recovered catalog to be stored.
+    recovering: Option<(Origin, proto::RecoverCatalogOk)>,
 }
 
 /// What the component borrows from its shard.
@@ -49,6 +80,14 @@ impl Context<'_> {
         node == self.core.node.node || self.peers.as_ref().is_some_and(|peers| peers.shards_of(node).is_some())
     }
 
+    /// Whether a node is reachable and may be sent the messages of membership.
+    fn has_membership(&self, node: NodeId) -> bool {
+        match &self.peers {
+            Some(peers) if node != self.core.node.node => peers.has_membership(self.view, node),
+            _ => self.view.has_features(MEMBERSHIP),
+        }
+    }
+
     fn unreachable(&self) -> BTreeSet<NodeId> {
         self.view.nodes.keys().copied().filter(|node| !self.is_reachable(*node)).collect()
     }
@@ -64,8 +103,15 @@ impl Context<'_> {
 impl Metadata {
     /// Handles a client's request here, or relays it to the catalog's leader.
     pub(crate) fn request(&mut self, cx: &mut Context<'_>, origin: Origin, request: ControllerRequest) {
-        match (cx.remote_leader(), &mut cx.peers) {
-            (Some(leader), Some(peers)) if self.controller.leads_in().is_none() => {
+        let (is_local, leader) = match &request {
+            ControllerRequest::Cluster(ClusterRequest::RecoverCatalog(_)) => (true, None),
+            // An older build does not know these requests.
+            ControllerRequest::Cluster(_) => (!cx.view.has_features(MEMBERSHIP), self.heartbeats.leader(cx)),
+            _ => (false, None),
+        };
+        let leader = cx.remote_leader().or(leader).filter(|leader| *leader != cx.core.node.node);
+        match (leader, &mut cx.peers) {
+            (Some(leader), Some(peers)) if self.controller.leads_in().is_none() && !is_local => {
                 self.controller.ask(cx.core, peers, leader, origin, request);
             }
             _ => self.handle(cx, origin, request),
@@ -74,6 +120,13 @@ impl Metadata {
 
     /// Handles a request here. One that a peer relayed was authorized there.
     pub(crate) fn handle(&mut self, cx: &mut Context<'_>, origin: Origin, request: ControllerRequest) {
+        if let ControllerRequest::Cluster(request) = request {
+            return self.operate(cx, origin, request);
+        }
+        if matches!(&request, ControllerRequest::OfNode(command) if is_superseded(&self.controller.catalog().view(), command))
+        {
+            return cx.core.answer(origin, proto::AskControllerOk::default());
+        }
         // A message from the node that is still in flight could claim the disk that is being given up.
         if let ControllerRequest::ReplaceNode(node) = request
             && (cx.is_reachable(node) || cx.peers.as_ref().is_some_and(|peers| peers.has_inbound(node)))
@@ -94,8 +147,8 @@ impl Metadata {
             request,
             ControllerRequest::OpenGroups | ControllerRequest::CreateTopic(_) | ControllerRequest::AddPartitions { .. }
         );
-        // Replicas never move, so a client that has seen all nodes ready must get a topic that uses them all.
-        if places && self.controller.lacks_word_of_node() {
+        // A client that has seen all nodes ready must get a topic that uses them all, if replicas cannot move later.
+        if places && !cx.view.has_features(MEMBERSHIP) && self.controller.lacks_word_of_node() {
             let message = "a node is joining or rejoining the cluster; retry shortly";
             return cx.core.refuse(origin, &Error::new(ErrorKind::Recovering, message));
         }
@@ -168,15 +221,53 @@ impl Metadata {
         let is_leader = self.controller.leads_in().is_some();
         let commands = [self.registration.finalization(cx, is_leader), self.registration.due(cx)];
         commands.iter().flatten().for_each(|command| self.report(cx, command));
+        self.tick_membership(cx);
+    }
+
+    /// The catalog's new view, if there is one.
+    pub(crate) fn new_view(&mut self, peers: Option<&mut Peers>) -> Option<Arc<ClusterView>> {
+        let presumed = peers.as_deref().and_then(Peers::presumed_view);
+        let Some(view) = self.follower.new_view(self.controller.begun_before()) else {
+            return self.controller.new_view(presumed);
+        };
+        // It comes from a leader, or is what this node last used.
+        peers.into_iter().for_each(|peers| peers.presume(None));
+        Some(view)
+    }
+
+    /// Ends a round: responds to requests and polls, and polls again.
+    pub(crate) fn look_after(&mut self, cx: &mut Context<'_>, is_draining: bool) {
+        self.controller.look_after(cx.core, is_draining);
+        if let Some(peers) = &mut cx.peers {
+            self.feed.answer(cx.core, peers, &mut self.controller);
+        }
+    }
+
+    pub(crate) fn set_health(&mut self, shard: ShardId, health: ShardHealth) {
+        self.heartbeats.set_health(shard, health);
+    }
+
+    pub(crate) fn view_stored(&mut self, core: &mut Core, result: DiskResult<Bytes>) {
+        self.follower.file_done(core, result);
     }
 
     pub(crate) fn deadline(&self, core: &Core, view: &ClusterView, is_stopping: bool) -> Option<MonoTime> {
         let registration = self.registration.deadline(core, view).filter(|_| !is_stopping);
-        registration.into_iter().chain(self.controller.deadline()).min()
+        let heartbeat = core.node.peers.is_some().then(|| self.heartbeats.deadline());
+        let planner = self.planner.as_ref().filter(|_| !is_stopping).map(Planner::deadline);
+        let following = [self.follower.deadline(core.now.mono), self.feed.deadline()];
+        [registration, heartbeat, planner, self.controller.deadline()].into_iter().chain(following).flatten().min()
     }
 
     pub(crate) fn impairment(&self) -> Option<String> {
         let message = "the local catalog is stalled at a change that this build does not support: upgrade this node";
         self.controller.is_stuck().then(|| message.to_owned())
     }
+}
+
+/// Whether this is a registration of the older kind from a node that is not a member. It would be taken for a founder, so
+/// the node has to register by heartbeat.
+fn is_superseded(view: &ClusterView, command: &Command) -> bool {
+    let is_stranger = |node| view.has_features(MEMBERSHIP) && !view.nodes.contains_key(node);
+    matches!(command, Command::RegisterNode { node, .. } if is_stranger(node))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lockgate_catalog::access::{Action, PrincipalKind};
-use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, TopicView};
+use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView, TopicView};
 use lockgate_catalog::work_group::{GROUP_SETTINGS, WorkGroup};
 use lockgate_catalog::{TopicKind, settings};
 use lockgate_wire::{NodeId, PartitionId, proto};
@@ -102,7 +102,8 @@ impl Queries<'_> {
             assignment.replicas.iter().for_each(|placed| loads.entry(placed.node).or_default().holds += 1);
         }
         let config = &self.core.node;
-        let configured = config.peers.iter().flat_map(|peers| peers.nodes.keys());
+        let configured =
+            config.peers.iter().flat_map(|peers| peers.nodes.keys()).filter(|_| self.view.founders.is_empty());
         let nodes: BTreeSet<NodeId> = self.view.nodes.keys().chain(configured).copied().collect();
         let summary = |node| self.node(node, loads.get(&node).copied().unwrap_or_default());
         let mut nodes: Vec<_> = nodes.into_iter().map(summary).collect();
@@ -126,17 +127,31 @@ impl Queries<'_> {
         let listener =
             |name: &str, endpoints: &[String]| proto::NodeListener { name: name.into(), endpoints: endpoints.into() };
         let listeners = known.iter().flat_map(|known| &known.listeners);
-        let address = config.peers.as_ref().and_then(|peers| peers.nodes.get(&node));
+        let address = match &config.peers {
+            Some(settings) if node == config.node => Some(settings.own_address(node)),
+            _ => self.peers.and_then(|peers| peers.address_of(node)).map(ToString::to_string),
+        };
+        let NodeView { profile, membership, .. } = &known.cloned().unwrap_or_default();
+        let roles = [("controller", profile.lacks_controller_role), ("broker", profile.lacks_broker_role)];
         let mut summary = proto::NodeSummary {
             node_id: node.0,
             listeners: listeners.map(|(name, endpoints)| listener(name, endpoints)).collect(),
-            peer_address: address.map(ToString::to_string).unwrap_or_default(),
+            peer_address: address.unwrap_or_default(),
             incarnation: known.map_or(0, |known| known.incarnation),
             leads,
             holds,
             zone: known.map(|known| known.zone.clone()).unwrap_or_default(),
             is_private: known.is_some_and(|known| known.is_private),
             leads_catalog: self.peers.is_none() || self.leaders.of(CATALOG) == Some(node),
+            state: membership.state,
+            state_since_ms: membership.since_ms,
+            intent: membership.intent,
+            roles: roles.into_iter().filter(|(_, lacks)| !lacks).map(|(role, _)| role.to_owned()).collect(),
+            is_voter: !membership.is_follower,
+            region: profile.region.clone(),
+            labels: profile.labels.clone(),
+            weight: known.map_or(0, NodeView::weight),
+            max_replicas: profile.max_replicas,
             ..Default::default()
         };
         if node == config.node {
@@ -157,7 +172,7 @@ impl Queries<'_> {
                 unreached_why: unreachable.why.clone(),
                 ..summary
             },
-            None => proto::NodeSummary { unreached_why: "it is not in cluster.nodes".into(), ..summary },
+            None => proto::NodeSummary { unreached_why: "it has not registered a peer address".into(), ..summary },
         }
     }
 

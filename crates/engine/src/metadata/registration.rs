@@ -1,11 +1,13 @@
 //! Keeping this node's entry in the catalog current, and finalizing the features that all nodes support.
 
-use lockgate_catalog::features::{self, FORWARDING};
-use lockgate_catalog::view::ClusterView;
+use lockgate_catalog::change::{self, ClusterChange, Founders};
+use lockgate_catalog::features::{self, FORWARDING, MEMBERSHIP};
+use lockgate_catalog::view::{ClusterView, NodeView, catalog_replica_parts};
 use lockgate_catalog::{Command, plan};
 use lockgate_wire::MonoTime;
 
-use super::Context;
+use super::{Context, wanted_replicas};
+use crate::controller::METADATA_GROUP;
 use crate::core::Core;
 use crate::limits::{BOUND_TOLD_EVERY_MS, REGISTER_EVERY_MS};
 use crate::output::{Level, Output};
@@ -15,6 +17,8 @@ use crate::output::{Level, Output};
 pub(super) struct Registration {
     next_registration: MonoTime,
     next_finalization: MonoTime,
+    /// The features that the last finalization was for.
+    last_features: u64,
     next_warning: MonoTime,
 }
 
@@ -62,20 +66,51 @@ impl Registration {
         let (node, now) = (&cx.core.node, cx.core.now);
         let pending = node.peers.as_ref()?.features.known & features::SUPPORTED & !cx.view.features;
         let may_finalize = is_leader && cx.view.is_initialised() && node.finalizes_features() && !cx.is_stopping;
-        if pending == 0 || !may_finalize || now.mono < self.next_finalization {
+        if pending == 0 || !may_finalize {
             return None;
         }
         let features = Some(pending & cx.peers.as_ref()?.common_features()).filter(|features| *features != 0)?;
-        self.next_finalization = now.mono.plus_ms(REGISTER_EVERY_MS);
-        Some(Command::FinalizeFeatures { features, time: now.wall })
+        if self.last_features == features && now.mono < self.next_finalization {
+            return None;
+        }
+        (self.last_features, self.next_finalization) = (features, now.mono.plus_ms(REGISTER_EVERY_MS));
+        if features != MEMBERSHIP {
+            return Some(Command::FinalizeFeatures { features: features & !MEMBERSHIP, time: now.wall });
+        }
+        // Until now the group has had its first nodes, which later voters need to replay its log.
+        let voters = wanted_replicas(cx.view, cx.core.host.configuration(METADATA_GROUP)?);
+        let nodes = voters.into_iter().map(|replica| catalog_replica_parts(replica).0.0).collect();
+        Some(Command::ChangeCluster { change: ClusterChange::Enable(Founders { nodes }), time: now.wall })
     }
 }
 
-/// The registration, if the catalog lacks it. An older build would apply a private one as public, so that waits for the
+/// The registration for a heartbeat, if the view lacks it or shows this node as stopped.
+pub(super) fn registration(cx: &Context<'_>) -> Option<Command> {
+    let node = &cx.core.node;
+    let settings = node.peers.as_ref().filter(|_| !cx.is_stopping)?;
+    let mut own = NodeView {
+        disk: settings.disk,
+        incarnation: node.incarnation,
+        start: settings.starts.first().copied().unwrap_or_default(),
+        listeners: settings.listeners.keys().map(|name| (name.clone(), node.advertised(name).to_vec())).collect(),
+        zone: settings.zone.clone(),
+        is_private: node.is_private(),
+        profile: settings.member.profile.clone(),
+        ..NodeView::default()
+    };
+    own.profile.peer_address = settings.own_address(node.node);
+    let registration = Some(change::Registration::new(node.node, &own)).filter(|own| !own.is_in(cx.view))?;
+    Some(Command::ChangeCluster { change: ClusterChange::Register(Box::new(registration)), time: cx.core.now.wall })
+}
+
+/// A founder's registration before membership is enabled, if the catalog lacks it. An older build would apply a private one as public, so that waits for the
 /// feature.
 fn missing(core: &Core, view: &ClusterView) -> Option<Command> {
     let node = &core.node;
     let settings = node.peers.as_ref().filter(|_| !node.is_private() || view.has_features(FORWARDING))?;
+    if settings.nodes.is_empty() || view.has_features(MEMBERSHIP) {
+        return None;
+    }
     let start = settings.starts.first().copied().unwrap_or_default();
     // Nothing else changes within an incarnation. This runs in every round, so it avoids building the command.
     let own = view.nodes.get(&node.node).map(|known| (known.disk, known.incarnation, known.start));

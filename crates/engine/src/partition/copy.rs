@@ -111,7 +111,9 @@ impl Partition {
     pub(crate) fn lags(&mut self, core: &mut Core, node: NodeId, replica: ReplicaId) {
         // Another leader has what the last one had.
         let is_under_way = self.copying.from.as_ref().is_some_and(|source| source.node == node);
-        if replica != self.replica.id || self.replica.phase != Phase::Following || is_under_way {
+        let assignment = self.replica.placed.as_ref().map(|(assignment, _)| assignment);
+        let is_fenced = assignment.is_some_and(|one| one.recovery.is_some() && one.replica_on(node).is_none());
+        if replica != self.replica.id || self.replica.phase != Phase::Following || is_under_way || is_fenced {
             return;
         }
         // After an hour away thousands do.
@@ -156,7 +158,9 @@ impl Partition {
     /// It is its turn to ask this node. It may not need that any more.
     pub(crate) fn take_turn(&mut self, core: &mut Core, node: NodeId) {
         let is_waiting = |source: &Source| source.node == node && source.step == Step::Waiting;
-        if self.copying.from.as_ref().is_some_and(is_waiting) {
+        if self.copying.from.as_ref().is_some_and(is_waiting)
+            && (!self.is_moving_here() || core.pacer.admit(&core.node, core.now.mono, self.id, node))
+        {
             self.ask_for_piece(core, None);
         }
     }
@@ -279,6 +283,10 @@ impl Partition {
         if self.replica.phase != Phase::Following {
             self.copying.from = None;
             return;
+        }
+        if self.is_moving_here() {
+            core.pacer.received(&core.node, payload.len());
+            core.metrics.cluster.moved_bytes += payload.len() as u64;
         }
         if let Err(why) = self.take_piece(core, piece, payload) {
             core.log(

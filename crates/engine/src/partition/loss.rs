@@ -42,10 +42,10 @@ impl Partition {
     /// Says in the log what the start found, and in which boot records are acknowledged before they are synced. Goes ahead of
     /// all records that this leader takes.
     pub(super) fn say_what_was_found(&mut self, core: &mut Core) {
-        let Some((_, topic)) = &self.replica.placed else { return };
+        let Some((assignment, topic)) = &self.replica.placed else { return };
         // By what the topic wants, though all is synced while this node may be behind the catalog. Were that said, and the power took all that
         // came behind it, the next start would miss nothing.
-        let boot = match topic.config.fsync_with(topic.replication_factor) {
+        let boot = match super::wanted_fsync(topic, assignment) {
             Fsync::Always => 0,
             Fsync::Interval { .. } => core.node.boot,
         };
@@ -79,7 +79,11 @@ impl Partition {
         (self.found, self.said_boot) = (left, Some(boot));
         if lost_ms.is_some() {
             let (id, from) = (self.id, self.state.next_offset);
-            let why = if lost_power { "the machine lost them before a sync" } else { "a repair discarded them" };
+            let why = if lost_power {
+                "the machine lost them before a sync"
+            } else {
+                "a repair discarded them or they were only on lost replicas"
+            };
             let message = format!("partition {id} may have lost acknowledged records from offset {from} on: {why}");
             core.tell(Level::Warn, About::event(EventKind::PossibleLoss).of(id), message);
         }

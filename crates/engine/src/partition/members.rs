@@ -2,8 +2,9 @@
 //! time.
 //!
 //! Where a replica takes the place of another one on the same node, the old one leaves first. So whoever holds it may forget it as
-//! soon as the new one is called: nothing depends on it any more.
+//! soon as the new one is called: nothing depends on it any more. In a [move](super::movement) the new one joins first.
 
+use lockgate_catalog::features::MEMBERSHIP;
 use lockgate_catalog::view::ReplicaPlacement;
 use lockgate_consensus::{Configuration, Follower};
 use lockgate_wire::{GroupId, NodeId, ReplicaId};
@@ -29,9 +30,8 @@ impl Replica {
         let (assignment, _) = self.placed.as_ref().filter(|_| self.is_serving())?;
         let members = core.host.configuration(self.group)?;
         let newest = members.members().max()?;
-        let mut wanted = assignment.replicas.iter().map(|placed| placed.replica);
-        // Without one as new this leader's view is behind.
-        if !wanted.clone().any(|one| one >= newest) {
+        let mut wanted = assignment.wanted().map(|placed| placed.replica);
+        if is_ahead_of(members, core.view.last_replica) {
             return None;
         }
         wanted.find(|one| *one < newest && !members.members().any(|member| member == *one))
@@ -44,15 +44,34 @@ impl Replica {
             self.is_changing = false;
             return;
         };
+        // A group that has shrunk to one member forgets where others are.
+        for other in assignment.replicas.iter().filter(|other| other.replica != self.id) {
+            if core.host.node_of(self.group, other.replica).is_none() {
+                core.host.locate(self.group, other.replica, other.node);
+            }
+        }
+        if self.is_leaving() {
+            let preferred = assignment.replica_on(assignment.preferred_leader).filter(|one| self.can_lead(core, *one));
+            if preferred.is_none_or(|preferred| core.host.hand_over(self.group, preferred).is_err()) {
+                core.host.hand_over_to_any(self.group);
+            }
+            return;
+        }
         let Some(members) = core.host.configuration(self.group) else { return };
+        let wanted: Vec<ReplicaPlacement> = assignment.wanted().collect();
+        // After a restart, an older view could bring back a replica that this leader has reported as removed.
+        let is_stale =
+            is_ahead_of(members, core.view.last_replica) || (core.is_behind && core.has_features(MEMBERSHIP));
         let node_of = |one: ReplicaId| {
             if one == self.id { Some(core.node.node) } else { core.host.node_of(self.group, one) }
         };
-        let next = next_step(members, &assignment.replicas, node_of, |voters| self.is_majority(core, voters));
+        let next = next_step(members, &wanted, node_of, |voters| self.is_majority(core, voters));
+        let is_due = next.is_some();
+        let next = next.filter(|_| !is_stale);
         let is_joint = members.is_joint();
-        let has_to_leave = members.voters.iter().any(|voter| !is_placed(&assignment.replicas, *voter));
+        let has_to_leave = members.voters.iter().any(|voter| !is_placed(&wanted, *voter));
         let is_held_up = has_to_leave && next.is_none() && !is_joint;
-        self.is_changing = has_to_leave || next.is_some() || is_joint;
+        self.is_changing = has_to_leave || is_due || is_joint;
         self.held_up_since = is_held_up.then_some(self.held_up_since.unwrap_or(core.now.mono));
         if let Some((voters, learners)) = next.filter(|_| !is_joint) {
             let _ = core.host.change(self.group, voters, learners);
@@ -68,10 +87,7 @@ impl Replica {
     /// Has the preferred replica lead again, once it could for a while: after a restart of all nodes, one after the other, the last one would
     /// lead nothing until another one fails.
     pub(super) fn return_lead(&mut self, core: &mut Core) {
-        let can_lead = |replica: &ReplicaId| {
-            let is_it = |other: Follower| other.replica == *replica && other.is_in_sync && other.would_lead;
-            !self.is_changing && core.host.followers(self.group).any(is_it)
-        };
+        let can_lead = |replica: &ReplicaId| !self.is_changing && self.can_lead(core, *replica);
         let Some(preferred) = self.stands_in_for().filter(can_lead) else {
             self.may_return_since = None;
             return;
@@ -83,6 +99,12 @@ impl Replica {
             self.may_return_since = None;
             let _ = core.host.hand_over(self.group, preferred);
         }
+    }
+
+    /// Whether this replica leads, and a follower is in sync and willing to take over.
+    pub(super) fn can_lead(&self, core: &Core, replica: ReplicaId) -> bool {
+        let is_ready = |other: Follower| other.replica == replica && other.is_in_sync && other.would_lead;
+        core.host.followers(self.group).any(is_ready)
     }
 
     /// Whether enough of these voters are there, with everything, to go on without others.
@@ -98,6 +120,11 @@ fn returns_later_ms(group: GroupId) -> u64 {
     group.0 % RETURN_LEAD_MS * RETURN_APART_MS % RETURN_LEAD_MS
 }
 
+/// Whether the group has a member that is newer than the view. A leader that followed that view would remove it.
+fn is_ahead_of(members: &Configuration, last_replica: ReplicaId) -> bool {
+    members.members().any(|member| member > last_replica)
+}
+
 pub(super) fn is_placed(placed: &[ReplicaPlacement], replica: ReplicaId) -> bool {
     placed.iter().any(|placed| placed.replica == replica)
 }
@@ -111,10 +138,6 @@ fn next_step(
     is_majority: impl Fn(&[ReplicaId]) -> bool,
 ) -> Option<(Vec<ReplicaId>, Vec<ReplicaId>)> {
     let Configuration { voters, learners, .. } = members;
-    // As below: what is kept would make the view look newer than it is.
-    if members.members().max() > placed.iter().map(|placed| placed.replica).max() {
-        return None;
-    }
     let replaced: Vec<_> = voters.iter().copied().filter(|voter| !is_placed(placed, *voter)).collect();
     // If none can leave now, somebody may join elsewhere first.
     let mut leaving = replaced.iter().copied().map(Some).chain([None]);
@@ -137,10 +160,6 @@ pub(crate) fn next_members(
     learners: &[ReplicaId],
     wanted: &[ReplicaId],
 ) -> Option<(Vec<ReplicaId>, Vec<ReplicaId>)> {
-    // Ids grow. Who is newer than all that are wanted took a place since: this leader's view is behind, and would undo that.
-    if voters.iter().chain(learners).max() > wanted.iter().max() {
-        return None;
-    }
     let kept = |all: &[ReplicaId]| all.iter().copied().filter(|one| wanted.contains(one)).collect::<Vec<_>>();
     let (staying, learning) = (kept(voters), kept(learners));
     if learning.len() < learners.len() {
@@ -217,9 +236,8 @@ mod tests {
 
     #[test]
     fn a_leader_that_has_not_heard_of_a_replacement_does_not_undo_it() {
-        let old = ids(&[1, 2, 3]);
-        assert_eq!(next_members(&ids(&[1, 2]), &ids(&[9]), &old), None);
-        assert_eq!(next_members(&ids(&[1, 2, 9]), &[], &old), None);
+        let members = Configuration { voters: ids(&[1, 2]), learners: ids(&[9]), ..Configuration::default() };
+        assert_eq!([8, 9].map(|last| is_ahead_of(&members, ReplicaId(last))), [true, false]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod forgetting;
 mod late;
 pub(crate) mod loss;
 pub(crate) mod members;
+mod movement;
 mod pipeline;
 mod quiet;
 mod readers;
@@ -184,9 +185,9 @@ impl Partition {
     }
 
     /// Whether a view has something of its topic that it was not told.
-    pub(crate) fn is_news(&self, core: &Core, topic: &TopicView) -> bool {
+    pub(crate) fn is_news(&self, core: &Core, topic: &TopicView, assignment: &Assignment) -> bool {
         let told = self.replica.placed.as_ref().map(|(_, topic)| topic.version);
-        told.is_none_or(|told| told < topic.version) || self.fsync != fsync_of(core, topic)
+        told.is_none_or(|told| told < topic.version) || self.fsync != fsync_of(core, topic, assignment)
     }
 
     /// The replica cannot go on. Everyone who waits is told.
@@ -410,13 +411,14 @@ impl Partition {
         }
         core.host.prefer(self.replica.group, assignment.replica_on(assignment.preferred_leader));
         self.log.divide(self.replica.group, &topic.config);
-        self.fsync = fsync_of(core, &topic);
+        self.fsync = fsync_of(core, &topic, &assignment);
         core.host.set_durability(self.replica.group, self.journal());
         self.clock.follow(core.now);
         if topic.kind == TopicKind::Queue {
             self.clock.keep_steady(core.now);
         }
         self.readers.raise_partitioning_version(topic.partitioning_version);
+        self.replica.mover.placed(core.now.mono, self.replica.placed.as_ref().map(|(old, _)| &**old), &assignment);
         self.replica.placed = Some((assignment, topic));
         // The next look says whether it is.
         (self.replica.is_changing, self.replica.held_up_since) = (true, None);
@@ -454,6 +456,11 @@ impl Partition {
 }
 
 /// When a batch of the topic counts as durable. As long as it may have become `always` without this node, it is.
-fn fsync_of(core: &Core, topic: &TopicView) -> Fsync {
-    if core.is_behind { Fsync::Always } else { topic.config.fsync_with(topic.replication_factor) }
+fn fsync_of(core: &Core, topic: &TopicView, assignment: &Assignment) -> Fsync {
+    if core.is_behind { Fsync::Always } else { wanted_fsync(topic, assignment) }
+}
+
+/// An interval applies only to a sole replica, so not during a move.
+fn wanted_fsync(topic: &TopicView, assignment: &Assignment) -> Fsync {
+    topic.config.fsync_with(topic.replication_factor.max(assignment.replicas.len() as u32))
 }

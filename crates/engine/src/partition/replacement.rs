@@ -53,9 +53,11 @@ impl Partition {
         self.replica.phase = Phase::Failed(error);
     }
 
-    /// Whether it is unfit to lead: its log is damaged, or its disk does not keep up.
+    /// Whether it is unfit to lead: its log is damaged, its disk does not keep up, or it is being moved away.
     pub(super) fn would_leave(&self, core: &Core) -> bool {
         let bound = core.node.limits.unflushed_bytes_per_partition;
-        self.damaged.is_of_log(self.log.segments.start_offset()) || self.log.unflushed_bytes() >= bound
+        self.damaged.is_of_log(self.log.segments.start_offset())
+            || self.log.unflushed_bytes() >= bound
+            || self.replica.is_leaving()
     }
 }

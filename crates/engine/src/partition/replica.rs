@@ -10,6 +10,7 @@ use lockgate_catalog::view::{Assignment, TopicView};
 use lockgate_consensus::LEASE_MS;
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, PartitionId, ReplicaId, Term};
 
+use super::movement::Mover;
 use crate::api::NO_LEADER_ADVICE;
 use crate::core::Core;
 use crate::limits::LEAVE_AGAIN_MS;
@@ -49,6 +50,7 @@ pub(crate) struct Replica {
     pub(super) may_return_since: Option<MonoTime>,
     /// Since when the leadership should move, because a reader found damage here.
     pub(super) relief_since: Option<MonoTime>,
+    pub(super) mover: Mover,
 }
 
 impl Replica {
@@ -65,6 +67,7 @@ impl Replica {
             leave_again_at: MonoTime(0),
             may_return_since: None,
             relief_since: None,
+            mover: Mover::default(),
         }
     }
 
@@ -160,7 +163,9 @@ impl Replica {
 
     /// Whether the other replicas form a majority without it.
     pub(super) fn can_be_replaced(&self) -> bool {
-        self.placed.as_ref().is_some_and(|(assignment, _)| assignment.replicas.len() > 2)
+        self.placed
+            .as_ref()
+            .is_some_and(|(assignment, _)| assignment.established() > 2 || assignment.is_transient(self.id))
     }
 
     /// Takes the id of a successor whose data is lost too.

@@ -330,6 +330,7 @@ impl Partition {
             core.host.set_would_leave(self.replica.group, would_leave);
             self.replica.return_lead(core);
         }
+        self.advance_move(core);
         self.look_after_copying(core);
         self.go_on_writing_down(core);
         self.write_checkpoint(core);
@@ -392,7 +393,7 @@ impl Partition {
         let flush = self.log.flush_deadline().filter(|_| self.upkeep.may_flush);
         let deadlines =
             [flush, self.upkeep.background.deadline(), readers, self.copying_deadline(), self.fence_deadline(), look];
-        deadlines.into_iter().flatten().min()
+        deadlines.into_iter().flatten().chain(self.replica.mover.deadline()).min()
     }
 
     fn retain(&mut self, core: &mut Core) {

@@ -27,7 +27,7 @@ impl RecoveredMetadata {
     /// The catalog with everything that is committed of its log, which a sole voter has done with all of it.
     pub(crate) fn into_catalog(self) -> Result<Catalog, RecoveryError> {
         // Of several voters one alone does not know what came of the rest.
-        let is_sole = self.group.configuration.is_sole();
+        let is_sole = self.group.configuration.is_only(self.group.replica);
         let (catalog, is_read) = self.catalog_up_to(if is_sole { self.group.last_index() } else { self.group.commit });
         is_read.map(|()| catalog)
     }
@@ -36,7 +36,7 @@ impl RecoveredMetadata {
     pub(crate) fn presumed(&self) -> Presumed {
         let end = self.group.entries.last().map_or(self.applied, |last| (last.index, last.term));
         let (catalog, _) = self.catalog_up_to(end.0);
-        Presumed { view: Arc::new(catalog.view()), last_replica: catalog.last_replica(), end }
+        Presumed { view: Arc::new(catalog.view()), catalog, end }
     }
 
     /// The catalog at a place of its log, or before the first command that cannot be read.
@@ -120,10 +120,11 @@ pub(crate) struct LostCatalog {
 pub(super) fn lose_catalog(
     disk: &dyn Disk,
     node: &NodeConfig,
+    can_be_replaced: bool,
     mut replicas: BTreeSet<ReplicaId>,
     why: RecoveryError,
 ) -> Result<LostCatalog, RecoveryError> {
-    if !node.can_be_replaced() || why.disk().is_some() {
+    if !can_be_replaced || why.disk().is_some() {
         return Err(why);
     }
     // What the journal lost may have been a later one.

@@ -56,14 +56,23 @@ impl Replicas {
         self.schedule.dirty.insert(id);
     }
 
-    /// Applies a view. After `has_drained`, the journals accept nothing more.
-    pub(crate) fn apply_view(&mut self, core: &mut Core, view: &ClusterView, is_first: bool, has_drained: bool) {
+    /// Applies a view, visiting only the topics that have changed. After `has_drained`, the journals accept nothing more.
+    pub(crate) fn apply_view(&mut self, core: &mut Core, view: &ClusterView, before: &ClusterView, has_drained: bool) {
         // Everything in the first view may have existed before this start.
-        let existed = if is_first { ReplicaId(u64::MAX) } else { view.begun_before };
-        for topic in view.topics() {
+        let existed = if before.is_initialised() { view.begun_before } else { ReplicaId(u64::MAX) };
+        // Decisions are postponed while a view may be stale, so all are made again.
+        let none = ClusterView::default();
+        let since = if before.presumed.is_some() || view.presumed.is_some() { &none } else { before };
+        let mut has_changed = false;
+        for topic in view.changed_topics(since) {
+            has_changed = true;
             for assignment in &topic.partitions {
-                self.assign(core, (topic, assignment), existed, has_drained);
+                self.assign(core, view, (topic, assignment), (existed, has_drained));
             }
+        }
+        view.presumed.iter().for_each(|presumed| self.presume_fences(presumed));
+        if !has_changed && std::ptr::eq(view.deleted_topics(), since.deleted_topics()) {
+            return;
         }
         let deleted = self.partitions.values().filter(|partition| view.is_deleted(partition.replica.group));
         for id in deleted.map(|partition| partition.id).collect::<Vec<_>>() {
@@ -72,8 +81,10 @@ impl Replicas {
         // Suspects whose partition was unknown.
         let suspects: Vec<GroupId> = core.host.suspects().filter(|group| view.is_deleted(*group)).collect();
         suspects.into_iter().for_each(|group| core.host.remove(group));
+        self.fences.retain(|group, _| self.groups.contains_key(group));
         if !core.is_behind {
             self.doubts = None;
+            self.remove_strays(core, view);
         }
         // Directories that a crash left behind after a deletion. One without a tombstone is never touched.
         let orphans = self.leftover.extract_if(.., |id, _| view.deleted_topics().contains(id.topic.0));
@@ -83,7 +94,7 @@ impl Replicas {
     }
 
     /// Divides the memory for log tails evenly. Partitions above their share release the excess.
-    fn share_tail(&mut self, core: &mut Core) {
+    pub(super) fn share_tail(&mut self, core: &mut Core) {
         let share = core.node.limits.tail_bytes_per_shard / self.partitions.len().max(1) as u64;
         if share < core.tail_share_bytes {
             self.wake(|partition| partition.tail_bytes() > share);
@@ -92,12 +103,21 @@ impl Replicas {
     }
 
     /// Replicas up to `existed` may have been started by an earlier process.
-    fn assign(&mut self, core: &mut Core, (topic, assignment): Placed<'_>, existed: ReplicaId, has_drained: bool) {
+    fn assign(
+        &mut self,
+        core: &mut Core,
+        view: &ClusterView,
+        (topic, assignment): Placed<'_>,
+        (existed, has_drained): (ReplicaId, bool),
+    ) {
         let (id, group) = (assignment.partition, assignment.group);
-        let Some(replica) = assignment.replica_on(core.node.node) else { return };
         if shard_of(id, core.node.shards) != core.shard {
             return;
         }
+        self.fences.extend(assignment.recovery.map(|recovery| (group, recovery)));
+        let Some(replica) = assignment.replica_on(core.node.node) else {
+            return self.note_departure(core, view, assignment);
+        };
         let Some(partition) = self.partitions.get_mut(&id) else {
             // The catalog that this process started with may be older than what the previous one knew.
             if self.removed.contains(&(group, replica)) {
@@ -121,7 +141,7 @@ impl Replicas {
             core.host.suspect(group, replica);
             partition.replica.stand_for(replica);
         }
-        if partition.is_news(core, topic) {
+        if partition.is_news(core, topic, assignment) {
             partition.place(core, assignment.clone(), topic.clone());
             self.schedule.dirty.insert(id);
         }
@@ -173,7 +193,7 @@ impl Replicas {
         partition.make_directory(core, make);
         let tag = Tag { partition: id, generation: assignment.generation }.encode();
         // `place` selects the topic's journal before anything is written.
-        let started = if let [_] = assignment.replicas[..] {
+        let started = if assignment.replicas.len() == 1 && assignment.founders == [replica] {
             core.host.bootstrap(group, replica, tag, JournalKind::Synced)
         } else {
             partition.replica.follow();
@@ -256,7 +276,7 @@ fn reopen(core: &mut Core, recovered: RecoveredPartition) -> Partition {
     if applied.0 < group.base.index && group.check(applied.0, applied.1).is_ok() {
         partition.found_behind_base();
     }
-    let is_sole = group.configuration.is_sole();
+    let is_sole = group.configuration.is_only(group.replica);
     // The view supplies the other replicas' nodes.
     match core.host.rejoin(group, &Nodes::new(), applied, JournalKind::Synced) {
         Ok(()) if is_sole => {}
@@ -280,7 +300,7 @@ fn empty(id: PartitionId, ids: (GroupId, ReplicaId)) -> Partition {
     Partition::new(id, ids, nothing, State::default())
 }
 
-fn remove_directory(core: &mut Core, id: PartitionId) {
+pub(super) fn remove_directory(core: &mut Core, id: PartitionId) {
     core.file(Lane::Background, FileOwner::Deletion, FileOp::RemoveDirectory { path: partition_directory(id) });
 }
 

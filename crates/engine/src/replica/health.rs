@@ -6,8 +6,12 @@ use lockgate_catalog::view::{CATALOG, ClusterView};
 use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, ReplicaId};
 
 use super::Replicas;
+use crate::api::mesh::ShardHealth;
 use crate::core::Core;
-use crate::limits::{CATCH_UP_MS, CLOCK_AHEAD_MS, LEADERLESS_TOLD_AFTER_MS, NAMED_MAX, REPLACE_EVERY_MS};
+use crate::limits::{
+    CATCH_UP_MS, CLOCK_AHEAD_MS, JOURNAL_STALL_MS, LEADERLESS_REPORTED, LEADERLESS_TOLD_AFTER_MS, NAMED_MAX,
+    REPLACE_EVERY_MS,
+};
 use crate::metrics::WorkGauges;
 use crate::output::{About, EventKind, Level};
 use crate::partition::Partition;
@@ -48,13 +52,26 @@ impl Replicas {
         }
         (metrics.replicas_in_sync, metrics.replicas_lagging, metrics.replicas_lag_entries) = (0, 0, 0);
         let led = partitions.filter(|partition| partition.replica.is_serving()).filter_map(|p| view.assignment(p.id));
-        let led = led.map(|one| (one.group, one.replicas.iter().map(|placed| placed.replica).collect::<Vec<_>>()));
+        let led = led.map(|one| {
+            (
+                one.group,
+                one.wanted()
+                    .map(|placed| placed.replica)
+                    .filter(|replica| one.adding() != Some(*replica))
+                    .collect::<Vec<_>>(),
+            )
+        });
+        let is_moving = |group, replica| {
+            self.partition_of(group).and_then(|id| view.assignment(id)).is_some_and(|one| one.is_transient(replica))
+        };
         for (group, wanted) in led.chain(catalog) {
             // A replaced replica leaves before its successor joins, and counts as lagging in between.
             let places = wanted.iter().filter(|replica| host.replica(group) != Some(**replica)).count();
             let in_sync = host.followers(group).filter(|one| one.is_in_sync && wanted.contains(&one.replica)).count();
             metrics.replicas_in_sync += in_sync as u64;
-            metrics.replicas_lagging += (places.max(host.followers(group).count()) - in_sync) as u64;
+            metrics.replicas_lagging += (places
+                .max(host.followers(group).filter(|one| !is_moving(group, one.replica)).count())
+                - in_sync) as u64;
             metrics.replicas_lag_entries += host.followers(group).filter_map(|follower| follower.lacks).sum::<u64>();
         }
     }
@@ -114,6 +131,21 @@ impl Replicas {
         self.partitions
             .values()
             .filter(|partition| !partition.replica.is_serving() && leaders.of(partition.id).is_none())
+    }
+
+    /// What this shard reports in the node's heartbeats.
+    pub(crate) fn health(&self, core: &Core) -> ShardHealth {
+        let impairment = if core.poison().is_some() {
+            "a journal has failed"
+        } else if core.journals.synced.is_full() || self.out_of_space() > 0 {
+            "its disk is full"
+        } else if core.writing_ms() >= JOURNAL_STALL_MS {
+            "its disk is stalled"
+        } else {
+            ""
+        };
+        let leaderless = self.partitions.values().filter_map(|partition| partition.leaderless_report(core));
+        ShardHealth { impairment, leaderless: leaderless.take(LEADERLESS_REPORTED).collect() }
     }
 
     /// Partitions that lack only a leader. Failed ones are reported separately.

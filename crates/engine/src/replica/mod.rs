@@ -1,6 +1,7 @@
 //! The partition replicas of a shard: their requests, Raft events and place in the round.
 
 mod assignment;
+mod departure;
 mod health;
 mod replacement;
 mod schedule;
@@ -9,6 +10,7 @@ mod write_ahead;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_catalog::movement::Recovery;
 use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::Event;
 use lockgate_storage::journal::{Doubts, Sequence};
@@ -43,6 +45,10 @@ pub(crate) struct Replicas {
     removed: BTreeSet<(GroupId, ReplicaId)>,
     /// What the journal lost, until a view that is as recent as this node's last one shows which replicas are affected.
     doubts: Option<Doubts>,
+    /// Replicas that have moved away, until their files are gone.
+    departing: BTreeSet<PartitionId>,
+    /// The recoveries of the groups here.
+    fences: FxHashMap<GroupId, Recovery>,
     written_ahead: WrittenAhead,
     /// The shortest `fsync = interval` of a topic here.
     pub(crate) sync_interval_ms: Option<u64>,
@@ -267,6 +273,6 @@ fn not_here(view: &ClusterView, partition: PartitionId) -> Error {
     if view.deleted_topics().contains(partition.topic.0) {
         Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {partition} was deleted"))
     } else {
-        Error::new(ErrorKind::Recovering, format!("partition {partition} is being opened; retry shortly"))
+        Error::new(ErrorKind::Recovering, format!("partition {partition} is being opened or moved; retry shortly"))
     }
 }

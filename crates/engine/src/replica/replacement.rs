@@ -40,22 +40,12 @@ impl Replicas {
         envelope: &Envelope,
     ) -> Option<PartitionId> {
         let id = self.partition_of(envelope.group)?;
-        let (old, assignment, topic) = (self.partitions.get_mut(&id)?, view.assignment(id)?, view.topic(id.topic)?);
+        let (old, assignment, topic) = (self.partitions.get(&id)?, view.assignment(id)?, view.topic(id.topic)?);
         let is_successor = assignment.replica_on(core.node.node) == Some(envelope.to) && old.replica.id < envelope.to;
-        if !is_successor || old.is_writing() || self.written_ahead.partitions.contains(&id) {
+        if !is_successor {
             return None;
         }
-        self.schedule.dirty.insert(id);
-        // The old files go once the journal durably records the removal, or a restart would find some missing. The
-        // journal records the new replica once they are gone, or a restart would take the remains for its files.
-        if self.deleted.iter().any(|(waiting, _)| *waiting == id) {
-            return Some(id);
-        }
-        if !old.is_clearing() {
-            old.give_way(core);
-            core.host.remove(envelope.group);
-            self.deleted.push((id, None));
-        } else if old.is_cleared() {
+        if self.discard(core, id)? {
             let message = format!(
                 "partition {id} is being rebuilt here, as replica {}: removing local data and copying from peers",
                 envelope.to
@@ -66,8 +56,33 @@ impl Replicas {
         Some(id)
     }
 
+    /// Takes the next step in discarding a replica. Returns whether its files are gone; `None` while they are being
+    /// written.
+    ///
+    /// The files go once the journal durably records the removal, or a restart would find some missing. The journal
+    /// records a new replica once they are gone, or a restart would take the remains for its files.
+    pub(super) fn discard(&mut self, core: &mut Core, id: PartitionId) -> Option<bool> {
+        let old = self.partitions.get_mut(&id)?;
+        if old.is_writing() || self.written_ahead.partitions.contains(&id) {
+            return None;
+        }
+        self.schedule.dirty.insert(id);
+        if self.deleted.iter().any(|(waiting, _)| *waiting == id) {
+            return Some(false);
+        }
+        if !old.is_clearing() {
+            old.give_way(core);
+            core.host.remove(old.replica.group);
+            self.deleted.push((id, None));
+        }
+        Some(old.is_cleared())
+    }
+
     /// Lets lagging partitions request their next chunks, a bounded number per leader.
     pub(crate) fn advance_transfers(&mut self, core: &mut Core) {
+        if let Some((id, leader)) = core.pacer.release(&core.node, core.now.mono) {
+            core.turns.entry(leader).or_default().wait(id);
+        }
         for leader in core.turns.keys().copied().collect::<Vec<_>>() {
             while let Some(id) = self.next_transfer(core, leader) {
                 self.with(id, |partition| partition.take_turn(core, leader));

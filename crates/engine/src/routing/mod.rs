@@ -12,7 +12,7 @@ pub(crate) mod topology;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lockgate_catalog::features::FORWARDING;
+use lockgate_catalog::features::{FORWARDING, MEMBERSHIP};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, PartitionId, Term, TopicId};
 
@@ -111,6 +111,13 @@ impl Router {
         if key.is_forwarded() {
             return redirect(None);
         }
+        if let Some(region) = self.forbidden_region(view, leader) {
+            let message = format!(
+                "partition {partition} is led by node {leader} in region {region:?}, to which this broker does not route; \
+                 connect to a broker in that region, or add it to routing.allowed_regions"
+            );
+            return Route::Reject(Error::new(ErrorKind::Forbidden, message));
+        }
         let foreign = |addresses| self.first_foreign(addresses, listener);
         if let Some(address) = foreign(addresses(view, leader, listener)).filter(|_| !self.is_forced(view)) {
             return redirect(Some(address));
@@ -143,6 +150,9 @@ impl Router {
         if leader == self.node.node && (!is_forced || self.node.is_private()) {
             return &[];
         }
+        if self.forbidden_region(view, leader).is_some() {
+            return &[];
+        }
         let direct = addresses(view, leader, listener);
         if !view.has_features(FORWARDING) || (!is_forced && self.first_foreign(direct, listener).is_some()) {
             return direct;
@@ -156,8 +166,17 @@ impl Router {
     }
 
     fn gateway_addresses<'a>(&self, view: &'a ClusterView, partition: PartitionId, listener: &str) -> &'a [String] {
-        let candidates = self.gateways.iter().copied().filter(|node| !addresses(view, *node, listener).is_empty());
+        let candidates = self.gateways.iter().copied().filter(|node| {
+            !addresses(view, *node, listener).is_empty() && self.forbidden_region(view, *node).is_none()
+        });
         rendezvous::choose(partition, candidates).map_or(&[], |gateway| addresses(view, gateway, listener))
+    }
+
+    /// A node's region, if `routing.allowed_regions` keeps this broker's clients out of it.
+    fn forbidden_region<'a>(&self, view: &'a ClusterView, node: NodeId) -> Option<&'a str> {
+        let own = self.node.peers.as_ref().map(|peers| &peers.member).filter(|own| !own.allowed_regions.is_empty())?;
+        let region = &view.nodes.get(&node)?.profile.region;
+        (*region != own.profile.region && !own.allowed_regions.contains(region)).then_some(region)
     }
 
     /// The first address that this broker does not advertise itself.
@@ -223,11 +242,16 @@ impl Router {
         let Some(peers) = peers else { return };
         let is_serving = |node: NodeId| node == core.node.node || peers.is_serving(node);
         let public = view.nodes.iter().filter(|(node, known)| !known.is_private && is_serving(**node));
-        let gateways: BTreeSet<NodeId> = public.map(|(node, _)| *node).collect();
+        // A node that is being removed is named only if there is no other.
+        let (leaving, staying): (Vec<_>, Vec<_>) = public.partition(|(_, known)| known.is_being_removed());
+        let gateways = if staying.is_empty() { leaving } else { staying };
+        let gateways: BTreeSet<NodeId> = gateways.into_iter().map(|(node, _)| *node).collect();
         let has_private = |view: &ClusterView| view.nodes.values().any(|known| known.is_private);
         let has_changed = gateways != self.gateways || !Arc::ptr_eq(&view.nodes, &before.nodes);
         let uses_gateways = self.is_forced(view) || has_private(view) || has_private(before);
-        if (has_changed && uses_gateways) || was_forced != self.is_forced(view) {
+        // Clients must learn of new brokers before the ones that they know are removed.
+        let has_other_members = view.has_features(MEMBERSHIP) && !view.nodes.keys().eq(before.nodes.keys());
+        if (has_changed && uses_gateways) || has_other_members || was_forced != self.is_forced(view) {
             self.changed.extend(view.topics().map(|topic| topic.id));
         }
         let is_without = gateways.is_empty() && view.is_initialised();

@@ -70,8 +70,11 @@ impl Router {
     fn brokers(&self, view: &ClusterView, listener: &Listener) -> Vec<proto::Broker> {
         let own = self.node.node;
         let here = proto::Broker { node_id: own.0, endpoints: listener.endpoints.to_vec() };
-        let others =
-            view.nodes.iter().filter(|(node, known)| **node != own && !(known.is_private && self.is_forced(view)));
+        let others = view.nodes.iter().filter(|(node, known)| {
+            **node != own
+                && self.forbidden_region(view, **node).is_none()
+                && !(known.is_private && self.is_forced(view))
+        });
         let others = others.map(|(node, _)| proto::Broker {
             node_id: node.0,
             endpoints: addresses(view, *node, &listener.name).to_vec(),
@@ -162,7 +165,7 @@ impl Router {
         let is_expanded = |topic: &&Arc<TopicView>| {
             before.topic(topic.id).is_some_and(|old| old.partitioning_version < topic.partitioning_version)
         };
-        for topic in view.topics().filter(is_expanded) {
+        for topic in view.changed_topics(before).filter(is_expanded) {
             let readers = sessions.iter_mut().filter(|(_, session)| session.subscriptions.reads(topic.id));
             for key in readers.map(|(key, _)| key).collect::<Vec<_>>() {
                 self.push_partitions(view, sessions, key, topic.id);

@@ -20,7 +20,9 @@ use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, SubscriptionI
 use std::sync::Arc;
 
 use super::identity::{Identity, find_partition};
-use crate::api::{ControllerRequest, PartitionRequest, Request, SecretRequest, Start, WorkRequest, groups_not_enabled};
+use crate::api::{
+    ClusterRequest, ControllerRequest, PartitionRequest, Request, SecretRequest, Start, WorkRequest, groups_not_enabled,
+};
 use crate::config::NodeConfig;
 use crate::limits::{
     CHECKED_COMPRESSION_RATIO, CHECKED_DECOMPRESSED_BYTES_MIN, FIRST_FORWARDED_SUBSCRIPTION, Limits, PAGE,
@@ -157,6 +159,26 @@ impl Admission<'_> {
                 self.view_cluster(Query::Replicas { node: NodeId(body.node_id), after, limit: page(body.limit) })?
             }
             Request::ReplaceNode(body) => self.manage_cluster(ControllerRequest::ReplaceNode(NodeId(body.node_id)))?,
+            Request::DescribeCluster(body) => {
+                self.identity.check_cluster(Action::View)?;
+                Admitted::Controller(ControllerRequest::Cluster(ClusterRequest::DescribeCluster(*body)))
+            }
+            Request::ChangeReplication(body) => self.manage_topic(
+                &body.name,
+                ControllerRequest::Cluster(ClusterRequest::ChangeReplication(body.clone())),
+            )?,
+            Request::ChangeNode(body) => {
+                self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::ChangeNode(*body)))?
+            }
+            Request::CancelMoves(body) => {
+                self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::CancelMoves(body.clone())))?
+            }
+            Request::RecoverPartition(body) => {
+                self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::RecoverPartition(body.clone())))?
+            }
+            Request::RecoverCatalog(body) => {
+                self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::RecoverCatalog(*body)))?
+            }
             Request::ChangeSettings(body) => {
                 let proto::ChangeSettings { set, if_version } = body.clone();
                 self.manage_cluster(ControllerRequest::ChangeSettings { set, if_version })?

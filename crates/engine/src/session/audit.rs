@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::name::shown;
-use lockgate_wire::proto::{Advice, PrincipalKind};
+use lockgate_wire::proto::{Advice, NodeIntent, PrincipalKind};
 use lockgate_wire::{MonoTime, TopicId};
 
 use super::Session;
@@ -117,6 +117,23 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         }
         Request::ChangeSettings(body) => format!("set {}", settings(&body.set)),
         Request::ReplaceNode(body) => format!("replace node {}", body.node_id),
+        Request::ChangeNode(body) => {
+            let verb = match body.intent() {
+                NodeIntent::Serve => "resume",
+                NodeIntent::Drain => "drain",
+                NodeIntent::Remove => "remove",
+            };
+            format!("{verb} node {}", body.node_id)
+        }
+        Request::ChangeReplication(body) => {
+            format!("set the replication factor of topic {} to {}", shown(&body.name), body.replication_factor)
+        }
+        Request::CancelMoves(body) if body.topic.is_empty() => "cancel all moves".to_owned(),
+        Request::CancelMoves(body) => format!("cancel moves of topic {}", shown(&body.topic)),
+        Request::RecoverPartition(body) => {
+            format!("recover partition {} of topic {} from node {}", body.partition, shown(&body.topic), body.node_id)
+        }
+        Request::RecoverCatalog(body) if !body.dry_run => "recover the catalog from this node".to_owned(),
         _ => return None,
     })
 }

@@ -10,7 +10,7 @@ use lockgate_storage::disk::DiskResult;
 
 use super::Shard;
 use crate::api::mesh::Message;
-use crate::cluster::Peers;
+use crate::cluster::removal_reason;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::core::FileOwner;
 use crate::output::{About, EventKind, FileToken, Level, Output};
@@ -76,8 +76,8 @@ impl Shard {
 
     /// Gives the catalog's new view, if there is one, to this shard and all others.
     pub(super) fn publish_view(&mut self) {
-        let presumed = self.peers.as_ref().and_then(Peers::presumed_view);
-        if let Some(view) = self.metadata.as_mut().and_then(|metadata| metadata.controller.new_view(presumed)) {
+        let view = self.metadata.as_mut().and_then(|metadata| metadata.new_view(self.peers.as_mut()));
+        if let Some(view) = view.filter(|view| view.version >= self.view.version) {
             self.core.out.push(Output::View(view.clone()));
             self.apply_view(view);
             self.run_groups();
@@ -96,15 +96,24 @@ impl Shard {
         }
         let (core, view) = (&mut self.core, &*self.view);
         (core.is_behind, core.features) = (view.presumed.is_some(), view.features);
-        self.replicas.apply_view(core, view, !before.is_initialised(), self.shutdown.has_drained());
+        self.replicas.apply_view(core, view, &before, self.shutdown.has_drained());
         self.store.journals.intervals_changed(core, &self.replicas);
         self.status.unreported_view = Some(view.version);
+        let is_drained = view.nodes.get(&core.node.node).is_some_and(|own| own.is_drained());
+        if std::mem::replace(&mut core.is_drained, is_drained) != is_drained {
+            self.status.inspect_now();
+        }
         // A partition that this view lacks may be in the next one.
-        self.router.leaders.keep(|partition| !view.deleted_topics().contains(partition.topic.0));
+        if !std::ptr::eq(view.deleted_topics(), before.deleted_topics()) {
+            self.router.leaders.keep(|partition| !view.deleted_topics().contains(partition.topic.0));
+        }
         self.router.refresh(core, view, self.peers.as_ref(), &before);
         self.gateway.routes_changed();
         if let Some(metadata) = &self.metadata {
-            core.metrics.topics_growing = view.topics().filter(|topic| topic.growing().is_some()).count() as u64;
+            metadata.record_changes(core, view, &before);
+            if core.node.peers.as_ref().is_some_and(|own| view.is_removed(core.node.node, &own.disk.0)) {
+                core.removed(removal_reason(core.node.node));
+            }
             self.authenticator.log_requirement(core, view);
             metadata.locate_replicas(core, view);
             if view.features != before.features {
@@ -114,8 +123,14 @@ impl Shard {
         if self.view.access != before.access {
             self.apply_access();
         }
-        if !Arc::ptr_eq(&before.nodes, &self.view.nodes) || before.features != self.view.features {
-            let events = self.peers.as_mut().map(|peers| peers.recheck(&mut self.core, &self.view));
+        if !Arc::ptr_eq(&before.nodes, &self.view.nodes)
+            || before.features != self.view.features
+            || before.presumed.is_some()
+        {
+            let events = self.peers.as_mut().map(|peers| {
+                let rejected = peers.recheck(&mut self.core, &self.view);
+                rejected.into_iter().chain(peers.follow_view(&mut self.core, &self.view))
+            });
             events.into_iter().flatten().for_each(|event| self.peer_event(event));
         }
         self.router.push_expansions(&self.view, &before, &mut self.sessions);
@@ -154,6 +169,11 @@ impl Shard {
             Some(FileOwner::Catalog) => {
                 let staged = self.metadata.as_mut().and_then(|metadata| metadata.controller.file_done(core, result));
                 staged.into_iter().for_each(|(from, snapshot)| core.host.step(from, snapshot));
+            }
+            Some(FileOwner::Follower) => {
+                if let Some(metadata) = &mut self.metadata {
+                    metadata.view_stored(core, result);
+                }
             }
             Some(FileOwner::Deletion) => {
                 if let Err(error) = result {

@@ -7,7 +7,7 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, NodeId, Op, PartitionId, Sha
 use super::Shard;
 use crate::api::mesh::Message;
 use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, SessionRef};
-use crate::cluster::PeerEvent;
+use crate::cluster::{Caller, PeerEvent};
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::courier::Ticket;
 use crate::input::Input;
@@ -55,6 +55,7 @@ impl Shard {
                 self.with_metadata(|metadata, _| metadata.controller.view_taken(usize::from(from.0), version));
             }
             Message::OfNode(command) => self.with_metadata(|metadata, cx| metadata.report(cx, &command)),
+            Message::Health(health) => self.with_metadata(|metadata, _| metadata.set_health(from, health)),
             Message::Fenced { partition, fence } => {
                 self.with_metadata(|metadata, cx| metadata.report_fence(cx, partition, fence));
             }
@@ -122,7 +123,11 @@ impl Shard {
             // The sender may assume another shard count.
             PeerEvent::Replicas { shard, .. } if shard.0 >= core.node.shards => core.metrics.mesh_misrouted += 1,
             PeerEvent::Replicas { from, shard, envelopes } => self.tell(shard, Message::Replicas { from, envelopes }),
-            PeerEvent::Asked { by, request_id, ask } => self.relayed_request(by, request_id, &ask),
+            PeerEvent::Asked { from, ask } => self.relayed_request(from, &ask),
+            PeerEvent::Heartbeat { .. }
+            | PeerEvent::HeartbeatDone { .. }
+            | PeerEvent::Watch { .. }
+            | PeerEvent::Watched { .. } => self.with_metadata(|metadata, cx| metadata.peer_event(cx, event)),
             PeerEvent::Answered { request_id, answer } => {
                 self.with_metadata(|metadata, cx| metadata.controller.answered(cx.core, request_id, answer));
             }
@@ -173,7 +178,7 @@ impl Shard {
         self.router.leaders.lost(node);
         self.fail_errands_to(node);
         self.replicas.link_changed(node);
-        self.with_metadata(|metadata, cx| metadata.controller.lost_leader(cx.core, node));
+        self.with_metadata(|metadata, cx| metadata.peer_event(cx, PeerEvent::Down(node)));
         self.router.descriptions.node_lost(&mut self.core, &self.view, node);
         self.refresh_routes();
     }
@@ -196,6 +201,9 @@ impl Shard {
         self.router.tick(&mut self.core);
         self.with_metadata(Metadata::tick);
         self.inspect_replicas();
+        for command in std::mem::take(&mut self.core.reports) {
+            self.tell(METADATA_SHARD, Message::OfNode(command));
+        }
     }
 
     /// This shard has become the leader of a partition or the catalog.
@@ -215,13 +223,16 @@ impl Shard {
 
     /// A Raft message for a replica of this shard.
     fn step(&mut self, from: NodeId, mut envelope: Envelope) {
+        if self.replicas.is_fenced(&envelope) {
+            return;
+        }
         let is_catalog = envelope.group == METADATA_GROUP;
         let is_append = matches!(envelope.message, Raft::Append { .. });
         let is_snapshot = matches!(envelope.message, Raft::Snapshot { .. });
         let is_from_leader = is_append || is_snapshot || matches!(envelope.message, Raft::Heartbeat { .. });
         if is_from_leader && self.core.host.replica(envelope.group) != Some(envelope.to) {
             if is_catalog {
-                self.with_metadata(|metadata, cx| metadata.addressed_as(cx.core, envelope.to));
+                self.with_metadata(|metadata, cx| metadata.addressed_as(cx, envelope.to));
             } else if let Some(discarded) = self.replicas.addressed_as(&mut self.core, &self.view, &envelope) {
                 self.store.scrubber.forget(discarded);
             }
@@ -244,14 +255,14 @@ impl Shard {
     }
 
     /// A peer relays a request for the controller, which it has authorized.
-    fn relayed_request(&mut self, link: ConnectionId, request_id: u64, ask: &proto::AskController) {
+    fn relayed_request(&mut self, Caller { node, link, request_id }: Caller, ask: &proto::AskController) {
         let op = u16::try_from(ask.op).unwrap_or(u16::MAX);
         let origin = Origin {
             is_refresh: op == Op::AskController.number(),
             access_version: ask.access_version,
             ..Origin::new(self.core.shard, ReplyTo::Peer(link), request_id, op)
         };
-        match ControllerRequest::from_peer(op, &ask.body) {
+        match ControllerRequest::from_peer(node, op, &ask.body) {
             Ok(request) if self.metadata.is_some() => {
                 self.with_metadata(|metadata, cx| metadata.handle(cx, origin, request))
             }

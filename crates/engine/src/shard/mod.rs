@@ -75,10 +75,12 @@ impl Shard {
         core.metrics.recovery_leftovers = recovered.report.findings.len() as u64;
         core.metrics.recovery_damages = recovered.report.damage.len() as u64;
         let mut peers = node.peers.clone().map(|settings| Peers::new(&core, &Arc::new(settings), seed));
-        let metadata = (shard == METADATA_SHARD)
-            .then(|| Metadata::open(&mut core, peers.as_mut(), recovered.metadata, recovered.lost_catalog));
+        let metadata = (shard == METADATA_SHARD).then(|| {
+            Metadata::open(&mut core, peers.as_mut(), (recovered.metadata, recovered.lost_catalog, recovered.followed))
+        });
         let mut replicas = Replicas::new(recovered.leftover, recovered.removed, recovered.doubts);
         replicas.open(&mut core, recovered.partitions, recovered.suspects);
+        peers.iter().filter_map(Peers::presumed_view).for_each(|view| replicas.presume_fences(&view));
         let mut shard = Shard {
             core,
             view: Arc::default(),
@@ -181,6 +183,10 @@ impl Shard {
         if self.shutdown.follows_leaders(now.mono) {
             self.replicas.advance_transfers(&mut self.core);
         }
+        if !self.shutdown.has_begun() {
+            let discarded = self.replicas.discard_departed(&mut self.core, &self.view);
+            discarded.into_iter().for_each(|id| self.store.scrubber.forget(id));
+        }
         self.core.advance_groups();
         self.store.journals.start_small_writes(&mut self.core);
         out.append(&mut self.core.out);
@@ -205,9 +211,7 @@ impl Shard {
         let is_draining = self.shutdown.is_draining();
         self.forward();
         self.replicas.run_upkeep(&mut self.core, is_draining);
-        if let Some(metadata) = &mut self.metadata {
-            metadata.controller.look_after(&mut self.core, is_draining);
-        }
+        self.with_metadata(|metadata, cx| metadata.look_after(cx, is_draining));
         self.report_view();
         self.reject_failed_logins();
         if self.may_scrub() {
@@ -223,12 +227,14 @@ impl Shard {
     /// When a round is needed even without input.
     pub fn next_deadline(&self) -> Option<MonoTime> {
         let (core, now, is_stopping) = (&self.core, self.core.now.mono, self.shutdown.has_begun());
-        let has_work = self.router.updates.has_next(&self.sessions) || self.replicas.has_publishes();
+        let has_work =
+            self.router.updates.has_next(&self.sessions) || self.replicas.has_publishes() || !core.reports.is_empty();
         [
             has_work.then_some(now),
             core.host.next_tick(),
             core.inspection.deadline(),
             core.courier.deadline(now),
+            core.pacer.deadline(&core.node).filter(|_| !is_stopping),
             self.frontend.deadline(core, &self.sessions),
             self.sessions.deadline(),
             self.authenticator.deadline(),

@@ -8,13 +8,13 @@ use super::Shard;
 use crate::api::mesh::{AccessChanges, Message};
 use crate::api::{
     Closed, ControllerRequest, Delivery, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo,
-    Request, SessionKey,
+    Request, Response, SessionKey,
 };
 use crate::controller::METADATA_SHARD;
 use crate::courier::Ticket;
 use crate::frontend;
-use crate::metadata::in_doubt;
 use crate::metadata::queries::Queries;
+use crate::metadata::{in_doubt, redact};
 use crate::routing::{Route, shard_of};
 use crate::secrets::{SecretResult, SecretToken};
 use crate::session::admission::{Admission, Admitted, Source};
@@ -339,6 +339,10 @@ impl Shard {
                 (ReplyTo::Courier, Some(outcome)) => self.errand_done(Ticket(origin.request_id), outcome),
                 (ReplyTo::Peer(_) | ReplyTo::Courier, None) => {}
                 (ReplyTo::Session(_), outcome) if origin.is_refresh => self.refreshed(origin, outcome.as_ref()),
+                (ReplyTo::Session(key), Some(Ok(Response::DescribeCluster(mut body)))) => {
+                    self.sessions.get(key).into_iter().for_each(|session| redact(&mut body, &session.identity));
+                    self.sessions.complete(&mut self.core, origin, Some(Ok(body.into())));
+                }
                 (ReplyTo::Session(_), outcome) => self.sessions.complete(&mut self.core, origin, outcome),
             },
             Reply::Deliver { session, delivery } => self.deliver(session.key, delivery),

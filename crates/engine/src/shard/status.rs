@@ -5,7 +5,7 @@ use lockgate_consensus::GroupStatus;
 use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, Term};
 
 use super::Shard;
-use crate::api::mesh::Message;
+use crate::api::mesh::{Message, ShardHealth};
 use crate::cluster::Peers;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::limits::{NAMED_MAX, REPLACE_EVERY_MS};
@@ -25,6 +25,14 @@ pub(super) struct Status {
     next_inspection: MonoTime,
     leader_watch: LeaderWatch,
     catch_up: CatchUp,
+    /// What shard 0 was last told for the heartbeats.
+    health: ShardHealth,
+}
+
+impl Status {
+    pub(super) fn inspect_now(&mut self) {
+        self.next_inspection = MonoTime(0);
+    }
 }
 
 impl Shard {
@@ -34,6 +42,7 @@ impl Shard {
         let members = self.core.host.configuration(METADATA_GROUP).filter(|_| is_leader);
         let catalog = members.map(|members| (METADATA_GROUP, wanted_replicas(&self.view, members)));
         self.replicas.gauge(&mut self.core, &self.view, &self.router.leaders, catalog);
+        self.metadata.iter().for_each(|metadata| metadata.gauge(&mut self.core, &self.view));
         self.store.gauge(&mut self.core, &self.replicas);
         self.core.metrics.catalog_leaderless = u64::from(self.is_catalog_leaderless());
         let metrics = &mut self.core.metrics;
@@ -128,7 +137,15 @@ impl Shard {
         reports.extend(
             self.metadata.as_ref().and_then(|metadata| metadata.advance_replacement(&mut self.core, &self.view)),
         );
-        reports.into_iter().for_each(|command| self.tell(METADATA_SHARD, Message::OfNode(command)));
+        self.core.reports.extend(reports);
+        if self.core.is_drained {
+            self.replicas.shed_leaderships(&mut self.core);
+        }
+        let health = self.replicas.health(&self.core);
+        if health != self.status.health {
+            self.status.health = health.clone();
+            self.tell(METADATA_SHARD, Message::Health(health));
+        }
     }
 
     fn is_catalog_leaderless(&self) -> bool {

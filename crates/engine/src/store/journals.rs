@@ -21,8 +21,8 @@ pub(crate) struct JournalIo {
 }
 
 impl JournalIo {
-    /// Sets leadership eligibility: a node whose journal is stalled gives up its leaderships, and one that is slow or
-    /// stopping leads only as a last resort.
+    /// Sets leadership eligibility: a node whose journal is stalled gives up its leaderships, and one that is slow,
+    /// drained or stopping leads only as a last resort.
     pub(crate) fn update_eligibility(&self, core: &mut Core, is_stopping: bool) {
         let (now, is_clustered) = (core.now.mono, core.node.peers.is_some());
         // A clustered node has rounds more often than this. If the whole machine was suspended, as in a live migration,
@@ -34,7 +34,7 @@ impl JournalIo {
         let is_stalled = writing_ms >= JOURNAL_STALL_MS;
         let eligibility = if is_stalled {
             Willingness::Leaves
-        } else if is_stopping || writing_ms >= JOURNAL_SLOW_MS {
+        } else if is_stopping || core.is_drained || writing_ms >= JOURNAL_SLOW_MS {
             Willingness::LeadsLast
         } else {
             Willingness::Leads

@@ -1,0 +1,101 @@
+//! Links follow the [directory](super::directory), and seeds fill it on a node that knows no members.
+
+use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::{Error, ErrorKind, HostPort, NodeId, proto};
+
+use super::directory::is_seed;
+use super::link::Link;
+use super::{PeerEvent, Peers, replication};
+use crate::controller::METADATA_SHARD;
+use crate::core::Core;
+use crate::limits::GUEST_MS;
+use crate::output::Output;
+
+impl Peers {
+    /// Opens and closes links to match a view. Returns the links that went down.
+    pub(crate) fn follow_view(&mut self, core: &mut Core, view: &ClusterView) -> Vec<PeerEvent> {
+        self.directory.follow(view);
+        self.sync_links(core)
+    }
+
+    /// Connects to a node that a peer has named.
+    pub(crate) fn learn(&mut self, core: &mut Core, node: NodeId, address: &str) {
+        if HostPort::parse(address).is_ok_and(|address| self.directory.learn(node, address, core.now.mono)) {
+            // Learning only adds, so no link goes down.
+            self.sync_links(core);
+        }
+    }
+
+    pub(super) fn expire_guests(&mut self, core: &mut Core) -> Vec<PeerEvent> {
+        let is_reachable = |node| self.links.get(&replication(node)).is_some_and(|link| link.shards().is_some());
+        if self.directory.expire_guests(core.now.mono, is_reachable) { self.sync_links(core) } else { Vec::new() }
+    }
+
+    fn sync_links(&mut self, core: &mut Core) -> Vec<PeerEvent> {
+        let nodes = self.directory.nodes();
+        let obsolete = self.links.extract_if(.., |id, _| !is_seed(id.node) && !nodes.contains(&id.node));
+        let lost = obsolete.filter_map(|(_, link)| link.close(core)).collect();
+        for (id, link) in self.links.iter_mut().filter(|(id, _)| !is_seed(id.node)) {
+            link.set_addresses(self.directory.addresses(id.node));
+        }
+        for id in nodes.into_iter().map(replication) {
+            self.links.entry(id).or_insert_with(|| Link::new(id, self.directory.addresses(id.node), core.now.mono));
+        }
+        lost
+    }
+
+    /// Dials the seeds now and then while `is_wanted`, and otherwise closes their links.
+    pub(crate) fn seek(&mut self, core: &mut Core, is_wanted: bool) {
+        let now = core.now.mono;
+        if !is_wanted {
+            self.links.extract_if(.., |id, _| is_seed(id.node)).for_each(|(_, link)| drop(link.close(core)));
+        } else if self.next_seeding <= now {
+            self.next_seeding = now.plus_ms(GUEST_MS / 2);
+            for (id, address) in self.directory.seeds().map(|(seed, address)| (replication(seed), address)) {
+                self.links.entry(id).or_insert_with(|| Link::new(id, vec![address], now));
+            }
+        }
+    }
+
+    /// A seed has identified itself, and gets a link under its real id.
+    pub(super) fn seed_found(&mut self, core: &mut Core, seed: NodeId) {
+        let Some(link) = self.links.remove(&replication(seed)) else { return };
+        let (identity, dialled) = (link.identity().cloned(), link.address().to_string());
+        link.close(core);
+        if let Some(proto::PeerIdentity { node_id, peer_address, .. }) = identity {
+            self.learn(core, NodeId(node_id), if peer_address.is_empty() { &dialled } else { &peer_address });
+        }
+    }
+
+    /// Whether a node is reachable and may be sent the messages of membership.
+    pub(crate) fn has_membership(&self, view: &ClusterView, node: NodeId) -> bool {
+        let identity = self.links.get(&replication(node)).and_then(|link| link.shards().and(link.identity()));
+        identity.is_some_and(|identity| (view.features | identity.features) & MEMBERSHIP != 0)
+    }
+
+    /// Whether any peer has reported that membership is enabled.
+    pub(crate) fn any_has_membership(&self) -> bool {
+        let inbound = self.inbound.values().filter_map(|inbound| inbound.node().and(inbound.identity()));
+        self.nodes().filter_map(Link::identity).chain(inbound).any(|identity| identity.features & MEMBERSHIP != 0)
+    }
+
+    /// The address at which this shard dials a node.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<&HostPort> {
+        self.links.get(&replication(node)).map(Link::address)
+    }
+}
+
+/// Stops this node if a peer's rejection is final: an authenticated peer knows that it was removed, or a seed refuses a
+/// node that was never a member.
+pub(super) fn stop_if_final(core: &mut Core, link: &Link, error: &Error, is_new: bool) {
+    if core.shard != METADATA_SHARD {
+        return;
+    }
+    if error.kind == ErrorKind::MemberFenced && link.has_identified() {
+        core.removed(error.message.clone());
+    } else if is_new && is_seed(link.node) && matches!(error.kind, ErrorKind::Forbidden | ErrorKind::Unauthenticated) {
+        let reason = format!("cannot join the cluster through {}: {}", link.address(), error.message);
+        core.out.push(Output::StartRefused(reason));
+    }
+}

@@ -1,0 +1,134 @@
+//! Applying committed commands, and responding to the requests that they came from.
+
+use lockgate_catalog::{Command, Outcome};
+use lockgate_consensus::{Entry, EntryKind};
+use lockgate_wire::group::GROUPS_TOPIC;
+use lockgate_wire::{LogIndex, Op, TopicId, proto};
+
+use super::waiting::withdraws;
+use super::{Controller, Wanted, remote};
+use crate::api::Origin;
+use crate::core::Core;
+use crate::output::Level;
+
+impl Controller {
+    /// Applies committed entries. An error: the catalog cannot go on.
+    pub(crate) fn committed(&mut self, core: &mut Core, entries: Vec<Entry>) -> Result<(), String> {
+        if self.is_stuck {
+            return Ok(());
+        }
+        let (mut last, mut unreadable) = (None, None);
+        for entry in entries {
+            // A checkpoint may be ahead of what the host has replayed.
+            if entry.kind == EntryKind::Normal && entry.index > self.catalog.applied() {
+                match Command::decode(&entry.data) {
+                    Ok(command) => {
+                        self.history.record(self.catalog.applied(), entry.index, &entry.data);
+                        self.apply(core, entry.index, &command);
+                    }
+                    Err(error) => {
+                        unreadable = Some(format!("entry {}: {error}", entry.index));
+                        break;
+                    }
+                }
+            }
+            last = Some((entry.index, entry.term));
+        }
+        if let Some(last) = last {
+            self.applied = self.applied.max(last);
+            self.log.applied(core, last.0);
+        }
+        self.is_stuck = unreadable.is_some();
+        // It goes out once more, as one that others have left behind.
+        self.view_is_out &= !self.is_stuck;
+        unreadable.map_or(Ok(()), Err)
+    }
+
+    fn apply(&mut self, core: &mut Core, index: LogIndex, command: &Command) {
+        let version = self.catalog.version();
+        let result = self.catalog.apply(index, command);
+        self.entries_since_checkpoint += 1;
+        self.view_is_out &= self.catalog.version() == version;
+        // Who begins to lead later finds it in the catalog.
+        if let Ok(Outcome::PartitionsAdded { topic }) = &result
+            && self.serving.is_some()
+        {
+            self.growths.begin(*topic, core.now.mono);
+        }
+        let purpose = match self.proposed.front() {
+            Some((at, _)) if *at == index => self.proposed.pop_front().map(|(_, purpose)| purpose),
+            _ => None,
+        };
+        match (purpose, result) {
+            (Some(Wanted::Request(origin)), Ok(Outcome::PartitionsAdded { topic })) => {
+                self.growths.wait_for(topic, origin, core.now.mono);
+            }
+            // A concurrent request may have created the topic.
+            (Some(Wanted::Request(origin)), _)
+                if origin.op == Op::OpenGroups.number()
+                    && self.catalog.view().topic_by_name(GROUPS_TOPIC).is_some() =>
+            {
+                self.wait(core, origin, Ok(proto::OpenGroupsOk {}.into()), false);
+            }
+            (Some(Wanted::Request(origin)), Ok(outcome)) => self.answer_when_taken(core, origin, outcome, command),
+            (Some(Wanted::Response(origin, response)), Ok(_)) => self.wait(core, origin, Ok(*response), false),
+            (Some(Wanted::Request(origin) | Wanted::ApiKey(origin, _) | Wanted::Response(origin, _)), Err(error)) => {
+                self.refuse_when_taken(core, origin, &error)
+            }
+            (Some(Wanted::ApiKey(origin, key)), Ok(_)) => {
+                let told = proto::CreateApiKeyOk { api_key: key.reveal().into() };
+                self.wait(core, origin, Ok(told.into()), false);
+            }
+            (Some(Wanted::ProducerIds), Ok(Outcome::ProducerIds { first, count })) => {
+                // 0 is refused in a batch. A block begins with it where the clock was never set.
+                self.producer_ids = first.0.max(1)..first.0 + i64::from(count);
+                self.give_producer_ids(core);
+            }
+            (Some(Wanted::ProducerIds), Err(error)) => {
+                self.producers.drain(..).for_each(|origin| core.refuse(origin, &error));
+            }
+            (Some(Wanted::Cluster), Err(error)) => {
+                core.log(Level::Error, format!("the cluster was not initialised: {error}"))
+            }
+            (Some(Wanted::OfNode), Err(error)) => remote::tell_refusal(core, &error),
+            // The catalog has changed meanwhile. What is still needed is proposed again.
+            (Some(Wanted::Opening | Wanted::Reconciliation | Wanted::Registration(_)), Err(_)) => {}
+            (None, _) | (Some(_), Ok(_)) => {}
+        }
+    }
+
+    fn answer_when_taken(&mut self, core: &mut Core, origin: Origin, outcome: Outcome, command: &Command) {
+        let told = match (outcome, command) {
+            (Outcome::TopicCreated { topic }, _) => Ok(self.created(topic).into()),
+            (Outcome::TopicAltered { version }, _) => Ok(proto::AlterTopicOk { version }.into()),
+            (Outcome::WorkGroupChanged, _) => Ok(proto::ChangeWorkGroupOk {}.into()),
+            (Outcome::TopicDeleted { .. }, _) => Ok(proto::DeleteTopicOk {}.into()),
+            (Outcome::SettingsChanged { version }, _) => Ok(proto::ChangeSettingsOk { version }.into()),
+            // Only that it was made counts.
+            (Outcome::NodeRegistered | Outcome::FeaturesFinalized | Outcome::ReplicaReplaced, _) => {
+                Ok(proto::AskControllerOk::default().into())
+            }
+            (Outcome::ClusterChanged, _) => Ok(proto::AskControllerOk::default().into()),
+            (Outcome::NodeReplaced, _) => Ok(proto::ReplaceNodeOk {}.into()),
+            (_, Command::CreatePrincipal { .. }) => Ok(proto::CreateUserOk {}.into()),
+            (_, Command::SetPassword { .. }) => Ok(proto::SetPasswordOk {}.into()),
+            (_, Command::DeletePrincipal { .. }) => Ok(proto::DeletePrincipalOk {}.into()),
+            (Outcome::AccessChanged, _) => Ok(proto::ChangeGrantsOk {}.into()),
+            (
+                Outcome::ClusterInitialised
+                | Outcome::ProducerIds { .. }
+                | Outcome::PartitionsAdded { .. }
+                | Outcome::PartitionsOpened { .. },
+                command,
+            ) => {
+                unreachable!("nobody waits here for {command:?}")
+            }
+        };
+        self.wait(core, origin, told, withdraws(command));
+    }
+
+    fn created(&self, topic: TopicId) -> proto::CreateTopicOk {
+        let name = self.catalog.view().topic(topic).map(|topic| topic.name.clone()).unwrap_or_default();
+        proto::CreateTopicOk { topic_id: topic.0, name }
+    }
+}

@@ -1,0 +1,164 @@
+//! Wires membership together: heartbeats in both directions, following, planning, and operators' requests.
+
+use lockgate_catalog::Command;
+use lockgate_catalog::change::ClusterChange;
+use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::view::{CATALOG, catalog_replica_parts};
+use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame, proto};
+
+use super::planner::Planner;
+use super::{Context, Metadata, operations, report};
+use crate::api::{ClusterRequest, Origin};
+use crate::cluster::{Caller, PeerEvent};
+use crate::controller::METADATA_GROUP;
+
+impl Metadata {
+    /// Handles a peer's heartbeat or poll, or the response to one of this node's.
+    pub(crate) fn peer_event(&mut self, cx: &mut Context<'_>, event: PeerEvent) {
+        match event {
+            PeerEvent::Heartbeat { from: Caller { node, link, request_id }, heartbeat } => {
+                let response = OutFrame::response(request_id, &self.heartbeat_from(cx, node, heartbeat));
+                cx.peers.iter_mut().for_each(|peers| peers.respond_with(cx.core, link, response.clone()));
+            }
+            PeerEvent::HeartbeatDone { from, response } => self.heartbeat_done(cx, from, &response),
+            PeerEvent::Watch { from, watch } => self.feed.poll(cx.core.now.mono, from, watch),
+            PeerEvent::Watched { request_id, result } => self.follower.watched(cx.core, request_id, result),
+            PeerEvent::Down(node) => {
+                self.controller.lost_leader(cx.core, node);
+                self.follower.node_lost(node);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn tick_membership(&mut self, cx: &mut Context<'_>) {
+        let term = self.controller.leads_in().filter(|_| cx.view.has_features(MEMBERSHIP));
+        if self.planner.as_ref().map(|planner| planner.term) != term {
+            self.planner = term.map(|term| Planner::new(term, cx.core.now.mono));
+        }
+        if let Some((heartbeat, recipients)) = self.heartbeats.due(cx) {
+            for node in recipients {
+                if node == cx.core.node.node {
+                    let response = self.heartbeat_from(cx, node, heartbeat.clone());
+                    self.heartbeat_done(cx, node, &response);
+                } else if let Some(peers) = &mut cx.peers {
+                    peers.send(cx.core, node, OutFrame::request(1, &heartbeat));
+                }
+            }
+        }
+        if let Some(planner) = self.planner.as_mut().filter(|_| !cx.is_stopping) {
+            planner.tick(cx.core, &mut self.controller);
+        }
+        // The leader takes a change of the voters a step further more often than the shard inspects its replicas.
+        if self.planner.as_mut().is_some_and(|planner| planner.is_step_due(cx.core)) {
+            let report = self.advance_replacement(cx.core, cx.view);
+            cx.core.reports.extend(report);
+        }
+        if !cx.is_stopping {
+            self.complete_recovery(cx);
+            self.follow(cx);
+        }
+    }
+
+    /// Views come from the Raft replica or from the follower, and the other one is dropped once it is overtaken.
+    fn follow(&mut self, cx: &mut Context<'_>) {
+        let (own, copy) = (cx.core.node.node, &self.follower.copy().catalog);
+        let has_replica = cx.core.host.replica(METADATA_GROUP).is_some();
+        let is_newer = copy.version() > 0 && copy.applied() >= catalog_replica_parts(self.controller.replica()).1;
+        if has_replica && is_newer && self.follower.is_stored() && !copy.view().is_voter(own) {
+            self.stop_replica(cx);
+        }
+        if self.is_voting(cx) {
+            let is_overtaken = self.controller.is_caught_up()
+                && self.controller.catalog().applied() >= self.follower.copy().catalog.applied();
+            if is_overtaken {
+                self.follower.discard(cx.core);
+            }
+            return self.follower.pause();
+        }
+        let leader = self.heartbeats.leader(cx).or(cx.leaders.of(CATALOG));
+        let leader = leader.filter(|leader| *leader != own && cx.has_membership(*leader));
+        if let Some((leader, peers)) = leader.zip(cx.peers.as_mut()) {
+            self.follower.follow(cx.core, peers, leader);
+        }
+    }
+
+    /// Whether this node has a working replica of the catalog that its group still wants.
+    pub(super) fn is_voting(&self, cx: &Context<'_>) -> bool {
+        cx.core.host.status(METADATA_GROUP).is_some() && !self.controller.is_lost() && !self.is_outside_quorum
+    }
+
+    fn heartbeat_from(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        mut heartbeat: proto::NodeHeartbeat,
+    ) -> proto::NodeHeartbeatOk {
+        let catalog_version = self.newest_catalog(cx).version();
+        let leader = self.heartbeats.leader(cx).filter(|leader| *leader != cx.core.node.node);
+        let mut response = proto::NodeHeartbeatOk { catalog_version, ..Default::default() };
+        let Some(planner) = self.planner.as_mut().filter(|_| self.controller.leads_in().is_some()) else {
+            let address = leader.zip(cx.peers.as_ref()).and_then(|(leader, peers)| peers.address_of(leader));
+            response.leader_address = address.map(ToString::to_string).unwrap_or_default();
+            return proto::NodeHeartbeatOk { leader_node: leader.map_or(0, |leader| leader.0), ..response };
+        };
+        let registration = std::mem::take(&mut heartbeat.registration);
+        response.leader_node = cx.core.node.node.0;
+        response.is_outside_quorum = planner.is_outside_quorum(cx.core, &self.controller.catalog().view(), from);
+        match self.controller.register(cx.core, from, &registration) {
+            Ok(()) => planner.liveness.receive(cx.core.now.mono, from, heartbeat),
+            Err(error) => {
+                cx.core.metrics.cluster.registrations_rejected += 1;
+                response.rejection = Some(error.to_proto());
+            }
+        }
+        response
+    }
+
+    fn heartbeat_done(&mut self, cx: &mut Context<'_>, from: NodeId, response: &proto::NodeHeartbeatOk) {
+        self.heartbeats.responded(cx, from, response);
+        // A response from before this replica was created says nothing about it.
+        let since = catalog_replica_parts(self.controller.replica()).1;
+        self.is_outside_quorum |= response.is_outside_quorum && response.catalog_version >= since.0;
+    }
+
+    /// Handles an operator's request on the leader, or on a node that knows none.
+    pub(super) fn operate(&mut self, cx: &mut Context<'_>, origin: Origin, request: ClusterRequest) {
+        let is_leader = self.controller.leads_in().is_some();
+        let view = if is_leader { self.controller.catalog().view() } else { cx.view.clone() };
+        let planner = self.planner.as_ref().filter(|_| is_leader);
+        let planned = match request {
+            ClusterRequest::DescribeCluster(_) => {
+                let description = report::describe(cx, &view, planner, is_leader);
+                return cx.core.answer(origin, description);
+            }
+            _ if !view.has_features(MEMBERSHIP) => Err(not_enabled(cx)),
+            ClusterRequest::RecoverCatalog(request) => match self.recover(cx, origin, request.dry_run) {
+                Ok(()) => return,
+                Err(error) => return cx.core.refuse(origin, &error),
+            },
+            ClusterRequest::ChangeNode(request) => operations::change_node(&view, request),
+            ClusterRequest::ChangeReplication(request) => operations::change_replication(&view, &request),
+            ClusterRequest::CancelMoves(request) => operations::cancel_moves(&view, &request),
+            ClusterRequest::RecoverPartition(request) => {
+                let reports = planner.map(|planner| planner.liveness.leaderless(cx.core.now.mono, &view));
+                operations::recover_partition(&view, &reports.unwrap_or_default(), &request)
+            }
+        };
+        let time = cx.core.now.wall;
+        let command = |change: ClusterChange| Command::ChangeCluster { change, time };
+        self.controller.execute(cx.core, origin, planned.map(|(change, response)| (change.map(command), response)));
+    }
+}
+
+fn not_enabled(cx: &Context<'_>) -> Error {
+    let Some(peers) = &cx.peers else {
+        let message = "this broker is standalone; restart it with --cluster-secret-file and --peer-advertise to make it \
+                       the first node of a cluster";
+        return Error::new(ErrorKind::NotSupported, message);
+    };
+    let is_imminent = cx.core.node.finalizes_features() && peers.common_features() & MEMBERSHIP != 0;
+    let message = "this needs the cluster feature \"membership\"; start and upgrade every node, and leave \
+                   cluster.finalize_features set to auto";
+    Error::new(if is_imminent { ErrorKind::Recovering } else { ErrorKind::NotSupported }, message)
+}

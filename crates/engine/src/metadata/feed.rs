@@ -1,0 +1,99 @@
+//! The catalog leader's side of following: recent commands, snapshots, and the followers' long polls.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use lockgate_catalog::Catalog;
+use lockgate_wire::{Error, ErrorKind, FrameKind, LogIndex, MonoTime, NodeId, Op, OutFrame, Term, proto};
+
+use crate::cluster::{Caller, Peers};
+use crate::controller::Controller;
+use crate::core::Core;
+use crate::limits::{CATALOG_BYTES_MAX, FEED_BYTES, FEED_COMMANDS, WATCH_MS};
+
+/// The latest applied commands, without a gap. Every voter keeps them, so a new leader needs to send no snapshots.
+#[derive(Default)]
+pub(crate) struct History {
+    changes: VecDeque<proto::CatalogChange>,
+    bytes: usize,
+}
+
+impl History {
+    pub(crate) fn record(&mut self, previous: LogIndex, index: LogIndex, command: &[u8]) {
+        if self.changes.back().is_some_and(|last| last.index != previous.0) {
+            *self = Self::default();
+        }
+        // A copy, since the entry may be part of a much larger buffer.
+        let command = Bytes::copy_from_slice(command);
+        self.bytes += command.len();
+        self.changes.push_back(proto::CatalogChange { index: index.0, previous: previous.0, command });
+        while self.changes.len() > FEED_COMMANDS || self.bytes > FEED_BYTES {
+            self.bytes -= self.changes.pop_front().map_or(0, |oldest| oldest.command.len());
+        }
+    }
+
+    /// The commands that lead from one position to the other, if they are all here.
+    fn between(&self, after: u64, applied: LogIndex) -> Option<Vec<proto::CatalogChange>> {
+        if after == applied.0 {
+            return Some(Vec::new());
+        }
+        let first = self.changes.binary_search_by_key(&after, |change| change.previous).ok()?;
+        (self.changes.back()?.index == applied.0).then(|| self.changes.range(first..).cloned().collect())
+    }
+}
+
+/// The polls that wait for a change, one per node.
+#[derive(Default)]
+pub(super) struct Feed {
+    polls: BTreeMap<NodeId, (Caller, proto::WatchCatalog, MonoTime)>,
+}
+
+impl Feed {
+    pub(super) fn poll(&mut self, now: MonoTime, from: Caller, watch: proto::WatchCatalog) {
+        self.polls.insert(from.node, (from, watch, now.plus_ms(WATCH_MS)));
+    }
+
+    /// Answers the polls that are behind or have expired. A follower takes a response as proof that it is up to date.
+    pub(super) fn answer(&mut self, core: &mut Core, peers: &mut Peers, controller: &mut Controller) {
+        let (now, applied, term) = (core.now.mono, controller.catalog().applied(), controller.leads_in());
+        let due = self
+            .polls
+            .extract_if(.., |_, (_, watch, until)| watch.after != applied.0 || *until <= now || term.is_none());
+        let mut snapshot = None;
+        for (_, (from, watch, _)) in due {
+            let term = term.filter(|_| !controller.may_be_behind(core));
+            let frame = match respond(controller, term, watch, &mut snapshot) {
+                Ok((body, payload)) => OutFrame::new(FrameKind::Response, from.request_id, &body, payload),
+                Err(error) => OutFrame::error(Op::WatchCatalog.number(), from.request_id, &error),
+            };
+            peers.respond_with(core, from.link, frame);
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.polls.values().map(|(.., until)| *until).min()
+    }
+}
+
+fn respond(
+    controller: &Controller,
+    term: Option<Term>,
+    watch: proto::WatchCatalog,
+    snapshot: &mut Option<Bytes>,
+) -> Result<(proto::WatchCatalogOk, Vec<Bytes>), Error> {
+    let term = term.ok_or_else(|| Error::new(ErrorKind::LeaderUnknown, "this node does not lead the catalog"))?.0;
+    let catalog: &Catalog = controller.catalog();
+    let is_same_history = watch.after > 0 && watch.epoch == catalog.view().epoch;
+    if let Some(changes) = controller.history().between(watch.after, catalog.applied()).filter(|_| is_same_history) {
+        return Ok((proto::WatchCatalogOk { changes, term }, Vec::new()));
+    }
+    let snapshot = snapshot.get_or_insert_with(|| catalog.snapshot());
+    if snapshot.len() > CATALOG_BYTES_MAX {
+        let message = format!(
+            "the catalog has {} bytes, at most {CATALOG_BYTES_MAX} can be sent; delete unused users, API keys or topics",
+            snapshot.len()
+        );
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
+    Ok((proto::WatchCatalogOk { changes: Vec::new(), term }, vec![snapshot.clone()]))
+}

@@ -1,0 +1,187 @@
+//! Following the catalog without a replica in its Raft group.
+//!
+//! The follower long-polls the leader for the commands after its position, and gets a snapshot when there is a gap or
+//! the catalog was recovered. It stores every update before the shards see it, so it restarts with the view that it last
+//! used, whether or not a controller is reachable.
+
+pub(crate) mod store;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_catalog::Catalog;
+use lockgate_catalog::view::ClusterView;
+use lockgate_storage::disk::DiskResult;
+use lockgate_wire::{Error, MonoTime, NodeId, OutFrame, ReplicaId, Term, proto};
+
+use self::store::{Copy, Recovered, Store};
+use crate::cluster::Peers;
+use crate::core::Core;
+use crate::limits::{BOUND_TOLD_EVERY_MS, RETRY_FILE_MS, WATCH_RETRY_MS, WATCH_TIMEOUT_MS};
+use crate::output::{About, Level};
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Follower {
+    copy: Copy,
+    /// The update that is being stored, and whether that has failed.
+    pending: Option<(Copy, bool)>,
+    store: Store,
+    is_published: bool,
+    /// The poll in flight: its target and deadline.
+    poll: Option<(NodeId, MonoTime)>,
+    last_poll: u64,
+    next_poll: MonoTime,
+    wants_snapshot: bool,
+    next_warning: MonoTime,
+}
+
+impl Follower {
+    /// `is_usable`: the stored copy is as new as any view that this node has used.
+    pub(super) fn open(recovered: Recovered, is_usable: bool) -> Self {
+        let store = Store::new(&recovered, is_usable);
+        Self { copy: recovered.copy.filter(|_| is_usable).unwrap_or_default(), store, ..Self::default() }
+    }
+
+    pub(super) fn copy(&self) -> &Copy {
+        &self.copy
+    }
+
+    /// Whether the copy is durable.
+    pub(super) fn is_stored(&self) -> bool {
+        self.store.is_complete() && self.pending.is_none()
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.store.is_busy()
+    }
+
+    /// Polls the leader, unless a poll to it or a write is in flight.
+    pub(super) fn follow(&mut self, core: &mut Core, peers: &mut Peers, leader: NodeId) {
+        let now = core.now.mono;
+        self.poll.take_if(|(target, deadline)| *target != leader || *deadline <= now);
+        if self.poll.is_some() || self.store.is_busy() || now < self.next_poll {
+            return;
+        }
+        self.last_poll += 1;
+        let after = if self.wants_snapshot { 0 } else { self.copy.catalog.applied().0 };
+        let watch = proto::WatchCatalog { after, epoch: self.copy.catalog.view().epoch };
+        if peers.send(core, leader, OutFrame::request(self.last_poll, &watch)) {
+            self.poll = Some((leader, now.plus_ms(WATCH_TIMEOUT_MS)));
+        }
+    }
+
+    /// Ignores the response to the poll in flight.
+    pub(super) fn pause(&mut self) {
+        self.poll = None;
+    }
+
+    pub(super) fn node_lost(&mut self, node: NodeId) {
+        self.poll.take_if(|(target, _)| *target == node);
+    }
+
+    /// Handles the leader's response.
+    pub(super) fn watched(&mut self, core: &mut Core, id: u64, result: Result<(proto::WatchCatalogOk, Bytes), Error>) {
+        if id != self.last_poll || self.poll.take().is_none() {
+            return;
+        }
+        match result {
+            Ok((batch, snapshot)) if !snapshot.is_empty() => self.resync(core, &snapshot, Term(batch.term)),
+            Ok((batch, _)) if batch.changes.is_empty() => self.copy.term = Term(batch.term),
+            Ok((batch, _)) => {
+                let mut next = self.copy.clone();
+                match next.advance(&batch) {
+                    Ok(()) => self.save(core, next, Some(&batch)),
+                    Err(why) => {
+                        self.wants_snapshot = true;
+                        self.failed(core, &why);
+                    }
+                }
+            }
+            Err(error) if error.advice() == proto::Advice::Terminal => self.failed(core, &error.message),
+            Err(_) => self.next_poll = core.now.mono.plus_ms(WATCH_RETRY_MS),
+        }
+    }
+
+    fn resync(&mut self, core: &mut Core, snapshot: &[u8], term: Term) {
+        let catalog = match Catalog::restore(snapshot) {
+            Ok(catalog) => catalog,
+            Err(error) => return self.failed(core, &error.to_string()),
+        };
+        // An older catalog would give out the ids of partitions that this node has data for.
+        let (theirs, own) = (catalog.version(), self.copy.catalog.version().max(core.view.version));
+        if theirs < own {
+            let why = format!(
+                "the leader has version {theirs}, but this node has used version {own}; if the controllers were \
+                 restored from a backup, stop them and run `lockgate cluster recover` against this node"
+            );
+            return self.failed(core, &why);
+        }
+        let is_reset = catalog.view().epoch != self.copy.catalog.view().epoch;
+        let reason = if self.copy.catalog.version() == 0 { 0 } else { 1 + usize::from(is_reset) };
+        core.metrics.cluster.resyncs[reason] += 1;
+        self.wants_snapshot = false;
+        self.save(core, Copy { catalog, term }, None);
+    }
+
+    fn failed(&mut self, core: &mut Core, why: &str) {
+        let now = core.now.mono;
+        self.next_poll = now.plus_ms(RETRY_FILE_MS);
+        if self.next_warning <= now {
+            self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            core.log(Level::Warn, format!("cannot follow the catalog: {why}"));
+        }
+    }
+
+    /// Makes this the copy, once it is stored. No write may be in flight.
+    pub(super) fn save(&mut self, core: &mut Core, copy: Copy, batch: Option<&proto::WatchCatalogOk>) {
+        self.store.save(core, &copy, batch);
+        (self.pending, self.poll) = (Some((copy, false)), None);
+    }
+
+    /// Drops the copy, because this node's Raft replica has overtaken it.
+    pub(super) fn discard(&mut self, core: &mut Core) {
+        if !self.store.is_busy() && !self.store.is_empty() && self.next_poll <= core.now.mono {
+            self.copy = Copy::default();
+            self.store.clear(core);
+        }
+    }
+
+    /// If an update cannot be stored, the old copy is removed and the update is used from memory: on a full disk, it may
+    /// be the deletion that frees space.
+    pub(super) fn file_done(&mut self, core: &mut Core, result: DiskResult<Bytes>) {
+        if let Err(error) = self.store.finished(core, result) {
+            core.metrics.file_failures += 1;
+            if core.should_log(&error) {
+                let message = format!("cannot store the view: {error}; this node will need a controller to restart");
+                core.tell(Level::Error, About::disk(&error), message);
+            }
+            match &mut self.pending {
+                Some((_, has_failed @ false)) => {
+                    *has_failed = true;
+                    self.store.clear(core);
+                }
+                _ => (self.pending, self.next_poll) = (None, core.now.mono.plus_ms(RETRY_FILE_MS)),
+            }
+        }
+        if let Some((copy, _)) = self.pending.take_if(|_| !self.store.is_busy()) {
+            self.is_published &= copy.catalog.version() == self.copy.catalog.version();
+            self.copy = copy;
+        }
+    }
+
+    /// The view, if it has changed since the last call.
+    pub(super) fn new_view(&mut self, begun_before: ReplicaId) -> Option<Arc<ClusterView>> {
+        if self.copy.catalog.version() == 0 || std::mem::replace(&mut self.is_published, true) {
+            return None;
+        }
+        let mut view = self.copy.catalog.view();
+        view.begun_before = begun_before;
+        Some(Arc::new(view))
+    }
+
+    /// Heartbeats cause rounds often enough for everything else.
+    pub(super) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        Some(self.next_poll).filter(|at| *at > now)
+    }
+}

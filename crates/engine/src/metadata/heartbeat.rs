@@ -1,0 +1,133 @@
+//! This node's heartbeats: they report its health, carry its registration, and find the catalog's leader.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::view::CATALOG;
+use lockgate_wire::{Error, MonoTime, NodeId, ShardId, proto};
+
+use super::Context;
+use super::registration::registration;
+use crate::api::mesh::ShardHealth;
+use crate::limits::{BOUND_TOLD_EVERY_MS, WATCH_RETRY_MS};
+use crate::output::{Level, Output};
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Heartbeats {
+    next: MonoTime,
+    /// The announced leader and whether this node was stopping, at the last heartbeat. A change makes the next one due.
+    last: (Option<NodeId>, bool),
+    health: BTreeMap<ShardId, ShardHealth>,
+    /// The last response of each peer.
+    responses: BTreeMap<NodeId, Response>,
+    /// The node that last responded as the leader.
+    confirmed: Option<(NodeId, Response)>,
+    /// Since when no leader has responded; `None` before the first heartbeat.
+    unconfirmed_since: Option<MonoTime>,
+    next_warning: MonoTime,
+}
+
+/// What a peer last said about the catalog.
+#[derive(Clone, Copy)]
+pub(super) struct Response {
+    at: MonoTime,
+    pub(super) leader: Option<NodeId>,
+    pub(super) catalog_version: u64,
+}
+
+impl Heartbeats {
+    pub(super) fn set_health(&mut self, shard: ShardId, health: ShardHealth) {
+        self.health.insert(shard, health);
+    }
+
+    /// The heartbeat that is due, and its recipients: the leader, or every peer if that has not responded lately.
+    pub(super) fn due(&mut self, cx: &mut Context<'_>) -> Option<(proto::NodeHeartbeat, Vec<NodeId>)> {
+        let (now, announced) = (cx.core.now.mono, cx.leaders.of(CATALOG));
+        if now < self.next && self.last == (announced, cx.is_stopping) {
+            return None;
+        }
+        let (confirmed, interval_ms) = (self.leader(cx), cx.core.node.limits.cluster.heartbeat_ms());
+        // A node that waits for its first view is not serving yet, so it asks more often.
+        let is_joining = !cx.view.is_initialised() && cx.peers.as_ref()?.any_has_membership();
+        self.next = now.plus_ms(if is_joining { WATCH_RETRY_MS } else { interval_ms });
+        self.last = (announced, cx.is_stopping);
+        self.unconfirmed_since.get_or_insert(now);
+        self.responses.retain(|node, _| cx.is_reachable(*node));
+        cx.peers.as_mut()?.seek(cx.core, confirmed.or(announced).is_none() && !cx.is_stopping);
+        let peers = cx.peers.as_ref()?;
+        let mut recipients: Vec<NodeId> = confirmed.into_iter().chain(announced).collect();
+        recipients.extend(peers.reachable().filter(|_| confirmed.is_none()));
+        recipients.sort_unstable();
+        recipients.dedup();
+        recipients.retain(|node| cx.has_membership(*node));
+        let is_missed = confirmed.is_none() && self.confirmed.is_some();
+        cx.core.metrics.cluster.heartbeats_unavailable += u64::from(is_missed);
+        let is_running = |node: &NodeId| cx.view.nodes.get(node).is_some_and(|known| known.is_running());
+        let impairment = self.health.values().map(|health| health.impairment).find(|text| !text.is_empty());
+        let heartbeat = proto::NodeHeartbeat {
+            incarnation: cx.core.node.incarnation,
+            is_stopping: cx.is_stopping,
+            registration: registration(cx).map(|command| command.encode()).unwrap_or_default(),
+            catalog_version: cx.view.version,
+            cannot_reach: peers.unreachable().filter(is_running).map(|node| node.0).collect(),
+            impairment: impairment.unwrap_or_default().to_owned(),
+            leaderless: self.health.values().flat_map(|health| health.leaderless.iter().copied()).collect(),
+        };
+        Some((heartbeat, recipients))
+    }
+
+    pub(super) fn responded(&mut self, cx: &mut Context<'_>, from: NodeId, ok: &proto::NodeHeartbeatOk) {
+        let (now, leader) = (cx.core.now.mono, (ok.leader_node > 0).then_some(NodeId(ok.leader_node)));
+        let response = Response { at: now, leader, catalog_version: ok.catalog_version };
+        self.responses.insert(from, response);
+        // After a recovery, a fenced leader may still respond. The recovered catalog has the higher version.
+        let is_newest = self.leader(cx).is_none()
+            || self.confirmed.is_none_or(|(_, known)| known.catalog_version <= response.catalog_version);
+        if leader == Some(from) && is_newest && ok.catalog_version >= cx.view.version {
+            (self.confirmed, self.unconfirmed_since) = (Some((from, response)), Some(now));
+        } else if let Some((leader, peers)) = leader.zip(cx.peers.as_mut()) {
+            peers.learn(cx.core, leader, &ok.leader_address);
+        }
+        if let Some(rejection) = ok.rejection.clone().map(Error::from_proto) {
+            self.rejected(cx, &rejection);
+        }
+    }
+
+    /// A node that is not a member yet stops. A member goes on serving with its old registration.
+    fn rejected(&mut self, cx: &mut Context<'_>, error: &Error) {
+        cx.core.metrics.cluster.heartbeats_rejected += 1;
+        let (now, own) = (cx.core.now.mono, cx.view.nodes.get(&cx.core.node.node));
+        let message = format!("the cluster rejected this node's registration: {}", error.message);
+        if own.is_none() && error.advice() == proto::Advice::Terminal {
+            cx.core.out.push(Output::StartRefused(message));
+        } else if self.next_warning <= now {
+            self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            cx.core.log(Level::Warn, message);
+        }
+    }
+
+    /// The leader, if it has responded to one of the last two heartbeats.
+    pub(super) fn leader(&self, cx: &Context<'_>) -> Option<NodeId> {
+        let (leader, response) = self.confirmed?;
+        let has_resigned = self.responses.get(&leader).is_some_and(|last| last.leader != Some(leader));
+        (is_recent(cx, response) && cx.is_reachable(leader) && !has_resigned).then_some(leader)
+    }
+
+    /// A peer's response to one of the last two heartbeats.
+    pub(super) fn response_of(&self, cx: &Context<'_>, node: NodeId) -> Option<Response> {
+        self.responses.get(&node).copied().filter(|response| is_recent(cx, *response))
+    }
+
+    /// The time since a leader last responded, or since the start.
+    pub(super) fn unconfirmed_ms(&self, now: MonoTime) -> u64 {
+        self.unconfirmed_since.map_or(0, |since| now.ms_since(since))
+    }
+
+    pub(super) fn deadline(&self) -> MonoTime {
+        self.next
+    }
+}
+
+fn is_recent(cx: &Context<'_>, response: Response) -> bool {
+    cx.core.now.mono.ms_since(response.at) < cx.core.node.limits.cluster.heartbeat_ms() * 5 / 2
+}

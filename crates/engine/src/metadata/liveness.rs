@@ -1,0 +1,144 @@
+//! What the catalog leader knows from heartbeats. Only its own clock decides, and only state changes are logged.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_catalog::change::{ClusterChange, StateChange};
+use lockgate_catalog::node::NodeState;
+use lockgate_catalog::planner::Observations;
+use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
+use lockgate_wire::{MonoTime, NodeId, PartitionId, TopicId, proto};
+
+use crate::core::Core;
+use crate::limits::REPLACE_GRACE_MS;
+
+/// The state of one term of leadership.
+pub(super) struct Liveness {
+    /// No silence counts from before this: the term's start, or the end of a stall of this node.
+    since: MonoTime,
+    last_round: MonoTime,
+    heard: BTreeMap<NodeId, (MonoTime, proto::NodeHeartbeat)>,
+}
+
+/// The replicas that report having no leader.
+pub(super) type Leaderless = BTreeMap<PartitionId, BTreeMap<NodeId, proto::LeaderlessReplica>>;
+
+impl Liveness {
+    pub(super) fn new(now: MonoTime) -> Self {
+        Self { since: now, last_round: now, heard: BTreeMap::new() }
+    }
+
+    /// Heartbeats may be waiting unread while this node is stalled, so every node gets a new grace period after that.
+    pub(super) fn begin_round(&mut self, core: &Core) {
+        let now = core.now.mono;
+        if now.ms_since(std::mem::replace(&mut self.last_round, now)) >= core.node.limits.cluster.node_timeout_ms / 2 {
+            self.since = now;
+        }
+    }
+
+    pub(super) fn receive(&mut self, now: MonoTime, from: NodeId, heartbeat: proto::NodeHeartbeat) {
+        self.heard.insert(from, (now, heartbeat));
+    }
+
+    /// A node's last heartbeat with its age, unless that is from an earlier incarnation than the registered one.
+    pub(super) fn last(&self, now: MonoTime, node: NodeId, known: &NodeView) -> Option<(u64, &proto::NodeHeartbeat)> {
+        let (at, heartbeat) = self.heard.get(&node).filter(|(_, last)| last.incarnation >= known.incarnation)?;
+        Some((now.ms_since(*at), heartbeat))
+    }
+
+    pub(super) fn silence_ms(&self, now: MonoTime, node: NodeId, known: &NodeView) -> u64 {
+        self.last(now, node, known).map_or(u64::MAX, |(age_ms, _)| age_ms).min(now.ms_since(self.since))
+    }
+
+    /// The state changes that are due.
+    pub(super) fn transitions(&mut self, core: &Core, view: &ClusterView) -> Vec<ClusterChange> {
+        let (now, timeout_ms) = (core.now.mono, core.node.limits.cluster.node_timeout_ms);
+        self.heard.retain(|node, (at, _)| view.nodes.contains_key(node) || now.ms_since(*at) < timeout_ms);
+        let change = |(node, known): (&NodeId, &NodeView)| {
+            let last = self.last(now, *node, known).filter(|(_, last)| last.incarnation == known.incarnation);
+            let is_draining = known.is_drained() || last.is_some_and(|(_, last)| last.is_stopping);
+            let state = match (known.membership.state(), self.silence_ms(now, *node, known) >= timeout_ms) {
+                (NodeState::Live, _) if is_draining => NodeState::Draining,
+                (NodeState::Live, true) => NodeState::Dead,
+                (NodeState::Draining, true) => NodeState::Left,
+                _ => return None,
+            };
+            Some(ClusterChange::State(StateChange {
+                node: node.0,
+                incarnation: known.incarnation,
+                state: state as i32,
+            }))
+        };
+        view.nodes.iter().filter_map(change).collect()
+    }
+
+    /// What placement needs to know besides the view.
+    pub(super) fn observations(&self, core: &Core, view: &ClusterView) -> Observations {
+        let (now, limits) = (core.now, &core.node.limits.cluster);
+        let running = view.nodes.iter().filter(|(_, known)| known.is_running());
+        let mut unreachable_for: BTreeMap<u32, usize> = BTreeMap::new();
+        for (_, last) in running.clone().filter_map(|(node, known)| self.last(now.mono, *node, known)) {
+            last.cannot_reach.iter().for_each(|node| *unreachable_for.entry(*node).or_default() += 1);
+        }
+        let others = running.clone().count().saturating_sub(1);
+        let impairment = |(node, known): (&NodeId, &NodeView)| {
+            let cut_off = unreachable_for.get(&node.0).copied().unwrap_or(0);
+            let reason = match self.last(now.mono, *node, known) {
+                _ if self.silence_ms(now.mono, *node, known) >= limits.node_timeout_ms / 2 => {
+                    "its heartbeats are overdue".to_owned()
+                }
+                Some((_, last)) if !last.impairment.is_empty() => last.impairment.clone(),
+                _ if 2 * cut_off > others => format!("{cut_off} of {others} other running nodes cannot reach it"),
+                _ => return None,
+            };
+            Some((*node, reason))
+        };
+        let has_waited = now.mono.ms_since(self.since) >= limits.replace_after_ms.min(REPLACE_GRACE_MS);
+        let is_expired = |known: &NodeView| {
+            let down_ms = u64::try_from(now.wall.0.saturating_sub(known.membership.since_ms)).unwrap_or(0);
+            has_waited && !known.is_running() && down_ms >= limits.replace_after_ms
+        };
+        let expired: BTreeSet<NodeId> =
+            view.nodes.iter().filter(|(_, known)| is_expired(known)).map(|(node, _)| *node).collect();
+        Observations { impaired: running.filter_map(impairment).collect(), expired }
+    }
+
+    pub(super) fn leaderless(&self, now: MonoTime, view: &ClusterView) -> Leaderless {
+        let mut all = Leaderless::new();
+        for (node, known) in view.nodes.iter().filter(|(_, known)| known.is_running()) {
+            for replica in self.last(now, *node, known).iter().flat_map(|(_, last)| &last.leaderless) {
+                let partition = PartitionId { topic: TopicId(replica.topic_id), partition: replica.partition };
+                all.entry(partition).or_default().insert(*node, *replica);
+            }
+        }
+        all
+    }
+}
+
+/// The survivors of a partition that cannot elect a leader, the most complete first. `None`: it has a leader, or may get one.
+pub(super) fn survivors(
+    view: &ClusterView,
+    reports: &Leaderless,
+    assignment: &Assignment,
+) -> Option<Vec<proto::Survivor>> {
+    let (mut members, mut survivors) = (0, Vec::new());
+    for placed in &assignment.replicas {
+        let report = reports.get(&assignment.partition).and_then(|reports| reports.get(&placed.node));
+        let is_running = view.nodes.get(&placed.node).is_some_and(NodeView::is_running);
+        // A learner does not campaign, so it reports nothing.
+        let may_be_learner = [assignment.adding(), assignment.joining].contains(&Some(placed.replica));
+        members += usize::from(report.is_some() || assignment.adding() != Some(placed.replica));
+        match report {
+            Some(report) if !report.is_lost && report.replica == placed.replica.0 => {
+                survivors.push((report.last.unwrap_or_default(), placed.node));
+            }
+            None if is_running && !may_be_learner => return None,
+            _ => {}
+        }
+    }
+    survivors.sort_by_key(|(last, node)| (std::cmp::Reverse((last.term, last.index)), *node));
+    let describe = |(last, node): &(proto::LogPoint, NodeId)| proto::Survivor {
+        node_id: node.0,
+        high_watermark: last.next_offset,
+    };
+    (2 * survivors.len() <= members).then(|| survivors.iter().map(describe).collect())
+}

@@ -1,0 +1,107 @@
+//! Operators' requests about nodes and placement: each is checked against the newest view and becomes one change.
+
+use lockgate_catalog::change::{ClusterChange, IntentChange, PartitionChange, ReplicationChange, Step};
+use lockgate_catalog::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR};
+use lockgate_catalog::node::NodeIntent;
+use lockgate_catalog::view::{Assignment, ClusterView, TopicView};
+use lockgate_wire::{Error, ErrorKind, NodeId, proto};
+
+use super::liveness::{Leaderless, survivors};
+use crate::api::Response;
+use crate::routing::topology::find_topic;
+
+/// The change, if one is needed, and the response for when it is applied.
+pub(super) type Planned = Result<(Option<ClusterChange>, Response), Error>;
+
+pub(super) fn change_node(view: &ClusterView, request: proto::ChangeNode) -> Planned {
+    let node = NodeId(request.node_id);
+    let intent = NodeIntent::try_from(request.intent).map_err(|_| {
+        invalid(format!("unknown intent {}; expected serve (0), drain (1) or remove (2)", request.intent))
+    })?;
+    let is_repeated = intent == NodeIntent::Remove && view.removed_nodes.contains_key(&node);
+    if is_repeated && !view.nodes.contains_key(&node) {
+        return Ok((None, proto::ChangeNodeOk {}.into()));
+    }
+    if intent == NodeIntent::Remove && view.lasting_brokers().any(|broker| broker == node) {
+        let remaining = view.lasting_brokers().count() - 1;
+        let needs = |topic: &TopicView| if topic.is_system() { 1 } else { topic.replication_factor as usize };
+        if let Some(topic) = view.topics().find(|topic| needs(topic) > remaining) {
+            return Err(invalid(format!(
+                "node {node} cannot be removed: topic {} needs {} brokers, and {remaining} would remain; add a broker, \
+                 or lower the replication factor with `lockgate topic alter NAME --replicas N`",
+                topic.name,
+                needs(topic)
+            )));
+        }
+    }
+    let change = ClusterChange::Intent(IntentChange { node: node.0, intent: request.intent });
+    Ok((Some(change), proto::ChangeNodeOk {}.into()))
+}
+
+pub(super) fn change_replication(view: &ClusterView, request: &proto::ChangeReplication) -> Planned {
+    let (topic, wanted) = (find_topic(view, &request.name)?, request.replication_factor);
+    if topic.is_system() {
+        return Err(invalid(format!("{} belongs to the system, which sets its replication factor", topic.name)));
+    }
+    if !(1..=MAX_REPLICATION_FACTOR).contains(&wanted) {
+        let error = invalid(format!("{wanted} replicas; allowed: 1 to {MAX_REPLICATION_FACTOR}"));
+        return Err(error.with_limit(MAX_REPLICATION_FACTOR.into()));
+    }
+    let brokers = view.lasting_brokers().count();
+    if wanted as usize > brokers && wanted > topic.replication_factor {
+        let message =
+            format!("{wanted} replicas require as many brokers; the cluster has {brokers}, so add more first");
+        return Err(Error::new(ErrorKind::NotSupported, message).with_limit(brokers as u64));
+    }
+    let change = ClusterChange::Replication(ReplicationChange { topic: topic.id.0, replication_factor: wanted });
+    Ok(((wanted != topic.replication_factor).then_some(change), proto::ChangeReplicationOk {}.into()))
+}
+
+pub(super) fn cancel_moves(view: &ClusterView, request: &proto::CancelMoves) -> Planned {
+    let selected: Vec<&Assignment> = match (request.topic.as_str(), request.partition) {
+        ("", None) => view.assignments().map(|assignment| &**assignment).collect(),
+        (topic, None) => find_topic(view, topic)?.partitions.iter().map(|assignment| &**assignment).collect(),
+        (topic, Some(partition)) => vec![find_partition(view, topic, partition)?],
+    };
+    let copying = selected.into_iter().filter(|assignment| assignment.adding().is_some()).take(MAX_PARTITION_CHANGES);
+    let changes: Vec<_> = copying.map(|assignment| PartitionChange::new(assignment, Step::Cancel(()))).collect();
+    let response = proto::CancelMovesOk { cancelled: changes.len() as u32 };
+    Ok(((!changes.is_empty()).then(|| ClusterChange::of_partitions(changes)), response.into()))
+}
+
+pub(super) fn recover_partition(
+    view: &ClusterView,
+    reports: &Leaderless,
+    request: &proto::RecoverPartition,
+) -> Planned {
+    let assignment = find_partition(view, &request.topic, request.partition)?;
+    let name = format!("partition {} of topic {}", request.partition, request.topic);
+    if assignment.generation.0 != request.generation {
+        let message =
+            format!("{name} has generation {}, not {}; check it again", assignment.generation, request.generation);
+        return Err(Error::new(ErrorKind::VersionMismatch, message));
+    }
+    let Some(survivors) = survivors(view, reports, assignment) else {
+        return Err(invalid(format!(
+            "{name} is not stalled: it has a leader, or enough running replicas to elect one"
+        )));
+    };
+    if !survivors.iter().any(|survivor| survivor.node_id == request.node_id) {
+        let node = request.node_id;
+        return Err(invalid(format!("node {node} has no intact replica of {name}; see `lockgate cluster status`")));
+    }
+    let change = PartitionChange::new(assignment, Step::Recover(request.node_id));
+    Ok((Some(ClusterChange::of_partitions([change])), proto::RecoverPartitionOk {}.into()))
+}
+
+fn find_partition<'a>(view: &'a ClusterView, topic: &str, partition: u32) -> Result<&'a Assignment, Error> {
+    let topic = find_topic(view, topic)?;
+    topic.partitions.get(partition as usize).map(|assignment| &**assignment).ok_or_else(|| {
+        let message = format!("topic {} has no partition {partition}; it has {}", topic.name, topic.partitions.len());
+        Error::new(ErrorKind::PartitionNotFound, message)
+    })
+}
+
+pub(super) fn invalid(message: String) -> Error {
+    Error::new(ErrorKind::InvalidRequest, message)
+}

@@ -1,0 +1,159 @@
+//! The active controller's reconciliation loop. It proposes what the pure planners decide, one batch at a time.
+
+use std::collections::BTreeSet;
+
+use lockgate_catalog::change::{ClusterChange, ReplicationChange};
+use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
+use lockgate_catalog::planner::{self, Observations, Plan, Policy};
+use lockgate_catalog::view::{ClusterView, catalog_replica_parts};
+use lockgate_catalog::voters;
+use lockgate_consensus::Configuration;
+use lockgate_wire::group::GROUPS_TOPIC;
+use lockgate_wire::{MonoTime, NodeId, Term};
+
+use super::liveness::Liveness;
+use super::wanted_replicas;
+use crate::controller::{Controller, METADATA_GROUP};
+use crate::core::Core;
+use crate::limits::{PLAN_EVERY_MS, PLAN_PARTITIONS_PER_MS};
+
+/// The state of one term of leadership.
+pub(super) struct Planner {
+    pub(super) term: Term,
+    pub(super) liveness: Liveness,
+    next_check: MonoTime,
+    next_plan: MonoTime,
+    next_step: MonoTime,
+    /// What the plan was made from.
+    inputs: Option<(u64, Policy, Observations)>,
+    pub(super) plan: Plan,
+    /// Whether a change of the nodes is due or in progress.
+    is_changing_nodes: bool,
+    /// The members of the catalog's group, and since when.
+    members: (Configuration, MonoTime),
+}
+
+impl Planner {
+    pub(super) fn new(term: Term, now: MonoTime) -> Self {
+        Self {
+            term,
+            liveness: Liveness::new(now),
+            next_check: now,
+            next_plan: now,
+            next_step: now,
+            inputs: None,
+            plan: Plan::default(),
+            is_changing_nodes: true,
+            members: (Configuration::default(), now),
+        }
+    }
+
+    pub(super) fn tick(&mut self, core: &mut Core, controller: &mut Controller) {
+        let now = core.now.mono;
+        self.liveness.begin_round(core);
+        if let Some(members) = core.host.configuration(METADATA_GROUP).filter(|members| **members != self.members.0) {
+            self.members = (members.clone(), now);
+        }
+        if now < self.next_check {
+            return;
+        }
+        self.next_check = now.plus_ms(PLAN_EVERY_MS);
+        if controller.is_reconciling() || controller.may_be_behind(core) {
+            return;
+        }
+        let view = controller.catalog().view();
+        let observations = self.liveness.observations(core, &view);
+        let mut changes = self.liveness.transitions(core, &view);
+        if changes.is_empty() {
+            changes.extend(self.change_nodes(core, &view, &observations).or_else(|| resize_groups_topic(&view)));
+        }
+        if changes.is_empty() {
+            changes.extend(self.place(core, &view, observations));
+        }
+        for change in changes {
+            if controller.reconcile(core, change).is_err() {
+                core.metrics.cluster.plan_failures += 1;
+                self.inputs = None;
+            }
+        }
+    }
+
+    /// Whether the catalog's group should try the next step towards the view's voters.
+    pub(super) fn is_step_due(&mut self, core: &Core) -> bool {
+        let is_due = self.is_changing_nodes && self.next_step <= core.now.mono;
+        if is_due {
+            self.next_step = core.now.mono.plus_ms(PLAN_EVERY_MS);
+        }
+        is_due
+    }
+
+    /// Promotes or demotes a voter, or deletes a node that holds nothing any more.
+    fn change_nodes(&mut self, core: &Core, view: &ClusterView, observations: &Observations) -> Option<ClusterChange> {
+        let (members, _) = &self.members;
+        let mut wanted = wanted_replicas(view, members);
+        wanted.sort_unstable();
+        let is_steady = self.is_confirmed(core) && members.learners.is_empty() && members.voters == wanted;
+        let max = core.node.limits.cluster.controllers as usize;
+        let is_left_out = |node: &NodeId| self.is_outside_quorum(core, view, *node);
+        let removed: BTreeSet<NodeId> =
+            view.nodes.iter().filter(|(_, known)| known.is_being_removed()).map(|(node, _)| *node).collect();
+        let is_empty = |node: &NodeId| view.assignments().all(|assignment| assignment.replica_on(*node).is_none());
+        let change = voters::plan(view, observations, max, core.node.node, is_steady).or_else(|| {
+            removed.iter().copied().filter(is_left_out).find(is_empty).map(|node| ClusterChange::Delete(node.0))
+        });
+        self.is_changing_nodes =
+            change.is_some() || !is_steady || view.nodes.values().any(|known| known.is_joining) || !removed.is_empty();
+        change
+    }
+
+    fn place(&mut self, core: &Core, view: &ClusterView, observations: Observations) -> Option<ClusterChange> {
+        let inputs = (view.version, policy(core), observations);
+        if self.inputs.as_ref() == Some(&inputs) || core.now.mono < self.next_plan {
+            return None;
+        }
+        self.next_plan = core.now.mono.plus_ms(view.partition_count() as u64 / PLAN_PARTITIONS_PER_MS);
+        self.plan = planner::plan(view, &inputs.1, &inputs.2);
+        self.inputs = Some(inputs);
+        (!self.plan.changes.is_empty()).then(|| ClusterChange::of_partitions(self.plan.changes.iter().copied()))
+    }
+
+    /// Whether a majority has responded to a heartbeat that told it of the current members.
+    fn is_confirmed(&self, core: &Core) -> bool {
+        let (members, since) = &self.members;
+        core.host.configuration(METADATA_GROUP) == Some(members)
+            && !members.is_joint()
+            && core.host.led_at(METADATA_GROUP).is_some_and(|at| at > *since)
+    }
+
+    /// Whether no election needs a replica of the catalog on this node, so that it may delete one.
+    pub(super) fn is_outside_quorum(&self, core: &Core, view: &ClusterView, node: NodeId) -> bool {
+        let is_member = self.members.0.members().any(|replica| catalog_replica_parts(replica).0 == node);
+        self.is_confirmed(core) && !is_member && !view.is_voter(node)
+    }
+
+    /// Whether nothing is in flight or due, by a plan for this view.
+    pub(super) fn is_settled(&self, core: &Core, view: &ClusterView) -> bool {
+        let is_fresh =
+            self.inputs.as_ref().is_some_and(|(version, used, _)| (*version, *used) == (view.version, policy(core)));
+        let Plan { changes, has_work, moves_in_flight, .. } = &self.plan;
+        is_fresh && changes.is_empty() && !has_work && *moves_in_flight == 0 && !self.is_changing_nodes
+    }
+
+    pub(super) fn deadline(&self) -> MonoTime {
+        self.next_check
+    }
+}
+
+fn policy(core: &Core) -> Policy {
+    let limits = &core.node.limits.cluster;
+    let max_moves_per_node = limits.max_moves_per_node as usize;
+    Policy { balances: limits.balances, is_paused: limits.moves_paused, max_moves_per_node }
+}
+
+/// Users cannot alter the system topic, so it follows the number of brokers.
+fn resize_groups_topic(view: &ClusterView) -> Option<ClusterChange> {
+    let topic = view.topic_by_name(GROUPS_TOPIC)?;
+    let replication_factor = (view.lasting_brokers().count() as u32).clamp(1, DEFAULT_REPLICATION_FACTOR);
+    let change = ReplicationChange { topic: topic.id.0, replication_factor };
+    (topic.replication_factor != replication_factor).then_some(ClusterChange::Replication(change))
+}

@@ -1,0 +1,193 @@
+//! The state of the cluster for operators: its description, its gauges, and a log line for each change of a node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lockgate_catalog::access::Action;
+use lockgate_catalog::movement::MoveReason;
+use lockgate_catalog::node::{NodeState, state_name};
+use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
+use lockgate_catalog::{features, planner};
+use lockgate_wire::group::GROUPS_TOPIC;
+use lockgate_wire::{NodeId, PartitionId, ReplicaId, proto};
+
+use super::liveness::survivors;
+use super::planner::Planner;
+use super::{Context, Metadata};
+use crate::core::Core;
+use crate::limits::DESCRIBED_ITEMS;
+use crate::output::{About, EventKind, Level};
+use crate::session::identity::Identity;
+
+/// Only the leader has a planner, and with it heartbeats and a plan.
+pub(super) fn describe(
+    cx: &Context<'_>,
+    view: &ClusterView,
+    planner: Option<&Planner>,
+    is_leader: bool,
+) -> proto::DescribeClusterOk {
+    let (core, own) = (&*cx.core, cx.core.node.node);
+    let name = |id: PartitionId| view.topic(id.topic).map(|topic| topic.name.clone()).unwrap_or_default();
+    let mut nodes: BTreeMap<NodeId, proto::NodeStatus> =
+        view.nodes.keys().map(|node| (*node, Default::default())).collect();
+    let mut all = proto::DescribeClusterOk {
+        answered_by: own.0,
+        catalog_leader: if is_leader { own.0 } else { 0 },
+        catalog_version: view.version,
+        features: features::names(view.features).split_terminator(", ").map(str::to_owned).collect(),
+        partitions: view.partition_count() as u32,
+        moves_paused: core.node.limits.cluster.moves_paused,
+        is_settled: planner.map_or(is_leader, |planner| planner.is_settled(core, view)),
+        ..Default::default()
+    };
+    let reports = planner.map(|planner| planner.liveness.leaderless(core.now.mono, view));
+    for (topic, assignment) in view.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one))) {
+        let stalled = reports.as_ref().and_then(|reports| survivors(view, reports, assignment));
+        let leader = if cx.peers.is_some() { cx.leaders.of(assignment.partition) } else { Some(own) };
+        let leader = leader.filter(|_| stalled.is_none());
+        count(&mut nodes, assignment, leader);
+        let lasting = assignment.wanted().filter(|placed| assignment.adding() != Some(placed.replica));
+        let running = lasting.filter(|placed| view.nodes.get(&placed.node).is_some_and(NodeView::is_running)).count();
+        all.under_replicated += u32::from(running < topic.replication_factor as usize);
+        all.leaderless += u32::from(leader.is_none());
+        all.moves_in_flight += u32::from(assignment.movement.is_some());
+        if all.moves.len() < DESCRIBED_ITEMS {
+            all.moves.extend(describe_move(&topic.name, assignment));
+        }
+        if let Some(survivors) = stalled.filter(|one| !one.is_empty() || all.stalled_partitions.len() < DESCRIBED_ITEMS)
+        {
+            all.stalled_partitions.push(proto::StalledPartition {
+                topic: topic.name.clone(),
+                partition: assignment.partition.partition,
+                generation: assignment.generation.0,
+                replica_nodes: assignment.replicas.iter().map(|placed| placed.node.0).collect(),
+                survivors,
+            });
+        }
+    }
+    // Partitions that can be recovered must not be crowded out by those that cannot.
+    all.stalled_partitions.sort_by_key(|stalled| stalled.survivors.is_empty());
+    all.stalled_partitions.truncate(DESCRIBED_ITEMS);
+    if let Some(Planner { plan, .. }) = planner {
+        let describe = |(id, reason): &(PartitionId, String)| proto::UnplaceablePartition {
+            topic: name(*id),
+            partition: id.partition,
+            reason: reason.clone(),
+        };
+        all.unplaceable = plan.unplaceable_count as u32;
+        all.unplaceable_partitions = plan.unplaceable.iter().take(DESCRIBED_ITEMS).map(describe).collect();
+    }
+    let observations = planner.map(|planner| planner.liveness.observations(core, view)).unwrap_or_default();
+    for ((node, known), counts) in view.nodes.iter().zip(nodes.into_values()) {
+        let last = planner.and_then(|planner| planner.liveness.last(core.now.mono, *node, known));
+        all.nodes.push(proto::NodeStatus {
+            node_id: node.0,
+            state: known.membership.state,
+            intent: known.membership.intent,
+            is_voter: view.is_voter(*node) && !known.is_joining,
+            heartbeat_age_ms: last.map(|(age_ms, _)| age_ms),
+            ineligible: planner::ineligibility(view, &observations, *node, counts.holds as usize),
+            cannot_reach: last.map(|(_, last)| last.cannot_reach.clone()).unwrap_or_default(),
+            catalog_version: if *node == own { view.version } else { last.map_or(0, |(_, last)| last.catalog_version) },
+            ..counts
+        });
+    }
+    all
+}
+
+fn count(nodes: &mut BTreeMap<NodeId, proto::NodeStatus>, assignment: &Assignment, leader: Option<NodeId>) {
+    for placed in &assignment.replicas {
+        let Some(status) = nodes.get_mut(&placed.node) else { continue };
+        let leads = leader == Some(placed.node);
+        status.holds += 1;
+        status.preferred += u32::from(assignment.preferred_leader == placed.node);
+        status.leads += u32::from(leads);
+        status.leads_alone += u32::from(leads && assignment.replicas.len() == 1);
+    }
+}
+
+fn describe_move(topic: &str, assignment: &Assignment) -> Option<proto::ReplicaMove> {
+    let movement = assignment.movement?;
+    let from = movement.removing.and_then(|replica| assignment.node_of(ReplicaId(replica)));
+    Some(proto::ReplicaMove {
+        topic: topic.to_owned(),
+        partition: assignment.partition.partition,
+        from_node: from.map_or(0, |node| node.0),
+        to_node: movement.to,
+        is_copying: movement.adding.is_some(),
+        reason: movement.reason,
+        started_ms: movement.started_ms,
+    })
+}
+
+/// Removes the topics that a principal may not see.
+pub(crate) fn redact(description: &mut proto::DescribeClusterOk, identity: &Identity) {
+    let is_visible = |topic: &str| topic == GROUPS_TOPIC || identity.rights_by_name(topic).allow(Action::View);
+    description.moves.retain(|one| is_visible(&one.topic));
+    description.unplaceable_partitions.retain(|one| is_visible(&one.topic));
+    description.stalled_partitions.retain(|one| is_visible(&one.topic));
+}
+
+impl Metadata {
+    pub(crate) fn gauge(&self, core: &mut Core, view: &ClusterView) {
+        let (now, metrics) = (core.now.mono, &mut core.metrics.cluster);
+        metrics.nodes.clear();
+        for known in view.nodes.values() {
+            metrics.nodes.entry(known.profile.region.clone()).or_default()[known.membership.state() as usize] += 1;
+        }
+        metrics.voters = view.voters().count() as u64;
+        metrics.view_age_ms =
+            if view.has_features(features::MEMBERSHIP) { self.heartbeats.unconfirmed_ms(now) } else { 0 };
+        let (planner, running) = (self.planner.as_ref(), view.nodes.iter().filter(|(_, known)| known.is_running()));
+        let ages = running.filter_map(|(node, known)| Some(planner?.liveness.silence_ms(now, *node, known)));
+        metrics.heartbeat_age_ms = ages.max().unwrap_or(0);
+        let of_plan = |value: fn(&planner::Plan) -> usize| planner.map_or(0, |planner| value(&planner.plan) as u64);
+        metrics.unplaceable = of_plan(|plan| plan.unplaceable_count);
+        metrics.under_replicated = of_plan(|plan| plan.under_replicated);
+        metrics.moves_in_flight = of_plan(|plan| plan.moves_in_flight);
+        core.metrics.topics_growing = view.topics().filter(|topic| topic.growing().is_some()).count() as u64;
+    }
+
+    /// On the leader, logs and counts what a new view has changed.
+    pub(crate) fn record_changes(&self, core: &mut Core, view: &ClusterView, before: &ClusterView) {
+        if self.planner.is_none() {
+            return;
+        }
+        if !Arc::ptr_eq(&view.nodes, &before.nodes) {
+            record_nodes(core, view, before);
+        }
+        for assignment in view.changed_topics(before).flat_map(|topic| &topic.partitions) {
+            let old = before.assignment(assignment.partition).and_then(|old| old.movement);
+            match (old, assignment.movement) {
+                (None, Some(_)) => core.metrics.cluster.moves[0] += 1,
+                (Some(old), None) => {
+                    core.metrics.cluster.moves[1 + usize::from(old.reason() == MoveReason::Cancelled)] += 1
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn record_nodes(core: &mut Core, view: &ClusterView, before: &ClusterView) {
+    let mut lines: Vec<(Level, String)> = Vec::new();
+    for (node, known) in view.nodes.iter() {
+        let Some(old) = before.nodes.get(node) else {
+            lines.push((Level::Info, format!("node {node} has joined the cluster")));
+            continue;
+        };
+        let (from, to) = (old.membership.state(), known.membership.state());
+        if from != to {
+            core.metrics.cluster.transitions[from as usize][to as usize] += 1;
+            let level = if to == NodeState::Dead { Level::Warn } else { Level::Info };
+            lines.push((level, format!("node {node} is {}; it was {}", state_name(to), state_name(from))));
+        }
+        if old.membership.is_follower != known.membership.is_follower {
+            let verb = if known.membership.is_follower { "no longer votes" } else { "is becoming a voter" };
+            lines.push((Level::Info, format!("node {node} {verb} in the catalog's Raft group")));
+        }
+    }
+    let removed = before.nodes.keys().filter(|node| !view.nodes.contains_key(node));
+    lines.extend(removed.map(|node| (Level::Info, format!("node {node} was removed from the cluster"))));
+    lines.into_iter().for_each(|(level, line)| core.tell(level, About::event(EventKind::MembershipChanged), line));
+}
