@@ -471,8 +471,11 @@ impl StoredAssignment {
         let nodes: BTreeSet<u32> = self.replicas.iter().map(|placed| placed.node).collect();
         let known = nodes.iter().all(|&node| view.nodes.contains_key(&NodeId(node)));
         let has = |id: u64| self.replicas.iter().any(|placed| placed.replica == id);
-        let has_moved =
-            self.movement.is_none_or(|movement| movement.adding.into_iter().chain(movement.removing).all(has));
+        let preferred = self.replicas.iter().find(|placed| placed.node == self.preferred_leader);
+        let has_moved = self.movement.is_none_or(|Move { adding, removing, .. }| {
+            let is_leader_leaving = adding.is_none() && removing == preferred.map(|placed| placed.replica);
+            adding.into_iter().chain(removing).all(has) && adding != removing && nodes.len() > 1 && !is_leader_leaving
+        });
         if nodes.len() != self.replicas.len() || !known || !has_moved || !nodes.contains(&self.preferred_leader) {
             return Err(CatalogError::invalid("assignment", format_args!("of partition {partition}")));
         }

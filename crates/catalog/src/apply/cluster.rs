@@ -40,6 +40,7 @@ impl Catalog {
             );
             return refuse(message);
         }
+        self.check_not_removed(node, said.disk)?;
         let known = self.view.nodes.get(&node);
         if known.is_none() && self.view.nodes.len() >= MAX_NODES {
             let message = format!("the cluster has reached the limit of {MAX_NODES} nodes");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lockgate_wire::{Error, ErrorKind, HostPort, NodeId, WallMs};
+use lockgate_wire::{Error, ErrorKind, HostPort, NodeId, Uid, WallMs};
 
 use crate::change::{ClusterChange, IntentChange, Registration, StateChange};
 use crate::features::MEMBERSHIP;
@@ -37,11 +37,7 @@ impl Catalog {
     fn register(&mut self, registration: &Registration, time: WallMs) -> Result<(), Error> {
         let (node, own) = (NodeId(registration.node), NodeView { registered: time, ..registration.to_node() });
         check_profile(node, &own.profile)?;
-        if self.view.is_removed(node, &own.disk.0) {
-            return Err(invalid(format!(
-                "node {node} was removed from the cluster; to add it again, start it with an empty data directory"
-            )));
-        }
+        self.check_not_removed(node, own.disk)?;
         let (is_new, address) = (!self.view.nodes.contains_key(&node), &own.profile.peer_address);
         // The address of a node that is down may have been given to another machine.
         let has_address = |(other, known): &(&NodeId, &NodeView)| {
@@ -114,7 +110,7 @@ impl Catalog {
 
     fn delete_node(&mut self, node: NodeId, time: WallMs) -> Result<(), Error> {
         let known = self.node(node)?;
-        let holds = self.view.assignments().filter(|assignment| assignment.replica_on(node).is_some()).count();
+        let holds = self.view.load(node).held;
         if holds > 0 || self.view.is_voter(node) || !known.is_being_removed() {
             return Err(invalid(format!(
                 "node {node} cannot be deleted: it holds {holds} replicas, votes on the catalog, or was resumed"
@@ -123,6 +119,15 @@ impl Catalog {
         let removed = RemovedNode { disk: known.disk.0.to_vec(), time_ms: time.0 };
         Arc::make_mut(&mut self.view.removed_nodes).insert(node, removed);
         Arc::make_mut(&mut self.view.nodes).remove(&node);
+        Ok(())
+    }
+
+    pub(super) fn check_not_removed(&self, node: NodeId, disk: Uid) -> Result<(), Error> {
+        if self.view.is_removed(node, &disk.0) {
+            return Err(invalid(format!(
+                "node {node} was removed from the cluster; to add it again, start it with an empty data directory"
+            )));
+        }
         Ok(())
     }
 

@@ -19,6 +19,8 @@ impl Catalog {
         let mut next = self.assignment_of(partition, replica)?;
         // Either replica of a move is dispensable. Another one is rebuilt first, and the move is planned again.
         if next.is_transient(replica) {
+            // A report on the copy phase that is still in flight must not complete the removal.
+            next.generation.0 += u64::from(next.adding().is_some());
             cancel(&mut next);
             self.put_assignment(next);
             return Ok(Outcome::ReplicaReplaced);

@@ -1,0 +1,9 @@
+//! Membership, placement and moves, driven through the catalog's commands.
+
+mod balance;
+mod harness;
+mod membership;
+mod moves;
+mod new_topics;
+mod properties;
+mod repair;
