@@ -28,7 +28,7 @@ use crate::config::NodeConfig;
 use crate::core::Core;
 use crate::limits::{BOUND_TOLD_EVERY_MS, NO_GATEWAY_WARNING_AFTER_MS};
 use crate::output::{About, EventKind, Level};
-use crate::session::TopologyQueue;
+use crate::session::{BROKER_LIST, TopologyQueue};
 
 /// What a broker does with a request for a partition.
 pub(crate) enum Route {
@@ -251,6 +251,7 @@ impl Router {
         let uses_gateways = self.is_forced(view) || has_private(view) || has_private(before);
         // Clients must learn of new brokers before the ones that they know are removed.
         let has_other_members = view.has_features(MEMBERSHIP) && !view.nodes.keys().eq(before.nodes.keys());
+        self.changed.extend(has_other_members.then_some(BROKER_LIST));
         if (has_changed && uses_gateways) || has_other_members || was_forced != self.is_forced(view) {
             self.changed.extend(view.topics().map(|topic| topic.id));
         }

@@ -13,7 +13,7 @@ use super::{Router, addresses};
 use crate::api::{Push, SessionKey};
 use crate::core::Core;
 use crate::limits::LEADERS_TOLD_BYTES;
-use crate::session::{Listener, Session, Sessions};
+use crate::session::{BROKER_LIST, Listener, Session, Sessions};
 
 /// The topic with this name, in its short or full form.
 pub(crate) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Arc<TopicView>, Error> {
@@ -35,6 +35,7 @@ impl Router {
     ) -> Result<proto::TopologyOk, Error> {
         let max = core.node.limits.listing_bytes();
         session.interests.reserve(names.len(), view);
+        session.interests.follows_brokers = true;
         let (mut topics, mut bytes) = (Vec::with_capacity(names.len()), 0);
         for name in names {
             let permitted = TopicName::parse(name).and_then(|name| match name.as_str() {
@@ -144,6 +145,10 @@ impl Router {
                 }
             }
             let brokers = self.brokers(view, &session.listener);
+            if frames.is_empty() && topics.contains(&BROKER_LIST) {
+                sent += brokers.iter().map(|broker| broker.encoded_len()).sum::<usize>();
+                frames.push(Vec::new());
+            }
             for topics in frames {
                 let update = proto::TopologyUpdate { version: view.version, brokers: brokers.clone(), topics };
                 sessions.push(key, Push::TopologyUpdate(update));

@@ -103,10 +103,12 @@ impl Sessions {
             let response = proto::ForwardedSessionOk { version: FORWARD_VERSION, outcome: outcome as i32, identity };
             return self.respond(core, hello, response);
         }
+        // The catalog keeps its id when a standalone node founds a cluster, and with it the meaning of topic ids.
+        let cluster = if core.view.is_initialised() { core.view.cluster_id } else { node.cluster };
         let response = proto::HelloOk {
             session_id,
             node_id,
-            cluster_id: node.cluster.0.to_vec().into(),
+            cluster_id: cluster.0.to_vec().into(),
             features: 0,
             max_frame_bytes: limits.max_frame_bytes,
             heartbeat_ms: session.heartbeat_ms,

@@ -14,11 +14,16 @@ use crate::limits::{DELIVER_BELOW_BYTES, TOPICS_FOLLOWED};
 pub(crate) struct Interests {
     /// Topics whose topology it has requested. It is told when their leaders change.
     followed: BTreeSet<TopicId>,
+    /// It has requested a topology, and is told when brokers join or leave.
+    pub(crate) follows_brokers: bool,
     /// Those with a change that it has not been sent yet.
     stale: BTreeSet<TopicId>,
     /// The newest partitioning version that it was sent, for topics that were expanded.
     partitionings: BTreeMap<TopicId, u32>,
 }
+
+/// Stands for the list of brokers among changed topics. No topic has this id.
+pub(crate) const BROKER_LIST: TopicId = TopicId(0);
 
 impl Interests {
     /// Drops deleted topics if `more` would not fit: a session can last for a year.
@@ -48,9 +53,10 @@ impl TopologyQueue {
     /// Queues the sessions that follow one of these topics.
     pub(crate) fn invalidate(&mut self, sessions: &mut Sessions, topics: &BTreeSet<TopicId>) {
         for (key, session) in sessions.iter_mut() {
-            let Interests { followed, stale, .. } = &mut session.interests;
+            let Interests { followed, follows_brokers, stale, .. } = &mut session.interests;
             let was_queued = !stale.is_empty();
             stale.extend(followed.intersection(topics));
+            stale.extend(topics.get(&BROKER_LIST).filter(|_| *follows_brokers));
             if !was_queued && !stale.is_empty() {
                 self.0.push_back(key);
             }

@@ -25,7 +25,7 @@ use self::audit::Audit;
 pub(crate) use self::authentication::{Authenticator, is_authentication_required};
 pub(crate) use self::credit::Bound;
 use self::credit::Totals;
-pub(crate) use self::interests::TopologyQueue;
+pub(crate) use self::interests::{BROKER_LIST, TopologyQueue};
 pub(crate) use self::reconcile::{Continued, reconcile};
 use self::registry::Registry;
 pub(crate) use self::state::{Client, Listener, Phase, Session};
