@@ -32,9 +32,12 @@ impl Ids {
     ///
     /// Producers outlive a catalog that begins anew, or is put back from a copy. Did it count from where that is, two of them would
     /// have one id, and what one sends would be taken for what the other has sent.
-    pub(crate) fn producers(&mut self, count: u32, time: WallMs) -> Result<ProducerId, Error> {
+    pub(crate) fn producers(&mut self, count: u32, time: WallMs, skips_local: bool) -> Result<ProducerId, Error> {
         let seconds = u64::try_from(time.0 / 1_000).unwrap_or(0).min(u32::MAX.into());
         let mut counter = self.producers.max(seconds * PRODUCER_IDS_PER_SECOND);
+        if skips_local && counter % PRODUCER_IDS_PER_SECOND + u64::from(count) > PRODUCER_IDS_PER_SECOND / 2 {
+            counter = counter.next_multiple_of(PRODUCER_IDS_PER_SECOND);
+        }
         let first = take(&mut counter, count.into(), "producer")?;
         self.producers = counter;
         Ok(ProducerId(i64::try_from(first).expect("no counter goes above MAX_ID, which fits")))

@@ -1,6 +1,8 @@
 //! The bounds of the catalog, each with its name. What happens at a bound is the same on every replica: the command is
 //! refused and nothing changes.
 
+use lockgate_wire::{NodeId, ProducerId};
+
 /// Nodes of a cluster.
 pub const MAX_NODES: usize = 1_000;
 /// The highest node id: the ids of the catalog's replicas have 16 bits for it.
@@ -40,6 +42,8 @@ pub const MAX_SETTING_VALUE_BYTES: usize = 1024;
 /// Producer ids of one second: no id is below the time, in seconds since 1970, at which it is given, times this. They stay within what a
 /// double holds exactly, as some clients have no other numbers.
 pub const PRODUCER_IDS_PER_SECOND: u64 = 1 << 21;
+/// Once membership is enabled, the upper half of each second's producer ids belongs to the nodes: this many to each.
+pub const LOCAL_PRODUCER_IDS_PER_SECOND: u64 = PRODUCER_IDS_PER_SECOND / 2 / (MAX_NODE_ID as u64 + 1);
 /// Producer ids in one block.
 pub const MAX_PRODUCER_IDS_PER_BLOCK: u32 = 65_536;
 /// Users and API keys together.
@@ -50,6 +54,13 @@ pub const MAX_GRANTS: usize = 100;
 pub const MAX_ID: u64 = 1 << 62;
 /// Room that a batch's frame and journal record need beside the batch itself.
 pub const BATCH_HEADROOM_BYTES: u64 = 64 * 1024;
+
+/// A node's own producer id with this number. It has [`LOCAL_PRODUCER_IDS_PER_SECOND`] numbers in each Unix second.
+pub fn local_producer_id(node: NodeId, number: u64) -> ProducerId {
+    let (second, serial) = (number / LOCAL_PRODUCER_IDS_PER_SECOND, number % LOCAL_PRODUCER_IDS_PER_SECOND);
+    let in_second = PRODUCER_IDS_PER_SECOND / 2 + u64::from(node.0) * LOCAL_PRODUCER_IDS_PER_SECOND + serial;
+    ProducerId((second * PRODUCER_IDS_PER_SECOND + in_second).cast_signed())
+}
 
 const _: () = assert!(MAX_SETTING_VALUE_BYTES >= 3 * 249 + 2);
 const _: () = assert!(u32::MAX as u64 * PRODUCER_IDS_PER_SECOND < 1 << 53);

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use lockgate_catalog::access::{ApiKey, Grant, PrincipalKind};
+use lockgate_catalog::features::MEMBERSHIP;
 use lockgate_catalog::plan::{self, NewTopic};
 use lockgate_catalog::view::ClusterView;
 use lockgate_catalog::{Catalog, Command};
@@ -23,6 +24,7 @@ use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, NodeId, ReplicaId, ShardId, Term, proto};
 
+use self::checkpoints::CheckpointTimer;
 pub(crate) use self::checkpoints::catalog_of;
 use self::growth::Growths;
 use self::remote::Ask;
@@ -117,6 +119,7 @@ pub(crate) struct Controller {
     taken: Vec<u64>,
     /// Producer ids of the last block that are not given out yet.
     producer_ids: std::ops::Range<i64>,
+    producer_ids_expire: MonoTime,
     /// Who waits for the next block.
     producers: VecDeque<Origin>,
     background: Background<Done>,
@@ -125,6 +128,7 @@ pub(crate) struct Controller {
     is_marked: bool,
     entries_since_checkpoint: u64,
     checkpointing: bool,
+    timer: CheckpointTimer,
     /// The journal asks for a checkpoint, so that its files can go.
     is_written_down: bool,
     /// The newest checkpoint is older than the journal's base: until there is a new one, the journal has to keep what is
@@ -163,12 +167,14 @@ impl Controller {
             growths: Growths::default(),
             taken: vec![0; usize::from(node.shards)],
             producer_ids: 0..0,
+            producer_ids_expire: MonoTime(0),
             producers: VecDeque::new(),
             background: Background::new(FileOwner::Catalog),
             checkpoints,
             is_marked: false,
             entries_since_checkpoint: 0,
             checkpointing: false,
+            timer: CheckpointTimer::default(),
             is_written_down: true,
             is_behind_base: false,
         }
@@ -387,6 +393,9 @@ impl Controller {
     }
 
     fn give_producer_ids(&mut self, core: &mut Core) {
+        if self.producer_ids_expire <= core.now.mono && core.view.has_features(MEMBERSHIP) {
+            self.producer_ids = 0..0;
+        }
         while let Some(origin) = self.producers.front().copied() {
             let Some(id) = self.producer_ids.next() else { break };
             self.producers.pop_front();
@@ -433,6 +442,8 @@ impl Controller {
         let due =
             self.entries_since_checkpoint >= CHECKPOINT_ENTRIES || (stopping && self.entries_since_checkpoint > 0);
         let due = due || (!self.is_written_down && self.is_caught_up());
+        let has_unsaved = self.entries_since_checkpoint > 0 && !self.checkpointing && self.is_caught_up();
+        let due = due || self.timer.is_due(core, has_unsaved);
         if due && !self.checkpointing {
             self.checkpoint();
         }

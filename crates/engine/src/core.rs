@@ -82,7 +82,8 @@ pub(crate) struct Core {
     pub(crate) reports: Vec<Command>,
     /// The operator has drained this node, or is removing it.
     pub(crate) is_drained: bool,
-    is_removed: bool,
+    /// It was removed, and is shutting down.
+    pub(crate) is_removed: bool,
 }
 
 /// The component that waits for a file operation.

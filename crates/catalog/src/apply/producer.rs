@@ -2,6 +2,7 @@
 
 use lockgate_wire::{Error, ErrorKind, WallMs};
 
+use crate::features::MEMBERSHIP;
 use crate::limits::MAX_PRODUCER_IDS_PER_BLOCK;
 use crate::{Catalog, Outcome};
 
@@ -11,7 +12,7 @@ impl Catalog {
             let message = format!("a block of {count} producer ids; allowed: 1 to {MAX_PRODUCER_IDS_PER_BLOCK}");
             return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_PRODUCER_IDS_PER_BLOCK.into()));
         }
-        let first = self.ids.producers(count, time)?;
+        let first = self.ids.producers(count, time, self.view.has_features(MEMBERSHIP))?;
         Ok(Outcome::ProducerIds { first, count })
     }
 }

@@ -199,7 +199,7 @@ impl Link {
         let since = self.unreachable.as_ref().map_or(now, |before| before.since);
         let is_new_reason = self.unreachable.as_ref().is_none_or(|before| before.why != why);
         let (level, suffix) = self.log.unreachable(now, standing, &why);
-        if self.is_logged(core) && (is_new_reason || level != Level::Debug) {
+        if self.is_logged(core) && !core.is_removed && (is_new_reason || level != Level::Debug) {
             let (node, address) = (self.node, self.address());
             // Promise no retry if the secret differs, because that may abort startup.
             let retrying = if standing == Standing::Foreign { "" } else { "; retrying" };

@@ -9,6 +9,7 @@ use super::waiting::withdraws;
 use super::{Controller, Wanted, remote};
 use crate::api::Origin;
 use crate::core::Core;
+use crate::limits::PRODUCER_ID_BLOCK_MS;
 use crate::output::Level;
 
 impl Controller {
@@ -82,6 +83,7 @@ impl Controller {
             (Some(Wanted::ProducerIds), Ok(Outcome::ProducerIds { first, count })) => {
                 // 0 is refused in a batch. A block begins with it where the clock was never set.
                 self.producer_ids = first.0.max(1)..first.0 + i64::from(count);
+                self.producer_ids_expire = core.now.mono.plus_ms(PRODUCER_ID_BLOCK_MS);
                 self.give_producer_ids(core);
             }
             (Some(Wanted::ProducerIds), Err(error)) => {

@@ -2,15 +2,40 @@
 
 use bytes::Bytes;
 use lockgate_catalog::Catalog;
+use lockgate_catalog::features::MEMBERSHIP;
 use lockgate_consensus::Base;
 use lockgate_storage::checkpoint::{self, CheckpointHeader};
 use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_wire::replication::Envelope;
-use lockgate_wire::{LogIndex, NodeId, Offset};
+use lockgate_wire::{LogIndex, MonoTime, NodeId, Offset};
 
 use super::{Controller, Done, METADATA_GROUP};
 use crate::config::METADATA_DIRECTORY;
 use crate::core::Core;
+use crate::limits::{CATALOG_CHECKPOINT_DELAY_MS, CATALOG_CHECKPOINT_EVERY_MS};
+
+/// The commit index is not stored with every entry, so after a crash a voter knows only its last checkpoint to be
+/// committed. Without a recent one it could neither serve nor be recovered from while the other voters are down.
+#[derive(Default)]
+pub(super) struct CheckpointTimer {
+    unsaved_since: Option<MonoTime>,
+    not_before: MonoTime,
+}
+
+impl CheckpointTimer {
+    /// Heartbeats cause rounds often enough that this needs no deadline.
+    pub(super) fn is_due(&mut self, core: &Core, has_unsaved: bool) -> bool {
+        let now = core.now.mono;
+        self.unsaved_since =
+            (has_unsaved && core.view.has_features(MEMBERSHIP)).then(|| self.unsaved_since.unwrap_or(now));
+        let is_due = self.not_before <= now
+            && self.unsaved_since.is_some_and(|at| now.ms_since(at) >= CATALOG_CHECKPOINT_DELAY_MS);
+        if is_due {
+            self.not_before = now.plus_ms(CATALOG_CHECKPOINT_EVERY_MS + core.view.partition_count() as u64);
+        }
+        is_due
+    }
+}
 
 impl Controller {
     /// The catalog's directory is not on the disk yet.

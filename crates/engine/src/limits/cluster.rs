@@ -67,6 +67,14 @@ pub const MOVE_STEP_MS: u64 = 100;
 pub const LEADERLESS_REPORTED: usize = 1_000;
 /// Items in each list of a cluster description.
 pub const DESCRIBED_ITEMS: usize = 1_000;
+/// After this long without a catalog leader, a broker issues producer ids itself.
+pub const CONTROLLER_OVERDUE_MS: u64 = 2_000;
+/// The controller gives out the ids of a block for this long. Brokers' own ids may have overtaken older ones.
+pub const PRODUCER_ID_BLOCK_MS: u64 = 5_000;
+/// A voter checkpoints the catalog this long after a change, so that it can restart with it while there is no quorum.
+pub const CATALOG_CHECKPOINT_DELAY_MS: u64 = 1_000;
+/// The shortest interval between two such checkpoints. Each partition adds a millisecond.
+pub const CATALOG_CHECKPOINT_EVERY_MS: u64 = 10_000;
 /// How long the catalog must have been leaderless before it may be recovered.
 pub const RECOVER_AFTER_MS: u64 = 3_000;
 /// A recovery skips this many Raft terms, so that no fenced replica has a higher one.

@@ -15,6 +15,7 @@ use lockgate_wire::{LogIndex, NodeId, ReplicaId};
 
 use super::follower::Follower;
 use super::follower::store::Recovered;
+use super::producer_ids::LocalProducerIds;
 use super::{Context, Metadata};
 use crate::cluster::{Peers, Presumed};
 use crate::controller::{Controller, METADATA_GROUP, metadata_replica};
@@ -54,6 +55,7 @@ impl Metadata {
             follower,
             is_outside_quorum: false,
             feed: Default::default(),
+            producer_ids: LocalProducerIds::new(core),
             planner: None,
             recovering: None,
         }

@@ -48,7 +48,8 @@ impl Heartbeats {
         }
         let (confirmed, interval_ms) = (self.leader(cx), cx.core.node.limits.cluster.heartbeat_ms());
         // A node that waits for its first view is not serving yet, so it asks more often.
-        let is_joining = !cx.view.is_initialised() && cx.peers.as_ref()?.any_has_membership();
+        let has_seeds = cx.core.node.peers.as_ref().is_some_and(|own| !own.member.seeds.is_empty());
+        let is_joining = !cx.view.is_initialised() && (has_seeds || cx.peers.as_ref()?.any_has_membership());
         self.next = now.plus_ms(if is_joining { WATCH_RETRY_MS } else { interval_ms });
         self.last = (announced, cx.is_stopping);
         self.unconfirmed_since.get_or_insert(now);

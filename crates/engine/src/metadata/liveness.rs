@@ -49,6 +49,11 @@ impl Liveness {
         self.last(now, node, known).map_or(u64::MAX, |(age_ms, _)| age_ms).min(now.ms_since(self.since))
     }
 
+    /// Whether every running node has sent this leader a heartbeat.
+    pub(super) fn has_heard_all(&self, now: MonoTime, view: &ClusterView) -> bool {
+        view.nodes.iter().all(|(node, known)| !known.is_running() || self.last(now, *node, known).is_some())
+    }
+
     /// The state changes that are due.
     pub(super) fn transitions(&mut self, core: &Core, view: &ClusterView) -> Vec<ClusterChange> {
         let (now, timeout_ms) = (core.now.mono, core.node.limits.cluster.node_timeout_ms);
@@ -86,6 +91,7 @@ impl Liveness {
                 _ if self.silence_ms(now.mono, *node, known) >= limits.node_timeout_ms / 2 => {
                     "its heartbeats are overdue".to_owned()
                 }
+                None => "the catalog leader is waiting for its first heartbeat".to_owned(),
                 Some((_, last)) if !last.impairment.is_empty() => last.impairment.clone(),
                 _ if 2 * cut_off > others => format!("{cut_off} of {others} other running nodes cannot reach it"),
                 _ => return None,

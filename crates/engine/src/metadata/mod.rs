@@ -10,6 +10,7 @@ mod log;
 mod membership;
 mod operations;
 mod planner;
+mod producer_ids;
 pub(crate) mod queries;
 mod recovery;
 mod refresh;
@@ -35,6 +36,7 @@ use self::heartbeat::Heartbeats;
 pub(crate) use self::log::{MetadataLog, RaftLog, Resignation};
 pub(crate) use self::membership::wanted_replicas;
 use self::planner::Planner;
+use self::producer_ids::LocalProducerIds;
 pub(crate) use self::refresh::{Refresh, in_doubt};
 use self::registration::Registration;
 pub(crate) use self::report::redact;
@@ -43,6 +45,7 @@ use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, groups_not_en
 use crate::cluster::Peers;
 use crate::controller::{Controller, METADATA_GROUP, OF_NODE};
 use crate::core::Core;
+use crate::limits::CONTROLLER_OVERDUE_MS;
 use crate::output::Level;
 use crate::routing::Leaders;
 
@@ -55,6 +58,7 @@ pub(crate) struct Metadata {
     /// The leader has reported that this node's replica is no longer in the catalog's group.
     is_outside_quorum: bool,
     feed: Feed,
+    producer_ids: LocalProducerIds,
     /// On the leader, once membership is enabled.
     planner: Option<Planner>,
     /// The request that waits for a recovered catalog to be stored.
@@ -103,6 +107,12 @@ impl Context<'_> {
 impl Metadata {
     /// Handles a client's request here, or relays it to the catalog's leader.
     pub(crate) fn request(&mut self, cx: &mut Context<'_>, origin: Origin, request: ControllerRequest) {
+        if matches!(request, ControllerRequest::InitProducer) && self.is_without_controller(cx) {
+            return match self.producer_ids.issue(cx.core) {
+                Ok(response) => cx.core.answer(origin, response),
+                Err(error) => cx.core.refuse(origin, &error),
+            };
+        }
         let (is_local, leader) = match &request {
             ControllerRequest::Cluster(ClusterRequest::RecoverCatalog(_)) => (true, None),
             // An older build does not know these requests.
@@ -116,6 +126,12 @@ impl Metadata {
             }
             _ => self.handle(cx, origin, request),
         }
+    }
+
+    /// Whether no leader has responded for longer than an election takes.
+    fn is_without_controller(&self, cx: &Context<'_>) -> bool {
+        let is_overdue = self.heartbeats.unconfirmed_ms(cx.core.now.mono) >= CONTROLLER_OVERDUE_MS;
+        is_overdue && cx.view.has_features(MEMBERSHIP) && cx.peers.is_some() && self.heartbeats.leader(cx).is_none()
     }
 
     /// Handles a request here. One that a peer relayed was authorized there.

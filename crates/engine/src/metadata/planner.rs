@@ -136,6 +136,7 @@ impl Planner {
         let is_fresh =
             self.inputs.as_ref().is_some_and(|(version, used, _)| (*version, *used) == (view.version, policy(core)));
         let Plan { changes, has_work, moves_in_flight, .. } = &self.plan;
+        let is_fresh = is_fresh && self.liveness.has_heard_all(core.now.mono, view);
         is_fresh && changes.is_empty() && !has_work && *moves_in_flight == 0 && !self.is_changing_nodes
     }
 
