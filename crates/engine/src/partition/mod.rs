@@ -187,7 +187,7 @@ impl Partition {
     /// Whether a view has something of its topic that it was not told.
     pub(crate) fn is_news(&self, core: &Core, topic: &TopicView, assignment: &Assignment) -> bool {
         let told = self.replica.placed.as_ref().map(|(_, topic)| topic.version);
-        told.is_none_or(|told| told < topic.version) || self.fsync != fsync_of(core, topic, assignment)
+        told.is_none_or(|told| told != topic.version) || self.fsync != fsync_of(core, topic, assignment)
     }
 
     /// The replica cannot go on. Everyone who waits is told.

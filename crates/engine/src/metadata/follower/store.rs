@@ -150,10 +150,13 @@ impl Store {
         self.start(core);
     }
 
-    /// Removes the copy. Snapshots go first, oldest first, so a crash leaves the whole copy or none.
+    /// Removes the copy. Snapshots go first, oldest first and each durably, so a crash leaves the whole copy or none.
     pub(super) fn clear(&mut self, core: &mut Core) {
-        self.files.sort_by_key(|path| (path.contains(CHANGES_PREFIX), path.clone()));
-        (self.ops, self.is_complete) = ([FileOp::Remove { paths: self.files.clone() }].into(), false);
+        self.files.sort();
+        let (changes, snapshots): (Vec<Path>, Vec<Path>) =
+            self.files.iter().cloned().partition(|path| path.contains(CHANGES_PREFIX));
+        let steps = snapshots.into_iter().map(|path| vec![path]).chain([changes]);
+        (self.ops, self.is_complete) = (steps.map(|paths| FileOp::Remove { paths }).collect(), false);
         self.start(core);
     }
 
