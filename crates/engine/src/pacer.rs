@@ -12,6 +12,8 @@ use crate::limits::COPY_BYTES;
 pub(crate) struct Pacer {
     /// When the next chunk may be requested.
     free_at: MonoTime,
+    /// The rate with which that was computed. Another rate applies at once.
+    rate: u64,
     /// The partitions that wait for that, each once and with its leader.
     waiting: VecDeque<(PartitionId, NodeId)>,
 }
@@ -23,6 +25,7 @@ impl Pacer {
         self.waiting.retain(|(other, _)| *other != id);
         if is_free {
             self.free_at = now.plus_ms(cost_ms(node, COPY_BYTES));
+            self.rate = node.limits.cluster.move_bytes_per_second;
         } else {
             self.waiting.push_back((id, leader));
         }
@@ -41,11 +44,15 @@ impl Pacer {
     }
 
     pub(crate) fn deadline(&self, node: &NodeConfig) -> Option<MonoTime> {
-        (!self.waiting.is_empty() && !node.limits.cluster.moves_paused).then_some(self.free_at)
+        (!self.waiting.is_empty() && !node.limits.cluster.moves_paused).then_some(self.free_at(node))
     }
 
     fn is_free(&self, node: &NodeConfig, now: MonoTime) -> bool {
-        self.free_at <= now && !node.limits.cluster.moves_paused
+        self.free_at(node) <= now && !node.limits.cluster.moves_paused
+    }
+
+    fn free_at(&self, node: &NodeConfig) -> MonoTime {
+        if self.rate == node.limits.cluster.move_bytes_per_second { self.free_at } else { MonoTime(0) }
     }
 }
 

@@ -44,7 +44,11 @@ pub(super) async fn run(args: Moves, client: &Client, global: &Global) -> Result
             // A mistyped name must not leave the moves paused.
             selection.check(client).await?;
             cluster.pause_moves().await?;
-            let cancelled = cluster.cancel_moves(selection.topic.as_deref(), selection.partition).await?;
+            // One request cancels a bounded number, and none start during the pause.
+            let mut cancelled = 0;
+            while let more @ 1.. = cluster.cancel_moves(selection.topic.as_deref(), selection.partition).await? {
+                cancelled += more;
+            }
             let text = || {
                 format!(
                     "cancelled {}; all moves are paused, and `lockgate cluster moves resume` plans them again",

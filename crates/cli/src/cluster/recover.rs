@@ -54,7 +54,6 @@ struct Report {
 pub(super) async fn run(args: &Recover, global: &Global) -> Result<(), Failure> {
     let (client, config) = log_in(global).await?;
     let cluster = global.client.get_or_init(|| client.clone()).admin().cluster();
-    args.selection.check(&client).await?;
     let mut report = Report::default();
     let mut status = watch(&cluster, ELECTION, has_leader).await?;
     if !has_leader(&status) {
@@ -70,6 +69,8 @@ pub(super) async fn run(args: &Recover, global: &Global) -> Result<(), Failure> 
             return Err(Failure::Incomplete { what: what.into(), unknown: false });
         }
     }
+    // Without a leader, a node may not know which topics exist.
+    args.selection.check(&client).await?;
     let mut seen = BTreeSet::new();
     // Each round handles partitions that no earlier round has seen.
     loop {
@@ -89,6 +90,10 @@ pub(super) async fn run(args: &Recover, global: &Global) -> Result<(), Failure> 
         if !is_agreed || !is_full {
             break;
         }
+    }
+    if !args.dry_run && !report.partitions.is_empty() {
+        // The survivors elect themselves.
+        status = watch(&cluster, SETTLE, is_complete).await?;
     }
     report.down = status.nodes.iter().filter(|node| is_down(node)).map(|node| node.node_id).collect();
     print(args, global, &report)?;
@@ -225,7 +230,7 @@ fn summary(args: &Recover, report: &Report) -> String {
             lines.push(format!(
                 "\nnext, for each node that is down ({}):\n  \
                  to start it with an empty data directory: lockgate node replace N\n  \
-                 if it is gone for good:                   lockgate node remove N",
+                 if it is gone for good:                   lockgate node remove N (add a broker first if too few remain)",
                 view::ids(&report.down)
             ));
         }

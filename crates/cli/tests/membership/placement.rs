@@ -17,7 +17,9 @@ fn a_drained_node_leads_nothing_across_a_restart_until_it_is_resumed() {
     assert!(members.run("node describe 2").contains("placement: ineligible: "));
 
     members.run("node resume 2");
-    members.until("it leads again", |status| node(status, 2)["leads"] != 0 && node(status, 2)["state"] == "live");
+    members.until("it is eligible", |status| node(status, 2)["eligible"] == true && node(status, 2)["state"] == "live");
+    members.run("topic create later --partitions 6 --replicas 3");
+    members.until("it leads again", |status| node(status, 2)["leads"] != 0);
     members.wait_for_metric("lockgate_node_heartbeat_age_seconds");
 }
 

@@ -26,6 +26,9 @@ fn a_cluster_that_lost_two_of_three_disks_continues_from_the_third() {
     members.kill(1);
     members.kill(2);
     fs::remove_dir_all(members.nodes[&2].scratch.file("data")).unwrap();
+    // The survivor must accept clients even if it starts without a majority.
+    members.kill(3);
+    members.restart(3);
     members.until("the catalog has no leader", |status| {
         status["health"] == "unavailable" && status["catalog_leader"].is_null()
     });

@@ -73,7 +73,7 @@ impl ClusterAdmin {
     }
 
     /// Cancels the moves that are still copying, of all topics, one topic or one of its partitions, and returns their
-    /// number. [Pause](Self::pause_moves) first, or they are planned again.
+    /// number, at most 1024 per call. [Pause](Self::pause_moves) first, or they are planned again.
     pub async fn cancel_moves(&self, topic: Option<&str>, partition: Option<u32>) -> Result<u32, ClientError> {
         let cancel = proto::CancelMoves { topic: topic.unwrap_or_default().to_owned(), partition };
         let ok: proto::CancelMovesOk = self.client.call(&cancel, Resend::Never).await?;

@@ -7,6 +7,7 @@ mod admin_key;
 mod identity;
 mod lock;
 mod reading;
+mod removal;
 mod resume_key;
 #[cfg(test)]
 mod tests;
@@ -82,6 +83,13 @@ pub enum DataDirError {
         /// One of the files.
         example: String,
     },
+    /// Its node was removed from the cluster.
+    Removed {
+        /// The directory.
+        path: PathBuf,
+        /// The reason and the remedy.
+        reason: String,
+    },
     /// An operation failed.
     Io {
         /// What was tried.
@@ -115,6 +123,7 @@ impl DataDir {
         let disk = Arc::new(RealDisk::locked(path, Lock::for_server(path)?));
         let failed = |error| DataDirError::Identity { path: path.into(), error };
         let found = Identity::read(&*disk).map_err(failed)?;
+        removal::check(path)?;
         let is_new = found.is_none();
         let founds_cluster = id.is_some() && found.as_ref().is_some_and(|identity| !identity.is_member);
         let found = found.map(|identity| identity.in_cluster(id.zip(entry))).transpose().map_err(failed)?;
@@ -252,6 +261,7 @@ impl fmt::Display for DataDirError {
                  identity file",
                 path.display()
             ),
+            Self::Removed { path, reason } => write!(f, "the data directory {}: {reason}", path.display()),
             Self::Io { stage, path, error } => write!(f, "{stage} {} failed: {error}", path.display()),
             Self::Identity { path, error } => write!(f, "the data directory {}: {error}", path.display()),
         }

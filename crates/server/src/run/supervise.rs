@@ -175,7 +175,10 @@ impl Node {
         while !waiting.is_empty() {
             match self.events.recv_timeout(PROGRESS_EVERY) {
                 Ok(Event::ShardReady(shard)) => drop(waiting.remove(&shard)),
-                Ok(Event::Removed(reason)) => return Err(ServerError::Removed(reason)),
+                Ok(Event::Removed(reason)) => {
+                    self.data.record_removal(&reason);
+                    return Err(ServerError::Removed(reason));
+                }
                 Ok(event) => {
                     if let Some(failures) = self.reason_to_stop(event) {
                         return Err(aborted_start(failures));
@@ -238,6 +241,7 @@ impl Node {
             }
             Event::StopWanted => Some(Vec::new()),
             Event::Removed(reason) => {
+                self.data.record_removal(&reason);
                 self.status.events.happened(Level::Info, "removed", &reason);
                 Some(Vec::new())
             }
@@ -360,7 +364,8 @@ impl Node {
                         quic.end_by(Instant::now());
                     }
                 }
-                Ok(Event::ShardReady(_) | Event::StopWanted | Event::Removed(_)) => {}
+                Ok(Event::Removed(reason)) => self.data.record_removal(&reason),
+                Ok(Event::ShardReady(_) | Event::StopWanted) => {}
                 // Only a try for those that were not told yet.
                 Err(RecvTimeoutError::Timeout) if wait < left => {}
                 Err(_) => return,
