@@ -312,6 +312,7 @@ fn churn(watched: &mut Watched) {
         "lockgate_segments_expired_total",
         "lockgate_publish_in_flight_bytes",
         "lockgate_delivery_cold_reads_total",
+        "lockgate_checkpoints_total",
     ];
     watched.until(&expected, |scratch, broker| {
         // Small batches go through the journal, large ones past it.
@@ -370,6 +371,8 @@ fn end_connections(watched: &mut Watched, topic_id: u64) {
     let reasons = ["client", "lost", "refused", "no_hello", "silent", "stalled"];
     let expected = reasons.map(|reason| format!("lockgate_connections_closed_total{{reason=\"{reason}\"}}"));
     watched.until(&expected.each_ref().map(String::as_str), |_, _| {});
+    // A broken session is lost only after its reconnect grace, which a fast run would not reach.
+    watched.until(&["lockgate_sessions_dormant", "lockgate_sessions_closed_total{reason=\"lost\"}"], |_, _| {});
 }
 
 /// A stop that has to wait can be watched.
