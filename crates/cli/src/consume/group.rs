@@ -9,6 +9,7 @@ use lockgate_client::{Client, ClientError, GroupConfig, GroupItem, GroupReader, 
 use lockgate_wire::group::TIMEOUT_MS;
 
 use super::format::{self, Format};
+use super::outages::Outages;
 use super::{Consume, OUT_BUFFER_BYTES};
 use crate::args::{Global, header_filter};
 use crate::connect::connect;
@@ -49,7 +50,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (mut reader, topic) = interrupt.or_abort("no records were read", join(args, group, global)).await?;
     let out = BufWriter::with_capacity(OUT_BUFFER_BYTES, io::stdout().lock());
-    let mut printer = Printer { global, out, format, topic, remaining: args.max.unwrap_or(u64::MAX) };
+    let mut printer =
+        Printer { global, outages: Outages::default(), out, format, topic, remaining: args.max.unwrap_or(u64::MAX) };
     let mut closed = std::pin::pin!(output::closed());
     let mut interrupted = None;
     let mut result = Ok(());
@@ -139,12 +141,23 @@ struct Printer<'a> {
     topic: Topic,
     /// Records left until `--max`.
     remaining: u64,
+    outages: Outages,
 }
 
 impl Printer<'_> {
     /// Writes and flushes the records; the reader commits them once it is asked for more.
     fn print(&mut self, items: &[GroupItem]) -> Result<(), Failure> {
         for item in items {
+            match item {
+                GroupItem::Unavailable { partition, error } => {
+                    self.outages.begin(self.global, partition.partition, error)
+                }
+                GroupItem::Recovered(partition) => self.outages.end(partition.partition),
+                GroupItem::Revoked(all) | GroupItem::Lost(all) => {
+                    all.iter().for_each(|one| self.outages.forget(one.partition))
+                }
+                _ => {}
+            }
             if let GroupItem::Record { record, .. } = item {
                 format::write(&mut self.out, &self.format, &self.topic, record).map_err(output::write_failed)?;
                 self.remaining -= 1;
@@ -167,10 +180,6 @@ fn note(item: &GroupItem) -> Option<String> {
         GroupItem::Lost(partitions) => format!("lost {} after a timeout; joining the group again", list(partitions)),
         GroupItem::Suspended => "no heartbeat has succeeded within the session timeout; pausing".into(),
         GroupItem::Resumed => "the group's coordinator is reachable again".into(),
-        GroupItem::Unavailable { partition, error } => {
-            format!("partition {} is temporarily unavailable: {error}", partition.partition)
-        }
-        GroupItem::Recovered(partition) => format!("partition {} is available again", partition.partition),
         GroupItem::Skipped { partition, resumed_at } => {
             format!(
                 "warning: partition {}: unread records before offset {resumed_at} were deleted",

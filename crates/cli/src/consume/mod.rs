@@ -3,6 +3,7 @@
 mod commits;
 pub(crate) mod format;
 mod group;
+mod outages;
 mod template;
 
 use std::io::{self, BufWriter, Write};
@@ -13,6 +14,7 @@ use lockgate_client::{ClientError, Item, Reader, ReaderConfig, Topic};
 
 use self::commits::Commits;
 use self::format::{Format, FormatArgs};
+use self::outages::Outages;
 use crate::args::{Global, header_filter, parse_pair};
 use crate::connect::connect;
 use crate::failure::Failure;
@@ -155,6 +157,7 @@ struct Printing<'a> {
     /// How many more may be printed.
     left: u64,
     commits: Option<Commits>,
+    outages: Outages,
     /// The first partition that could not be read to its end.
     failed: Option<ClientError>,
 }
@@ -173,6 +176,7 @@ impl<'a> Printing<'a> {
             topic: Topic { name: args.topic.clone(), ..reader.topic().clone() },
             left: args.max.unwrap_or(u64::MAX),
             commits,
+            outages: Outages::default(),
             failed: None,
         }
     }
@@ -214,12 +218,8 @@ impl<'a> Printing<'a> {
                     commits.read(record.partition, record.offset);
                 }
             }
-            Item::PartitionLost { partition, error } => {
-                output::note(self.global, format_args!("partition {partition} is temporarily unavailable: {error}"));
-            }
-            Item::PartitionRecovered { partition } => {
-                output::note(self.global, format_args!("partition {partition} is available again"));
-            }
+            Item::PartitionLost { partition, error } => self.outages.begin(self.global, *partition, error),
+            Item::PartitionRecovered { partition } => self.outages.end(*partition),
             Item::EndOfPartition { .. } => {}
         }
         Ok(())
