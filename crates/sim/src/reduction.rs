@@ -40,10 +40,12 @@ pub enum Source {
     Ambush,
     /// The restart of all nodes, one after the other, when all has healed.
     Rolling,
+    /// Changes of membership and placement in an elastic cluster, and the loss of nodes, in their order.
+    Operator,
 }
 
 /// The faults by their names in a reduction.
-const FAULTS: [(&str, Source); 14] = [
+const FAULTS: [(&str, Source); 15] = [
     ("link", Source::Link),
     ("node", Source::Node),
     ("start", Source::Start),
@@ -58,6 +60,7 @@ const FAULTS: [(&str, Source); 14] = [
     ("site", Source::Site),
     ("ambush", Source::Ambush),
     ("rolling", Source::Rolling),
+    ("operator", Source::Operator),
 ];
 /// No run has more of anything; what is written larger is refused.
 const NUMBER_MAX: u32 = 1_000_000;

@@ -10,7 +10,7 @@ use lockgate_sim::{Counts, shrink};
 const SEEDS: std::ops::Range<u64> = 1..21;
 /// Faults of disks and around the processes, those that strike while something is copied or on the ways to nodes, what comes when all has healed, and
 /// what only some clusters have: each of them has to be there in some of the seeds.
-const AROUND: [&str; 20] = [
+const AROUND: [&str; 31] = [
     "power losses",
     "lost disks",
     "sync errors",
@@ -31,6 +31,17 @@ const AROUND: [&str; 20] = [
     "shared addresses",
     "forced gateways",
     "group workloads",
+    "clusters from a sole founder",
+    "clusters from a standalone node",
+    "joins",
+    "drains",
+    "removed nodes",
+    "dead nodes",
+    "replica moves",
+    "replication changes",
+    "cancellations",
+    "controller changes",
+    "disasters",
 ];
 
 #[test]
@@ -131,6 +142,10 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "shared addresses",
             "forced gateways",
             "evicting clusters",
+            "elastic clusters",
+            "a sole founder",
+            "a standalone node",
+            "replica moves",
             "group workloads",
         ];
         assert!(told.split(", ").all(|one| harmless.iter().any(|name| one.ends_with(name))), "seed {seed}: {told}");

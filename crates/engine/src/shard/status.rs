@@ -2,7 +2,7 @@
 
 use lockgate_catalog::view::CATALOG;
 use lockgate_consensus::GroupStatus;
-use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, Term};
+use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, ReplicaId, Term};
 
 use super::Shard;
 use crate::api::mesh::{Message, ShardHealth};
@@ -70,6 +70,15 @@ impl Shard {
         let (host, catalog) = (&self.core.host, self.metadata.as_ref().map(|_| METADATA_GROUP));
         let groups = self.replicas.partitions.values().map(|partition| partition.replica.group).chain(catalog);
         groups.filter_map(move |group| Some((group, host.status(group)?, host.committed_term(group))))
+    }
+
+    /// A running replica's id, and the voters of its group as far as it has applied the log. For comparing nodes.
+    pub fn group_voters(&self, group: GroupId) -> Option<(ReplicaId, impl Iterator<Item = ReplicaId> + '_)> {
+        let configuration = self.core.host.configuration(group)?;
+        Some((
+            self.core.host.replica(group)?,
+            configuration.voters.iter().chain(&configuration.voters_outgoing).copied(),
+        ))
     }
 
     /// What the shard currently cannot do although it serves, for operators.

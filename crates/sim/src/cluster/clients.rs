@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_engine::PeerLink;
 use lockgate_wire::NodeId;
 
 use super::network::{LinkNo, Party};
@@ -91,14 +92,16 @@ impl Cluster {
     }
 
     fn connect(&mut self, client: usize, line: Line, to: Option<NodeId>) {
-        let some = self.rng.below(self.machines.len() as u64) as usize;
+        let used: Vec<usize> = (0..self.machines.len()).filter(|node| self.machines[*node].duty.runs_node()).collect();
+        let some = *self.rng.pick(&used);
         let index = |node: NodeId| node.0 as usize - 1;
         // A client that is posted at a node is on the internal network.
         let node = match self.board.posts.get(&(client as ClientNo)) {
             Some(post) => index(*post),
             None => self.plan.layout.reached(to.map_or(some, index), &mut self.rng),
         };
-        let link = self.attempt(Party::Client(client, line), node, Default::default());
+        let unused = PeerLink { node: NodeId(0), class: Default::default() };
+        let link = self.attempt(Party::Client(client, line), node, (0, unused));
         self.clients[client].links.insert(line, link);
     }
 

@@ -2,6 +2,7 @@
 
 use lockgate_wire::{NodeId, PartitionId};
 
+use super::elastic::Duty;
 use super::finale::Stage;
 use super::network::LinkNo;
 use super::{Cluster, Happening, Place};
@@ -87,7 +88,7 @@ impl Cluster {
         self.tell(node, "SYNC FAILS", "");
         let machine = &mut self.machines[node];
         machine.disk.fail_sync_after(rng.magnitude(0..=SYNCS_MAX));
-        machine.disk_failed = true;
+        (machine.disk_failed, machine.disk_ever_failed) = (true, true);
         self.call_operator(node);
     }
 
@@ -122,7 +123,7 @@ impl Cluster {
             return;
         }
         let mut rng = self.fault_rng.fork();
-        if !self.strikes(Source::Site) {
+        if !self.strikes(Source::Site) || self.machines[node].duty != Duty::Member {
             return;
         }
         self.crash(node, true, rng.magnitude(MS..=self.plan.faults.down_max));

@@ -2,7 +2,7 @@
 //! read back, all nodes stop in order, and what they have on their disks is compared. Some clusters are restarted node by node before
 //! that, and everything is read back once more.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_engine::{METADATA_DIRECTORY, catalog_view};
 use lockgate_storage::checkpoint;
@@ -10,12 +10,13 @@ use lockgate_storage::disk::{Disk, DiskResult};
 use lockgate_storage::segment::inspect;
 use lockgate_wire::{NodeId, PartitionId};
 
+use super::elastic::Duty;
 use super::machine::Machine;
 use super::outputs::viewed;
 use super::{Cluster, Happening};
 use crate::disk::SimDisk;
 use crate::history::{ClientNo, StoredBatch, What};
-use crate::invariants::{Verdict, bounds_hold, every_replica_is_back};
+use crate::invariants::{Verdict, bounds_hold, every_replica_is_back, the_cluster_converges};
 use crate::oracle::{GROUPS_WORKLOAD, audit_of, changed_in, crew, group_oracles, user, witness};
 use crate::reduction::Source;
 use crate::rng::Rng;
@@ -25,6 +26,8 @@ use crate::trace::{Who, fingerprint};
 /// How long a cluster may take from its first start to having its topics: whoever makes them may rest for seconds between two, and after a
 /// refusal.
 const FOUNDING_BOUND: Time = 60 * SECOND;
+/// How long the operator may take to recover a cluster and to restore its replicas.
+const RECOVERY_BOUND: Time = 120 * SECOND;
 /// How long it may take once no fault strikes until every partition takes a publish.
 const SERVING_BOUND: Time = 20 * SECOND;
 /// How long it may take until everybody has all answers: a client may wait for one on a dead connection.
@@ -65,6 +68,8 @@ pub(super) enum Stage {
     Founding,
     /// Oracles work, faults strike.
     Stirring,
+    /// No faults and no load: the operator recovers what has lost its majority.
+    Recovering,
     /// No faults: every partition has to take a publish.
     Healing,
     /// What was begun ends.
@@ -86,7 +91,7 @@ impl Stage {
     fn next(self, rolls: bool) -> Self {
         match self {
             Self::Founding => Self::Stirring,
-            Self::Stirring => Self::Healing,
+            Self::Stirring | Self::Recovering => Self::Healing,
             Self::Healing | Self::Rolling => Self::Settling,
             Self::Settling => Self::Auditing,
             Self::Auditing => Self::Resting,
@@ -101,6 +106,7 @@ impl Stage {
         match self {
             Self::Founding => FOUNDING_BOUND,
             Self::Stirring | Self::Over => Time::MAX,
+            Self::Recovering => RECOVERY_BOUND,
             Self::Healing => SERVING_BOUND,
             Self::Settling => SETTLING_BOUND,
             Self::Auditing => AUDIT_BOUND,
@@ -115,35 +121,61 @@ impl Cluster {
     /// Looks whether a stage is over.
     pub(super) fn look(&mut self) {
         let lasts = self.now - self.stage_began;
-        if self.stage == Stage::Founding && self.machines.iter().all(|machine| machine.is_ready()) {
+        if self.stage == Stage::Founding && self.all_are_ready() {
             // With all nodes there, every topic has as many replicas as it may.
             self.plan_wake(0);
+        }
+        let responses = self.collect_responses();
+        if (Stage::Healing..Stage::Stopping).contains(&self.stage) {
+            self.tidy_up();
         }
         let waits = self.clients.iter().any(|client| client.waits_for().is_some());
         let is_done = match self.stage {
             Stage::Founding => !self.board.topics.is_empty(),
             Stage::Stirring => self.now >= self.stir_ends(),
+            Stage::Recovering => self.recover(lasts, &responses),
             Stage::Healing => !self.witnesses_wait(),
-            Stage::Settling | Stage::Auditing => {
-                !waits && !self.is_publishing() && self.machines.iter().all(|node| node.is_ready())
-            }
-            Stage::Resting => {
-                let rests = lasts >= if self.is_hurt() { REST + MENDING } else { REST };
-                rests && self.find_leftover().is_none() && self.look_for_replicas().is_ok()
-            }
+            Stage::Settling | Stage::Auditing => !waits && !self.is_publishing() && self.all_are_ready(),
+            Stage::Resting => self.has_rested(lasts),
             Stage::Rolling => self.roll_on(lasts),
             Stage::Stopping => self.machines.iter().all(|node| node.is_down()),
             Stage::Over => return,
         };
         if is_done {
-            self.stage = self.stage.next(self.plan.rolling.is_some());
-            self.stage_began = self.now;
-            self.trace.step(self.now, Who::World, "STAGE", &[self.stage as u64], format_args!("{:?}", self.stage));
-            self.stage_begins();
+            if self.stage == Stage::Recovering {
+                self.accept_losses();
+            }
+            let recovers = self.stage == Stage::Stirring && self.incident.is_declared;
+            self.enter(if recovers { Stage::Recovering } else { self.stage.next(self.plan.rolling.is_some()) });
         } else if lasts > self.bound() {
-            return self.report_stuck();
+            let (invariant, text) = self.find_obstacle();
+            if !(Stage::Healing..=Stage::Resting).contains(&self.stage) || !self.may_have_lost_majority() {
+                return self.report(invariant, text);
+            }
+            (self.incident.is_declared, self.incident.stall) = (true, Some((invariant, text)));
+            self.enter(Stage::Recovering);
         }
         self.queue.push(self.now + LOOK_EVERY, Happening::Look);
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        (self.stage, self.stage_began, self.views.settled) = (stage, self.now, None);
+        self.trace.step(self.now, Who::World, "STAGE", &[stage as u64], format_args!("{stage:?}"));
+        self.stage_begins();
+    }
+
+    fn all_are_ready(&self) -> bool {
+        self.machines.iter().all(|machine| machine.is_ready() || !machine.duty.runs_node())
+    }
+
+    /// Whether the cluster is whole and idle, and has kept its placement for a while.
+    fn has_rested(&mut self, lasts: Time) -> bool {
+        let is_mended = lasts >= if self.is_hurt() { MENDING } else { 0 };
+        if !is_mended || !self.errands.is_empty() || self.look_for_replicas().is_err() {
+            return false;
+        }
+        let since = self.views.settled.get_or_insert_with(|| (self.catalog.clone(), self.now)).1;
+        self.now >= since + REST && self.find_leftover().is_none()
     }
 
     /// How long the stage may take. Where nobody stands in for a node, one that was just asked to stop has to be back before all is served. And
@@ -151,7 +183,7 @@ impl Cluster {
     fn bound(&self) -> Time {
         let had_rush = self.rush.is_some();
         let takes_longer = match self.stage {
-            Stage::Healing => had_rush || !self.plan.replicas.is_empty(),
+            Stage::Healing => had_rush || !self.plan.replicas.is_empty() || self.plan.elastic.is_some(),
             Stage::Settling | Stage::Auditing => had_rush,
             _ => false,
         };
@@ -193,12 +225,18 @@ impl Cluster {
                 self.plan_rot();
                 self.plan_ways();
                 self.plan_rushes();
+                self.plan_changes();
                 if let Some((node, after)) = self.plan.faults.loses_disk {
                     self.queue.push(self.now + after, Happening::DiskIsLost { node });
                 }
             }
+            Stage::Recovering => {
+                self.stirred.get_or_insert(self.now);
+                (0..self.clients.len()).for_each(|client| self.retire(client));
+                self.end_faults();
+            }
             Stage::Healing => {
-                self.stirred = Some(self.now);
+                self.stirred.get_or_insert(self.now);
                 self.end_faults();
                 self.first_witness = self.clients.len();
                 for partition in self.board.partitions() {
@@ -222,6 +260,9 @@ impl Cluster {
             }
             Stage::Rolling => {
                 self.faults.count("rolling restarts");
+                let few =
+                    self.catalog.topics().filter(|topic| topic.replication_factor < every_replica_is_back::REPLICAS);
+                self.board.replicas.extend(few.map(|topic| (topic.name.clone(), topic.replication_factor)));
                 if let Some(mut rng) = self.plan.rolling.take() {
                     for _ in 0..USERS {
                         let (number, nodes) = (self.clients.len() as ClientNo, self.machines.len() as u32);
@@ -229,7 +270,10 @@ impl Cluster {
                     }
                 }
             }
-            Stage::Stopping => (0..self.machines.len()).for_each(|node| self.stop(node)),
+            Stage::Stopping => {
+                self.views.last_settled = self.catalog.clone();
+                (0..self.machines.len()).for_each(|node| self.stop(node));
+            }
             Stage::Over => {
                 self.compare_disks();
                 self.compare_group_states();
@@ -249,7 +293,7 @@ impl Cluster {
     /// Restarts the next node, as those do who run a cluster: once all are ready and no replica lags. True: all were.
     fn roll_on(&mut self, lasts: Time) -> bool {
         let is_due = lasts >= ROLL_EVERY * (self.rolled as Time + 1);
-        if !is_due || !self.machines.iter().all(|machine| machine.is_ready()) || self.look_for_replicas().is_err() {
+        if !is_due || !self.all_are_ready() || self.look_for_replicas().is_err() {
             return false;
         }
         if self.rolled < self.machines.len() {
@@ -267,7 +311,7 @@ impl Cluster {
             || shards.any(|slot| slot.shard.metrics().publish_in_flight_bytes > 0)
     }
 
-    fn is_hurt(&self) -> bool {
+    pub(super) fn is_hurt(&self) -> bool {
         self.machines.iter().any(|machine| machine.is_hurt)
     }
 
@@ -282,53 +326,68 @@ impl Cluster {
     }
 
     /// Whether all that was lost was taken in anew, and everybody knows who leads what.
-    fn look_for_replicas(&mut self) -> Verdict {
+    pub(super) fn look_for_replicas(&mut self) -> Verdict {
+        self.look_for_convergence()?;
         let shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
         let shards: Vec<_> = shards.map(|slot| slot.shard.metrics()).collect();
         let topics = self.catalog.topics().map(|topic| match self.board.replicas_of(&topic.name) {
+            _ if self.plan.elastic.is_some() => (topic.partitions.len(), topic.replication_factor),
             0 => (topic.partitions.len(), every_replica_is_back::REPLICAS),
             few => (topic.partitions.len(), few),
         });
-        every_replica_is_back::check(&shards, self.machines.len() as u64, &topics.collect::<Vec<_>>())
+        every_replica_is_back::check(&shards, self.catalog.voters().count() as u64, &topics.collect::<Vec<_>>())
     }
 
-    fn report_stuck(&mut self) {
+    /// The invariant that keeps the stage from ending, and how.
+    fn find_obstacle(&mut self) -> (&'static str, String) {
         if self.stage == Stage::Resting
             && let Some(text) = self.find_leftover()
         {
-            return self.report(bounds_hold::NAME, format!("with nothing to do: {text}"));
+            return (bounds_hold::NAME, format!("with nothing to do: {text}"));
         }
-        if matches!(self.stage, Stage::Resting | Stage::Rolling)
-            && let Err(text) = self.look_for_replicas()
-        {
-            return self.report(every_replica_is_back::NAME, text);
+        if matches!(self.stage, Stage::Recovering | Stage::Resting | Stage::Rolling) {
+            if let Err(text) = self.look_for_convergence() {
+                return (the_cluster_converges::NAME, text);
+            }
+            if let Err(text) = self.look_for_replicas() {
+                return (every_replica_is_back::NAME, text);
+            }
         }
         let waiting: Vec<_> = self.clients.iter().filter_map(|client| client.waits_for()).collect();
         let ready: Vec<_> = self.machines.iter().map(|machine| machine.is_ready()).collect();
         let (stage, since) = (self.stage, self.stage_began as f64 / 1e9);
         let text = format!("{stage:?} since {since:.1} s, nodes ready: {ready:?}, {waiting:?}");
-        self.report("everything_heals_in_time", text);
+        ("everything_heals_in_time", text)
     }
 
     /// What each node has of each partition, and of the catalog.
     fn compare_disks(&mut self) {
-        let mut catalogs = Vec::new();
-        for node in 0..self.machines.len() {
+        let (mut catalogs, settled) = (BTreeMap::new(), self.views.last_settled.clone());
+        for node in self.machines_with(Duty::Member) {
             let id = NodeId(node as u32 + 1);
             let machine = &self.machines[node];
-            let view = match catalog_view(&machine.disk, &machine.config) {
+            match catalog_view(&machine.disk, &machine.config) {
                 Ok(view) => {
                     self.saw(viewed(view.clone()));
                     changed_in(&view, self.now).into_iter().for_each(|what| self.saw(what));
-                    catalogs.push((view.version, read_state(&self.machines[node].disk, METADATA_DIRECTORY)));
-                    view
+                    // The catalog records the shutdowns, and a node that has stopped misses the later ones.
+                    let state = read_state(&self.machines[node].disk, METADATA_DIRECTORY).ok();
+                    let differs = settled.is_voter(id)
+                        && (state.is_none() || *catalogs.entry(view.version).or_insert(state) != state);
+                    if view.version < settled.version || differs {
+                        let text = format!(
+                            "node {id} ends with version {} of the catalog and the snapshot {state:?}; it had {}, and others have {catalogs:?}",
+                            view.version, settled.version
+                        );
+                        return self.report("every_node_has_the_same", text);
+                    }
                 }
                 Err(error) => {
                     return self.report("every_node_has_the_same", format!("the catalog of node {id}: {error}"));
                 }
-            };
+            }
             let is_here = |partition: &PartitionId| {
-                view.assignment(*partition).is_some_and(|placed| placed.replica_on(id).is_some())
+                settled.assignment(*partition).is_some_and(|placed| placed.replica_on(id).is_some())
             };
             for partition in self.board.partitions().into_iter().filter(is_here) {
                 let disk = &self.machines[node].disk;
@@ -338,10 +397,6 @@ impl Cluster {
                     Err(error) => self.report("every_node_has_the_same", format!("node {id}: {error}")),
                 }
             }
-        }
-        if catalogs.iter().any(|catalog| catalog.1.is_err() || *catalog != catalogs[0]) {
-            let text = format!("the nodes' catalogs have these versions and snapshots: {catalogs:?}");
-            self.report("every_node_has_the_same", text);
         }
     }
 

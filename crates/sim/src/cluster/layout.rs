@@ -18,8 +18,9 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Draws a layout and configures the nodes for it. Half of the clusters forward.
-    pub(super) fn draw(nodes: &mut [NodeConfig], loses_disk: Option<usize>, rng: &mut Rng) -> Self {
+    /// Draws a layout and configures the nodes for it. Half of the clusters forward. Beside private brokers, the
+    /// public ones are among the first `founders` nodes.
+    pub(super) fn draw(nodes: &mut [NodeConfig], founders: usize, loses_disk: Option<usize>, rng: &mut Rng) -> Self {
         let (name, has_private, is_shared, is_forced) = match rng.below(8) {
             0 => (Some("private brokers"), true, false, false),
             1 => (Some("private brokers"), true, true, false),
@@ -27,8 +28,8 @@ impl Layout {
             3 => (Some("forced gateways"), rng.coin(), false, true),
             _ => (None, false, false, false),
         };
-        let count = nodes.len();
-        let public_count = if has_private { rng.within(1..=2) as usize } else { count };
+        let count = if has_private { founders } else { nodes.len() };
+        let public_count = if has_private { count.min(rng.within(1..=2) as usize) } else { count };
         let mut first = rng.below(count as u64) as usize;
         // The operator who replaces a lost disk is a client too, and needs a public broker.
         first += usize::from(public_count == 1 && loses_disk == Some(first));
@@ -49,6 +50,11 @@ impl Layout {
 
     pub(super) fn is_public(&self, node: usize) -> bool {
         self.public.contains(&node)
+    }
+
+    /// Whether this is one of the few nodes that clients can reach.
+    pub(super) fn is_indispensable(&self, node: usize) -> bool {
+        !self.private_addresses.is_empty() && self.is_public(node)
     }
 
     /// The node that a client reaches when it dials `node`: that one if it is public, else one behind the load balancer.

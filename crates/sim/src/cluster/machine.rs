@@ -6,6 +6,7 @@ use lockgate_engine::{Input, NodeConfig, RecoveredShard, RecoveryError, Shard};
 use lockgate_storage::disk::memory::MemoryDisk;
 use lockgate_wire::{MonoTime, NodeId, Now, ShardId, Uid, WallMs};
 
+use super::elastic::Duty;
 use super::finale::Stage;
 use super::plan::SHARDS_MAX;
 use super::rounds::Slot;
@@ -41,6 +42,11 @@ pub(super) struct Machine {
     pub(super) config: Arc<NodeConfig>,
     pub(super) disk: SimDisk,
     pub(super) speed: DiskSpeed,
+    pub(super) duty: Duty,
+    /// How often it was given an empty disk.
+    pub(super) wipes: u8,
+    /// Whether a process has served with its present disk.
+    pub(super) was_ready: bool,
     /// When its disk is slow, if it ever was.
     pub(super) slow: Option<Slow>,
     /// Processes that have begun.
@@ -59,6 +65,8 @@ pub(super) struct Machine {
     pub(super) is_hurt: bool,
     /// Its disk was full or failed since its process began, or will for the next one. It has lost nothing.
     pub(super) disk_failed: bool,
+    /// A sync has failed on its disk at some time.
+    pub(super) disk_ever_failed: bool,
     /// Only another process can go on with its disk: somebody has to see that and end this one.
     pub(super) needs_operator: bool,
     /// The client that says that its disk was lost, until it is back.
@@ -71,6 +79,9 @@ impl Machine {
             config: Arc::new(config),
             disk: SimDisk::new(rng.fork()),
             speed: DiskSpeed::draw(rng),
+            duty: Duty::Member,
+            wipes: 0,
+            was_ready: false,
             slow: None,
             process: 0,
             shards: Vec::new(),
@@ -82,6 +93,7 @@ impl Machine {
             older: None,
             is_hurt: false,
             disk_failed: false,
+            disk_ever_failed: false,
             needs_operator: false,
             replacer: None,
         }
@@ -97,10 +109,17 @@ impl Machine {
         let mut config = (*self.config).clone();
         let peers = config.peers.as_mut().expect("it is one of several");
         peers.disk = Uid([u8::MAX - config.node.0 as u8; 16]);
+        peers.disk.0[0] = self.wipes;
         peers.starts.clear();
+        peers.member.journal_cluster = None;
+        (self.wipes, self.was_ready, self.older) = (self.wipes + 1, false, None);
         self.config = Arc::new(config);
         self.disk = SimDisk::new(rng.fork());
         (self.is_hurt, self.disk_failed) = (true, false);
+    }
+
+    pub(super) fn disk_id(&self) -> Uid {
+        self.config.peers.as_ref().map(|peers| peers.disk).unwrap_or_default()
     }
 
     /// Its shards run: other nodes reach it.
@@ -141,7 +160,7 @@ impl Machine {
 impl Cluster {
     /// A process begins: it reads its disk.
     pub(super) fn begins(&mut self, node: usize) {
-        if !self.machines[node].is_down() || self.stage >= Stage::Stopping {
+        if !self.machines[node].is_down() || !self.machines[node].duty.runs_node() || self.stage >= Stage::Stopping {
             return;
         }
         let machine = &mut self.machines[node];
@@ -149,7 +168,9 @@ impl Cluster {
         machine.clock = Clock::draw(&mut self.rng, DRIFT_MAX);
         machine.wall_skew_ms = if self.rng.per_mille(100) { self.rng.below(20_000) as i64 - 10_000 } else { 0 };
         let mut config = NodeConfig { incarnation: u64::from(machine.process), ..(*machine.config).clone() };
-        config.peers.as_mut().expect("it is one of several").starts.insert(0, config.incarnation);
+        self.configure(node, &mut config);
+        config.peers.iter_mut().for_each(|peers| peers.starts.insert(0, config.incarnation));
+        let machine = &mut self.machines[node];
         machine.config = Arc::new(config);
         let (process, disk_failed) = (machine.process, machine.disk_failed);
         let recovered = self.follow_shard_count(node).and_then(|()| self.read_disk(node));
@@ -300,6 +321,9 @@ impl Cluster {
         machine.disk.crash();
         machine.disk_failed = machine.disk.is_filled() || machine.disk.is_read_only();
         machine.needs_operator = false;
+        if machine.duty == Duty::Leaving {
+            return self.recycle(node);
+        }
         // Once the faults are over somebody starts it at once.
         let down = if self.stage > Stage::Stirring { MS } else { down };
         self.queue.push(self.now + down, Happening::Begins { node });
@@ -342,6 +366,7 @@ impl Cluster {
         let machine = &mut self.machines[place.node];
         machine.shards[place.shard].is_ready = true;
         if machine.is_ready() {
+            machine.was_ready = true;
             let replacer = machine.replacer.take();
             self.tell(place.node, "READY", "");
             replacer.into_iter().for_each(|client| self.retire(client));

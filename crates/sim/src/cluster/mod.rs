@@ -6,6 +6,7 @@
 //! are restarted node by node, and fail nobody who writes.
 
 mod clients;
+mod elastic;
 mod faults;
 mod finale;
 mod forwarding;
@@ -20,6 +21,7 @@ mod rushes;
 mod site;
 #[cfg(test)]
 mod tests;
+mod views;
 mod ways;
 mod work;
 
@@ -33,8 +35,9 @@ use lockgate_wire::PartitionId;
 
 use crate::history::{ClientNo, Event, WORLD, What};
 use crate::invariants::committed_logs_agree::Committed;
-use crate::invariants::only_the_given_up_is_removed::FirstReplicas;
-use crate::invariants::{Judge, NOTHING_PANICS, forwarding_is_faithful};
+use crate::invariants::fenced_replicas_stay_out::Fences;
+use crate::invariants::only_the_given_up_is_removed::Replicas;
+use crate::invariants::{Judge, NOTHING_PANICS, Verdict, forwarding_is_faithful};
 use crate::oracle::{Board, Phase, founder};
 use crate::queue::Queue;
 use crate::reduction::{Reduction, Source};
@@ -45,10 +48,12 @@ use crate::trace::{Trace, Who};
 use crate::world::{Counts, Outcome};
 
 use clients::Member;
+use elastic::{Errands, Incident, Scenario};
 use finale::Stage;
 use machine::Machine;
 use network::{Link, LinkNo};
 use plan::Plan;
+use views::Views;
 
 /// More than any seed takes that moves on: a run that needs more goes in circles.
 const HAPPENINGS_MAX: u64 = 20_000_000;
@@ -124,6 +129,12 @@ enum Happening {
     ShutsOut { client: usize, node: usize, until: Time },
     /// Whoever keeps to this partition sends as much as he can.
     RushBegins { partition: PartitionId, until: Time },
+    /// The operator of an elastic cluster makes some change.
+    OperatorChanges { rng: Rng },
+    /// A node dies for good, or a disaster begins.
+    NodesAreLost { rng: Rng },
+    /// These nodes go down together.
+    Disaster { victims: Vec<usize>, rng: Rng },
     /// It is looked whether the stage is over.
     Look,
     /// It is looked whether the logs of all nodes are the same as far as they are committed.
@@ -172,6 +183,8 @@ struct Cluster {
     crew: Range<usize>,
     board: Board,
     events: Vec<Event>,
+    /// The events that were judged, to be judged again after a recovery.
+    history: Vec<Event>,
     judge: Judge,
     forwarding: forwarding_is_faithful::Observer,
     stage: Stage,
@@ -184,11 +197,15 @@ struct Cluster {
     first_witness: usize,
     /// Nodes that were restarted in turn, when all had healed.
     rolled: usize,
-    /// What replicas were seen to have committed.
-    committed: Committed,
+    /// What replicas were seen to have committed, by how often their group had been recovered.
+    committed: BTreeMap<u64, Committed>,
     /// The newest catalog that some node had.
     catalog: Arc<ClusterView>,
-    first_replicas: FirstReplicas,
+    views: Views,
+    replicas: Replicas,
+    fences: Fences,
+    errands: Errands,
+    incident: Incident,
     /// Of all that is not drawn by somebody of its own.
     rng: Rng,
     /// Of the faults: when and how they strike depends on nothing else, so that one can be left out and the others stay.
@@ -214,6 +231,9 @@ impl Cluster {
         let clients = vec![Member::new(founder(plan.topics.clone(), rng.fork()))];
         let mut board = Board::of_cluster(plan.replicas.clone());
         board.evicts_producers = plan.evicts_producers;
+        board.is_elastic = plan.elastic.is_some();
+        // The oracles cannot tell which expansions a recovery may have lost.
+        board.keeps_partitions = plan.elastic.as_ref().is_some_and(|elastic| elastic.scenario == Scenario::Disaster);
         Self {
             seed,
             reduction,
@@ -233,6 +253,7 @@ impl Cluster {
             crew: 0..0,
             board,
             events: Vec::new(),
+            history: Vec::new(),
             judge: Judge::default(),
             forwarding: Default::default(),
             stage: Stage::Founding,
@@ -241,9 +262,13 @@ impl Cluster {
             stirred: None,
             first_witness: 0,
             rolled: 0,
-            committed: Committed::default(),
+            committed: BTreeMap::new(),
             catalog: Arc::default(),
-            first_replicas: FirstReplicas::default(),
+            views: Views::default(),
+            replicas: Replicas::default(),
+            fences: Fences::default(),
+            errands: Errands::default(),
+            incident: Incident::default(),
             fault_rng: rng.fork(),
             site_rng,
             occasion_rng,
@@ -254,8 +279,9 @@ impl Cluster {
     }
 
     fn go(&mut self) {
-        let text = format!("{}: {:?}", self.seed, self.plan.faults);
+        let text = format!("{}: {:?}, {:?}", self.seed, self.scenario(), self.plan.faults);
         self.trace.step(0, Who::World, "SEED", &[self.seed], format_args!("{text}"));
+        self.assign_duties();
         for node in 0..self.machines.len() {
             let at = self.rng.below(100 * MS);
             self.queue.push(at, Happening::Begins { node });
@@ -309,6 +335,9 @@ impl Cluster {
             Happening::WaySlows { way, bytes_per_second, until } => self.way_slows(way, bytes_per_second, until),
             Happening::ShutsOut { client, node, until } => self.shuts_out(client, node, until),
             Happening::RushBegins { partition, until } => self.rush_begins(partition, until),
+            Happening::OperatorChanges { mut rng } => self.operator_changes(&mut rng),
+            Happening::NodesAreLost { mut rng } => self.nodes_are_lost(&mut rng),
+            Happening::Disaster { victims, mut rng } => self.disaster(&victims, &mut rng),
             Happening::Look => self.look(),
             Happening::LookAtLogs => self.look_at_logs(),
         }
@@ -319,6 +348,7 @@ impl Cluster {
             let (who, text) = (Who::Client(event.client), telling::Event(&event.what));
             self.trace.step(event.at, who, "", &[u64::from(event.client)], format_args!("{text}"));
             self.judge.observe(&event);
+            self.history.push(event);
         }
     }
 
@@ -328,6 +358,12 @@ impl Cluster {
 
     fn report(&mut self, invariant: &'static str, text: String) {
         self.judge.report(invariant, self.now, text);
+    }
+
+    fn hold(&mut self, invariant: &'static str, verdict: Verdict) {
+        if let Err(text) = verdict {
+            self.report(invariant, text);
+        }
     }
 
     /// What happened to a node, so that it stands out.

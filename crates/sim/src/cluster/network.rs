@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use lockgate_engine::limits::DIAL_MS;
 use lockgate_engine::{Input, PeerLink};
-use lockgate_wire::proto::LinkClass;
-use lockgate_wire::{ConnectionId, NodeId};
+
+use lockgate_wire::ConnectionId;
 
 use super::{Cluster, Happening, Place};
 use crate::oracle::{ClientInput, Line};
@@ -87,16 +87,12 @@ pub(super) struct Link {
     /// The shard that is wanted there.
     shard: usize,
     /// What a shard has dialled it for.
-    pub(super) class: LinkClass,
+    dialled: PeerLink,
     /// Whoever asked has heard what came of it.
     is_told: bool,
 }
 
 impl Link {
-    fn dialled(&self) -> PeerLink {
-        PeerLink { node: NodeId(self.node as u32 + 1), class: self.class }
-    }
-
     /// From which node to which one goes what is for this side, if both sides are nodes.
     fn way(&self, to: usize) -> Option<(usize, usize)> {
         let from = self.sides[1 - to].node()?;
@@ -117,14 +113,14 @@ pub(super) fn side_of(connection: ConnectionId) -> (LinkNo, usize) {
 
 impl Cluster {
     /// Somebody wants to be connected to a node.
-    pub(super) fn attempt(&mut self, by: Party, node: usize, (shard, class): (usize, LinkClass)) -> LinkNo {
+    pub(super) fn attempt(&mut self, by: Party, node: usize, (shard, dialled): (usize, PeerLink)) -> LinkNo {
         let link = self.next_link;
         self.next_link += 1;
         let speed = self.plan.link.unwrap_or_else(|| LinkSpeed::draw(&mut self.rng));
         let at = self.now + speed.delay(&mut self.rng);
         self.links.insert(
             link,
-            Link { sides: [Side::new(Some(by), speed), Side::new(None, speed)], node, shard, class, is_told: false },
+            Link { sides: [Side::new(Some(by), speed), Side::new(None, speed)], node, shard, dialled, is_told: false },
         );
         self.queue.push(at, Happening::Reaches { link });
         link
@@ -188,7 +184,7 @@ impl Cluster {
     pub(super) fn reached(&mut self, number: LinkNo) {
         let Some(link) = self.links.get_mut(&number).filter(|link| !link.sides[0].is_gone) else { return };
         link.is_told = true;
-        let dialled = link.dialled();
+        let dialled = link.dialled;
         let (node, other, by) = (link.node, link.sides[1].party, link.sides[0].party);
         match (by, other) {
             (Some(Party::Client(client, line)), Some(Party::Shard(place))) => {
@@ -305,7 +301,7 @@ impl Cluster {
         }
         side.stream.die();
         let party = side.party;
-        let unheard = (at == 0 && !link.is_told).then_some(link.dialled());
+        let unheard = (at == 0 && !link.is_told).then_some(link.dialled);
         self.forget_if_gone(number);
         match party {
             Some(Party::Client(client, line)) => {

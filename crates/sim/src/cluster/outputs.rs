@@ -8,6 +8,7 @@ use lockgate_wire::{ConnectionId, Frame, NodeId, Op, OutFrame, PartitionId, Shar
 use super::network::{LinkNo, Party, side_of};
 use super::{Cluster, Happening, Place};
 use crate::history::What;
+use crate::oracle::node_at;
 use crate::steps::trace_output;
 use crate::time::{MS, SECOND, Time};
 use crate::trace::fingerprint;
@@ -38,12 +39,12 @@ impl Cluster {
                     let (link, side) = side_of(connection);
                     self.close_soon(link, side, flush_ms);
                 }
-                Output::Dial { link, shard, .. } => {
-                    self.attempt(Party::Shard(place), link.node.0 as usize - 1, (usize::from(shard.0), link.class));
+                Output::Dial { link, address, shard } => {
+                    let node = node_at(&address.to_string()).expect("nodes advertise their names");
+                    self.attempt(Party::Shard(place), node.0 as usize - 1, (usize::from(shard.0), link));
                 }
-                Output::StartRefused(reason) | Output::Removed(reason) => {
-                    self.report("a_sound_node_has_no_complaints", reason)
-                }
+                Output::StartRefused(reason) => self.node_is_rejected(place.node, reason),
+                Output::Removed(reason) => self.node_is_removed(place.node, &reason),
                 Output::Mesh { to, frame } => {
                     let input = Input::Mesh { from: ShardId(place.shard as u16), frame };
                     self.send_mesh(place, usize::from(to.0), input);
@@ -59,11 +60,7 @@ impl Cluster {
                     self.queue.push(at, Happening::Given { place, input: Input::SecretDone { token, result } });
                 }
                 Output::View(view) => {
-                    self.saw(viewed(ClusterView::clone(&view)));
-                    self.note_replicas(&view);
-                    if view.version > self.catalog.version {
-                        self.catalog = view.clone();
-                    }
+                    self.look_at_view(place.node, &view);
                     for to in (0..self.machines[place.node].shards.len()).filter(|to| *to != place.shard) {
                         self.send_mesh(place, to, Input::View(view.clone()));
                     }
@@ -126,6 +123,7 @@ impl Cluster {
     fn look_for_votes(&mut self, place: Place, (link, side): (LinkNo, usize), frame: &OutFrame) {
         let said = replication::decode(frame.payload.concat::<u8>().into()).unwrap_or_default();
         said.iter().filter_map(vote_in).for_each(|vote| self.saw(vote));
+        self.look_at_fences(&said);
         if self.plan.faults.ambush_per_mille == 0 {
             return;
         }

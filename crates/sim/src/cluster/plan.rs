@@ -9,6 +9,7 @@ use lockgate_engine::{
 use lockgate_storage::journal::BLOCK_BYTES;
 use lockgate_wire::{HostPort, NodeId, Uid};
 
+use super::elastic::{Elasticity, Scenario};
 use super::layout::Layout;
 use crate::history::TopicFacts;
 use crate::oracle::{TopicPlan, admin_key, full_name, passing_topics};
@@ -48,6 +49,7 @@ const LAYOUTS: u64 = 0x6c61_796f_7574;
 pub(super) struct Plan {
     pub(super) nodes: Vec<NodeConfig>,
     pub(super) layout: Layout,
+    pub(super) elastic: Option<Elasticity>,
     pub(super) evicts_producers: bool,
     pub(super) topics: Vec<TopicPlan>,
     /// With how many replicas some topics are made, by full name; empty: all get as many as they do by themselves.
@@ -130,6 +132,7 @@ impl Plan {
         let mut plan = Self {
             nodes,
             layout: Layout::default(),
+            elastic: Elasticity::draw(seed, count as usize),
             evicts_producers: false,
             topics,
             replicas: BTreeMap::new(),
@@ -156,10 +159,18 @@ impl Plan {
         if plan.rolling.is_none() {
             plan.nodes.iter_mut().for_each(|node| plan.evicts_producers = draw_eviction(seed, &mut node.limits));
         }
+        if let Some(elastic) = &mut plan.elastic {
+            elastic.extend(&mut plan.nodes, |id, rng| draw_node(seed, id, count, rng));
+            if elastic.scenario != Scenario::Damage {
+                (plan.faults.rots, plan.faults.loses_disk) = (None, None);
+            }
+        }
+        let founders = plan.elastic.as_ref().map_or(plan.nodes.len(), |elastic| elastic.founders);
         let loses_disk = plan.faults.loses_disk.map(|(node, _)| node);
-        plan.layout = Layout::draw(&mut plan.nodes, loses_disk, &mut Rng::new(seed ^ LAYOUTS));
-        if plan.faults.rots.is_none() && plan.faults.loses_disk.is_none() {
+        plan.layout = Layout::draw(&mut plan.nodes, founders, loses_disk, &mut Rng::new(seed ^ LAYOUTS));
+        if plan.keeps_every_disk() {
             plan.draw_few_replicas(&mut Rng::new(seed ^ FEW_REPLICAS));
+            plan.replicas.values_mut().for_each(|replicas| *replicas = (*replicas).min(founders as u32));
         }
         let mut stamps = Rng::new(seed ^ APPEND_TIMES);
         for topic in plan.topics.iter_mut().filter(|_| stamps.per_mille(STRUCK_PER_MILLE)) {
@@ -167,6 +178,14 @@ impl Plan {
             topic.settings.insert("timestamps".to_owned(), "append".to_owned());
         }
         plan
+    }
+
+    /// Whether no disk loses anything.
+    pub(super) fn keeps_every_disk(&self) -> bool {
+        match &self.elastic {
+            Some(elastic) => elastic.scenario.keeps_every_disk(),
+            None => self.faults.rots.is_none() && self.faults.loses_disk.is_none(),
+        }
     }
 
     /// One more topic, which has one replica or two, and how many those get that come and go. Not where a disk loses something: what nobody
@@ -321,7 +340,8 @@ mod tests {
         let mut seen = BTreeSet::new();
         for seed in 0..200 {
             let plan = plan(seed);
-            let keeps_all = plan.faults.rots.is_none() && plan.faults.loses_disk.is_none();
+            let keeps_all = plan.keeps_every_disk();
+            assert!(!keeps_all || (plan.faults.rots.is_none() && plan.faults.loses_disk.is_none()), "seed {seed}");
             assert_eq!(plan.replicas.is_empty(), !keeps_all, "seed {seed}");
             seen.extend(plan.topics.iter().map(|topic| plan.replicas.get(&full_name(&topic.name)).copied()));
         }

@@ -4,6 +4,7 @@
 
 mod facts;
 mod groups;
+mod losses;
 
 use lockgate_wire::error::ErrorKind;
 use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, Term, TopicId};
@@ -12,6 +13,7 @@ use crate::time::Time;
 
 pub use facts::{Facts, TopicFacts};
 pub use groups::{Action, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup};
+pub use losses::Losses;
 
 /// An oracle client of the run.
 pub type ClientNo = u32;
@@ -302,6 +304,13 @@ pub enum What {
     Recovered,
     /// A node's disk has lost something: its replicas may begin anew from here on.
     DiskHurt {
+        /// The node.
+        node: NodeId,
+    },
+    /// A node that had a replica of a partition is assigned a new one.
+    ReplicaRenewed {
+        /// The partition.
+        partition: PartitionId,
         /// The node.
         node: NodeId,
     },

@@ -21,6 +21,8 @@ pub struct Gone {
     before: BTreeMap<ConnectionId, (u64, u64)>,
     /// What those that went since have left at most.
     left: (u64, u64),
+    /// The most peers that the shard has had. What a removed one sent may still be buffered.
+    peers: usize,
 }
 
 impl Gone {
@@ -42,7 +44,9 @@ pub fn check(metrics: &ShardMetrics, connections: &[ConnectionUse], gone: &mut G
     let requests_max = u64::from(limits.unanswered_requests);
     // The last request is taken while there is room for any.
     let charged_max = limits.unanswered_bytes + frame;
-    connections.iter().try_for_each(|connection| check_connection(connection, node, requests_max, charged_max))?;
+    gone.peers = gone.peers.max(metrics.peers as usize);
+    let check = |connection| check_connection(connection, node, gone.peers, requests_max, charged_max);
+    connections.iter().try_for_each(check)?;
     gone.follow(connections, (requests_max + resubscribes(node, limits.subscriptions_per_session.into()), charged_max));
     let sum = |of: fn(&ConnectionUse) -> u64| connections.iter().map(of).sum::<u64>();
     let requests = metrics.unanswered_requests.checked_sub(sum(|c| c.unanswered_requests.into()));
@@ -80,13 +84,19 @@ fn batch_max(node: &NodeConfig) -> u64 {
     node.journal.max_write_bytes.into()
 }
 
-fn check_connection(connection: &ConnectionUse, node: &NodeConfig, requests_max: u64, charged_max: u64) -> Verdict {
+fn check_connection(
+    connection: &ConnectionUse,
+    node: &NodeConfig,
+    peers: usize,
+    requests_max: u64,
+    charged_max: u64,
+) -> Verdict {
     let limits = &node.limits;
     // Beyond what is held up above some size: a delivery of each subscription, and what was charged and is answered.
     let delivery = u64::from(limits.delivery_bytes).max(batch_max(node)) + NOTICE_BYTES;
     let own = if connection.is_forwarded { FORWARD_RECEIVE_WINDOW_BYTES } else { DELIVER_BELOW_BYTES };
     // As a gateway it also holds what each owner may send before it needs credit.
-    let owners = node.peers.as_ref().filter(|_| !connection.is_forwarded).map_or(0, |peers| peers.nodes.len() - 1);
+    let owners = if connection.is_forwarded { 0 } else { peers };
     let windows = own + owners * FORWARD_RECEIVE_WINDOW_BYTES;
     let outgoing_max = windows as u64 + (connection.subscriptions + 1) * delivery + charged_max;
     within(&[

@@ -11,8 +11,8 @@ pub const NAME: &str = "every_replica_is_back";
 /// Replicas of each partition, unless its topic was made with fewer. No cluster has fewer nodes.
 pub const REPLICAS: u32 = 3;
 
-/// Looks at all shards of so many nodes together. `topics`: how many partitions each has, and with how many replicas.
-pub fn check(shards: &[ShardMetrics], nodes: u64, topics: &[(usize, u32)]) -> Verdict {
+/// Looks at all shards together, of a cluster whose catalog has so many voters. `topics`: how many partitions each has, and with how many replicas.
+pub fn check(shards: &[ShardMetrics], voters: u64, topics: &[(usize, u32)]) -> Verdict {
     let sum = |of: fn(&ShardMetrics) -> u64| shards.iter().map(of).sum::<u64>();
     let partitions = topics.iter().map(|(partitions, _)| *partitions as u64).sum::<u64>();
     let replicas = topics.iter().map(|(partitions, replicas)| *partitions as u64 * u64::from(*replicas)).sum::<u64>();
@@ -22,8 +22,8 @@ pub fn check(shards: &[ShardMetrics], nodes: u64, topics: &[(usize, u32)]) -> Ve
         ("topics that wait for new partitions", sum(|shard| shard.topics_growing), 0),
         ("partitions that are led", sum(|shard| shard.partitions_serving), partitions),
         ("replicas", sum(|shard| shard.partitions), replicas),
-        // The catalog has one on every node.
-        ("followers in sync", sum(|shard| shard.replicas_in_sync), replicas - partitions + nodes - 1),
+        // The catalog has one on every voter.
+        ("followers in sync", sum(|shard| shard.replicas_in_sync), replicas - partitions + voters - 1),
     ];
     match wanted.iter().find(|(_, there, wanted)| there != wanted) {
         Some((name, there, wanted)) => Err(format!("{partitions} partitions exist. {name}: {there}, and not {wanted}")),

@@ -62,6 +62,7 @@ impl Invariant for HighWatermarkNeverFalls {
             What::DiskHurt { node } | What::Forwards { node } => {
                 self.hurt.insert(*node);
             }
+            What::ReplicaRenewed { partition, node } => drop(self.replicas.remove(&(*partition, *node))),
             What::Purged { partition, earliest } => {
                 partitions.entry(key(*partition)).or_default().0.raise(event.at, *earliest)
             }

@@ -11,8 +11,10 @@ mod cursors_are_durable;
 mod delays_are_lower_bounds;
 mod every_node_has_the_same;
 pub mod every_replica_is_back;
+pub mod fenced_replicas_stay_out;
 mod fences_keep_versions_apart;
 mod filters_leave_out_nothing_that_fits;
+pub mod follower_views_never_go_back;
 pub mod forwarding_is_faithful;
 mod high_watermark_never_falls;
 pub mod journals_keep_their_bound;
@@ -24,6 +26,7 @@ mod one_leader_per_term;
 mod one_lease_per_message;
 mod one_owner_per_partition;
 mod one_value_per_offset;
+pub mod only_eligible_nodes_get_replicas;
 mod only_owners_commit;
 pub mod only_the_given_up_is_removed;
 mod only_the_old_expires;
@@ -37,7 +40,10 @@ mod settles_are_final;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
+mod testing_catalog;
+#[cfg(test)]
 mod testing_groups;
+pub mod the_cluster_converges;
 mod topic_operations_persist;
 mod work_follows_key_order;
 

@@ -1,47 +1,89 @@
-//! A replica's files are removed only after the catalog has committed that its topic is deleted, or that another replica takes its place.
+//! A replica's files are removed only after the catalog has committed that its topic is deleted, that another replica
+//! takes its place, or that it is fenced; or after it has left both the assignment and its Raft group.
 //! Nothing else would show a wrong removal: the others make up for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_wire::{NodeId, PartitionId, ReplicaId};
+use lockgate_catalog::Assignment;
+use lockgate_wire::{GroupId, LogIndex, NodeId, ReplicaId};
 
 use super::Verdict;
 
 /// The invariant's name.
 pub const NAME: &str = "only_the_given_up_is_removed";
 
-/// The first replica that each node had of each partition.
+/// What is known of the replicas of all groups.
 #[derive(Default)]
-pub struct FirstReplicas(BTreeMap<(PartitionId, NodeId), ReplicaId>);
+pub struct Replicas {
+    /// The replicas that each node was assigned. Ids grow.
+    placed: BTreeMap<(GroupId, NodeId), BTreeSet<ReplicaId>>,
+    /// The voters of each group, according to the replica that has applied the most.
+    voters: BTreeMap<GroupId, ((u64, LogIndex), Vec<ReplicaId>)>,
+}
 
-impl FirstReplicas {
-    /// Some node has a view with this replica. Ids grow.
-    pub fn placed(&mut self, partition: PartitionId, node: NodeId, replica: ReplicaId) {
-        let first = self.0.entry((partition, node)).or_insert(replica);
-        *first = replica.min(*first);
+impl Replicas {
+    /// Some node has a view with this replica. Returns whether it is new and its node had another one before.
+    pub fn placed(&mut self, group: GroupId, node: NodeId, replica: ReplicaId) -> bool {
+        let placed = self.placed.entry((group, node)).or_default();
+        placed.insert(replica) && placed.len() > 1
     }
 
-    /// A node removes a partition's files, while the newest catalog has this replica there.
-    pub fn check(&self, partition: PartitionId, node: NodeId, placed: ReplicaId) -> Verdict {
-        if self.0.get(&(partition, node)) == Some(&placed) {
-            return Err(format!(
-                "node {node} removes the files of partition {partition}, whose replica {placed} it is"
-            ));
+    /// A replica has these voters after so many recoveries of its group, and with its log applied up to this index.
+    pub fn applied(&mut self, group: GroupId, position: (u64, LogIndex), voters: impl Iterator<Item = ReplicaId>) {
+        if self.voters.get(&group).is_none_or(|(known, _)| *known < position) {
+            self.voters.insert(group, (position, voters.collect()));
         }
-        Ok(())
+    }
+
+    /// A node removes a partition's files, while the newest catalog has this assignment.
+    pub fn check(&self, assignment: &Assignment, node: NodeId) -> Verdict {
+        let Assignment { partition, group, .. } = assignment;
+        let Some(placed) = self.placed.get(&(*group, node)) else { return Ok(()) };
+        let needed = match assignment.replica_on(node) {
+            Some(replica) => Some(replica).filter(|replica| placed.first() == Some(replica)),
+            None => placed.last().copied().filter(|replica| {
+                let votes = self.voters.get(group).is_some_and(|(_, voters)| voters.contains(replica));
+                votes && !assignment.is_fenced(*replica)
+            }),
+        };
+        match needed {
+            Some(replica) => {
+                Err(format!("node {node} removes the files of partition {partition}, whose replica {replica} it is"))
+            }
+            None => Ok(()),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use lockgate_catalog::movement::Recovery;
+
+    use super::super::testing_catalog::assignment;
     use super::*;
+
+    const GROUP: GroupId = GroupId(1);
+    const NODE: NodeId = NodeId(2);
 
     #[test]
     fn files_may_go_once_another_replica_has_the_place_and_not_before() {
-        let (mut first, partition, node) = (FirstReplicas::default(), PartitionId::default(), NodeId(2));
-        first.placed(partition, node, ReplicaId(5));
-        assert!(first.check(partition, node, ReplicaId(5)).is_err());
-        first.placed(partition, node, ReplicaId(9));
-        assert_eq!(first.check(partition, node, ReplicaId(9)), Ok(()));
+        let mut replicas = Replicas::default();
+        replicas.placed(GROUP, NODE, ReplicaId(5));
+        assert!(replicas.check(&assignment(&[(2, 5)]), NODE).is_err());
+        replicas.placed(GROUP, NODE, ReplicaId(9));
+        assert_eq!(replicas.check(&assignment(&[(2, 9)]), NODE), Ok(()));
+    }
+
+    #[test]
+    fn a_moved_replica_keeps_its_files_until_it_has_left_its_group_or_is_fenced() {
+        let (mut replicas, moved) = (Replicas::default(), assignment(&[(3, 6)]));
+        replicas.placed(GROUP, NODE, ReplicaId(5));
+        replicas.applied(GROUP, (0, LogIndex(10)), [5, 6].map(ReplicaId).into_iter());
+        replicas.applied(GROUP, (0, LogIndex(9)), [ReplicaId(6)].into_iter());
+        assert!(replicas.check(&moved, NODE).is_err());
+        let fenced = Assignment { recovery: Some(Recovery { survivor: 6, fence: 6 }), ..moved.clone() };
+        assert_eq!(replicas.check(&fenced, NODE), Ok(()));
+        replicas.applied(GROUP, (0, LogIndex(11)), [ReplicaId(6)].into_iter());
+        assert_eq!(replicas.check(&moved, NODE), Ok(()));
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_wire::{NodeId, Offset, PartitionId, TopicId};
+use lockgate_wire::{Frame, NodeId, Offset, PartitionId, TopicId};
 
 use super::gate::Gate;
 use super::groups::Shared;
@@ -69,6 +69,12 @@ pub struct Board {
     pub topics: Vec<TopicInfo>,
     /// There are several nodes: requests go to the one that leads the partition.
     pub is_cluster: bool,
+    /// Nodes join and leave.
+    pub is_elastic: bool,
+    /// No partitions are added to topics.
+    pub keeps_partitions: bool,
+    /// Successful responses to the operator, until it takes them.
+    pub responses: Vec<Frame>,
     /// Brokers evict producers that pause.
     pub evicts_producers: bool,
     /// With how many replicas some topics are made, by full name. The others get as many as they do by themselves.
@@ -202,6 +208,12 @@ impl Board {
         let mut places = std::mem::take(&mut self.places);
         places.retain(|partition, _| !self.is_weak(*partition));
         self.places = places;
+    }
+
+    /// Forgets where batches are and what the group workload has done, after a recovery that may have lost some of it.
+    pub fn start_anew(&mut self) {
+        self.places.clear();
+        self.groups.abandon();
     }
 
     /// Takes note of a producer id. False: somebody has it already.

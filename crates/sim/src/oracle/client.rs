@@ -312,7 +312,7 @@ impl Actor for Client {
 }
 
 /// The node whose clients reach it at this address, as nodes of a simulated cluster are named.
-pub(super) fn node_at(address: &str) -> Option<NodeId> {
+pub fn node_at(address: &str) -> Option<NodeId> {
     let (host, _) = address.split_once(':')?;
     host.strip_prefix('n')?.parse().ok().map(NodeId)
 }

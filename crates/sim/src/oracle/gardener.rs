@@ -37,7 +37,7 @@ impl Gardener {
         let (name, facts) = (topic.name.clone(), topic.facts);
         let wish = if io.phase == Phase::Stir { io.rng.below(8) } else { u64::MAX };
         self.asked = Some(match wish {
-            0 if facts.partitions < PARTITIONS_MAX => {
+            0 if facts.partitions < PARTITIONS_MAX && !io.board.keeps_partitions => {
                 let partitions = facts.partitions + io.rng.within(1..=2) as u32;
                 io.ask(&proto::AddPartitions { name, partitions });
                 Asked::Grow

@@ -5,6 +5,7 @@ mod auditor;
 mod board;
 mod client;
 mod cursors;
+mod errand;
 mod fetcher;
 mod founder;
 mod gardener;
@@ -25,7 +26,7 @@ mod topics;
 mod witness;
 
 pub use board::{Board, TopicInfo};
-pub use client::{Actor, ClientInput, Environment, Line, Phase, Wish};
+pub use client::{Actor, ClientInput, Environment, Line, Phase, Wish, node_at};
 pub use founder::{TopicPlan, full_name};
 pub use groups::{GROUPS_WORKLOAD, group_oracles};
 pub use payload::read_batches;
@@ -36,6 +37,7 @@ use crate::rng::Rng;
 use crate::time::{SECOND, Time};
 use lockgate_engine::ClusterView;
 use lockgate_engine::access::ApiKey;
+use lockgate_wire::op::Body;
 use lockgate_wire::proto::auth::Credential;
 use lockgate_wire::{Error, Frame, NodeId, PartitionId};
 
@@ -127,7 +129,7 @@ pub fn crew(board: &mut Board, nodes: u32, first: ClientNo, now: Time, rng: &mut
     }
     for _ in 0..rng.within(1..=2) {
         // They begin with some of the nodes, and hear there of the others.
-        let known = rng.within(1..=u64::from(nodes)) as u32..=nodes;
+        let known = if board.is_elastic { 1 } else { rng.within(1..=u64::from(nodes)) as u32 }..=nodes;
         let seeds = known.map(|node| format!("n{node}:7400")).collect();
         let number = first + actors.len() as ClientNo;
         actors.push(Box::new(library::LibraryClient::new(number, seeds, rng.fork())));
@@ -144,6 +146,11 @@ pub fn user(number: ClientNo, nodes: u32, rng: Rng) -> Box<dyn Actor> {
 /// The oracle that says that a node's disk is gone, from then on.
 pub fn replacer(number: ClientNo, node: NodeId, rng: Rng, from: Time) -> Box<dyn Actor> {
     Box::new(Client::new(number, Box::new(replacer::Replacer::new(node)), rng, from))
+}
+
+/// The oracle that sends one administrative request, beginning now.
+pub fn errand(number: ClientNo, body: impl Body + 'static, rng: Rng, now: Time) -> Box<dyn Actor> {
+    Box::new(Client::new(number, Box::new(errand::Errand::new(body)), rng, now).self_contained())
 }
 
 /// The oracle that has to get a batch into a partition, beginning now.

@@ -47,6 +47,10 @@ struct Queue {
 }
 
 impl Shared {
+    pub(super) fn abandon(&mut self) {
+        (self.audited, self.publishes_in_flight) = (self.messages, 0);
+    }
+
     fn is_drained(&self) -> bool {
         self.audited == self.messages
     }

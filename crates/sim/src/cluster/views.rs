@@ -1,0 +1,123 @@
+//! The views that nodes publish, and whether the newest one has converged.
+
+use std::sync::Arc;
+
+use lockgate_catalog::view::{CATALOG, catalog_replica_parts};
+use lockgate_engine::ClusterView;
+use lockgate_storage::disk::Disk;
+use lockgate_wire::{GroupId, NodeId, ReplicaId};
+
+use super::Cluster;
+use super::elastic::Duty;
+use super::finale::directory_of;
+use super::outputs::viewed;
+use crate::history::What;
+use crate::invariants::follower_views_never_go_back::{self, LastViews, Published};
+use crate::invariants::{Verdict, only_eligible_nodes_get_replicas, the_cluster_converges};
+use crate::time::Time;
+
+/// The catalog's Raft group.
+pub(super) const CATALOG_GROUP: GroupId = GroupId(CATALOG.topic.0);
+
+/// What is kept of earlier views.
+#[derive(Default)]
+pub(super) struct Views {
+    pub(super) last: LastViews,
+    /// Each version that was the newest, and since when.
+    appeared: Vec<(u64, Time)>,
+    /// The first view that had converged in the resting stage, and when.
+    pub(super) settled: Option<(Arc<ClusterView>, Time)>,
+    /// The newest view before the final shutdown.
+    pub(super) last_settled: Arc<ClusterView>,
+    /// The index of the command that recovered the catalog is above this; 0: there was none.
+    fence: u64,
+}
+
+impl Views {
+    /// Whether the newest catalog has fenced this replica.
+    pub(super) fn is_fenced(&self, view: &ClusterView, group: GroupId, replica: ReplicaId) -> bool {
+        if group == CATALOG_GROUP {
+            return view.epoch > 0 && catalog_replica_parts(replica).1.0 <= self.fence;
+        }
+        view.assignments().any(|assignment| assignment.group == group && assignment.is_fenced(replica))
+    }
+}
+
+impl Cluster {
+    pub(super) fn look_at_view(&mut self, node: usize, view: &Arc<ClusterView>) {
+        let id = NodeId(node as u32 + 1);
+        self.saw(viewed(ClusterView::clone(view)));
+        if view.epoch > self.catalog.epoch {
+            self.catalog_is_recovered(id);
+        }
+        if view.version > self.catalog.version {
+            self.catalog_advances(view);
+        }
+        let machine = &self.machines[node];
+        let votes = machine.shards[0].shard.group_statuses().any(|(group, ..)| group == CATALOG_GROUP);
+        let is_durable = !votes && !machine.is_hurt && !view.is_voter(id);
+        let published = Published { process: machine.process, version: view.version, is_durable };
+        let verdict = self.views.last.check(id, published);
+        self.hold(follower_views_never_go_back::NAME, verdict);
+    }
+
+    fn catalog_is_recovered(&mut self, survivor: NodeId) {
+        self.faults.count("catalog recoveries");
+        let version = self.views.last.version(survivor);
+        let superseded = self.views.appeared.iter().find(|(other, _)| *other > version);
+        self.incident.losses.catalog_recovered(version, superseded.map_or(Time::MAX, |(_, at)| *at));
+        self.views.fence = self.catalog.version;
+        self.fences.recovered(CATALOG_GROUP);
+        self.plan_survivor_crash(survivor);
+    }
+
+    fn catalog_advances(&mut self, view: &Arc<ClusterView>) {
+        let before = std::mem::replace(&mut self.catalog, view.clone());
+        self.views.appeared.push((view.version, self.now));
+        if view.epoch == before.epoch {
+            self.hold(only_eligible_nodes_get_replicas::NAME, only_eligible_nodes_get_replicas::check(&before, view));
+        }
+        if let Some((settled, _)) = &self.views.settled {
+            self.hold(the_cluster_converges::NAME, the_cluster_converges::check_unchanged(settled, view));
+        }
+        for assignment in view.assignments() {
+            let (partition, earlier) = (assignment.partition, before.assignment(assignment.partition));
+            for placed in &assignment.replicas {
+                if self.replicas.placed(assignment.group, placed.node, placed.replica) {
+                    self.saw(What::ReplicaRenewed { partition, node: placed.node });
+                }
+            }
+            if assignment.movement.is_some() && earlier.is_some_and(|earlier| earlier.movement.is_none()) {
+                self.faults.count("replica moves");
+            }
+            if assignment.recovery != earlier.and_then(|earlier| earlier.recovery) {
+                self.faults.count("partition recoveries");
+                self.incident.losses.partition_recovered(partition);
+                self.fences.recovered(assignment.group);
+                self.plan_survivor_crash(assignment.preferred_leader);
+            }
+        }
+    }
+
+    /// Whether the catalog has converged, every node has it, and no node keeps the data of a replica that moved away.
+    pub(super) fn look_for_convergence(&self) -> Verdict {
+        let (view, members) = (&self.catalog, self.machines_with(Duty::Member));
+        let running: Vec<NodeId> = members.iter().map(|node| NodeId(*node as u32 + 1)).collect();
+        let mut limits = self.plan.nodes[0].limits.cluster;
+        let controllers = view.settings.values.get("cluster.controllers").and_then(|value| value.parse().ok());
+        limits.controllers = controllers.unwrap_or(limits.controllers);
+        the_cluster_converges::check(view, &running, &limits)?;
+        for (node, id) in members.into_iter().zip(running) {
+            let version = self.views.last.version(id);
+            if version != view.version {
+                return Err(format!("node {id} has version {version} of the catalog, not {}", view.version));
+            }
+            let elsewhere = view.assignments().filter(|assignment| assignment.replica_on(id).is_none());
+            let mut directories = elsewhere.map(|assignment| directory_of(assignment.partition));
+            if let Some(directory) = directories.find(|directory| self.machines[node].disk.list(directory).is_ok()) {
+                return Err(format!("node {id} keeps {directory} without having a replica"));
+            }
+        }
+        Ok(())
+    }
+}
