@@ -24,6 +24,7 @@ mod leaders_change;
 mod leaving;
 mod limits;
 mod lost_disks;
+mod membership;
 mod mesh;
 mod models;
 mod moving;

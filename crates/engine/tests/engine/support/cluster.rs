@@ -19,7 +19,7 @@ pub const FIRST_PEER: u64 = 1 << 40;
 /// What a node wants of the network.
 #[derive(Debug)]
 pub enum Wish {
-    Dial { shard: usize, link: PeerLink, to: ShardId },
+    Dial { shard: usize, link: PeerLink, to: ShardId, address: HostPort },
     Send { connection: u64, bytes: Bytes },
     Close { connection: u64 },
 }
@@ -52,6 +52,8 @@ pub struct Cluster {
     /// A node to which nobody can open a connection. It can to others, and is answered.
     pub closed: Option<usize>,
     pub forward: ForwardLinks,
+    /// The operations of all frames that were delivered between nodes.
+    pub peer_ops: BTreeSet<u16>,
 }
 
 impl Default for Cluster {
@@ -109,6 +111,7 @@ impl Cluster {
             wrong_clock: None,
             closed: None,
             forward: ForwardLinks::default(),
+            peer_ops: BTreeSet::new(),
         }
     }
 
@@ -143,11 +146,11 @@ impl Cluster {
             return late.push(wish);
         }
         match wish {
-            Wish::Dial { shard, link, to } => {
-                let other = link.node.0 as usize - 1;
+            Wish::Dial { shard, link, to, address } => {
+                let other = address.host[1..].parse::<usize>().expect("hosts are named after nodes") - 1;
                 let is_forward = link.class == proto::LinkClass::Forward;
                 let is_cut = if is_forward { self.forward.refuses_dials } else { self.cut.contains(&(number, other)) };
-                if is_cut || self.closed == Some(other) || self.nodes[other].is_none() {
+                if is_cut || self.closed == Some(other) || self.nodes.get(other).is_none_or(Option::is_none) {
                     let input = Input::DialFailed { link, why: "nobody is there".into() };
                     return self.node(number).input(shard, input);
                 }
@@ -175,6 +178,7 @@ impl Cluster {
                 }
                 let Some(node) = &mut self.nodes[other] else { return };
                 let mut frame = Frame::decode(&mut bytes.into(), u32::MAX).unwrap().expect("a whole frame");
+                self.peer_ops.insert(frame.op);
                 let is_way = |from: usize, to: Option<usize>| from == number && to.is_none_or(|to| to == other);
                 self.change.take_if(|(from, to, change)| is_way(*from, *to) && change_one(&mut frame, *change));
                 let last = self

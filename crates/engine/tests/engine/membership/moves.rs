@@ -1,0 +1,51 @@
+//! The pacing of replica moves.
+
+use super::*;
+
+const RATE: u64 = 128 << 10;
+const STORED: u64 = 8 * RATE;
+
+/// A partition with one replica, and the node to which its second one is about to be copied at [`RATE`].
+fn copying() -> (Cluster, usize) {
+    let mut cluster = founders();
+    cluster.set("placement.move_bytes_per_second", &RATE.to_string());
+    let topic = cluster.create(0, TOPIC, 1);
+    (0..64).for_each(|_| cluster.append(0, topic, &"x".repeat(STORED as usize / 64)));
+    let _: proto::ChangeReplicationOk =
+        cluster.call(0, &proto::ChangeReplication { name: TOPIC.into(), replication_factor: 2 });
+    cluster.until(|cluster| cluster.status(0).moves.len() == 1);
+    let target = cluster.status(0).moves[0].to_node as usize - 1;
+    (cluster, target)
+}
+
+#[test]
+fn a_move_copies_at_the_configured_rate() {
+    let (mut cluster, target) = copying();
+    for second in 1..=5 {
+        cluster.advance(1_000);
+        let copied = cluster.counts(target).moved_bytes;
+        assert!(copied <= (second + 2) * RATE, "{copied} bytes in {second} s");
+    }
+    cluster.advance(7_000);
+    assert_eq!(cluster.partition(0).in_sync_nodes.len(), 2);
+    assert!(cluster.counts(target).moved_bytes >= STORED);
+}
+
+#[test]
+fn a_paused_move_copies_nothing_and_a_cancelled_one_leaves_nothing() {
+    let (mut cluster, target) = copying();
+    cluster.advance(1_000);
+    cluster.set("placement.moves", "paused");
+    cluster.advance(1_000);
+    let copied = cluster.counts(target).moved_bytes;
+    cluster.advance(20_000);
+    assert_eq!(cluster.counts(target).moved_bytes, copied);
+
+    let cancelled: proto::CancelMovesOk = cluster.call(0, &proto::CancelMoves::default());
+    assert_eq!(cancelled.cancelled, 1);
+    cluster.until(|cluster| cluster.node(target).disk.files("partitions/").is_empty());
+    assert_eq!(cluster.partition(0).replica_nodes.len(), 1);
+
+    cluster.set("placement.moves", "running");
+    cluster.until(|cluster| cluster.partition(0).in_sync_nodes.len() == 2);
+}

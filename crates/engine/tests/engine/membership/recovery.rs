@@ -1,0 +1,99 @@
+//! Recovery from a minority, and the return of the fenced majority.
+
+use super::*;
+
+const RECOVER: proto::RecoverCatalog = proto::RecoverCatalog { dry_run: false };
+
+fn isolate(cluster: &mut Cluster, node: usize) {
+    (0..cluster.nodes.len()).for_each(|other| cluster.cut(node, other));
+}
+
+fn recover_partition(cluster: &mut Cluster, survivor: usize) {
+    cluster.until(|cluster| !cluster.status(survivor).stalled_partitions.is_empty());
+    let proto::StalledPartition { topic, partition, generation, survivors, .. } =
+        cluster.status(survivor).stalled_partitions.remove(0);
+    assert_eq!(survivors, [proto::Survivor { node_id: survivor as u32 + 1, high_watermark: 1 }]);
+    let request = proto::RecoverPartition { topic, partition, generation, node_id: survivors[0].node_id };
+    let _: proto::RecoverPartitionOk = cluster.call(survivor, &request);
+}
+
+/// Each replica has the survivor's history, as the partition continues without any one of them.
+fn assert_restored(cluster: &mut Cluster, survivor: usize, topic: u64) {
+    cluster.until_settled(survivor);
+    cluster.until(|cluster| cluster.partition(survivor).in_sync_nodes.len() == 3);
+    let partition = cluster.partition(survivor);
+    assert_eq!(partition.last_possible_loss.map(|loss| loss.from_offset), Some(1));
+    for node in partition.replica_nodes.into_iter().map(|id| id as usize - 1) {
+        cluster.kill(node);
+        assert_eq!(cluster.values((node + 1) % 3, topic), ["kept", "new"], "without node {}", node + 1);
+        cluster.restart(node);
+        cluster.advance(3_000);
+    }
+}
+
+#[test]
+fn the_returning_majority_of_a_recovered_partition_is_fenced() {
+    let mut cluster = Cluster::new(5, 1);
+    let topic = cluster.create(0, TOPIC, 3);
+    cluster.append(0, topic, "kept");
+    cluster.advance(2_000);
+    let replicas = cluster.partition(0).replica_nodes;
+    let [survivor, one, other] = [0, 1, 2].map(|at| replicas[at] as usize - 1);
+    isolate(&mut cluster, survivor);
+    cluster.advance(3_000);
+    cluster.append(one, topic, "lost");
+    [one, other].into_iter().for_each(|node| cluster.kill(node));
+    cluster.heal();
+
+    recover_partition(&mut cluster, survivor);
+    cluster.append(survivor, topic, "new");
+    [one, other].into_iter().for_each(|node| cluster.restart(node));
+    assert_restored(&mut cluster, survivor, topic);
+}
+
+#[test]
+fn the_returning_majority_of_a_recovered_catalog_is_fenced() {
+    let mut cluster = founders();
+    let topic = cluster.create(0, TOPIC, 3);
+    cluster.append(0, topic, "kept");
+    cluster.advance(2_000);
+    isolate(&mut cluster, 0);
+    cluster.advance(3_000);
+    cluster.append(1, topic, "lost");
+    cluster.create(1, "lost-topic", 2);
+    cluster.advance(3_000);
+
+    // The old majority keeps running behind the partition.
+    let recovered: proto::RecoverCatalogOk = cluster.call(0, &RECOVER);
+    assert_eq!((recovered.node_id, recovered.fenced_nodes), (1, vec![2, 3]));
+    recover_partition(&mut cluster, 0);
+    cluster.append(0, topic, "new");
+    cluster.create(0, "new-topic", 1);
+    cluster.append(1, topic, "also lost");
+
+    cluster.heal();
+    for node in 0..3 {
+        cluster.until(|cluster| cluster.topics(node) == ["new-topic", TOPIC]);
+    }
+    cluster.until(|cluster| cluster.counts(0).voters == 3);
+    assert_restored(&mut cluster, 0, topic);
+}
+
+#[test]
+fn the_catalog_is_not_recovered_while_it_has_a_leader_or_a_reachable_node_has_a_newer_copy() {
+    let mut cluster = founders();
+    let follower = cluster.add_broker();
+    assert_eq!(cluster.attempt(follower, &RECOVER, Bytes::new()).unwrap_err().kind, ErrorKind::InvalidRequest);
+    isolate(&mut cluster, 0);
+    cluster.advance(3_000);
+    cluster.create(1, TOPIC, 2);
+    cluster.advance(1_000);
+    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    cluster.heal();
+    cluster.advance(8_000);
+
+    let refusal = cluster.attempt(0, &RECOVER, Bytes::new()).unwrap_err();
+    assert!(refusal.message.contains("node 4"), "{refusal}");
+    let _: proto::RecoverCatalogOk = cluster.call(follower, &RECOVER);
+    cluster.until(|cluster| cluster.topics(0) == [TOPIC]);
+}
