@@ -71,7 +71,9 @@ impl Peers {
     /// Whether a node is reachable and may be sent the messages of membership.
     pub(crate) fn has_membership(&self, view: &ClusterView, node: NodeId) -> bool {
         let identity = self.links.get(&replication(node)).and_then(|link| link.shards().and(link.identity()));
-        identity.is_some_and(|identity| (view.features | identity.features) & MEMBERSHIP != 0)
+        // A link that is older than the feature does not show it, but every node supports what any has finalized.
+        identity
+            .is_some_and(|identity| (view.features | identity.features) & MEMBERSHIP != 0 || self.any_has_membership())
     }
 
     /// Whether any peer has reported that membership is enabled.

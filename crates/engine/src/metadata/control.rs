@@ -132,7 +132,10 @@ impl Metadata {
                 let description = report::describe(cx, &view, planner, is_leader);
                 return cx.core.answer(origin, description);
             }
-            _ if !view.has_features(MEMBERSHIP) => Err(not_enabled(cx)),
+            _ if !view.has_features(MEMBERSHIP) => {
+                let error = not_enabled(cx);
+                return cx.core.refuse(origin, &error);
+            }
             ClusterRequest::RecoverCatalog(request) => match self.recover(cx, origin, request.dry_run) {
                 Ok(()) => return,
                 Err(error) => return cx.core.refuse(origin, &error),

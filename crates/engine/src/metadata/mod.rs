@@ -24,6 +24,7 @@ use bytes::Bytes;
 
 use lockgate_catalog::Command;
 use lockgate_catalog::features::{GROUPS, MEMBERSHIP};
+use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::view::{CATALOG, ClusterView, catalog_replica_parts};
 use lockgate_consensus::Event;
 use lockgate_storage::disk::DiskResult;
@@ -163,8 +164,9 @@ impl Metadata {
             request,
             ControllerRequest::OpenGroups | ControllerRequest::CreateTopic(_) | ControllerRequest::AddPartitions { .. }
         );
-        // A client that has seen all nodes ready must get a topic that uses them all, if replicas cannot move later.
-        if places && !cx.view.has_features(MEMBERSHIP) && self.controller.lacks_word_of_node() {
+        // A client that has seen all nodes ready must get a topic with the default replication factor for all of them.
+        let is_small = cx.view.nodes.len() < DEFAULT_REPLICATION_FACTOR as usize;
+        if places && (is_small || !cx.view.has_features(MEMBERSHIP)) && self.controller.lacks_word_of_node() {
             let message = "a node is joining or rejoining the cluster; retry shortly";
             return cx.core.refuse(origin, &Error::new(ErrorKind::Recovering, message));
         }
@@ -284,6 +286,8 @@ impl Metadata {
 /// Whether this is a registration of the older kind from a node that is not a member. It would be taken for a founder, so
 /// the node has to register by heartbeat.
 fn is_superseded(view: &ClusterView, command: &Command) -> bool {
-    let is_stranger = |node| view.has_features(MEMBERSHIP) && !view.nodes.contains_key(node);
+    // A founder that lost its disk before it ever registered may not know of the feature yet.
+    let is_founder = |node| view.founders.contains(node) && !view.removed_nodes.contains_key(node) && view.epoch == 0;
+    let is_stranger = |node| view.has_features(MEMBERSHIP) && !view.nodes.contains_key(node) && !is_founder(node);
     matches!(command, Command::RegisterNode { node, .. } if is_stranger(node))
 }
