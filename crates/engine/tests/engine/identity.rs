@@ -224,13 +224,14 @@ fn of_a_data_directory_that_runs_twice_the_older_start_is_refused_and_the_newer_
 }
 
 #[test]
-fn a_node_that_is_not_in_the_list_is_refused() {
+fn a_node_that_is_not_in_the_list_is_refused_until_membership_is_enabled() {
     let mut configs: Vec<NodeConfig> = (0..3).map(|number| member(number, 3, 2)).collect();
     configs.push(member(3, 4, 2));
+    configs.iter_mut().for_each(|config| config.limits.hold_features = true);
     let mut cluster = Cluster::of(configs);
     cluster.until(|cluster| (0..3).all(|node| cluster.node(node).ready == 2));
     let mut rig = Rig::new(cluster, 1);
-    rig.wait_for(3, 3, "the list must be the same on every node, and nodes cannot be added after bootstrap");
+    rig.wait_for(3, 3, "can join only once the cluster feature \"membership\" is finalized");
     assert_eq!(rig.cluster.node(3).ready, 0);
     rig.publish(0, 0, "first");
     assert_eq!(rig.read(0, 0), ["first"]);

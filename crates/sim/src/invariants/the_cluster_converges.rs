@@ -45,7 +45,8 @@ fn check_nodes(view: &ClusterView, running: &[NodeId], controllers: u32) -> Verd
     }
     let candidates = view.nodes.values().filter(|node| !node.profile.lacks_controller_role).count();
     let (most, voters) = (candidates.min(controllers as usize), view.voters().count());
-    if voters != most - (1 - most % 2) {
+    // The group grows only to odd numbers, but no voter is demoted to reach one.
+    if !(most - (1 - most % 2)..=most).contains(&voters) {
         return Err(format!("{voters} of {candidates} controllers vote, with cluster.controllers = {controllers}"));
     }
     Ok(())
@@ -99,7 +100,7 @@ mod tests {
         assert_eq!(check_nodes(&view(|_| {}), &running, 5), Ok(()));
         assert!(check_nodes(&view(|_| {}), &running[..3], 5).is_err());
         assert!(check_nodes(&view(|_| {}), &running, 2).is_err());
-        assert!(check_nodes(&view(|node| node.membership.is_follower = false), &running, 5).is_err());
+        assert!(check_nodes(&view(|node| node.membership.is_follower = false), &running, 3).is_err());
         assert!(check_nodes(&view(|node| node.membership.set_state(NodeState::Dead)), &running, 5).is_err());
         assert!(check_nodes(&view(|node| node.membership.set_intent(NodeIntent::Remove)), &running, 5).is_err());
     }

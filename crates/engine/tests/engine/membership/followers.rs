@@ -47,16 +47,21 @@ fn followers_start_serve_and_fail_over_without_a_controller() {
 }
 
 #[test]
-fn a_follower_keeps_its_view_until_it_can_store_the_next_one() {
+fn a_follower_with_a_full_disk_keeps_following_and_never_restarts_with_an_older_view() {
     let mut cluster = founders();
     let follower = cluster.add_broker();
-    cluster.until_settled(0);
-    let stored = cluster.version(follower);
     cluster.node(follower).disk.fail("grow", FOLLOWER_DIRECTORY, NO_SPACE);
     cluster.create(0, TOPIC, 3);
-    cluster.advance(5_000);
-    assert_eq!(cluster.version(follower), stored);
-    cluster.node(follower).disk.heal();
+    cluster.until_current(follower);
+    assert!(cluster.node(follower).logs.iter().any(|line| line.contains("cannot store the view")));
+
+    cluster.kill(follower);
+    cluster.down(follower).0.heal();
+    (0..3).for_each(|founder| cluster.cut(founder, follower));
+    cluster.restart(follower);
+    cluster.advance(3_000);
+    assert_eq!((cluster.node(follower).ready, cluster.version(follower)), (0, 0));
+    cluster.heal();
     cluster.until_current(follower);
     assert_eq!(cluster.topics(follower), [TOPIC]);
 }

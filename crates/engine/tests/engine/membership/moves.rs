@@ -1,8 +1,10 @@
 //! The pacing of replica moves.
 
+use lockgate_engine::limits::COPY_BYTES;
+
 use super::*;
 
-const RATE: u64 = 128 << 10;
+const RATE: u64 = COPY_BYTES as u64 / 2;
 const STORED: u64 = 8 * RATE;
 
 /// A partition with one replica, and the node to which its second one is about to be copied at [`RATE`].
@@ -21,12 +23,12 @@ fn copying() -> (Cluster, usize) {
 #[test]
 fn a_move_copies_at_the_configured_rate() {
     let (mut cluster, target) = copying();
-    for second in 1..=5 {
+    for second in 1..=4 {
         cluster.advance(1_000);
         let copied = cluster.counts(target).moved_bytes;
         assert!(copied <= (second + 2) * RATE, "{copied} bytes in {second} s");
     }
-    cluster.advance(7_000);
+    cluster.advance(8_000);
     assert_eq!(cluster.partition(0).in_sync_nodes.len(), 2);
     assert!(cluster.counts(target).moved_bytes >= STORED);
 }
