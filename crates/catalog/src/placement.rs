@@ -35,6 +35,12 @@ pub fn broker_count(view: &ClusterView) -> usize {
     view.nodes.values().filter(|node| is_broker(node)).count()
 }
 
+/// Whether so many more replicas would take a node above its `node.max_replicas`.
+pub(crate) fn exceeds_cap(view: &ClusterView, node: NodeId, added: usize) -> bool {
+    let cap = view.nodes.get(&node).map_or(0, |known| known.profile.max_replicas as usize);
+    cap > 0 && view.load(node).held + added > cap
+}
+
 /// As [`place`], for the partitions that follow the `existing` ones, up to `partitions` in all.
 pub(crate) fn extend(
     view: &ClusterView,

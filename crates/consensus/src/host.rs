@@ -17,7 +17,10 @@ use crate::group::{Confirmed, Group};
 use crate::living::{Base, Living};
 use crate::log::Log;
 use crate::record::{HardState, TERM_MAX};
-use crate::{Configuration, ConsensusError, Event, GroupStatus, ProposeError, Proposed, RecoveredGroup, Willingness};
+use crate::{
+    Configuration, ConsensusError, Entry, EntryKind, Event, GroupStatus, ProposeError, Proposed, RecoveredGroup,
+    Willingness,
+};
 
 mod replicas;
 mod rest;
@@ -149,13 +152,18 @@ impl Host {
     /// this replica leads, which it does when its new term and its own first entry are persisted.
     pub fn open(
         &mut self,
-        recovered: RecoveredGroup,
+        mut recovered: RecoveredGroup,
         applied: LogIndex,
         applied_term: Term,
         durability: JournalKind,
     ) -> Result<(), ConsensusError> {
         let (group, replica, living) = (recovered.group, recovered.replica, recovered.living.clone());
         self.check_new(group, replica)?;
+        // The library does not campaign while a committed configuration is unapplied. The election commits it again.
+        let is_unapplied_change = |entry: &&Entry| entry.kind == EntryKind::Configuration && entry.index > applied;
+        if let Some(change) = recovered.entries.iter().find(is_unapplied_change) {
+            recovered.commit = recovered.commit.min(LogIndex(change.index.0 - 1));
+        }
         let log = check_sole(&recovered).and_then(|()| recovered_log(recovered, (applied, applied_term)));
         match log {
             Ok(log) => {

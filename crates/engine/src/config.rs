@@ -250,9 +250,10 @@ impl NodeConfig {
         }
     }
 
-    /// A standalone node uses every feature without finalizing it, unless the operator postpones that.
+    /// A standalone node uses every feature without finalizing it, unless the operator postpones that. So does a sole
+    /// founder, which may have been one.
     pub(crate) fn uses_all_features(&self) -> bool {
-        self.peers.is_none() && !self.limits.hold_features
+        self.peers.as_ref().is_none_or(|peers| peers.nodes.len() == 1) && !self.limits.hold_features
     }
 
     /// The directory of all shards' journals.

@@ -254,6 +254,10 @@ impl Controller {
     }
 
     pub(crate) fn stepped_down(&mut self, core: &mut Core) {
+        // A sole founder has had nobody to follow until now.
+        if self.serving.is_some() && !core.host.is_sole(METADATA_GROUP) {
+            self.follows_from.get_or_insert(self.applied.0);
+        }
         (self.serving, self.gives_at, self.shuts_out_at) = (None, LogIndex(0), LogIndex(0));
         let unknown = Error::new(ErrorKind::OutcomeUnknown, "the controller stopped before the change was committed");
         for (_, purpose) in self.proposed.drain(..) {

@@ -9,8 +9,8 @@ use super::membership::invalid;
 use crate::change::{PartitionChange, ReplicationChange, StartMove, Step};
 use crate::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR};
 use crate::movement::{Move, MoveReason, Recovery};
-use crate::placement::check_counts;
-use crate::{Assignment, Catalog, ReplicaPlacement, TopicView};
+use crate::placement::{check_counts, exceeds_cap};
+use crate::{Assignment, Catalog, NodeView, ReplicaPlacement, TopicView};
 
 impl Catalog {
     pub(super) fn change_partitions(&mut self, changes: &[PartitionChange], time: WallMs) -> Result<(), Error> {
@@ -19,6 +19,7 @@ impl Catalog {
         }
         // Each topic is copied once, however many of its partitions change.
         let mut topics: BTreeMap<TopicId, TopicView> = BTreeMap::new();
+        let mut added: BTreeMap<NodeId, usize> = BTreeMap::new();
         for change in changes {
             let (id, version) = (change.partition(), self.applied.0);
             let Some((current, step)) = change.applies_to(&self.view).cloned().zip(change.step) else { continue };
@@ -26,6 +27,16 @@ impl Catalog {
                 |topic: &TopicView| topic.partitions[id.partition as usize].generation != current.generation;
             if topics.get(&id.topic).is_some_and(is_repeated) {
                 continue;
+            }
+            // Other commands may have been committed since the move was planned.
+            if let Step::Start(StartMove { to: to @ 1.., .. }) = step {
+                let (node, added) = (NodeId(to), added.entry(NodeId(to)).or_default());
+                if self.view.nodes.get(&node).is_some_and(NodeView::is_drained)
+                    || exceeds_cap(&self.view, node, *added + 1)
+                {
+                    continue;
+                }
+                *added += 1;
             }
             let Some((mut next, topic)) = self.take_step(&current, step, time).zip(self.view.topic(id.topic)) else {
                 continue;

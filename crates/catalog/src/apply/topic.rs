@@ -121,6 +121,12 @@ pub(super) fn check_placement(
     if placement.len() != partitions as usize {
         return refuse(format!("a placement of {} partitions for a topic of {partitions}", placement.len()));
     }
+    let mut added: BTreeMap<NodeId, usize> = BTreeMap::new();
+    placement.iter().flatten().for_each(|node| *added.entry(*node).or_default() += 1);
+    if let Some((node, _)) = added.into_iter().find(|(node, added)| placement::exceeds_cap(view, *node, *added)) {
+        let message = format!("node {node} has reached its node.max_replicas meanwhile; retry");
+        return Err(Error::new(ErrorKind::Overloaded, message));
+    }
     for (partition, nodes) in placement.iter().enumerate() {
         if nodes.len() != replication_factor as usize {
             let placed = nodes.len();

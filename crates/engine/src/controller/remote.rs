@@ -212,7 +212,7 @@ impl Controller {
     /// Whether a node has said something of itself that is not applied here. Where the others' disks are faster, they go by it already.
     pub(crate) fn lacks_word_of_node(&self) -> bool {
         self.proposed.iter().any(|(_, wanted)| match wanted {
-            Wanted::OfNode => true,
+            Wanted::OfNode | Wanted::Registration(_) => true,
             Wanted::Request(origin) => origin.is_peer() && origin.request_id == OF_NODE,
             _ => false,
         })

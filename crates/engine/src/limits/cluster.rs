@@ -75,6 +75,8 @@ pub const PRODUCER_ID_BLOCK_MS: u64 = 5_000;
 pub const CATALOG_CHECKPOINT_DELAY_MS: u64 = 1_000;
 /// The shortest interval between two such checkpoints. Each partition adds a millisecond.
 pub const CATALOG_CHECKPOINT_EVERY_MS: u64 = 10_000;
+/// A partition whose running replicas have all campaigned for this long is stalled, even if they seem to be a majority.
+pub const STALLED_AFTER_MS: u64 = 10_000;
 /// How long the catalog must have been leaderless before it may be recovered.
 pub const RECOVER_AFTER_MS: u64 = 3_000;
 /// A recovery skips this many Raft terms, so that no fenced replica has a higher one.

@@ -9,7 +9,7 @@ use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
 use lockgate_wire::{MonoTime, NodeId, PartitionId, TopicId, proto};
 
 use crate::core::Core;
-use crate::limits::REPLACE_GRACE_MS;
+use crate::limits::{REPLACE_GRACE_MS, STALLED_AFTER_MS};
 
 /// The state of one term of leadership.
 pub(super) struct Liveness {
@@ -17,14 +17,16 @@ pub(super) struct Liveness {
     since: MonoTime,
     last_round: MonoTime,
     heard: BTreeMap<NodeId, (MonoTime, proto::NodeHeartbeat)>,
+    /// Since when each node has reported each replica as leaderless, without a break.
+    leaderless_since: BTreeMap<NodeId, BTreeMap<u64, MonoTime>>,
 }
 
-/// The replicas that report having no leader.
-pub(super) type Leaderless = BTreeMap<PartitionId, BTreeMap<NodeId, proto::LeaderlessReplica>>;
+/// The replicas that report having no leader, and whether they have for [`STALLED_AFTER_MS`].
+pub(super) type Leaderless = BTreeMap<PartitionId, BTreeMap<NodeId, (proto::LeaderlessReplica, bool)>>;
 
 impl Liveness {
     pub(super) fn new(now: MonoTime) -> Self {
-        Self { since: now, last_round: now, heard: BTreeMap::new() }
+        Self { since: now, last_round: now, heard: BTreeMap::new(), leaderless_since: BTreeMap::new() }
     }
 
     /// Heartbeats may be waiting unread while this node is stalled, so every node gets a new grace period after that.
@@ -36,6 +38,9 @@ impl Liveness {
     }
 
     pub(super) fn receive(&mut self, now: MonoTime, from: NodeId, heartbeat: proto::NodeHeartbeat) {
+        let before = self.leaderless_since.remove(&from).unwrap_or_default();
+        let since = |one: &proto::LeaderlessReplica| (one.replica, before.get(&one.replica).copied().unwrap_or(now));
+        self.leaderless_since.insert(from, heartbeat.leaderless.iter().map(since).collect());
         self.heard.insert(from, (now, heartbeat));
     }
 
@@ -58,6 +63,7 @@ impl Liveness {
     pub(super) fn transitions(&mut self, core: &Core, view: &ClusterView) -> Vec<ClusterChange> {
         let (now, timeout_ms) = (core.now.mono, core.node.limits.cluster.node_timeout_ms);
         self.heard.retain(|node, (at, _)| view.nodes.contains_key(node) || now.ms_since(*at) < timeout_ms);
+        self.leaderless_since.retain(|node, _| self.heard.contains_key(node));
         let change = |(node, known): (&NodeId, &NodeView)| {
             let last = self.last(now, *node, known).filter(|(_, last)| last.incarnation == known.incarnation);
             let is_draining = known.is_drained() || last.is_some_and(|(_, last)| last.is_stopping);
@@ -113,7 +119,9 @@ impl Liveness {
         for (node, known) in view.nodes.iter().filter(|(_, known)| known.is_running()) {
             for replica in self.last(now, *node, known).iter().flat_map(|(_, last)| &last.leaderless) {
                 let partition = PartitionId { topic: TopicId(replica.topic_id), partition: replica.partition };
-                all.entry(partition).or_default().insert(*node, *replica);
+                let since = self.leaderless_since.get(node).and_then(|since| since.get(&replica.replica));
+                let is_lasting = since.is_some_and(|since| now.ms_since(*since) >= STALLED_AFTER_MS);
+                all.entry(partition).or_default().insert(*node, (*replica, is_lasting));
             }
         }
         all
@@ -126,7 +134,7 @@ pub(super) fn survivors(
     reports: &Leaderless,
     assignment: &Assignment,
 ) -> Option<Vec<proto::Survivor>> {
-    let (mut members, mut survivors) = (0, Vec::new());
+    let (mut members, mut survivors, mut has_lasted) = (0, Vec::new(), true);
     for placed in &assignment.replicas {
         let report = reports.get(&assignment.partition).and_then(|reports| reports.get(&placed.node));
         let is_running = view.nodes.get(&placed.node).is_some_and(NodeView::is_running);
@@ -134,7 +142,8 @@ pub(super) fn survivors(
         let may_be_learner = [assignment.adding(), assignment.joining].contains(&Some(placed.replica));
         members += usize::from(report.is_some() || assignment.adding() != Some(placed.replica));
         match report {
-            Some(report) if !report.is_lost && report.replica == placed.replica.0 => {
+            Some((report, is_lasting)) if !report.is_lost && report.replica == placed.replica.0 => {
+                has_lasted &= is_lasting;
                 survivors.push((report.last.unwrap_or_default(), placed.node));
             }
             None if is_running && !may_be_learner => return None,
@@ -146,5 +155,6 @@ pub(super) fn survivors(
         node_id: node.0,
         high_watermark: last.next_offset,
     };
-    (2 * survivors.len() <= members).then(|| survivors.iter().map(describe).collect())
+    // The group may have voters that the assignment does not show: during a move, or if a catalog recovery has lost one.
+    (2 * survivors.len() <= members || has_lasted).then(|| survivors.iter().map(describe).collect())
 }

@@ -276,10 +276,10 @@ fn reopen(core: &mut Core, recovered: RecoveredPartition) -> Partition {
     if applied.0 < group.base.index && group.check(applied.0, applied.1).is_ok() {
         partition.found_behind_base();
     }
-    let is_sole = group.configuration.is_only(group.replica);
+
     // The view supplies the other replicas' nodes.
     match core.host.rejoin(group, &Nodes::new(), applied, JournalKind::Synced) {
-        Ok(()) if is_sole => {}
+        Ok(()) if core.host.configuration(ids.0).is_some_and(|members| members.is_only(ids.1)) => {}
         Ok(()) => partition.replica.follow(),
         // The next start may succeed.
         Err(error @ ConsensusError::Poisoned) => partition.fail(core, error.to_string()),
