@@ -392,6 +392,13 @@ impl Io<'_> {
         self.saw(What::Unexpected(text));
     }
 
+    /// Whether an elastic cluster has too few brokers for new partitions at the moment, or too low caps.
+    pub(super) fn lacks_capacity(&self, error: &Error) -> bool {
+        let is_about = |kind, words| error.kind == kind && error.message.contains(words);
+        self.board.is_elastic
+            && (is_about(ErrorKind::LimitReached, "node.max_replicas") || is_about(ErrorKind::NotSupported, "brokers"))
+    }
+
     /// Which connection this is, and to which process.
     pub(super) fn connection(&self) -> u64 {
         self.session.connection

@@ -122,6 +122,7 @@ impl Role for Gardener {
             (_, Err(error)) if passes(&error) => {}
             // An earlier wish was fulfilled without an answer.
             (Asked::Grow, Err(error)) if error.kind == ErrorKind::InvalidRequest => {}
+            (Asked::Grow, Err(error)) if io.lacks_capacity(&error) => {}
             // A loss of power took what was known to be there.
             (Asked::Purge { partition }, Err(error))
                 if error.kind == ErrorKind::OffsetOutOfRange && io.board.is_weak(partition) => {}

@@ -99,7 +99,10 @@ impl TopicKeeper {
         if error.advice() != proto::Advice::Unknown {
             io.saw(What::Topic { name: text.clone(), what: TopicEvent::Refused { operation } });
         }
-        if !passes(error) && !matches!(error.kind, ErrorKind::TopicExists | ErrorKind::TopicNotFound) {
+        if !passes(error)
+            && !io.lacks_capacity(error)
+            && !matches!(error.kind, ErrorKind::TopicExists | ErrorKind::TopicNotFound)
+        {
             io.unexpected(format!("a change of topic {text} was refused: {error}"));
         }
     }

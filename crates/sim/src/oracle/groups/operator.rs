@@ -128,7 +128,8 @@ impl Role for Operator {
                 io.act_in(MS);
             }
             // Faults can postpone the finalization of the feature.
-            (_, Err((kind, error))) if passes(error) || kind == ErrorKind::NotSupported => {}
+            (_, Err((kind, error))) if passes(error) || kind == ErrorKind::NotSupported || io.lacks_capacity(error) => {
+            }
             (_, Err((_, error))) => io.unexpected(format!("{step:?} failed: {error}")),
         }
     }
