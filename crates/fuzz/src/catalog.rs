@@ -3,7 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_catalog::{Catalog, Command, TopicKind};
+use lockgate_catalog::change::{
+    ClusterChange, Founders, IntentChange, PartitionChange, Registration, ReplicationChange, StateChange, Step,
+};
+use lockgate_catalog::node::{NodeIntent, NodeProfile, NodeState};
+use lockgate_catalog::planner::{self, Observations, Policy};
+use lockgate_catalog::{Catalog, Command, NodeView, TopicKind};
 use lockgate_wire::{LogIndex, NodeId, Offset, TopicId, Uid, WallMs};
 
 pub(crate) fn run(bytes: &[u8]) {
@@ -32,7 +37,24 @@ fn apply_some(mut catalog: Catalog, commands: &[Command]) {
             assert!(catalog.view() == before, "a refused command changed something");
         }
     }
+    // Two rounds of steps complete a move.
+    for round in 0..3 {
+        let Some(next) = catalog.applied().0.checked_add(1) else { break };
+        let _ = catalog.apply(LogIndex(next), &next_steps(&catalog, round == 0));
+    }
     survives(&catalog);
+}
+
+/// The planner's changes, or the next phase of every move.
+fn next_steps(catalog: &Catalog, plans: bool) -> Command {
+    let (view, policy) = (catalog.view(), Policy { balances: true, is_paused: false, max_moves_per_node: 2 });
+    let moving = view.assignments().filter(|assignment| assignment.movement.is_some());
+    let changes = if plans {
+        planner::plan(&view, &policy, &Observations::default()).changes
+    } else {
+        moving.map(|assignment| PartitionChange::new(assignment, Step::Advance(()))).collect()
+    };
+    Command::ChangeCluster { change: ClusterChange::of_partitions(changes), time: WallMs(0) }
 }
 
 fn survives(catalog: &Catalog) {
@@ -54,6 +76,12 @@ fn seed_commands() -> Vec<Command> {
         settings: settings.clone(),
         placement: vec![vec![node]; partitions as usize],
         time,
+    };
+    let cluster = |change| Command::ChangeCluster { change, time };
+    let register = |id: u8| {
+        let profile = NodeProfile { peer_address: format!("n{id}:1"), weight: 50, ..NodeProfile::default() };
+        let own = NodeView { disk: Uid([id; 16]), incarnation: 1, profile, ..NodeView::default() };
+        cluster(ClusterChange::Register(Box::new(Registration::new(NodeId(id.into()), &own))))
     };
     vec![
         Command::InitCluster { cluster_id: Uid([3; 16]), node, time },
@@ -78,6 +106,16 @@ fn seed_commands() -> Vec<Command> {
             time,
         },
         Command::ReplaceNode { node: NodeId(2), time },
+        cluster(ClusterChange::Enable(Founders { nodes: vec![1] })),
+        register(3),
+        register(4),
+        cluster(ClusterChange::Promote(3)),
+        cluster(ClusterChange::Demote(3)),
+        cluster(ClusterChange::State(StateChange { node: 4, incarnation: 1, state: NodeState::Dead.into() })),
+        cluster(ClusterChange::Intent(IntentChange { node: 4, intent: NodeIntent::Remove.into() })),
+        cluster(ClusterChange::Delete(4)),
+        cluster(ClusterChange::Replication(ReplicationChange { topic: 2, replication_factor: 2 })),
+        cluster(ClusterChange::RecoverCatalog(1)),
     ]
 }
 
@@ -85,8 +123,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut catalog = Catalog::default();
     let mut snapshots = Vec::new();
     let mut log = Vec::new();
-    for (index, command) in (1..).map(LogIndex).zip(&seed_commands()) {
-        let _ = catalog.apply(index, command);
+    let (mut fixed, mut rounds) = (seed_commands().into_iter(), [true, false].into_iter());
+    while let Some(command) = fixed.next().or_else(|| rounds.next().map(|plans| next_steps(&catalog, plans))) {
+        let _ = catalog.apply(LogIndex(catalog.applied().0 + 1), &command);
         snapshots.push(catalog.snapshot().to_vec());
         let bytes = command.encode();
         log.push(u8::try_from(bytes.len()).unwrap());
