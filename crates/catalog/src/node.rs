@@ -89,6 +89,11 @@ impl NodeView {
         self.membership.intent() == NodeIntent::Remove
     }
 
+    /// Whether it has the broker role and is not being removed.
+    pub fn is_lasting_broker(&self) -> bool {
+        !self.profile.lacks_broker_role && !self.is_being_removed()
+    }
+
     /// Its share of the replicas, relative to other nodes.
     pub fn weight(&self) -> u32 {
         if self.profile.weight == 0 { DEFAULT_WEIGHT } else { self.profile.weight }
@@ -108,8 +113,7 @@ impl ClusterView {
 
     /// The nodes that have the broker role and are not being removed.
     pub fn lasting_brokers(&self) -> impl Iterator<Item = NodeId> {
-        let is_lasting = |known: &NodeView| !known.profile.lacks_broker_role && !known.is_being_removed();
-        self.nodes.iter().filter(move |(_, known)| is_lasting(known)).map(|(node, _)| *node)
+        self.nodes.iter().filter(|(_, known)| known.is_lasting_broker()).map(|(node, _)| *node)
     }
 
     /// Whether the node with this disk was removed.

@@ -14,7 +14,6 @@ use lockgate_wire::{Error, ErrorKind, NodeId};
 
 use crate::features::MEMBERSHIP;
 use crate::limits::{MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR};
-use crate::planner::nodes::is_broker;
 use crate::settings::kind_word;
 use crate::{Assignment, ClusterView, TopicKind};
 
@@ -28,11 +27,6 @@ pub fn place(
 ) -> Result<Vec<Vec<NodeId>>, Error> {
     check_served(kind)?;
     extend(view, name, &[], partitions, replication_factor)
-}
-
-/// How many nodes have the broker role and are not being removed.
-pub fn broker_count(view: &ClusterView) -> usize {
-    view.nodes.values().filter(|node| is_broker(node)).count()
 }
 
 /// Whether so many more replicas would take a node above its `node.max_replicas`.
@@ -50,7 +44,7 @@ pub(crate) fn extend(
     replication_factor: u32,
 ) -> Result<Vec<Vec<NodeId>>, Error> {
     check_counts(partitions, replication_factor)?;
-    let all = broker_count(view);
+    let all = view.lasting_brokers().count();
     if replication_factor as usize > all {
         let brokers = if all == 1 { "1 broker" } else { &format!("{all} brokers") };
         let message = format!("{replication_factor} replicas require as many brokers; the cluster has {brokers}");

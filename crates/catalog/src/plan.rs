@@ -14,7 +14,7 @@ use crate::access::{Grant, in_words};
 use crate::apply::{check_growth, find};
 use crate::change::ClusterChange;
 use crate::limits::DEFAULT_REPLICATION_FACTOR;
-use crate::placement::{broker_count, extend, place};
+use crate::placement::{extend, place};
 use crate::settings::{self, TopicLimits};
 use crate::view::{CATALOG, catalog_replica_parts};
 use crate::work_group::{WorkGroupChange, with_overrides};
@@ -160,6 +160,6 @@ fn users_topic(name: &str) -> Result<TopicName, Error> {
 
 fn default_replication_factor(view: &ClusterView) -> u32 {
     // At least 1: without any broker the placement says so.
-    let live = u32::try_from(broker_count(view)).unwrap_or(u32::MAX).max(1);
+    let live = u32::try_from(view.lasting_brokers().count()).unwrap_or(u32::MAX).max(1);
     live.min(DEFAULT_REPLICATION_FACTOR)
 }

@@ -87,7 +87,7 @@ impl Nodes {
             let eviction = if !known.is_running() && observations.expired.contains(&id) {
                 Some(MoveReason::NodeFailure)
             } else {
-                (!is_broker(known)).then_some(MoveReason::NodeRemoval)
+                (!known.is_lasting_broker()).then_some(MoveReason::NodeRemoval)
             };
             all.push(Node {
                 id,
@@ -174,11 +174,6 @@ impl Share {
     pub(super) fn can_give(self, node: &Node) -> bool {
         (node.load.replicas as u64).saturating_sub(1) * self.weight >= self.replicas * node.weight
     }
-}
-
-/// Whether the node may hold replicas in the long run.
-pub(crate) fn is_broker(node: &NodeView) -> bool {
-    !node.profile.lacks_broker_role && !node.is_being_removed()
 }
 
 pub(super) fn max_replicas(node: &NodeView) -> usize {

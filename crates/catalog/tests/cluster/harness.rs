@@ -12,6 +12,7 @@ use lockgate_catalog::movement::MoveReason;
 use lockgate_catalog::node::{NodeIntent, NodeProfile, NodeState};
 use lockgate_catalog::plan::{self, NewTopic};
 use lockgate_catalog::planner::{self, Observations, Plan, Policy};
+use lockgate_catalog::view::CATALOG;
 use lockgate_catalog::{Assignment, Catalog, ClusterView, Command, NodeView, TopicKind, TopicLimits};
 use lockgate_wire::{Error, LogIndex, NodeId, Uid, WallMs};
 
@@ -111,6 +112,17 @@ impl Cluster {
 
     pub(crate) fn set_intent(&mut self, node: u32, intent: NodeIntent) -> Result<(), Error> {
         self.change(ClusterChange::Intent(IntentChange { node, intent: intent.into() }))
+    }
+
+    pub(crate) fn voters(&self) -> Vec<u32> {
+        self.view().voters().map(|node| node.0).collect()
+    }
+
+    /// Promotes a node, which catches up at once.
+    pub(crate) fn promote(&mut self, node: u32) {
+        self.change(ClusterChange::Promote(node)).expect("promoted");
+        let replica = self.view().catalog_replica(NodeId(node));
+        self.apply(&Command::ReplicaJoined { partition: CATALOG, replica, time: TIME }).expect("joined");
     }
 
     pub(crate) fn create(&mut self, name: &str, partitions: u32, replication_factor: u32) -> Result<(), Error> {

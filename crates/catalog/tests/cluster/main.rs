@@ -7,3 +7,4 @@ mod moves;
 mod new_topics;
 mod properties;
 mod repair;
+mod voters;

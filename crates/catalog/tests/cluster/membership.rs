@@ -2,7 +2,6 @@
 
 use lockgate_catalog::change::{ClusterChange, Founders, StateChange};
 use lockgate_catalog::node::{NodeIntent, NodeState};
-use lockgate_catalog::view::CATALOG;
 use lockgate_catalog::{Command, NodeView};
 use lockgate_wire::{Error, ErrorKind, NodeId, Uid};
 
@@ -14,16 +13,6 @@ fn assert_refused(result: Result<(), Error>, reason: &str) {
     assert!(error.message.contains(reason), "{error}");
 }
 
-fn voters(cluster: &Cluster) -> Vec<u32> {
-    cluster.view().voters().map(|node| node.0).collect()
-}
-
-fn promote(cluster: &mut Cluster, node: u32) {
-    cluster.change(ClusterChange::Promote(node)).expect("promoted");
-    let replica = cluster.view().catalog_replica(NodeId(node));
-    cluster.apply(&Command::ReplicaJoined { partition: CATALOG, replica, time: TIME }).expect("joined");
-}
-
 #[test]
 fn founders_vote_and_later_nodes_follow() {
     let mut cluster = Cluster::without_membership();
@@ -31,7 +20,7 @@ fn founders_vote_and_later_nodes_follow() {
     cluster.change(ClusterChange::Enable(Founders { nodes: vec![1, 2] })).unwrap();
     cluster.change(ClusterChange::Enable(Founders { nodes: vec![3] })).unwrap();
     cluster.join(1..=3);
-    assert_eq!(voters(&cluster), [1, 2]);
+    assert_eq!(cluster.voters(), [1, 2]);
     cluster.check_snapshot();
 }
 
@@ -90,9 +79,9 @@ fn voters_are_added_one_at_a_time_and_one_always_remains() {
     assert_refused(cluster.change(ClusterChange::Promote(3)), "another node is becoming one");
     assert_refused(cluster.change(ClusterChange::Demote(1)), "last voter");
     cluster.change(ClusterChange::Demote(2)).unwrap();
-    promote(&mut cluster, 3);
+    cluster.promote(3);
     cluster.change(ClusterChange::Demote(1)).unwrap();
-    assert_eq!(voters(&cluster), [3]);
+    assert_eq!(cluster.voters(), [3]);
     cluster.check_snapshot();
 }
 
@@ -108,7 +97,7 @@ fn the_last_node_with_the_controller_role_cannot_be_removed() {
 fn a_node_is_deleted_once_it_is_empty_and_returns_only_with_a_new_disk() {
     let mut cluster = Cluster::of(2);
     cluster.create_on("t", &[&[1]]);
-    promote(&mut cluster, 2);
+    cluster.promote(2);
     cluster.set_intent(1, NodeIntent::Remove).unwrap();
     assert_refused(cluster.change(ClusterChange::Delete(1)), "it holds 1 replicas");
     cluster.settle();
@@ -124,7 +113,7 @@ fn a_node_is_deleted_once_it_is_empty_and_returns_only_with_a_new_disk() {
         Command::RegisterNode { node: NodeId(1), disk, incarnation, start, listeners, zone, is_private, time: TIME };
     assert_refused(cluster.apply(&older), "was removed");
     cluster.register(1, &NodeView { disk: Uid([9; 16]), ..node(1) }).unwrap();
-    assert_eq!(voters(&cluster), [2]);
+    assert_eq!(cluster.voters(), [2]);
 }
 
 #[test]
@@ -132,7 +121,7 @@ fn a_follower_is_replaced_without_touching_the_voters() {
     let mut cluster = Cluster::of(2);
     cluster.apply(&Command::ReplaceNode { node: NodeId(2), time: TIME }).unwrap();
     cluster.register(2, &NodeView { disk: Uid([9; 16]), ..node(2) }).unwrap();
-    assert_eq!((voters(&cluster), cluster.known(2).is_joining), (vec![1], false));
+    assert_eq!((cluster.voters(), cluster.known(2).is_joining), (vec![1], false));
 }
 
 #[test]
@@ -147,7 +136,7 @@ fn a_recovered_catalog_has_one_voter_and_reuses_no_id() {
     cluster.change(ClusterChange::RecoverCatalog(3)).unwrap();
     cluster.create_on("new", &[&[1]]);
     let view = cluster.view();
-    assert_eq!((voters(&cluster), view.epoch, view.topics().len()), (vec![3], 1, 2));
+    assert_eq!((cluster.voters(), view.epoch, view.topics().len()), (vec![3], 1, 2));
     assert!(view.nodes.keys().all(|node| view.catalog_replica(*node) > before.catalog_replica(*node)));
     let new = &view.topic_by_name("default/default/new").unwrap().partitions[0];
     assert!(new.partition > lost.partition && new.replicas[0].replica > lost.replicas[0].replica);
