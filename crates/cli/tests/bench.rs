@@ -54,6 +54,31 @@ fn the_queue_benchmark_reports_both_rates_and_the_memory_per_message() {
     assert!(found["bytes_per_ready_message"].is_f64() && found["bytes_per_delayed_message"].is_f64(), "{found}");
 }
 
+/// Runs a benchmark that needs no broker, or starts its own.
+fn standalone(arguments: &str) -> Value {
+    let scratch = Scratch::new();
+    let output = scratch.command(&format!("bench {arguments} --json").split(' ').collect::<Vec<_>>()).output().unwrap();
+    assert!(output.status.success(), "{}", shown(&output));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn the_placement_benchmark_reports_costs_and_the_balance_after_a_join() {
+    let found = standalone("placement --nodes 11 --partitions 60 --shards 2");
+    for figure in [&found["plan_ms"]["after_join"], &found["snapshot_bytes"], &found["update_us"]] {
+        assert!(figure.as_f64().unwrap() > 0.0, "{found}");
+    }
+    assert_eq!((&found["peer_links"], &found["after_join"]["moved"]), (&220.into(), &15.into()), "{found}");
+}
+
+#[test]
+fn the_rebalance_benchmark_moves_replicas_without_a_failed_publish() {
+    let found = standalone("rebalance --partitions 8 --preload 1MiB --rate 100 --seconds 1");
+    let spread = &found["after_join"];
+    assert!(found["p99_ratio"].as_f64().unwrap() > 0.0 && spread["moved"].as_u64().unwrap() >= 6, "{found}");
+    assert_eq!((&found["errors"], &spread["replicas"]["min"]), (&0.into(), &6.into()), "{found}");
+}
+
 #[test]
 fn a_number_of_records_is_published_exactly_and_a_topic_that_was_there_stays() {
     let scratch = Scratch::new();

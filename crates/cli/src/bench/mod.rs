@@ -14,10 +14,13 @@ mod load;
 mod machine;
 mod options;
 mod own;
+mod placement;
 mod produce;
 mod queue;
+mod rebalance;
 mod recorder;
 mod report;
+mod spread;
 mod stop;
 mod table;
 mod target;
@@ -41,6 +44,10 @@ pub(crate) enum BenchCommand {
     Failover(failover::Failover),
     /// Compare forwarded with direct clients on a local cluster of one public and two private brokers
     Forward(forward::Forward),
+    /// Add brokers to a local cluster under load; measure publish latency during the moves, and the resulting balance
+    Rebalance(rebalance::Rebalance),
+    /// Measure planning time, view size and update cost for a large cluster, without a broker
+    Placement(placement::Placement),
     /// Measure this machine's baselines without a broker: raw writes and syncs, and a raw TCP stream
     Limits(limits::Limits),
     /// Count the broker's system calls and allocations per request with perf; requires root
@@ -58,6 +65,8 @@ pub(crate) fn run(command: BenchCommand, global: &Global) -> Result<(), Failure>
         BenchCommand::Queue(args) => queue::run(&args, global),
         BenchCommand::Failover(args) => failover::run(&args, global),
         BenchCommand::Forward(args) => forward::run(&args, global),
+        BenchCommand::Rebalance(args) => rebalance::run(&args, global),
+        BenchCommand::Placement(args) => placement::run(&args, global),
         BenchCommand::Limits(args) => limits::run(&args, global),
         BenchCommand::Counts(args) => counts::run(&args, global),
         BenchCommand::All(args) => table::run(&args, global),

@@ -131,7 +131,7 @@ impl Queue {
         let acks = async {
             let mut last = None;
             for _ in 0..count {
-                check_interrupt()?;
+                stop::check()?;
                 last = Some(worker.next().await.ok_or(ClientError::Closed)??.ack());
             }
             Ok::<_, Failure>(last)
@@ -168,7 +168,7 @@ async fn bytes_per_message(count: u64, delay: Option<Duration>) -> Result<f64, F
         published = total;
         let started = Instant::now();
         while delay.is_some() && groups.stats(DEFAULT_GROUP).await?.iter().any(|stats| stats.delayed < total) {
-            check_interrupt()?;
+            stop::check()?;
             if started.elapsed() > STALL_TIMEOUT {
                 return Err(stalled("registered as delayed"));
             }
@@ -192,11 +192,11 @@ async fn start(settings: &[(&str, &str)], queues: &[&str]) -> Result<(OwnServer,
     Ok((server, client))
 }
 
-async fn fill(client: &Client, queue: &str, record: &Record, count: u64) -> Result<(), Failure> {
+pub(super) async fn fill(client: &Client, queue: &str, record: &Record, count: u64) -> Result<(), Failure> {
     let producer = client.producer(queue, ProducerConfig::default()).await?;
     let mut deliveries = VecDeque::new();
     for _ in 0..count {
-        check_interrupt()?;
+        stop::check()?;
         deliveries.push_back(producer.send(record.clone()).await?);
         if deliveries.len() > FILL_WINDOW
             && let Some(oldest) = deliveries.pop_front()
@@ -208,16 +208,6 @@ async fn fill(client: &Client, queue: &str, record: &Record, count: u64) -> Resu
         delivery.await?;
     }
     Ok(())
-}
-
-fn check_interrupt() -> Result<(), Failure> {
-    match stop::is_wanted() {
-        true => Err(Failure::Incomplete {
-            what: "interrupted before the measurements were complete".into(),
-            unknown: false,
-        }),
-        false => Ok(()),
-    }
 }
 
 fn stalled(what: &str) -> Failure {

@@ -26,3 +26,14 @@ pub(super) fn listen() -> Result<(), Failure> {
 pub(super) fn is_wanted() -> bool {
     WANTED.load(Ordering::Relaxed)
 }
+
+/// Fails once a signal has come, for benchmarks that have no partial results.
+pub(super) fn check() -> Result<(), Failure> {
+    match is_wanted() {
+        true => Err(Failure::Incomplete {
+            what: "interrupted before the measurements were complete".into(),
+            unknown: false,
+        }),
+        false => Ok(()),
+    }
+}

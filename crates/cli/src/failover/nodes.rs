@@ -85,6 +85,15 @@ impl Nodes {
         Ok(nodes)
     }
 
+    /// Starts one more broker, which joins the cluster, and waits until it is ready.
+    pub(crate) async fn add(&mut self) -> Result<(), Failure> {
+        let lists = [&mut self.clients, &mut self.peers, &mut self.admins, &mut self.internals];
+        let addresses = free_addresses(lists.len()).map_err(Failure::io("no ports are free for another broker"))?;
+        lists.into_iter().zip(addresses).for_each(|(list, address)| list.push(address));
+        self.children.push(None);
+        self.start_again(self.children.len()).await
+    }
+
     /// The directory of this process's brokers.
     pub(crate) fn place() -> PathBuf {
         std::env::temp_dir().join(format!("lockgate-failover-{}", std::process::id()))
@@ -179,7 +188,7 @@ impl Nodes {
         command
             .args(["server", "--data-dir", &format!("node-{number}"), "--node-id", &number.to_string()])
             .args(["--listen", &self.clients[at].to_string(), "--admin", &self.admins[at].to_string()])
-            .args(["--peer-listen", &peers[at], "--join", &peers.join(","), "--cluster-secret-file", "secret"])
+            .args(["--peer-listen", &peers[at], "--join", &peers[..NODES].join(","), "--cluster-secret-file", "secret"])
             .arg("--end-with-stdin")
             .envs(self.settings.iter().map(|(name, value)| (name, value)))
             .current_dir(&self.directory)
@@ -189,6 +198,9 @@ impl Nodes {
             .stdin(Stdio::piped())
             .stdout(File::create(self.out(number))?)
             .stderr(log);
+        if number > NODES {
+            command.args(["--peer-advertise", &peers[at]]);
+        }
         if self.layout == Layout::OnePublic {
             command
                 .args(["--visibility", if number == GATEWAY { "public" } else { "private" }])
