@@ -13,6 +13,7 @@ use lockgate_wire::{HostPort, NodeId, PartitionId, ShardId, Uid};
 
 use sha2::Sha256;
 
+use crate::credential::PeerSecret;
 use crate::limits::Limits;
 use crate::session::token::ResumeKey;
 
@@ -59,7 +60,7 @@ pub struct PeerSettings {
     /// The founders and their peer addresses, the same on each of them. Empty on a node that joined later.
     pub nodes: BTreeMap<NodeId, HostPort>,
     /// What proves that a node belongs to the cluster.
-    pub secret: ClusterSecret,
+    pub secret: PeerSecret,
     /// This node's disk: a wiped node is another one under the same number.
     pub disk: Uid,
     /// A random number for each of the last starts on this disk, this one first: a copy of it has others.

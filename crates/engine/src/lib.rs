@@ -12,6 +12,7 @@ mod controller;
 mod coordinator;
 mod core;
 mod courier;
+mod credential;
 mod frontend;
 mod gateway;
 mod input;
@@ -46,6 +47,7 @@ pub use config::{
     AccessSettings, ClusterSecret, Exposure, FOLLOWER_DIRECTORY, Features, JournalSettings, METADATA_DIRECTORY,
     MemberSettings, NodeConfig, PeerSettings, ScrubSettings, is_journals_directory,
 };
+pub use credential::{NodeCredential, PeerSecret};
 pub use input::Input;
 pub use latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
 pub use limits::{ClusterLimits, Limits, RoutingLimits};

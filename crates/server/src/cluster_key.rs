@@ -1,18 +1,19 @@
 //! A cluster's secret as people handle it: one line of text with the cluster's id, 32 random bytes and a checksum. Printed and read
-//! here alone.
+//! here alone. A node credential has the same form, with another prefix and its keys in place of the random bytes.
 
 use std::fmt;
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use lockgate_engine::ClusterSecret;
-use lockgate_wire::Uid;
+use lockgate_engine::{ClusterSecret, NodeCredential, PeerSecret};
+use lockgate_wire::{NodeId, Uid, WallMs};
 
 use crate::data_dir::random;
 
 /// What it begins with, so that one that got lost is known for what it is.
 const PREFIX: &str = "lgcluster_";
+const CREDENTIAL_PREFIX: &str = "lgnode_";
 const CLUSTER_BYTES: usize = 16;
 const SECRET_BYTES: usize = 32;
 const CHECKSUM_BYTES: usize = 4;
@@ -21,13 +22,13 @@ const DIGITS: usize = 2 * (CLUSTER_BYTES + SECRET_BYTES + CHECKSUM_BYTES);
 /// More than the file of a secret has, with whatever ends its line.
 const MAX_FILE_BYTES: u64 = 4096;
 
-/// Which cluster it is, and what proves that a node belongs to it. Made once for a cluster, the same on every node.
+/// Which cluster it is, and what proves that a node belongs to it. The secret is the same on every node; a credential is not.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterKey {
     /// The cluster. Nobody has to keep it secret.
     pub cluster: Uid,
     /// What proves it.
-    pub secret: ClusterSecret,
+    pub secret: PeerSecret,
 }
 
 /// Why a text is no cluster's secret. It is never told what stands there: that may be a secret all the same.
@@ -44,6 +45,17 @@ pub enum ClusterKeyError {
     },
     /// It has a digit that it was not made with.
     Mistyped,
+    /// It is a node credential with missing or wrong digits.
+    DamagedCredential,
+    /// It is the credential of another node.
+    OtherNode {
+        /// The credential's node.
+        node: NodeId,
+        /// This node.
+        own: NodeId,
+    },
+    /// It is a node credential, and was used to issue another.
+    CannotIssue,
 }
 
 impl ClusterKey {
@@ -54,37 +66,51 @@ impl ClusterKey {
 
     /// Another one for a cluster whose nodes have lost theirs, or have to change it. Data directories know the cluster by its id alone.
     pub fn make_another(cluster: Uid) -> Result<Self, i32> {
-        Ok(Self { cluster, secret: ClusterSecret(random()?) })
+        Ok(Self { cluster, secret: ClusterSecret(random()?).into() })
+    }
+
+    /// Issues the credential of one node.
+    pub fn issue(&self, node: NodeId, now: WallMs) -> Result<Self, ClusterKeyError> {
+        let secret = self.secret.shared().ok_or(ClusterKeyError::CannotIssue)?;
+        Ok(Self { secret: PeerSecret::Node(NodeCredential::issue(secret, self.cluster, node, now)), ..*self })
+    }
+
+    /// Fails if this is the credential of another node.
+    pub(crate) fn for_node(self, own: NodeId) -> Result<Self, ClusterKeyError> {
+        match self.secret.credential().map(NodeCredential::node) {
+            Some(node) if node != own => Err(ClusterKeyError::OtherNode { node, own }),
+            _ => Ok(self),
+        }
     }
 
     /// The text. Only the cluster's nodes may see it.
     pub fn reveal(&self) -> String {
-        let bytes = [&self.cluster.0[..], &self.secret.0].concat();
+        let (prefix, secret) = match &self.secret {
+            PeerSecret::Shared(secret) => (PREFIX, secret.0.to_vec()),
+            PeerSecret::Node(credential) => (CREDENTIAL_PREFIX, credential.to_bytes()),
+        };
+        let bytes = [&self.cluster.0[..], &secret].concat();
         let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        format!("{PREFIX}{digits}{:08x}", crc32c::crc32c(&bytes))
+        format!("{prefix}{digits}{:08x}", crc32c::crc32c(&bytes))
     }
 
     /// Reads the text, with blanks and line ends around it.
     pub fn parse(text: &str) -> Result<Self, ClusterKeyError> {
+        if let Some(digits) = text.trim().strip_prefix(CREDENTIAL_PREFIX) {
+            let (cluster, bytes) = unpack(digits).ok_or(ClusterKeyError::DamagedCredential)?;
+            let credential = NodeCredential::from_bytes(&bytes).ok_or(ClusterKeyError::DamagedCredential)?;
+            return Ok(Self { cluster, secret: PeerSecret::Node(credential) });
+        }
         let digits = text.trim().strip_prefix(PREFIX).ok_or(ClusterKeyError::Other)?;
         if digits.len() != DIGITS {
             return Err(ClusterKeyError::Cut { digits: digits.chars().count() });
         }
-        let bytes = bytes_of(digits).ok_or(ClusterKeyError::Mistyped)?;
-        let (bytes, checksum) = bytes.split_at(CLUSTER_BYTES + SECRET_BYTES);
-        if checksum != crc32c::crc32c(bytes).to_be_bytes() {
-            return Err(ClusterKeyError::Mistyped);
-        }
-        let (cluster, secret) = bytes.split_at(CLUSTER_BYTES);
-        const LENGTHS: &str = "it was split where the cluster's id ends";
-        Ok(Self {
-            cluster: Uid(cluster.try_into().expect(LENGTHS)),
-            secret: ClusterSecret(secret.try_into().expect(LENGTHS)),
-        })
+        let (cluster, secret) = unpack(digits).ok_or(ClusterKeyError::Mistyped)?;
+        Ok(Self { cluster, secret: ClusterSecret(secret.try_into().expect("the digits were counted")).into() })
     }
 
     /// Reads the file that has the text.
-    pub(crate) fn read(file: &Path) -> Result<Self, ClusterKeyError> {
+    pub fn read(file: &Path) -> Result<Self, ClusterKeyError> {
         match File::open(file).and_then(|file| lockgate_wire::text::read(file, MAX_FILE_BYTES)) {
             Ok(text) => Self::parse(&text),
             Err(error) if matches!(error.kind(), io::ErrorKind::FileTooLarge | io::ErrorKind::InvalidData) => {
@@ -93,6 +119,14 @@ impl ClusterKey {
             Err(error) => Err(ClusterKeyError::Unreadable(error)),
         }
     }
+}
+
+/// The cluster id and the bytes after it, if the checksum matches.
+fn unpack(digits: &str) -> Option<(Uid, Vec<u8>)> {
+    let bytes = bytes_of(digits)?;
+    let (bytes, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
+    let (cluster, rest) = bytes.split_first_chunk::<CLUSTER_BYTES>()?;
+    (*checksum == crc32c::crc32c(bytes).to_be_bytes()).then(|| (Uid(*cluster), rest.to_vec()))
 }
 
 /// What pairs of hexadecimal digits say.
@@ -118,6 +152,16 @@ impl fmt::Display for ClusterKeyError {
             Self::Mistyped => {
                 f.write_str("the secret's checksum does not match, so a digit is wrong; copy it from another node")
             }
+            Self::DamagedCredential => f.write_str(
+                "the node credential is incomplete or has a wrong digit; copy the whole line, or issue another with \
+                 `lockgate cluster credential`",
+            ),
+            Self::OtherNode { node, own } => write!(
+                f,
+                "it contains the credential of node {node}, but node.id is {own}; correct node.id, or issue a \
+                 credential with `lockgate cluster credential --node-id {own}`"
+            ),
+            Self::CannotIssue => f.write_str("it contains a node credential; only the cluster secret can issue one"),
         }
     }
 }
@@ -128,7 +172,7 @@ mod tests {
     use super::*;
 
     fn key() -> ClusterKey {
-        ClusterKey { cluster: Uid([0xC1; 16]), secret: ClusterSecret(std::array::from_fn(|n| 0xA0 + n as u8)) }
+        ClusterKey { cluster: Uid([0xC1; 16]), secret: ClusterSecret(std::array::from_fn(|n| 0xA0 + n as u8)).into() }
     }
 
     #[test]
@@ -175,6 +219,19 @@ mod tests {
         ];
         for said in said {
             assert!(!said.contains(&secret[..8]) && !said.contains("160, 161"), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_credential_is_read_back_and_contains_no_secret() {
+        let credential = key().issue(NodeId(4), WallMs(7)).unwrap();
+        let text = credential.reveal();
+        assert_eq!(ClusterKey::parse(&format!("{text}\n")).unwrap(), credential);
+        assert!(!text.contains("a0a1a2a3") && credential.secret.shared().is_none());
+        assert!(format!("{credential:?}").ends_with("Node(NodeCredential(4)) }"));
+        let damaged = (CREDENTIAL_PREFIX.len()..text.len()).map(|end| text[..end].to_owned());
+        for damaged in damaged.chain([text.replace("00000004", "00000005")]) {
+            assert!(matches!(ClusterKey::parse(&damaged), Err(ClusterKeyError::DamagedCredential)), "{damaged}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! `lockgate cluster`: creating, inspecting and recovering a cluster.
 
+mod credential;
 mod moves;
 mod recover;
 mod secret;
@@ -25,6 +26,8 @@ pub(crate) const POLL: Duration = Duration::from_millis(200);
 pub(crate) enum ClusterCommand {
     /// Generate the secret for a new cluster; copy it to every node
     Secret(secret::Secret),
+    /// Issue a credential that authenticates only one node, to use in place of the secret
+    Credential(credential::Credential),
     /// Show the health of the catalog, the nodes and the partitions
     Status,
     /// List, pause, resume or cancel replica moves
@@ -36,6 +39,7 @@ pub(crate) enum ClusterCommand {
 pub(crate) fn run(command: ClusterCommand, global: &Global) -> Result<(), Failure> {
     match command {
         ClusterCommand::Secret(args) => secret::run(&args, global),
+        ClusterCommand::Credential(args) => credential::run(&args, global),
         ClusterCommand::Status => connect::run(global, status(global)),
         ClusterCommand::Moves(args) => {
             connect::run(global, async { moves::run(args, &connect(global).await?, global).await })

@@ -51,13 +51,12 @@ pub(crate) fn run(args: &Secret, global: &Global) -> Result<(), Failure> {
 }
 
 /// Writes a new file. One that is there may be all that lets a cluster's nodes start again.
-fn write(file: &Path, secret: &str) -> io::Result<()> {
+pub(super) fn write(file: &Path, secret: &str) -> io::Result<()> {
     let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
     let mut opened = opened.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => io::Error::new(
             io::ErrorKind::AlreadyExists,
-            "the file exists, and nodes that use its secret cannot start without it; choose another file for a new \
-             cluster",
+            "the file exists, and nodes that use its secret cannot start without it; choose another file",
         ),
         _ => error,
     })?;

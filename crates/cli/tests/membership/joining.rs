@@ -8,7 +8,7 @@ use crate::support::says::assert_says;
 use crate::support::{LOCKGATE, Scratch, Starting, wait_until};
 
 /// The log of a start that ends with exit code 1.
-fn refusal(starting: Starting) -> String {
+pub(super) fn refusal(starting: Starting) -> String {
     let Err((status, log)) = outcome(starting) else { panic!("the node started") };
     assert_eq!(status.code(), Some(1), "{log}");
     assert!(!log.contains(&u32::MAX.to_string()), "a seed's stand-in id is shown:\n{log}");

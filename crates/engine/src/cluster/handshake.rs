@@ -1,37 +1,25 @@
-//! The peer handshake: mutual challenge-response authentication with the cluster secret, and membership checks.
+//! The peer handshake: mutual challenge-response authentication (see [`super::proof`]), and membership checks.
 
 use std::sync::Arc;
 
-use hmac::{Hmac, KeyInit, Mac};
 use lockgate_catalog::features::{self, MEMBERSHIP};
 use lockgate_catalog::limits::MAX_NODE_ID;
 use lockgate_catalog::view::{ClusterView, NodeView};
 use lockgate_wire::{Error, ErrorKind, NodeId, Uid, proto};
 use prost::Message;
-use sha2::Sha256;
-use subtle::ConstantTimeEq;
 
 use super::directory::is_seed;
+use super::proof::{Prover, Role, Transcript, check_revoked};
 use crate::config::PeerSettings;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::core::Core;
 use crate::output::PeerLink;
 
-const NONCE_BYTES: usize = 16;
-
-/// The side that a proof belongs to.
-#[derive(Clone, Copy)]
-pub(super) enum Role {
-    /// Opened the connection.
-    Dialler = 1,
-    /// Accepted the connection.
-    Listener = 2,
-}
-
 /// A shard's own identity, and the state to authenticate and validate peers.
 pub(super) struct Handshake {
     settings: Arc<PeerSettings>,
     own: proto::PeerIdentity,
+    pub(super) prover: Prover,
     seed: u64,
     nonces: u64,
     /// This shard hosts the catalog log, so it may handshake before it has a view.
@@ -56,9 +44,11 @@ impl Handshake {
             wall_ms: 0,
             supported_features: settings.features.known,
             peer_address: settings.own_address(core.node.node),
+            credential_issued_ms: settings.secret.credential().map(|credential| credential.issued().0),
         };
         let is_member = !settings.may_bootstrap();
-        Self { settings, own, seed, nonces: 0, hosts_catalog: core.shard == METADATA_SHARD, is_member }
+        let prover = Prover::new(&settings.secret, core.node.cluster, core.node.node);
+        Self { settings, own, prover, seed, nonces: 0, hosts_catalog: core.shard == METADATA_SHARD, is_member }
     }
 
     /// Applies a committed view. Peers may still use an older one that lists a different disk for this node.
@@ -82,21 +72,29 @@ impl Handshake {
         proto::PeerIdentity { has_promised_nothing, wall_ms: core.now.wall.0, ..self.own.clone() }
     }
 
-    /// The response to a [checked](Self::check) hello, and the proof expected from the dialler.
-    pub(super) fn respond(&mut self, core: &Core, hello: &[u8]) -> (proto::PeerHelloOk, Proof) {
+    /// The response to a [checked](Self::check) hello from `peer`, and what the dialler's proof must cover.
+    pub(super) fn respond(
+        &mut self,
+        core: &Core,
+        peer: &proto::PeerIdentity,
+        hello: &[u8],
+    ) -> (proto::PeerHelloOk, Transcript) {
         let (from, nonce) = (self.own_identity(core).encode_to_vec(), self.nonce());
-        let proof = self.prove(Role::Listener, hello, (&from, &nonce));
-        let expected = self.prove(Role::Dialler, hello, (&from, &nonce));
-        (proto::PeerHelloOk { from: from.into(), nonce: nonce.into(), proof: proof.0.into() }, expected)
+        let proof = self.prover.prove(peer, &Transcript::new(Role::Listener, hello, &from, &nonce));
+        let expected = Transcript::new(Role::Dialler, hello, &from, &nonce);
+        (proto::PeerHelloOk { from: from.into(), nonce: nonce.into(), proof: proof.into() }, expected)
     }
 
-    /// Verifies the listener's proof and returns the dialler's.
-    pub(super) fn verify_and_prove(&self, hello: &[u8], ok: &proto::PeerHelloOk) -> Result<proto::PeerProof, Error> {
-        let response = (&ok.from[..], &ok.nonce[..]);
-        if !self.prove(Role::Listener, hello, response).matches(&ok.proof) {
-            return Err(secret_mismatch());
-        }
-        Ok(proto::PeerProof { proof: self.prove(Role::Dialler, hello, response).0.into() })
+    /// Verifies the proof of the listener, which claims to be `peer`, and returns the dialler's.
+    pub(super) fn verify_and_prove(
+        &self,
+        peer: &proto::PeerIdentity,
+        hello: &[u8],
+        ok: &proto::PeerHelloOk,
+    ) -> Result<proto::PeerProof, Error> {
+        let transcript = |role| Transcript::new(role, hello, &ok.from, &ok.nonce);
+        self.prover.verify(peer, &transcript(Role::Listener), &ok.proof)?;
+        Ok(proto::PeerProof { proof: self.prover.prove(peer, &transcript(Role::Dialler)).into() })
     }
 
     /// Checks that the peer is an acceptable member, and is `expected` if given. Returns its id and shard count.
@@ -212,33 +210,15 @@ impl Handshake {
 
     fn nonce(&mut self) -> Vec<u8> {
         self.nonces += 1;
-        let mut mac = self.mac();
-        mac.update(&self.own.incarnation.to_le_bytes());
-        mac.update(&self.seed.to_le_bytes());
-        mac.update(&self.nonces.to_le_bytes());
-        mac.finalize().into_bytes()[..NONCE_BYTES].to_vec()
-    }
-
-    fn prove(&self, role: Role, hello: &[u8], (from, nonce): (&[u8], &[u8])) -> Proof {
-        let mut mac = self.mac();
-        mac.update(&[role as u8]);
-        for part in [hello, from, nonce] {
-            mac.update(&(part.len() as u64).to_le_bytes());
-            mac.update(part);
-        }
-        Proof(mac.finalize().into_bytes().to_vec())
-    }
-
-    fn mac(&self) -> Hmac<Sha256> {
-        Hmac::<Sha256>::new_from_slice(&self.settings.secret.0).expect("HMAC accepts keys of any length")
+        self.prover.nonce([self.own.incarnation, self.seed, self.nonces])
     }
 }
 
-/// Rejects a node that was removed from the cluster. The view must be a committed one.
+/// Rejects a node that was removed from the cluster, or whose credential that has revoked. The view must be a committed one.
 pub(super) fn check_removed(view: &ClusterView, identity: Option<&proto::PeerIdentity>) -> Result<(), Error> {
     match identity.filter(|identity| view.is_removed(NodeId(identity.node_id), &identity.disk_id)) {
         Some(identity) => Err(Error::new(ErrorKind::MemberFenced, removal_reason(NodeId(identity.node_id)))),
-        None => Ok(()),
+        None => check_revoked(view, identity),
     }
 }
 
@@ -259,20 +239,4 @@ fn descends_from(known: &NodeView, identity: &proto::PeerIdentity) -> bool {
 /// Parses a peer's cluster id; all zeros if it is malformed.
 fn cluster(identity: &[u8]) -> Uid {
     identity.try_into().map(Uid).unwrap_or_default()
-}
-
-/// An HMAC that proves knowledge of the cluster secret.
-pub(super) struct Proof(Vec<u8>);
-
-impl Proof {
-    /// Compares in constant time.
-    pub(super) fn matches(&self, presented: &[u8]) -> bool {
-        self.0.ct_eq(presented).into()
-    }
-}
-
-pub(super) fn secret_mismatch() -> Error {
-    let message =
-        "the peer has a different cluster secret: cluster.secret_file must have the same content on every node";
-    Error::new(ErrorKind::Unauthenticated, message)
 }

@@ -9,7 +9,8 @@ use lockgate_wire::{
     Term, TopicId, proto, replication,
 };
 
-use super::handshake::{Handshake, Proof, check_removed, secret_mismatch};
+use super::handshake::{Handshake, check_removed};
+use super::proof::Transcript;
 use super::{Caller, PeerEvent};
 use crate::api::Fence;
 use crate::core::Core;
@@ -33,8 +34,8 @@ pub(super) struct Inbound {
 enum State {
     /// No hello was received yet.
     AwaitingHello,
-    /// The peer has identified itself and must send this proof.
-    AwaitingProof(NodeId, Proof),
+    /// The peer has identified itself and must send a proof of this transcript.
+    AwaitingProof(NodeId, Transcript),
     Authenticated(NodeId),
 }
 
@@ -109,17 +110,15 @@ impl Inbound {
                 let hello: proto::PeerHello = frame.message()?;
                 let (node, _) = handshake.check(view, hello.from.as_ref(), None)?;
                 handshake.check_recipient(&hello)?;
-                let (ok, proof) = handshake.respond(core, &frame.body);
+                let (ok, expected) = handshake.respond(core, &hello.from.clone().unwrap_or_default(), &frame.body);
                 self.send(core, connection, OutFrame::response(id, &ok));
                 self.class = hello.class();
-                (self.state, self.identity) = (State::AwaitingProof(node, proof), hello.from);
+                (self.state, self.identity) = (State::AwaitingProof(node, expected), hello.from);
                 Ok(None)
             }
             (State::AwaitingProof(node, expected), Some(Op::PeerProof)) => {
                 let proto::PeerProof { proof } = frame.message()?;
-                if !expected.matches(&proof) {
-                    return Err(secret_mismatch());
-                }
+                handshake.prover.verify(&self.identity.clone().unwrap_or_default(), expected, &proof)?;
                 let node = *node;
                 // Only now: the peer stops for good, so it must know that this node is genuine.
                 check_removed(&core.view, self.identity.as_ref())?;

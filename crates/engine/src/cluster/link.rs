@@ -10,6 +10,7 @@ use prost::Message;
 use super::directory::is_seed;
 use super::handshake::Handshake;
 use super::link_log::LinkLog;
+use super::proof::check_revoked;
 use super::{PeerEvent, PeerStatus};
 use crate::controller::METADATA_SHARD;
 use crate::core::Core;
@@ -282,7 +283,8 @@ impl Link {
             State::Hello { connection, hello, deadline } => {
                 let answer: proto::PeerHelloOk = expect(&frame, Op::PeerHello)?;
                 let identity = proto::PeerIdentity::decode(answer.from.clone()).ok();
-                let proof = handshake.verify_and_prove(hello, &answer)?;
+                let proof = handshake.verify_and_prove(&identity.clone().unwrap_or_default(), hello, &answer)?;
+                check_revoked(view, identity.as_ref())?;
                 let (_, shards) =
                     handshake.check(view, identity.as_ref(), Some(self.node).filter(|node| !is_seed(*node)))?;
                 let (connection, deadline) = (*connection, *deadline);

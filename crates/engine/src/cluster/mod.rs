@@ -13,6 +13,7 @@ mod inbound;
 mod link;
 mod link_log;
 mod outbound;
+mod proof;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use self::handshake::{Handshake, check_removed};
 use self::inbound::Inbound;
 use self::link::{FrameOutcome, Link, Unreachable};
 pub(crate) use self::outbound::replicate;
+use self::proof::check_revoked;
 use crate::config::PeerSettings;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::core::Core;
@@ -147,7 +149,8 @@ impl Peers {
             removed.or_else(|| check(inbound.identity())).inspect(|error| reject(core, *connection, error)).is_none()
         });
         let links = self.links.values_mut().filter(|link| link.has_identified());
-        links.filter_map(|link| check(link.identity()).and_then(|error| abort(core, link, error))).collect()
+        let refusal = |link: &Link| check(link.identity()).or_else(|| check_revoked(view, link.identity()).err());
+        links.filter_map(|link| refusal(link).and_then(|error| abort(core, link, error))).collect()
     }
 
     /// Whether a connection is a peer connection.

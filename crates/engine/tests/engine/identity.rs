@@ -171,7 +171,7 @@ fn a_node_with_another_disk_is_refused() {
 fn a_node_that_knows_another_secret_is_refused() {
     let (rig, _) = without_third();
     is_refused(rig, "the peer has a different cluster secret", |_, config| {
-        config.peers.as_mut().unwrap().secret = ClusterSecret([8; 32]);
+        config.peers.as_mut().unwrap().secret = ClusterSecret([8; 32]).into();
     });
 }
 

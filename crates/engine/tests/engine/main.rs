@@ -8,6 +8,7 @@ mod audit;
 mod bounded_replicas;
 mod cluster;
 mod copies;
+mod credentials;
 mod cursors;
 mod damaged_replicas;
 mod external;

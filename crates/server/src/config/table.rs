@@ -226,7 +226,7 @@ pub const SETTINGS: &[Setting] = &[
             "cluster.secret_file",
             Kind::File,
             "",
-            "File with the cluster secret, which authenticates nodes to each other. Without it, the node is standalone; with it alone, node 1 creates a cluster.",
+            "File with the cluster secret or this node's credential, which authenticates nodes to each other. Without it, the node is standalone; with it alone, node 1 creates a cluster.",
         ),
     ),
     runtime("cluster.finalize_features"),

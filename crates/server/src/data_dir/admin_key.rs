@@ -23,7 +23,7 @@ pub(super) fn make(directory: &Path, cluster: Option<&ClusterKey>) -> Result<Api
     let path = directory.join(FILE);
     let failed = |stage| move |error| DataDirError::Io { stage, path: directory.join(FILE), error };
     let bits = match cluster {
-        Some(cluster) => cluster.secret.derive("admin key"),
+        Some(cluster) => cluster.secret.shared().ok_or(DataDirError::FounderWithoutSecret)?.derive("admin key"),
         None => random().map_err(|errno| DataDirError::Identity {
             path: directory.into(),
             error: IdentityError::NoEntropy(errno),

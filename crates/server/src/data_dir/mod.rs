@@ -58,6 +58,8 @@ pub struct DataDir {
 pub enum DataDirError {
     /// The directory above does not exist.
     NoParent(PathBuf),
+    /// It is new and belongs to a founder, which cannot derive the administrator key from a node credential.
+    FounderWithoutSecret,
     /// It is not a directory.
     NotADirectory(PathBuf),
     /// Another user owns it.
@@ -234,6 +236,10 @@ impl fmt::Display for DataDirError {
                     path.display()
                 )
             }
+            Self::FounderWithoutSecret => f.write_str(
+                "a node credential cannot create a cluster; give the founders the cluster secret for their first \
+                 start, or join a running cluster with cluster.join",
+            ),
             Self::NotADirectory(path) => write!(f, "the data directory {} is not a directory", path.display()),
             Self::WrongOwner { path, owner, user } => write!(
                 f,

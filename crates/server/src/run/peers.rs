@@ -42,7 +42,7 @@ impl Gate {
         else {
             return Ok(None);
         };
-        let key = ClusterKey::read(secret_file);
+        let key = ClusterKey::read(secret_file).and_then(|key| key.for_node(config.node));
         let key = key.map_err(|error| ServerError::ClusterKey { file: secret_file.clone(), error })?;
         let tls = tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?.map(Arc::new);
         let socket = bind("other nodes", *peer_listen)?;

@@ -267,7 +267,7 @@ fn draw_node(seed: u64, id: u32, nodes: u32, rng: &mut Rng) -> NodeConfig {
         peers: Some(PeerSettings {
             member: Default::default(),
             nodes: (1..=nodes).map(address).collect(),
-            secret: ClusterSecret([9; 32]),
+            secret: ClusterSecret([9; 32]).into(),
             disk: Uid([id as u8; 16]),
             starts: Vec::new(),
             listeners: [(String::new(), vec![format!("n{id}:7400")])].into(),

@@ -70,7 +70,7 @@ pub fn member(number: usize, nodes: usize, shards: u16) -> NodeConfig {
     node.peers = Some(PeerSettings {
         member: Default::default(),
         nodes: all.collect(),
-        secret: ClusterSecret([9; 32]),
+        secret: ClusterSecret([9; 32]).into(),
         disk: Uid([id as u8; 16]),
         starts: Vec::new(),
         listeners: [("".to_owned(), vec![format!("n{id}:7400")])].into(),

@@ -1,0 +1,57 @@
+//! Nodes that authenticate with credentials of their own.
+
+use std::fs;
+
+use super::joining::refusal;
+use crate::support::Scratch;
+use crate::support::bootstrap::ready;
+use crate::support::members::{Member, Members, peer_address, server};
+use crate::support::says::assert_says;
+
+fn issue(members: &Members, node: u32) -> String {
+    fs::write(members.clients.file("secret"), &members.secret).unwrap();
+    members.run(&format!("cluster credential --node-id {node} --cluster-secret-file secret"))
+}
+
+fn join(members: &mut Members, id: u32, credential: &str) {
+    let scratch = Scratch::new();
+    let broker = ready(server(&scratch, credential, &members.join_flags(id, &peer_address(&scratch)), &[]));
+    members.nodes.insert(id, Member { broker, scratch });
+}
+
+fn refusal_of(members: &Members, id: u32, credential: &str) -> String {
+    let scratch = Scratch::new();
+    refusal(server(&scratch, credential, &members.join_flags(id, &peer_address(&scratch)), &[]))
+}
+
+#[test]
+fn a_credential_admits_only_its_node_until_that_node_is_removed() {
+    let mut members = Members::found(&[]);
+    let [second, third] = [2, 3].map(|node| issue(&members, node));
+    assert_says(&refusal_of(&members, 3, &second), "the credential of node 2, but node.id is 3");
+    join(&mut members, 2, &second);
+    join(&mut members, 3, &third);
+    members.settle();
+    members.run("topic create t --partitions 3 --replicas 2");
+    members.produce("t", "a\nb\nc\n");
+    assert!(!members.nodes[&3].scratch.file("data/admin-key").exists());
+
+    members.remove(3);
+    assert_says(&refusal_of(&members, 3, &third), "the credential of node 3 is revoked");
+    let renewed = issue(&members, 3);
+    join(&mut members, 3, &renewed);
+}
+
+#[test]
+fn a_credential_neither_issues_others_nor_creates_a_cluster() {
+    let scratch = Scratch::new();
+    let members = Members::found(&[]);
+    fs::write(members.clients.file("secret"), &members.secret).unwrap();
+    let written = members.json("cluster credential --node-id 1 --cluster-secret-file secret --file own");
+    assert_eq!(written["node"], 1, "{written}");
+    members.fails("cluster credential --node-id 2 --cluster-secret-file own", 1, "only the cluster secret can issue");
+
+    let credential = fs::read_to_string(members.clients.file("own")).unwrap();
+    let flags = format!("--peer-advertise {}", peer_address(&scratch));
+    assert_says(&refusal(server(&scratch, &credential, &flags, &[])), "a node credential cannot create a cluster");
+}
