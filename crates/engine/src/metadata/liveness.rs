@@ -134,7 +134,7 @@ pub(super) fn survivors(
     reports: &Leaderless,
     assignment: &Assignment,
 ) -> Option<Vec<proto::Survivor>> {
-    let (mut members, mut survivors, mut has_lasted) = (0, Vec::new(), true);
+    let (mut members, mut survivors, mut has_lasted, mut may_have_leader) = (0, Vec::new(), true, false);
     for placed in &assignment.replicas {
         let report = reports.get(&assignment.partition).and_then(|reports| reports.get(&placed.node));
         let is_running = view.nodes.get(&placed.node).is_some_and(NodeView::is_running);
@@ -146,6 +146,8 @@ pub(super) fn survivors(
                 has_lasted &= is_lasting;
                 survivors.push((report.last.unwrap_or_default(), placed.node));
             }
+            // It may be the leader, the learner of a cancelled move, or no member any more.
+            None if is_running && assignment.leaving() == Some(placed.replica) => may_have_leader = true,
             None if is_running && !may_be_learner => return None,
             _ => {}
         }
@@ -156,5 +158,6 @@ pub(super) fn survivors(
         high_watermark: last.next_offset,
     };
     // The group may have voters that the assignment does not show: during a move, or if a catalog recovery has lost one.
-    (2 * survivors.len() <= members || has_lasted).then(|| survivors.iter().map(describe).collect())
+    let is_stalled = (2 * survivors.len() <= members && !may_have_leader) || (has_lasted && !survivors.is_empty());
+    is_stalled.then(|| survivors.iter().map(describe).collect())
 }
