@@ -61,14 +61,19 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// What searches found once, and what was wrong. Clients, faults and topics were added since: these seeds have the nodes and partitions that
 /// they had, and other runs.
-const FOUND: [(u64, &str); 20] = [
+const FOUND: [(u64, &str); 25] = [
     (
         16,
         "a deleted topic's partition began again by an older catalog, as the journal had let go of the record that it was removed",
     ),
+    (33, "a sole founder published no views once another node led the catalog"),
     (37, "a node did not start that had begun a replica of a deleted topic anew, by an older catalog"),
+    (41, "a sole replica with a configuration in its log did not campaign after a restart"),
     (51, "entries that had been carried forward behind a later one went with their file when that one was replaced"),
+    (63, "a topic and a move that were planned at the same time exceeded a node's cap"),
     (86, "who listed subscriptions was told for good by a node that was behind that a new partition was not there"),
+    (181, "a partition with more voters than its assignment showed was not reported as stalled"),
+    (192, "the learner of a cancelled move hid that its partition was stalled"),
     (220, "a leader could not be read from any more after a hand-over of which nobody had heard"),
     (331, "a move to another number of shards forgot which replicas were not to come back"),
     (422, "a topic had two replicas for good, as the catalog's leader did not know yet that the third node was there"),

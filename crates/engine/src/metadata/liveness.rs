@@ -158,6 +158,7 @@ pub(super) fn survivors(
         high_watermark: last.next_offset,
     };
     // The group may have voters that the assignment does not show: during a move, or if a catalog recovery has lost one.
-    let is_stalled = (2 * survivors.len() <= members && !may_have_leader) || (has_lasted && !survivors.is_empty());
+    let has_lasted = has_lasted && !survivors.is_empty() && members > 1;
+    let is_stalled = (2 * survivors.len() <= members && !may_have_leader) || has_lasted;
     is_stalled.then(|| survivors.iter().map(describe).collect())
 }
