@@ -203,7 +203,7 @@ impl StoredCatalog {
     fn ids(&self) -> Result<Ids, CatalogError> {
         let (topics, groups, replicas) = (self.topic_ids, self.group_ids, self.replica_ids);
         let ids = Ids { topics, groups, replicas, producers: self.producer_ids };
-        match [topics, groups, replicas, self.producer_ids].into_iter().find(|&counter| counter > MAX_ID) {
+        match [topics, groups, replicas, self.producer_ids, self.epoch].into_iter().find(|&counter| counter > MAX_ID) {
             Some(counter) => Err(CatalogError::invalid("id counter", counter)),
             None => Ok(ids),
         }
@@ -476,7 +476,8 @@ impl StoredAssignment {
             let is_leader_leaving = adding.is_none() && removing == preferred.map(|placed| placed.replica);
             adding.into_iter().chain(removing).all(has) && adding != removing && nodes.len() > 1 && !is_leader_leaving
         });
-        if nodes.len() != self.replicas.len() || !known || !has_moved || !nodes.contains(&self.preferred_leader) {
+        let is_valid = known && has_moved && self.generation <= MAX_ID;
+        if nodes.len() != self.replicas.len() || !is_valid || !nodes.contains(&self.preferred_leader) {
             return Err(CatalogError::invalid("assignment", format_args!("of partition {partition}")));
         }
         let placed =

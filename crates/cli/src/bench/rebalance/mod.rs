@@ -54,6 +54,9 @@ pub(crate) struct Rebalance {
     /// The brokers' placement.move_bytes_per_second
     #[arg(long, value_name = "BYTES", default_value = "64MiB", value_parser = units::bytes::<u64>(64 << 10..=64 << 30))]
     move_rate: u64,
+    /// The brokers' placement.max_moves_per_node
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = value_parser!(u32).range(1..=256))]
+    max_moves: u32,
 }
 
 pub(crate) fn run(args: &Rebalance, global: &Global) -> Result<(), Failure> {
@@ -63,10 +66,10 @@ pub(crate) fn run(args: &Rebalance, global: &Global) -> Result<(), Failure> {
     let p99 = |recorder: &Recorder| recorder.latency_us.value_at_quantile(0.99) as f64;
     let (ratio, errors, took) = (p99(&moving) / p99(&baseline), baseline.errors + moving.errors, moving.took());
     let machine = Machine::here(&std::env::temp_dir());
-    let Rebalance { join, partitions, preload, rate, seconds, move_rate } = *args;
+    let Rebalance { join, partitions, preload, rate, seconds, move_rate, max_moves } = *args;
     let text = || {
         format!(
-            "{machine}\n3 to {} brokers; {} with {}, {rate} records/s, moves at up to {}/s\n\n\
+            "{machine}\n3 to {} brokers; {} with {}, {rate} records/s; {max_moves} moves per broker at up to {}/s\n\n\
              publish before the join: {}\npublish during {:.1} s of moves: {}\n\
              p99 during moves: {ratio:.2} × the baseline; failed publishes: {errors}\n\n{}",
             3 + join,
@@ -84,7 +87,7 @@ pub(crate) fn run(args: &Rebalance, global: &Global) -> Result<(), Failure> {
             "bench": "rebalance", "machine": machine.to_string(),
             "asked": {
                 "join": join, "partitions": partitions, "preload": preload, "rate": rate, "seconds": seconds,
-                "move_rate": move_rate,
+                "move_rate": move_rate, "max_moves": max_moves,
             },
             "baseline_latency_us": latency_json(&baseline.latency_us), "latency_us": latency_json(&moving.latency_us),
             "p99_ratio": ratio, "errors": errors, "seconds": took.as_secs_f64(), "after_join": spread.json(),
@@ -103,8 +106,12 @@ pub(crate) fn run(args: &Rebalance, global: &Global) -> Result<(), Failure> {
 /// The publishes before the join and during the moves, and the result of the moves.
 async fn measure(args: &Rebalance, global: &Global) -> Result<(Recorder, Recorder, Spread), Failure> {
     output::note(global, "starting three brokers and filling a topic");
-    let move_rate = args.move_rate.to_string();
-    let settings = [("LOCKGATE_SHARDS_COUNT", "1"), ("LOCKGATE_PLACEMENT_MOVE_BYTES_PER_SECOND", &move_rate)];
+    let (move_rate, max_moves) = (args.move_rate.to_string(), args.max_moves.to_string());
+    let settings = [
+        ("LOCKGATE_SHARDS_COUNT", "1"),
+        ("LOCKGATE_PLACEMENT_MOVE_BYTES_PER_SECOND", &move_rate),
+        ("LOCKGATE_PLACEMENT_MAX_MOVES_PER_NODE", &max_moves),
+    ];
     let mut nodes = Nodes::start(&settings).await?;
     let client = Client::connect(client_config(nodes.clients())).await?;
     let (cluster, Rebalance { partitions, rate, .. }) = (client.admin().cluster(), args);
