@@ -61,7 +61,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// What searches found once, and what was wrong. Clients, faults and topics were added since: these seeds have the nodes and partitions that
 /// they had, and other runs.
-const FOUND: [(u64, &str); 25] = [
+const FOUND: [(u64, &str); 26] = [
     (
         16,
         "a deleted topic's partition began again by an older catalog, as the journal had let go of the record that it was removed",
@@ -74,6 +74,7 @@ const FOUND: [(u64, &str); 25] = [
     (86, "who listed subscriptions was told for good by a node that was behind that a new partition was not there"),
     (181, "a partition with more voters than its assignment showed was not reported as stalled"),
     (192, "the learner of a cancelled move hid that its partition was stalled"),
+    (206, "a survivor that crashed during a recovery recorded no possible loss"),
     (220, "a leader could not be read from any more after a hand-over of which nobody had heard"),
     (331, "a move to another number of shards forgot which replicas were not to come back"),
     (422, "a topic had two replicas for good, as the catalog's leader did not know yet that the third node was there"),

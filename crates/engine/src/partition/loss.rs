@@ -9,11 +9,13 @@
 //! Until a leader has said what its start found, every further start finds the same.
 
 use lockgate_catalog::settings::Fsync;
+use lockgate_consensus::GroupStatus;
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::{Term, proto};
 
 use super::Partition;
 use crate::core::Core;
+use crate::limits::RECOVERY_TERMS;
 use crate::machine::PossibleLoss;
 use crate::machine::entry::{self, Boot, Change};
 use crate::output::{About, EventKind, Level};
@@ -50,7 +52,13 @@ impl Partition {
             Fsync::Interval { .. } => core.node.boot,
         };
         let before = self.said_boot.unwrap_or(self.state.stream.boot);
-        let has_news = before != boot || self.found != Found::default();
+        let told_in = self.state.stream.loss.map_or(Term(0), |loss| loss.term);
+        // A recovery skips terms, which also shows after a crash before the loss was recorded.
+        let has_skipped = |status: GroupStatus| status.term.0 >= told_in.0 + RECOVERY_TERMS;
+        let is_recovered = assignment.recovery.is_some()
+            && self.said_boot.is_none()
+            && core.host.status(self.replica.group).is_some_and(has_skipped);
+        let has_news = before != boot || self.found != Found::default() || is_recovered;
         if !has_news || !self.replica.is_serving() {
             return;
         }
@@ -61,9 +69,8 @@ impl Partition {
         let Found { is_cut_off, repaired_in } = self.found;
         // Of a topic that has synced always, both are 0.
         let lost_power = is_cut_off && before != boot && before != core.node.boot;
-        let told_in = self.state.stream.loss.map_or(Term(0), |loss| loss.term);
         // With several replicas the others may have what this one gave up.
-        let is_repaired = repaired_in > told_in && core.host.is_sole(self.replica.group);
+        let is_repaired = is_recovered || (repaired_in > told_in && core.host.is_sole(self.replica.group));
         // A journal that gets nothing ends as it ended the last time. This has it end in order with the next stop, once it goes there.
         let (says_again, is_buffered) = (is_cut_off && boot != 0, self.journal() == JournalKind::Buffered);
         let left = Found { is_cut_off: says_again && !is_buffered, repaired_in: Term(0) };

@@ -49,8 +49,6 @@ impl Partition {
         let is_recovering = replica.is_outvoted_by_fenced(core, &assignment);
         if is_recovering {
             core.host.force_sole(replica.group, RECOVERY_TERMS);
-            self.found.repaired_in =
-                core.host.status(replica.group).map_or(self.found.repaired_in, |status| status.term);
         } else if replica.is_serving() && assignment.movement.is_some() {
             replica.follow_assignment(core);
             replica.report_phase(core, &assignment);
