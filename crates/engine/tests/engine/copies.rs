@@ -444,10 +444,11 @@ fn a_catalog_that_came_over_an_old_leaders_entries_is_whole_after_a_crash_and_th
         cluster.node(old).send_and_run(c, &create, Bytes::new());
     }
     outgrow_the_catalog(&mut cluster, old);
+    let own = cluster.node(old).disk.files("metadata/state.").len();
     cluster.node(old).hold_journal = true;
     // That it is being copied, the catalog, and what comes of that: it stops at the journal.
     (0..3).for_each(|_| cluster.node(old).release_upkeep());
-    assert_eq!(cluster.node(old).disk.files("metadata/state.").len(), 1);
+    assert_eq!(cluster.node(old).disk.files("metadata/state.").len(), own + 1);
     cluster.kill(old);
     cluster.restart(old);
     check_catalog(&mut cluster, old);

@@ -79,7 +79,9 @@ fn place(kind: &str, earlier: &FaultyDisk, now: &FaultyDisk) -> (String, usize) 
         Some((path.clone(), (0..bytes.len()).rfind(|at| bytes[*at] != 0 && old.get(*at) != Some(&bytes[*at]))?))
     });
     changed.unwrap_or_else(|| {
-        let (path, bytes) = files.first_key_value().expect("there is one");
+        // Only the newest checkpoint of the catalog is read.
+        let chosen = if kind == CATALOG { files.last_key_value() } else { files.first_key_value() };
+        let (path, bytes) = chosen.expect("there is one");
         (path.clone(), bytes.len() / 2)
     })
 }

@@ -1,7 +1,7 @@
 //! Three nodes with one topic of three replicas, and a client at each.
 
 use bytes::Bytes;
-use lockgate_wire::{ConnectionId, Error, proto};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, proto};
 
 use super::{Cluster, batch, publish};
 
@@ -32,7 +32,12 @@ impl Rig {
 
     /// Publishes to a partition, by way of a node that is up.
     pub fn publish(&mut self, by: usize, partition: u32, value: &str) {
-        self.try_publish(by, partition, value).expect("it is taken");
+        let mut result = self.try_publish(by, partition, value);
+        // A new preferred leader may have taken over meanwhile.
+        if result.as_ref().is_err_and(|error| error.kind == ErrorKind::NotLeader) {
+            result = self.try_publish(by, partition, value);
+        }
+        result.expect("it is taken");
     }
 
     pub fn try_publish(&mut self, by: usize, partition: u32, value: &str) -> Result<proto::PublishOk, Error> {
