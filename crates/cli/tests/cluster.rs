@@ -249,6 +249,10 @@ fn a_node_that_lost_its_catalog_or_its_disk_gets_everything_from_the_others() {
     let refused = scratches[0].lockgate(&brokers[0], &["node", "replace", "3"]).output().unwrap();
     assert!(!refused.status.success() && shown(&refused).contains("stop it first"), "{}", shown(&refused));
     brokers[2].kill();
+    // Metrics are published at intervals, and the next wait must not see those from before the kill.
+    wait_until("it is missed", || {
+        brokers[..2].iter().map(|one| one.metric("lockgate_replicas_lagging")).sum::<f64>() == 2.0
+    });
     fs::remove_dir_all(scratches[2].file("data")).unwrap();
     let empty = brokers[2].begin_again(&scratches[2]);
     // Until the others have noticed that it is gone.
