@@ -9,6 +9,7 @@ mod producer;
 mod recovery;
 mod replacement;
 mod settings;
+mod tenancy;
 mod topic;
 
 pub(crate) use growth::check_growth;

@@ -131,6 +131,7 @@ impl Catalog {
             Command::ReplaceNode { node, .. } => self.replace_node(*node),
             Command::AllocateProducerIds { count, time } => self.allocate_producer_ids(*count, *time),
             Command::ChangeSettings { set, if_version, .. } => self.change_settings(set, *if_version),
+            Command::ChangeTenancy { change, time } => self.change_tenancy(change, *time),
             Command::CreatePrincipal { .. }
             | Command::SetPassword { .. }
             | Command::DeletePrincipal { .. }

@@ -11,6 +11,7 @@ use lockgate_wire::{NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs
 
 pub(crate) use self::stored::{Endpoints, restore_listeners, store_listeners, topic_kind, uid};
 use crate::TopicKind;
+use crate::access::tenant::TenancyChange;
 use crate::access::{Credential, Grant, PrincipalKind, Verifiers};
 use crate::change::ClusterChange;
 use crate::work_group::WorkGroupChange;
@@ -199,6 +200,13 @@ pub enum Command {
         /// When it was decided.
         time: WallMs,
     },
+    /// Changes tenants, roles or certificate rules. Requires [`TENANTS`](crate::features::TENANTS).
+    ChangeTenancy {
+        /// The change.
+        change: TenancyChange,
+        /// When it was decided.
+        time: WallMs,
+    },
     /// Gives and takes permissions.
     ChangeGrants {
         /// A user or an API key.
@@ -236,6 +244,7 @@ impl Command {
             | Self::CreatePrincipal { time, .. }
             | Self::SetPassword { time, .. }
             | Self::DeletePrincipal { time, .. }
+            | Self::ChangeTenancy { time, .. }
             | Self::ChangeGrants { time, .. } => *time,
         }
     }

@@ -13,9 +13,11 @@ pub const PRODUCER_EVICTION: u64 = 1 << 1;
 pub const GROUPS: u64 = 1 << 2;
 /// Joining and removing nodes, heartbeats, catalog followers, replica moves and disaster recovery.
 pub const MEMBERSHIP: u64 = 1 << 3;
+/// Tenants, namespaces, roles and certificate rules.
+pub const TENANTS: u64 = 1 << 4;
 
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP;
+pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -24,6 +26,7 @@ pub fn names(features: u64) -> String {
         (PRODUCER_EVICTION, "producer eviction"),
         (GROUPS, "groups"),
         (MEMBERSHIP, "membership"),
+        (TENANTS, "tenants"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -50,6 +50,14 @@ pub const MAX_PRODUCER_IDS_PER_BLOCK: u32 = 65_536;
 pub const MAX_PRINCIPALS: usize = 100_000;
 /// Grants of one user or API key.
 pub const MAX_GRANTS: usize = 100;
+/// Registered tenants.
+pub const MAX_TENANTS: usize = 10_000;
+/// Registered namespaces of one tenant.
+pub const MAX_NAMESPACES: usize = 1_000;
+/// Roles of the cluster and all tenants together.
+pub const MAX_ROLES: usize = 100_000;
+/// Rules that map client certificates to principals.
+pub const MAX_CERTIFICATE_RULES: usize = 10_000;
 /// No counter of ids goes above this, so that adding to one never overflows, signed or not.
 pub const MAX_ID: u64 = 1 << 62;
 /// Room that a batch's frame and journal record need beside the batch itself.

@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_wire::name::{TopicName, check_principal_name};
+use lockgate_wire::proto::CertificateRule;
 use lockgate_wire::{Generation, GroupId, LogIndex, NodeId, Offset, PartitionId, ReplicaId, TopicId, Uid, WallMs};
 use prost::Message;
 
-use crate::access::stored::StoredPrincipal;
+use crate::access::stored::{StoredPrincipal, StoredRole};
+use crate::access::tenant::Tenant;
 use crate::command::{Endpoints, restore_listeners, store_listeners, topic_kind, uid};
 use crate::ids::Ids;
 use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_ID};
@@ -54,6 +56,9 @@ impl Catalog {
             removed_nodes: view.removed_nodes.iter().map(|(node, removed)| (node.0, removed.clone())).collect(),
             founders: view.founders.iter().map(|node| node.0).collect(),
             epoch: view.epoch,
+            tenants: view.access.tenants.iter().map(|(name, tenant)| (name.clone(), Tenant::clone(tenant))).collect(),
+            roles: view.access.roles.iter().map(|(name, role)| (name.clone(), StoredRole::from(&**role))).collect(),
+            certificate_rules: view.access.certificate_rules.clone(),
         };
         stored.encode_to_vec().into()
     }
@@ -93,23 +98,23 @@ impl Catalog {
             view.put_topic(topic);
         }
         check_ids(&view, &ids)?;
-        view.access = Arc::new(restore_access(
-            stored.principals,
-            stored.access_version,
-            stored.access_is_required,
-            view.version,
-        )?);
+        let mut access = Access::new(stored.access_version, stored.access_is_required);
+        access.tenants = stored.tenants.into_iter().map(|(name, tenant)| (name, Arc::new(tenant))).collect();
+        for (name, role) in stored.roles {
+            access.roles.insert(name, Arc::new(role.restore()?));
+        }
+        access.certificate_rules = stored.certificate_rules;
+        view.access = Arc::new(restore_principals(access, stored.principals, view.version)?);
         Ok(Self { view, applied: LogIndex(stored.applied), ids })
     }
 }
 
-fn restore_access(
+fn restore_principals(
+    mut access: Access,
     principals: Vec<StoredPrincipal>,
-    version: u64,
-    is_required: bool,
     newest: u64,
 ) -> Result<Access, CatalogError> {
-    let mut access = Access::new(version, is_required);
+    let (version, is_required) = (access.version, access.is_required);
     for stored in principals {
         let principal = stored.restore()?;
         let is_there = access.principal(principal.kind, &principal.name).is_some();
@@ -197,6 +202,12 @@ struct StoredCatalog {
     founders: Vec<u32>,
     #[prost(uint64, tag = "25")]
     epoch: u64,
+    #[prost(btree_map = "string, message", tag = "26")]
+    tenants: BTreeMap<String, Tenant>,
+    #[prost(btree_map = "string, message", tag = "27")]
+    roles: BTreeMap<String, StoredRole>,
+    #[prost(btree_map = "string, message", tag = "28")]
+    certificate_rules: BTreeMap<String, CertificateRule>,
 }
 
 impl StoredCatalog {

@@ -2,6 +2,9 @@
 
 use clap::{Parser, Subcommand};
 
+use crate::access::certificate::CertificateCommand;
+use crate::access::role::RoleCommand;
+use crate::access::tenant::{NamespaceCommand, TenantCommand};
 use crate::access::{KeyCommand, UserCommand};
 use crate::args::Global;
 use crate::bench::BenchCommand;
@@ -62,6 +65,20 @@ pub(crate) enum Command {
     /// Manage API keys and their permissions
     #[command(subcommand)]
     Key(KeyCommand),
+    /// Manage roles (named sets of permissions)
+    #[command(subcommand)]
+    Role(RoleCommand),
+    /// Create, list and delete tenants
+    #[command(subcommand)]
+    Tenant(TenantCommand),
+    /// Create, list and delete the namespaces of tenants
+    #[command(subcommand)]
+    Namespace(NamespaceCommand),
+    /// Map TLS client certificates to users and API keys
+    #[command(subcommand)]
+    Certificate(CertificateCommand),
+    /// Show the authenticated principal and its permissions
+    Whoami,
     /// Check and show the server's configuration
     #[command(subcommand)]
     Config(ConfigCommand),

@@ -24,7 +24,8 @@ pub use crate::error::{ClientError, ConnectAttempt};
 pub use crate::group::{GroupConfig, GroupItem, TopicPartition};
 pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 pub use crate::shell::{
-    Access, Admin, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, TopicSpec,
+    Access, Admin, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
+    TopicSpec,
 };
 pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 pub use crate::shell::{Message, Peek, PeekedMessage, Redrive, RedriveReport, Settlement, WorkGroups, Worker};

@@ -246,7 +246,7 @@ impl Controller {
     /// Says so when there is nobody who could authenticate, and everybody has to.
     fn look_for_principals(&self, core: &mut Core) {
         let access = &core.node.access;
-        if self.catalog.access().version == 0 && access.is_exposed && access.admin_key.is_none() {
+        if self.catalog.access().principals().len() == 0 && access.is_exposed && access.admin_key.is_none() {
             let message = "no client can authenticate because there are no users or API keys; listen on a loopback \
                  address, create a key with `lockgate key create NAME --grant manage:cluster:*`, and restart";
             core.log(Level::Error, message);
@@ -440,7 +440,12 @@ impl Controller {
         let ready = self.waiting.extract_if(.., |waiting| waiting.version <= everywhere || waiting.deadline <= now);
         ready.for_each(|waiting| waiting.answer(core, everywhere));
         let is_made = self.catalog.version() > 0;
-        if is_made && self.catalog.access().version == 0 && self.serving.is_some() && !stopping && !self.is_founding() {
+        if is_made
+            && self.catalog.access().principals().len() == 0
+            && self.serving.is_some()
+            && !stopping
+            && !self.is_founding()
+        {
             self.found_access(core);
         }
         let due =

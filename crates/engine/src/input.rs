@@ -27,6 +27,13 @@ pub enum Input {
         /// The listener's name: other nodes have an address for its clients under the same one.
         listener: Arc<str>,
     },
+    /// The TLS handshake has verified the client's certificate. Comes before the connection's first frame.
+    ClientCertificate {
+        /// The connection.
+        connection: ConnectionId,
+        /// Its subject alternative names and then its common name, as `dns:`, `uri:`, `email:` or `cn:` and the value.
+        names: Arc<[String]>,
+    },
     /// A connection between this node and another one was given to this shard; nothing but its preamble was read or sent. What
     /// is said on it comes and goes as with clients.
     PeerOpened {
@@ -127,6 +134,7 @@ impl Input {
     pub(crate) fn connection(&self) -> Option<ConnectionId> {
         match self {
             Self::FrameReceived { connection, .. }
+            | Self::ClientCertificate { connection, .. }
             | Self::BytesReceived { connection }
             | Self::FrameStalled { connection }
             | Self::PeerEnded { connection }

@@ -24,6 +24,7 @@ mod run;
 mod shard_loop;
 mod status;
 pub mod tls;
+mod tls_names;
 
 pub use admin::metrics;
 pub use cluster_key::{ClusterKey, ClusterKeyError};

@@ -31,7 +31,7 @@ const REFUSAL_ROOM: usize = 64;
 const WAKER: Token = Token(usize::MAX);
 
 /// What the connections of one listener have in common.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Listener {
     /// Its name, which it has on all nodes.
     pub(crate) name: Arc<str>,
@@ -43,6 +43,8 @@ pub(crate) struct Listener {
     pub(crate) origins: Vec<String>,
     /// Its connections are streams of QUIC, which has seen to TLS.
     pub(crate) over_quic: bool,
+    /// For the streams of one QUIC connection: the names in its client certificate.
+    pub(crate) client_names: Option<Arc<[String]>>,
     /// The other side is a node, and has said so: nothing but frames comes, from the first byte or within TLS.
     pub(crate) is_for_nodes: bool,
     /// This side has opened the connection, to a node with this name. With TLS its certificate must be for that.

@@ -123,8 +123,13 @@ pub fn check_member_id(id: &str) -> Result<(), Error> {
     check_part("member id", id, id)
 }
 
-/// The name of a user or an API key follows the rules of one part of a topic's name.
+/// The name of a user, an API key or a role is `NAME` or `TENANT/NAME`. Both follow the rules of one part of a topic's name.
 pub fn check_principal_name(name: &str) -> Result<(), Error> {
+    name.splitn(2, '/').try_for_each(|part| check_part("name", name, part))
+}
+
+/// The name of a tenant, or of something within one, follows the rules of one part of a topic's name.
+pub fn check_tenant_name(name: &str) -> Result<(), Error> {
     check_part("name", name, name)
 }
 

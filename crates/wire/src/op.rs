@@ -131,6 +131,22 @@ ops! {
     ListPrincipals = 164,
     /// Grants and revokes permissions.
     ChangeGrants = 165,
+    /// Report the connection's principal and grants.
+    WhoAmI = 166,
+    /// Register, describe or delete a tenant.
+    ChangeTenant = 167,
+    /// Create or delete a namespace.
+    ChangeNamespace = 168,
+    /// List tenants with their namespaces, paginated.
+    ListTenants = 169,
+    /// Create, change or delete a role.
+    ChangeRole = 170,
+    /// List roles with grants, paginated.
+    ListRoles = 171,
+    /// Map a client certificate to a principal, or remove that rule.
+    ChangeCertificateRule = 172,
+    /// List certificate rules, paginated.
+    ListCertificateRules = 173,
     /// Lists the runtime settings.
     ListSettings = 176,
     /// Changes runtime settings.
@@ -260,6 +276,14 @@ bodies! {
     DeletePrincipal: DeletePrincipal, DeletePrincipalOk;
     ListPrincipals: ListPrincipals, ListPrincipalsOk;
     ChangeGrants: ChangeGrants, ChangeGrantsOk;
+    WhoAmI: WhoAmI, WhoAmIOk;
+    ChangeTenant: ChangeTenant, ChangeTenantOk;
+    ChangeNamespace: ChangeNamespace, ChangeNamespaceOk;
+    ListTenants: ListTenants, ListTenantsOk;
+    ChangeRole: ChangeRole, ChangeRoleOk;
+    ListRoles: ListRoles, ListRolesOk;
+    ChangeCertificateRule: ChangeCertificateRule, ChangeCertificateRuleOk;
+    ListCertificateRules: ListCertificateRules, ListCertificateRulesOk;
     ListSettings: ListSettings, ListSettingsOk;
     ChangeSettings: ChangeSettings, ChangeSettingsOk;
     ListNodes: ListNodes, ListNodesOk;

@@ -3,8 +3,10 @@
 use std::fmt;
 use std::ops::BitOr;
 
-use lockgate_wire::name::{DEFAULT_PART, TopicName, shown};
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::name::{DEFAULT_PART, TopicName, check_principal_name, check_tenant_name, shown};
+use lockgate_wire::{Error, ErrorKind, NodeId};
+
+use super::tenant::tenant_of;
 
 /// What may be done.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -17,6 +19,8 @@ pub enum Action {
     View,
     /// Create, change and delete.
     Manage,
+    /// Have the grants of a role.
+    Assume,
 }
 
 impl Action {
@@ -27,6 +31,7 @@ impl Action {
             Self::Subscribe => "subscribe",
             Self::View => "view",
             Self::Manage => "manage",
+            Self::Assume => "assume",
         }
     }
 }
@@ -38,6 +43,7 @@ impl fmt::Display for Action {
             Self::Subscribe => "subscribe to",
             Self::View => "view",
             Self::Manage => "manage",
+            Self::Assume => "assume",
         })
     }
 }
@@ -47,6 +53,12 @@ enum Object {
     /// A full topic name in which `*` stands for any characters within a part.
     Topic(String),
     Cluster,
+    /// Its principals, roles, namespaces and topics.
+    Tenant(String),
+    /// The topics in `TENANT/NAMESPACE`.
+    Namespace(String),
+    Node(NodeId),
+    Role(String),
 }
 
 /// See the module. Only combinations that mean something exist.
@@ -57,7 +69,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Reads `ACTION:topic:PATTERN` or `ACTION:cluster:*`. Topics may be short, as everywhere.
+    /// Reads `ACTION:KIND:NAME`. Topics may be short, as everywhere.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut parts = text.splitn(3, ':');
         match (parts.next().unwrap_or_default(), parts.next(), parts.next()) {
@@ -66,10 +78,23 @@ impl Grant {
             ("manage", Some("topic"), Some(topics)) => Self::on_topics(Action::Manage, topics),
             ("view", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::View)),
             ("manage", Some("cluster"), Some("*")) => Ok(Self::on_cluster(Action::Manage)),
+            ("manage", Some("tenant"), Some(name)) => check_tenant_name(name)
+                .map(|()| Self { action: Action::Manage, object: Object::Tenant(name.to_owned()) }),
+            ("manage", Some("namespace"), Some(name)) => {
+                let name = TopicName::parse(&format!("{name}/x"))?;
+                Ok(Self {
+                    action: Action::Manage,
+                    object: Object::Namespace(format!("{}/{}", name.tenant(), name.namespace())),
+                })
+            }
+            ("manage", Some("node"), Some(id)) if let Ok(id @ 1..) = id.parse() => Ok(Self::on_node(NodeId(id))),
+            ("assume", Some("role"), Some(name)) => check_principal_name(name)
+                .map(|()| Self { action: Action::Assume, object: Object::Role(name.to_owned()) }),
             _ => {
                 let message = format!(
                     "invalid permission `{}`; expected publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* \
-                     in a name matches any characters), view:cluster:* or manage:cluster:*",
+                     in a name matches any characters), view:cluster:*, manage:cluster:*, manage:tenant:NAME, \
+                     manage:namespace:TENANT/NAME, manage:node:ID or assume:role:NAME",
                     shown(text)
                 );
                 Err(Error::new(ErrorKind::InvalidRequest, message))
@@ -92,7 +117,35 @@ impl Grant {
         Self { action, object: Object::Cluster }
     }
 
-    /// Everything that can be granted.
+    pub(crate) fn on_node(node: NodeId) -> Self {
+        Self { action: Action::Manage, object: Object::Node(node) }
+    }
+
+    /// The role that it confers, if it is such a grant.
+    pub fn role(&self) -> Option<&str> {
+        if let Object::Role(name) = &self.object { Some(name) } else { None }
+    }
+
+    /// The tenant that it manages, if it is such a grant.
+    pub fn managed_tenant(&self) -> Option<&str> {
+        if let Object::Tenant(name) = &self.object { Some(name) } else { None }
+    }
+
+    /// Whether it allows nothing outside a tenant.
+    pub(crate) fn is_within(&self, tenant: &str) -> bool {
+        match &self.object {
+            Object::Topic(name) | Object::Namespace(name) | Object::Role(name) => tenant_of(name) == Some(tenant),
+            Object::Tenant(name) => name == tenant,
+            Object::Cluster | Object::Node(_) => false,
+        }
+    }
+
+    /// Whether it needs the cluster feature [`TENANTS`](crate::features::TENANTS).
+    pub fn needs_tenants(&self) -> bool {
+        !matches!(self.object, Object::Topic(_) | Object::Cluster)
+    }
+
+    /// The grants of the first key: all topics, and the cluster.
     pub fn all() -> impl Iterator<Item = Self> {
         let every_topic = |action| Self { action, object: Object::Topic("*/*/*".into()) };
         let topics = [Action::Publish, Action::Subscribe, Action::Manage].map(every_topic);
@@ -101,7 +154,11 @@ impl Grant {
 
     /// Whether it allows this with some topic.
     pub(crate) fn is_on_topics(&self, action: Action) -> bool {
-        self.action == action && matches!(self.object, Object::Topic(_))
+        match self.object {
+            Object::Topic(_) => self.action == action,
+            Object::Tenant(_) | Object::Namespace(_) => true,
+            _ => false,
+        }
     }
 
     /// Whether it allows all that the other one does.
@@ -122,7 +179,10 @@ impl Grant {
             }
             // Who manages the cluster may look at it too.
             (Object::Cluster, Object::Cluster) => self.action == Action::Manage || self.action == other.action,
-            _ => false,
+            (Object::Tenant(_) | Object::Namespace(_), Object::Topic(pattern)) => {
+                self.topic_rights(pattern) != TopicRights::NONE
+            }
+            _ => self == other,
         }
     }
 
@@ -130,6 +190,11 @@ impl Grant {
     pub(crate) fn topic_rights(&self, name: &str) -> TopicRights {
         match &self.object {
             Object::Topic(pattern) if covers(pattern, name) => TopicRights::of(self.action),
+            Object::Tenant(scope) | Object::Namespace(scope)
+                if name.strip_prefix(scope).is_some_and(|rest| rest.starts_with('/')) =>
+            {
+                TopicRights::ALL
+            }
             _ => TopicRights::NONE,
         }
     }
@@ -141,6 +206,10 @@ impl fmt::Display for Grant {
         match &self.object {
             Object::Topic(pattern) => write!(f, "{action}:topic:{pattern}"),
             Object::Cluster => write!(f, "{action}:cluster:*"),
+            Object::Tenant(name) => write!(f, "{action}:tenant:{name}"),
+            Object::Namespace(name) => write!(f, "{action}:namespace:{name}"),
+            Object::Node(node) => write!(f, "{action}:node:{node}"),
+            Object::Role(name) => write!(f, "{action}:role:{name}"),
         }
     }
 }
@@ -160,7 +229,7 @@ impl TopicRights {
             Action::Publish => Self(0b001),
             Action::Subscribe => Self(0b010),
             Action::Manage => Self(0b100),
-            Action::View => Self::NONE,
+            Action::View | Action::Assume => Self::NONE,
         }
     }
 

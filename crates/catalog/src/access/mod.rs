@@ -6,14 +6,17 @@
 mod credential;
 mod grant;
 pub(crate) mod stored;
+pub mod tenant;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use lockgate_wire::{Error, ErrorKind, WallMs};
+use lockgate_wire::proto::CertificateRule;
+use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
 
+use self::tenant::{Role, Tenant};
 use crate::limits::MAX_GRANTS;
 pub use credential::{ApiKey, Credential, PasswordHash, ScramVerifier, Verifiers};
 pub use grant::{Action, Grant, TopicRights};
@@ -33,24 +36,41 @@ pub struct Principal {
     pub credential_version: u64,
     /// What it may do.
     pub grants: BTreeSet<Grant>,
+    /// The roles that it assumes, shared with the rules that have them.
+    pub(crate) roles: Vec<Arc<Role>>,
     /// When it was created.
     pub created: WallMs,
 }
 
 impl Principal {
+    /// Its own grants, and those of its roles.
+    pub fn effective_grants(&self) -> impl Iterator<Item = &Grant> {
+        self.grants.iter().chain(self.roles.iter().flat_map(|role| &role.grants))
+    }
+
+    /// Whether it manages this tenant through a grant on the tenant.
+    pub fn manages_tenant(&self, tenant: &str) -> bool {
+        self.effective_grants().any(|grant| grant.managed_tenant() == Some(tenant))
+    }
+
+    /// Whether it manages this node through a grant on the node.
+    pub fn manages_node(&self, node: NodeId) -> bool {
+        self.effective_grants().any(|grant| *grant == Grant::on_node(node))
+    }
+
     /// What it may do with a topic of this full name, or with all topics of a full pattern.
     pub fn topic_rights(&self, name: &str) -> TopicRights {
-        self.grants.iter().fold(TopicRights::NONE, |rights, grant| rights | grant.topic_rights(name))
+        self.effective_grants().fold(TopicRights::NONE, |rights, grant| rights | grant.topic_rights(name))
     }
 
     /// Whether there are topics with which it may do this.
     pub fn may_on_some_topic(&self, action: Action) -> bool {
-        self.grants.iter().any(|grant| grant.is_on_topics(action))
+        self.effective_grants().any(|grant| grant.is_on_topics(action))
     }
 
     /// Whether it may do this to the cluster. Who manages it may look at it too.
     pub fn may_on_cluster(&self, action: Action) -> bool {
-        let may = |action| self.grants.contains(&Grant::on_cluster(action));
+        let may = |action| self.effective_grants().any(|grant| *grant == Grant::on_cluster(action));
         may(Action::Manage) || may(action)
     }
 }
@@ -79,7 +99,7 @@ pub fn check_grants(grants: &BTreeSet<Grant>) -> Result<(), Error> {
     Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_GRANTS as u64))
 }
 
-/// All users and API keys.
+/// All users and API keys, with the tenants, roles and certificate rules.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Access {
     /// The log index of the last change; 0 before the first.
@@ -88,11 +108,17 @@ pub struct Access {
     /// again.
     pub is_required: bool,
     principals: BTreeMap<(PrincipalKind, Arc<str>), Arc<Principal>>,
+    /// The registered tenants.
+    pub tenants: BTreeMap<String, Arc<Tenant>>,
+    /// By full name.
+    pub roles: BTreeMap<String, Arc<Role>>,
+    /// By the name in the certificate.
+    pub certificate_rules: BTreeMap<String, CertificateRule>,
 }
 
 impl Access {
     pub(crate) fn new(version: u64, is_required: bool) -> Self {
-        Self { version, is_required, principals: BTreeMap::new() }
+        Self { version, is_required, ..Self::default() }
     }
 
     /// The user or key of this name.
@@ -111,12 +137,49 @@ impl Access {
         self.principals.values()
     }
 
-    pub(crate) fn put(&mut self, principal: Principal) {
+    /// The principal of the first of a certificate's names that has a rule.
+    pub fn certificate_principal(&self, names: &[String]) -> Option<&Arc<Principal>> {
+        let rule = names.iter().find_map(|name| self.certificate_rules.get(name))?;
+        self.principal(rule.kind(), &rule.principal)
+    }
+
+    pub(crate) fn retain_principals(&mut self, is_kept: impl Fn(&Principal) -> bool) {
+        self.principals.retain(|_, principal| is_kept(principal));
+    }
+
+    /// Takes the matching grants from every role and principal.
+    pub(crate) fn withdraw(&mut self, matches: impl Fn(&Grant) -> bool) {
+        for role in self.roles.values_mut().filter(|role| role.grants.iter().any(&matches)) {
+            Arc::make_mut(role).grants.retain(|grant| !matches(grant));
+        }
+        for principal in self.principals.values_mut().filter(|principal| principal.grants.iter().any(&matches)) {
+            Arc::make_mut(principal).grants.retain(|grant| !matches(grant));
+        }
+        self.resolve_roles();
+    }
+
+    /// Replaces the principals whose roles have changed. Sessions notice that by the pointer.
+    pub(crate) fn resolve_roles(&mut self) {
+        for principal in self.principals.values_mut() {
+            let roles = roles_of(&self.roles, principal);
+            if roles != principal.roles {
+                Arc::make_mut(principal).roles = roles;
+            }
+        }
+    }
+
+    pub(crate) fn put(&mut self, mut principal: Principal) {
+        principal.roles = roles_of(&self.roles, &principal);
         let id = (principal.kind, Arc::from(principal.name.as_str()));
         self.principals.insert(id, Arc::new(principal));
     }
 
     pub(crate) fn remove(&mut self, kind: PrincipalKind, name: &str) {
         self.principals.remove(&(kind, Arc::from(name)));
+        self.certificate_rules.retain(|_, rule| (rule.kind(), &*rule.principal) != (kind, name));
     }
+}
+
+fn roles_of(roles: &BTreeMap<String, Arc<Role>>, principal: &Principal) -> Vec<Arc<Role>> {
+    principal.grants.iter().filter_map(|grant| roles.get(grant.role()?).cloned()).collect()
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use lockgate_wire::WallMs;
 use prost::Message;
 
+use super::tenant::{Role, TenancyChange};
 use super::{Credential, Grant, Principal, PrincipalKind, Verifiers};
 use crate::CatalogError;
 
@@ -44,10 +45,37 @@ impl StoredPrincipal {
             credential: self.credential.restore()?,
             credential_version: self.credential_version,
             grants: restore_grants(&self.grants)?,
+            roles: Vec::new(),
             created: WallMs(self.created),
             name: self.name,
         })
     }
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct StoredRole {
+    #[prost(string, repeated, tag = "1")]
+    grants: Vec<String>,
+    #[prost(int64, tag = "2")]
+    created: i64,
+}
+
+impl From<&Role> for StoredRole {
+    fn from(role: &Role) -> Self {
+        Self { grants: store_grants(&role.grants), created: role.created.0 }
+    }
+}
+
+impl StoredRole {
+    pub(crate) fn restore(&self) -> Result<Role, CatalogError> {
+        Ok(Role { grants: restore_grants(&self.grants)?, created: WallMs(self.created) })
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct StoredTenancyChange {
+    #[prost(oneof = "TenancyChange", tags = "1, 2, 3, 4")]
+    pub(crate) change: Option<TenancyChange>,
 }
 
 /// One of the two.

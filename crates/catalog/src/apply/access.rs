@@ -1,12 +1,15 @@
 //! Users, API keys and what they may do. Somebody who manages the cluster is always left, or nobody could ever change
 //! anything of this again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lockgate_wire::name::check_principal_name;
 use lockgate_wire::{Error, ErrorKind};
 
-use crate::access::{Access, Action, Credential, Principal, PrincipalKind, check_grants, in_words};
+use super::tenancy::{not_found, unknown_tenant};
+use crate::access::tenant::tenant_of;
+use crate::access::{Access, Action, Credential, Grant, Principal, PrincipalKind, check_grants, in_words};
 use crate::limits::MAX_PRINCIPALS;
 use crate::{Catalog, Command, Outcome};
 
@@ -28,6 +31,7 @@ impl Catalog {
             }
             Command::ChangeGrants { kind, name, grant, revoke, .. } => {
                 let mut changed = find(&access, *kind, name)?;
+                check_scope(&access, name, grant)?;
                 changed.grants.retain(|held| !revoke.contains(held));
                 changed.grants.extend(grant.iter().cloned());
                 check_grants(&changed.grants)?;
@@ -35,7 +39,13 @@ impl Catalog {
             }
             other => unreachable!("{other:?} is not about access"),
         }
-        if !access.principals().any(|principal| principal.may_on_cluster(Action::Manage)) {
+        self.put_access(access)
+    }
+
+    pub(super) fn put_access(&mut self, access: Access) -> Result<Outcome, Error> {
+        // Without any principal there is nobody to lock out: everything is still open.
+        let is_open = access.principals().len() == 0 && self.view.access.principals().len() == 0;
+        if !is_open && !access.principals().any(|principal| principal.may_on_cluster(Action::Manage)) {
             let message = "no principal would be left to manage the cluster; grant manage:cluster:* to another user \
                  or API key first";
             return Err(Error::new(ErrorKind::LastManager, message));
@@ -51,6 +61,7 @@ fn create(access: &mut Access, command: &Command) -> Result<(), Error> {
     };
     check_principal_name(name)?;
     check_grants(grants)?;
+    check_scope(access, name, grants)?;
     if matches!(credential, Credential::Password(_)) != (*kind == PrincipalKind::User) {
         return Err(Error::new(ErrorKind::InvalidRequest, "users require a password, and API keys cannot have one"));
     }
@@ -69,9 +80,32 @@ fn create(access: &mut Access, command: &Command) -> Result<(), Error> {
         credential: credential.clone(),
         credential_version: access.version,
         grants: grants.clone(),
+        roles: Vec::new(),
         created: *time,
     });
     Ok(())
+}
+
+/// A tenant's principals and roles get nothing outside it, so its managers cannot either. A granted role must exist.
+pub(super) fn check_scope(access: &Access, holder: &str, grants: &BTreeSet<Grant>) -> Result<(), Error> {
+    if let Some(tenant) = tenant_of(holder) {
+        if !access.tenants.contains_key(tenant) {
+            return Err(unknown_tenant(tenant));
+        }
+        if let Some(grant) = grants.iter().find(|grant| !grant.is_within(tenant)) {
+            let message = format!(
+                "{holder} belongs to tenant {tenant}, and {grant} is outside it; use full names, such as \
+                 publish:topic:{tenant}/NAMESPACE/TOPIC"
+            );
+            return Err(Error::new(ErrorKind::InvalidRequest, message));
+        }
+    }
+    match grants.iter().filter_map(Grant::role).find(|role| !access.roles.contains_key(*role)) {
+        Some(role) => {
+            Err(not_found(format!("role {role} does not exist; create it with `lockgate role create {role}`")))
+        }
+        None => Ok(()),
+    }
 }
 
 fn find(access: &Access, kind: PrincipalKind, name: &str) -> Result<Principal, Error> {

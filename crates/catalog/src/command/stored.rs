@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::Command;
 use crate::access::Verifiers;
-use crate::access::stored::{StoredCredential, principal_kind, restore_grants, store_grants};
+use crate::access::stored::{StoredCredential, StoredTenancyChange, principal_kind, restore_grants, store_grants};
 use crate::change::{ClusterChange, StoredChange};
 use crate::work_group::WorkGroupChange;
 use crate::{CatalogError, TopicKind};
@@ -35,6 +35,7 @@ impl Command {
             Self::AlterTopic { name, set, if_version, .. } => Change::AlterTopic(AlterTopic { name, set, if_version }),
             Self::ChangeWorkGroup { change, .. } => Change::WorkGroup(change),
             Self::ChangeCluster { change, .. } => Change::Cluster(StoredChange { change: Some(change) }),
+            Self::ChangeTenancy { change, .. } => Change::Tenancy(StoredTenancyChange { change: Some(change) }),
             Self::DeleteTopic { name, .. } => Change::DeleteTopic(DeleteTopic { name }),
             Self::AddPartitions { name, partitions, placement, .. } => {
                 let placement = placement.into_iter().map(Nodes::from).collect();
@@ -96,6 +97,9 @@ impl Command {
                 change: change.filter(ClusterChange::is_known).ok_or(CatalogError::UnknownCommand)?,
                 time,
             },
+            Change::Tenancy(StoredTenancyChange { change }) => {
+                Self::ChangeTenancy { change: change.ok_or(CatalogError::UnknownCommand)?, time }
+            }
             Change::DeleteTopic(DeleteTopic { name }) => Self::DeleteTopic { name, time },
             Change::AddPartitions(AddPartitions { name, partitions, placement }) => {
                 let placement = placement.into_iter().map(Vec::from).collect();
@@ -152,7 +156,7 @@ pub(crate) fn topic_kind(number: i32) -> Result<TopicKind, CatalogError> {
 struct StoredCommand {
     #[prost(int64, tag = "1")]
     time: i64,
-    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 25, 26, 27, 30")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 25, 26, 27, 30")]
     change: Option<Change>,
 }
 
@@ -188,6 +192,8 @@ enum Change {
     DeletePrincipal(DeletePrincipal),
     #[prost(message, tag = "19")]
     ChangeGrants(ChangeGrants),
+    #[prost(message, tag = "20")]
+    Tenancy(StoredTenancyChange),
     #[prost(message, tag = "25")]
     AddPartitions(AddPartitions),
     #[prost(message, tag = "26")]

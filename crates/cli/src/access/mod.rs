@@ -1,11 +1,13 @@
-//! `lockgate user` and `lockgate key`: who there is, and what each may do.
+//! `lockgate user`, `key` and `whoami`, and the output that all access commands share.
 
+pub(crate) mod certificate;
 mod password;
+pub(crate) mod role;
+pub(crate) mod tenant;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use lockgate_client::Access;
 use lockgate_wire::ErrorKind;
 use lockgate_wire::proto::{Principal, PrincipalKind};
 use serde_json::json;
@@ -17,13 +19,14 @@ use crate::output;
 
 /// What is written in a list of grants.
 const GRANT: &str = "publish:topic:NAME, subscribe:topic:NAME, manage:topic:NAME (* matches any characters), \
-     view:cluster:* or manage:cluster:*";
+     view:cluster:*, manage:cluster:*, manage:tenant:NAME, manage:namespace:TENANT/NAME, manage:node:ID or \
+     assume:role:NAME";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// Create a user; the password is prompted for or read from standard input
     Create {
-        /// User name
+        /// User name; TENANT/NAME for a tenant's user
         name: String,
         #[command(flatten)]
         grants: Grants,
@@ -60,7 +63,7 @@ pub(crate) enum UserCommand {
 pub(crate) enum KeyCommand {
     /// Create an API key and print it; it cannot be shown again
     Create {
-        /// API key name
+        /// API key name; TENANT/NAME for a tenant's key
         name: String,
         #[command(flatten)]
         grants: Grants,
@@ -113,16 +116,14 @@ pub(crate) async fn user(command: UserCommand, global: &Global) -> Result<(), Fa
         UserCommand::Create { name, grants, password, if_not_exists } => {
             let password = password::read(&name, password.file.as_deref())?;
             let result = connect(global).await?.access().create_user(&name, &password, grants.grants).await;
-            let created = tolerate(result, if_not_exists, ErrorKind::PrincipalExists)?.is_some();
-            let text = || if created { format!("created user {name}") } else { format!("user {name} already exists") };
-            output::confirm(global, text, || json!({ "name": name, "created": created }))
+            confirm_creation(global, "user", &name, tolerate(result, if_not_exists, ErrorKind::PrincipalExists)?)
         }
         UserCommand::Password { name, password } => {
             let password = password::read(&name, password.file.as_deref())?;
             connect(global).await?.access().set_password(&name, &password).await?;
             done(global, &name, format!("changed the password of user {name}"))
         }
-        UserCommand::List => list(KIND, &connect(global).await?.access(), global).await,
+        UserCommand::List => print_grants(global, word(KIND), &connect(global).await?.access().list(KIND).await?),
         UserCommand::Delete { name, if_exists } => delete(KIND, &name, if_exists, global).await,
         UserCommand::Grant(Change { name, grants }) => change(KIND, &name, grants, Vec::new(), global).await,
         UserCommand::Revoke(Change { name, grants }) => change(KIND, &name, Vec::new(), grants, global).await,
@@ -142,17 +143,39 @@ pub(crate) async fn key(command: KeyCommand, global: &Global) -> Result<(), Fail
             output::note(global, format!("created API key {name}; it cannot be shown again:"));
             output::print(global, || key.clone(), || json!({ "name": name, "api_key": key, "created": true }))
         }
-        KeyCommand::List => list(KIND, &connect(global).await?.access(), global).await,
+        KeyCommand::List => print_grants(global, word(KIND), &connect(global).await?.access().list(KIND).await?),
         KeyCommand::Delete { name, if_exists } => delete(KIND, &name, if_exists, global).await,
         KeyCommand::Grant(Change { name, grants }) => change(KIND, &name, grants, Vec::new(), global).await,
         KeyCommand::Revoke(Change { name, grants }) => change(KIND, &name, Vec::new(), grants, global).await,
     }
 }
 
+pub(crate) async fn who_am_i(global: &Global) -> Result<(), Failure> {
+    let own = connect(global).await?.access().who_am_i().await?;
+    let text = || match own.is_anonymous {
+        true => "anonymous; authentication is not required, so everything is allowed".to_owned(),
+        false => own.grants.iter().fold(own.description.clone(), |text, grant| format!("{text}\n  {grant}")),
+    };
+    let (principal, tenant) =
+        ((!own.is_anonymous).then_some(&own.description), Some(&own.tenant).filter(|name| !name.is_empty()));
+    output::print(global, text, || json!({ "principal": principal, "tenant": tenant, "grants": own.grants }))
+}
+
 async fn delete(kind: PrincipalKind, name: &str, if_exists: bool, global: &Global) -> Result<(), Failure> {
     let result = connect(global).await?.access().delete(kind, name).await;
-    let deleted = tolerate(result, if_exists, ErrorKind::PrincipalNotFound)?.is_some();
-    let kind = word(kind);
+    confirm_deletion(global, word(kind), name, tolerate(result, if_exists, ErrorKind::PrincipalNotFound)?)
+}
+
+/// `outcome` is `None` if it already existed.
+fn confirm_creation(global: &Global, kind: &str, name: &str, outcome: Option<()>) -> Result<(), Failure> {
+    let created = outcome.is_some();
+    let text = || if created { format!("created {kind} {name}") } else { format!("{kind} {name} already exists") };
+    output::confirm(global, text, || json!({ "name": name, "created": created }))
+}
+
+/// `outcome` is `None` if it did not exist.
+fn confirm_deletion(global: &Global, kind: &str, name: &str, outcome: Option<()>) -> Result<(), Failure> {
+    let deleted = outcome.is_some();
     let text = || if deleted { format!("deleted {kind} {name}") } else { format!("{kind} {name} does not exist") };
     output::confirm(global, text, || json!({ "name": name, "deleted": deleted }))
 }
@@ -173,11 +196,10 @@ async fn change(
     done(global, name, text)
 }
 
-async fn list(kind: PrincipalKind, access: &Access, global: &Global) -> Result<(), Failure> {
-    let principals = access.list(kind).await?;
+fn print_grants(global: &Global, kind: &str, principals: &[Principal]) -> Result<(), Failure> {
     let text = || {
         if principals.is_empty() {
-            return format!("there are no {}s", word(kind));
+            return format!("there are no {kind}s");
         }
         let row = |principal: &Principal| [principal.name.clone(), principal.grants.join(" ")];
         output::table(["NAME", "PERMISSIONS"], principals.iter().map(row))

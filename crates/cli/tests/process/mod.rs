@@ -33,6 +33,7 @@ mod settings;
 mod signals;
 mod starting;
 mod stopped;
+mod tenants;
 mod turned_bit;
 mod under_load;
 mod unread_log;

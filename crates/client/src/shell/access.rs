@@ -1,4 +1,4 @@
-//! Users, API keys and their permissions.
+//! Users, API keys, roles and their permissions, and certificate rules.
 
 use lockgate_wire::op::Body;
 use lockgate_wire::proto::{self, PrincipalKind};
@@ -7,10 +7,10 @@ use super::client::Client;
 use crate::core::Resend;
 use crate::error::ClientError;
 
-/// Users or keys of one page of a listing.
-const PAGE: u32 = 1_000;
+/// Items of one page of a listing.
+pub(super) const PAGE: u32 = 1_000;
 
-/// Manages users, API keys and permissions. Created cheaply by [`Client::access`]. Grants have the form
+/// Manages users, API keys, roles and permissions. Created cheaply by [`Client::access`]. Grants have the form
 /// `publish:topic:orders*`.
 ///
 /// A change whose attempt gets no response is not retried; it fails with [`ClientError::OutcomeUnknown`]. Cancel
@@ -67,20 +67,79 @@ impl Access {
 
     /// Lists all users or all API keys, ordered by name.
     pub async fn list(&self, kind: PrincipalKind) -> Result<Vec<proto::Principal>, ClientError> {
-        let mut principals: Vec<proto::Principal> = Vec::new();
-        loop {
-            let after = principals.last().map(|principal| principal.name.clone()).unwrap_or_default();
-            let asked = proto::ListPrincipals { kind: kind as i32, after, limit: PAGE };
-            let ok: proto::ListPrincipalsOk = self.client.call(&asked, Resend::Safe).await?;
-            let more = ok.more && !ok.principals.is_empty();
-            principals.extend(ok.principals);
-            if !more {
-                return Ok(principals);
-            }
-        }
+        let request = |after| proto::ListPrincipals { kind: kind as i32, after, limit: PAGE };
+        all_pages(&self.client, request, |ok: proto::ListPrincipalsOk| (ok.principals, ok.more), |one| &one.name).await
+    }
+
+    /// Reports this client's principal and its effective grants.
+    pub async fn who_am_i(&self) -> Result<proto::WhoAmIOk, ClientError> {
+        self.client.call(&proto::WhoAmI {}, Resend::Safe).await
+    }
+
+    /// Creates a role. Principals get it with the grant `assume:role:NAME`.
+    pub async fn create_role(&self, name: &str, grants: Vec<String>) -> Result<(), ClientError> {
+        let create = proto::ChangeRole { name: name.into(), create: true, grant: grants, ..Default::default() };
+        self.change::<_, proto::ChangeRoleOk>(create).await.map(drop)
+    }
+
+    /// Grants and revokes permissions of a role.
+    pub async fn change_role(&self, name: &str, grant: Vec<String>, revoke: Vec<String>) -> Result<(), ClientError> {
+        let change = proto::ChangeRole { name: name.into(), grant, revoke, ..Default::default() };
+        self.change::<_, proto::ChangeRoleOk>(change).await.map(drop)
+    }
+
+    /// Deletes a role and takes it from every principal.
+    pub async fn delete_role(&self, name: &str) -> Result<(), ClientError> {
+        let delete = proto::ChangeRole { name: name.into(), delete: true, ..Default::default() };
+        self.change::<_, proto::ChangeRoleOk>(delete).await.map(drop)
+    }
+
+    /// Lists the roles that the principal can see, ordered by name.
+    pub async fn list_roles(&self) -> Result<Vec<proto::Principal>, ClientError> {
+        let request = |after| proto::ListRoles { after, limit: PAGE };
+        all_pages(&self.client, request, |ok: proto::ListRolesOk| (ok.roles, ok.more), |role| &role.name).await
+    }
+
+    /// Authenticates clients as a principal if their TLS certificate has this name, such as `dns:shop.example`.
+    pub async fn map_certificate(&self, name: &str, kind: PrincipalKind, principal: &str) -> Result<(), ClientError> {
+        let rule = Some(proto::CertificateRule { kind: kind as i32, principal: principal.into() });
+        let map = proto::ChangeCertificateRule { name: name.into(), rule };
+        self.change::<_, proto::ChangeCertificateRuleOk>(map).await.map(drop)
+    }
+
+    /// Deletes a certificate rule and revokes access for its open sessions.
+    pub async fn unmap_certificate(&self, name: &str) -> Result<(), ClientError> {
+        let unmap = proto::ChangeCertificateRule { name: name.into(), rule: None };
+        self.change::<_, proto::ChangeCertificateRuleOk>(unmap).await.map(drop)
+    }
+
+    /// Lists all certificate rules, ordered by name.
+    pub async fn list_certificate_rules(&self) -> Result<Vec<proto::NamedCertificateRule>, ClientError> {
+        let request = |after| proto::ListCertificateRules { after, limit: PAGE };
+        all_pages(&self.client, request, |ok: proto::ListCertificateRulesOk| (ok.rules, ok.more), |rule| &rule.name)
+            .await
     }
 
     async fn change<B: Body, A: Body>(&self, change: B) -> Result<A, ClientError> {
         self.client.call(&change, Resend::Never).await
+    }
+}
+
+/// Collects a listing whose pages continue after the last name. `split` gives a page's items and whether more follow.
+pub(super) async fn all_pages<B: Body, A: Body, T>(
+    client: &Client,
+    request: impl Fn(String) -> B,
+    split: impl Fn(A) -> (Vec<T>, bool),
+    name: impl Fn(&T) -> &String,
+) -> Result<Vec<T>, ClientError> {
+    let mut items: Vec<T> = Vec::new();
+    loop {
+        let request = request(items.last().map(|item| name(item).clone()).unwrap_or_default());
+        let (page, more) = split(client.call(&request, Resend::Safe).await?);
+        let more = more && !page.is_empty();
+        items.extend(page);
+        if !more {
+            return Ok(items);
+        }
     }
 }

@@ -15,6 +15,7 @@ mod quic;
 mod reader;
 mod shared;
 mod spans;
+mod tenants;
 mod tls;
 mod work_groups;
 mod worker;
@@ -29,5 +30,6 @@ pub use self::group::{GroupDescription, GroupMember, GroupReader, Groups, Partit
 pub use self::message::{Message, Settlement};
 pub use self::producer::Producer;
 pub use self::reader::{Item, Reader};
+pub use self::tenants::Tenants;
 pub use self::work_groups::{Peek, PeekedMessage, Redrive, RedriveReport, WorkGroups};
 pub use self::worker::Worker;

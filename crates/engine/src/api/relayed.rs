@@ -63,6 +63,7 @@ impl ControllerRequest {
                 Command::CreatePrincipal { .. }
                 | Command::SetPassword { .. }
                 | Command::DeletePrincipal { .. }
+                | Command::ChangeTenancy { .. }
                 | Command::ChangeGrants { .. } => Ok(Self::ChangeAccess { command, made: None }),
                 _ => Err(invalid_request("this command cannot be forwarded")),
             };

@@ -13,7 +13,9 @@ macro_rules! with_requests {
             ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode,
             Lease, Settle, Extend, DescribeWork, ListMessages, Discard, ChangeWorkGroup, ListWorkGroups,
             OpenGroups, GroupHeartbeat, LeaveGroup, CommitOffsets, DescribeGroup, ListGroups, DeleteGroup,
-            DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition, RecoverCatalog
+            DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition, RecoverCatalog,
+            WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles,
+            ChangeCertificateRule, ListCertificateRules
         }
     };
 }

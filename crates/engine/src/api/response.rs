@@ -26,7 +26,11 @@ macro_rules! with_responses {
             CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
             DeleteGroup(DeleteGroupOk),
             DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk), ChangeReplication(ChangeReplicationOk),
-            CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk), RecoverCatalog(RecoverCatalogOk);
+            CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk), RecoverCatalog(RecoverCatalogOk),
+            WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk), ChangeNamespace(ChangeNamespaceOk),
+            ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
+            ChangeCertificateRule(ChangeCertificateRuleOk),
+            ListCertificateRules(ListCertificateRulesOk);
             Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk)
         }
     };

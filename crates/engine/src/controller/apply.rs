@@ -1,5 +1,6 @@
 //! Applying committed commands, and responding to the requests that they came from.
 
+use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_catalog::{Command, Outcome};
 use lockgate_consensus::{Entry, EntryKind};
 use lockgate_wire::group::GROUPS_TOPIC;
@@ -112,6 +113,12 @@ impl Controller {
             }
             (Outcome::ClusterChanged, _) => Ok(proto::AskControllerOk::default().into()),
             (Outcome::NodeReplaced, _) => Ok(proto::ReplaceNodeOk {}.into()),
+            (_, Command::ChangeTenancy { change, .. }) => Ok(match change {
+                TenancyChange::Tenant(_) => proto::ChangeTenantOk {}.into(),
+                TenancyChange::Namespace(_) => proto::ChangeNamespaceOk {}.into(),
+                TenancyChange::Role(_) => proto::ChangeRoleOk {}.into(),
+                TenancyChange::Certificate(_) => proto::ChangeCertificateRuleOk {}.into(),
+            }),
             (_, Command::CreatePrincipal { .. }) => Ok(proto::CreateUserOk {}.into()),
             (_, Command::SetPassword { .. }) => Ok(proto::SetPasswordOk {}.into()),
             (_, Command::DeletePrincipal { .. }) => Ok(proto::DeletePrincipalOk {}.into()),

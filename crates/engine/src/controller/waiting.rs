@@ -32,13 +32,18 @@ impl Waiting {
 
 /// Whether a change may take something from somebody.
 pub(super) fn withdraws(command: &Command) -> bool {
-    matches!(command, Command::SetPassword { .. } | Command::DeletePrincipal { .. } | Command::ChangeGrants { .. })
+    match command {
+        Command::SetPassword { .. } | Command::DeletePrincipal { .. } | Command::ChangeGrants { .. } => true,
+        Command::ChangeTenancy { change, .. } => change.withdraws(),
+        _ => false,
+    }
 }
 
 /// Whether a change gives somebody permissions.
 pub(super) fn gives(command: &Command) -> bool {
     match command {
         Command::CreatePrincipal { .. } => true,
+        Command::ChangeTenancy { change, .. } => change.gives(),
         Command::ChangeGrants { grant, .. } => !grant.is_empty(),
         _ => false,
     }

@@ -16,6 +16,7 @@ mod recovery;
 mod refresh;
 mod registration;
 mod report;
+mod tenancy;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Action, PrincipalKind};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView, TopicView};
 use lockgate_catalog::work_group::{GROUP_SETTINGS, WorkGroup};
 use lockgate_catalog::{TopicKind, settings};
 use lockgate_wire::{NodeId, PartitionId, proto};
-use prost::Message as _;
 
 use crate::api::Response;
 use crate::cluster::{PeerStatus, Peers};
@@ -41,6 +41,10 @@ impl Queries<'_> {
         match *query {
             Query::Topics { after, limit } => self.topics(after, limit).into(),
             Query::Principals { kind, after, limit } => self.principals(kind, after, limit).into(),
+            Query::Tenants { after, limit } => self.tenants(after, limit).into(),
+            Query::Roles { after, limit } => self.roles(after, limit).into(),
+            Query::CertificateRules { after, limit } => self.certificate_rules(after, limit).into(),
+            Query::OwnIdentity => self.own_identity().into(),
             Query::Settings => crate::settings::list(&self.core.own, &self.view.settings).into(),
             Query::WorkGroups(ref topic) => work_groups(topic).into(),
             Query::Nodes => self.nodes().into(),
@@ -67,22 +71,14 @@ impl Queries<'_> {
 
     /// A page ends early if the grants fill it.
     fn principals(&self, kind: PrincipalKind, after: &str, limit: usize) -> proto::ListPrincipalsOk {
-        let max = self.core.node.limits.listing_bytes();
-        let (mut page, mut bytes) = (proto::ListPrincipalsOk::default(), 0);
-        for principal in self.view.access.after(kind, after) {
-            let item = proto::Principal {
-                name: principal.name.clone(),
-                created_ms: principal.created.0,
-                grants: principal.grants.iter().map(ToString::to_string).collect(),
-            };
-            bytes += item.encoded_len();
-            if page.principals.len() == limit || bytes > max {
-                page.more = true;
-                break;
-            }
-            page.principals.push(item);
-        }
-        page
+        let visible = self.view.access.after(kind, after).filter(|one| self.identity.oversees(tenant_of(&one.name)));
+        let described = visible.map(|principal| proto::Principal {
+            name: principal.name.clone(),
+            created_ms: principal.created.0,
+            grants: principal.grants.iter().map(ToString::to_string).collect(),
+        });
+        let (principals, more) = self.page(described, limit);
+        proto::ListPrincipalsOk { principals, more }
     }
 
     /// The announced leader. A standalone node leads everything.

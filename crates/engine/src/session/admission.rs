@@ -4,10 +4,12 @@
 
 mod access;
 mod groups;
+mod tenancy;
 pub(super) mod work;
 
 use bytes::Bytes;
 use lockgate_catalog::TopicKind;
+use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_catalog::access::{Action, PrincipalKind};
 use lockgate_catalog::features::GROUPS;
 use lockgate_catalog::settings::Timestamps;
@@ -60,6 +62,10 @@ pub(crate) enum Admitted<'a> {
 pub(crate) enum Query<'a> {
     Topics { after: &'a str, limit: usize },
     Principals { kind: PrincipalKind, after: &'a str, limit: usize },
+    Tenants { after: &'a str, limit: usize },
+    Roles { after: &'a str, limit: usize },
+    CertificateRules { after: &'a str, limit: usize },
+    OwnIdentity,
     WorkGroups(Arc<TopicView>),
     Settings,
     Nodes,
@@ -168,7 +174,8 @@ impl Admission<'_> {
                 ControllerRequest::Cluster(ClusterRequest::ChangeReplication(body.clone())),
             )?,
             Request::ChangeNode(body) => {
-                self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::ChangeNode(*body)))?
+                self.identity.check_node(NodeId(body.node_id))?;
+                Admitted::Controller(ControllerRequest::Cluster(ClusterRequest::ChangeNode(*body)))
             }
             Request::CancelMoves(body) => {
                 self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::CancelMoves(body.clone())))?
@@ -235,6 +242,21 @@ impl Admission<'_> {
             Request::DescribeGroup(body) => groups::describe(self, body)?,
             Request::ListGroups(body) => groups::list(self, body)?,
             Request::DeleteGroup(body) => groups::delete(self, body)?,
+            Request::WhoAmI(_) => Admitted::Query(Query::OwnIdentity),
+            Request::ListTenants(body) => {
+                Admitted::Query(Query::Tenants { after: &body.after, limit: page(body.limit) })
+            }
+            Request::ListRoles(body) => {
+                self.identity.check_overseer()?;
+                Admitted::Query(Query::Roles { after: &body.after, limit: page(body.limit) })
+            }
+            Request::ListCertificateRules(body) => {
+                self.view_cluster(Query::CertificateRules { after: &body.after, limit: page(body.limit) })?
+            }
+            Request::ChangeTenant(body) => tenancy::change(self, TenancyChange::Tenant(body.clone()))?,
+            Request::ChangeNamespace(body) => tenancy::change(self, TenancyChange::Namespace(body.clone()))?,
+            Request::ChangeRole(body) => tenancy::change(self, TenancyChange::Role(body.clone()))?,
+            Request::ChangeCertificateRule(body) => tenancy::change(self, TenancyChange::Certificate(body.clone()))?,
             Request::SetPassword(body) => access::set_password(self, body)?,
             Request::CreateUser(body) => access::create_user(self, body)?,
             Request::CreateApiKey(body) => access::create_api_key(self, body)?,

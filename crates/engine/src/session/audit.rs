@@ -71,6 +71,7 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
     let principal = |kind: PrincipalKind, name: &str| {
         format!("{} {}", if kind == PrincipalKind::User { "user" } else { "API key" }, shown(name))
     };
+    let set_or_delete = |is_deletion: bool| if is_deletion { "delete" } else { "set" };
     Some(match request {
         Request::CreateTopic(body) => format!("create topic {} with {}", shown(&body.name), settings(&body.settings)),
         Request::DeleteTopic(body) => format!("delete topic {}", shown(&body.name)),
@@ -134,6 +135,20 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
             format!("recover partition {} of topic {} from node {}", body.partition, shown(&body.topic), body.node_id)
         }
         Request::RecoverCatalog(body) if !body.dry_run => "recover the catalog from this node".to_owned(),
+        Request::ChangeTenant(body) => format!("{} tenant {}", set_or_delete(body.delete), shown(&body.name)),
+        Request::ChangeNamespace(body) => {
+            format!("{} namespace {}/{}", set_or_delete(body.delete), shown(&body.tenant), shown(&body.name))
+        }
+        Request::ChangeRole(body) if body.delete => format!("delete role {}", shown(&body.name)),
+        Request::ChangeRole(body) => {
+            format!("grant {} and revoke {} for role {}", list(&body.grant), list(&body.revoke), shown(&body.name))
+        }
+        Request::ChangeCertificateRule(body) => match &body.rule {
+            Some(rule) => {
+                format!("map certificate {} to {}", shown(&body.name), principal(rule.kind(), &rule.principal))
+            }
+            None => format!("delete the rule for certificate {}", shown(&body.name)),
+        },
         _ => return None,
     })
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::access::{Access, Action, ApiKey, Credential, Grant, Principal, PrincipalKind};
+use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_catalog::access::{Access, ApiKey, Credential, Grant, Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{self, auth};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
@@ -167,7 +168,9 @@ impl Authenticator {
         auth: proto::Auth,
     ) -> Result<(), Error> {
         let Some(session) = sessions.get_mut(origin.key()) else { return Ok(()) };
-        if let Some(principal) = session.identity.principal() {
+        // Explicit credentials take precedence over a certificate, before it has been used for a subscription.
+        let may_switch = session.identity.is_from_certificate() && session.subscriptions.is_unused();
+        if let Some(principal) = session.identity.principal().filter(|_| !may_switch) {
             let message = format!("this connection is already authenticated as {principal}; open another one");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
@@ -291,7 +294,8 @@ fn reauthorize(sessions: &Sessions, origin: Origin, purpose: &Purpose) -> Result
     match purpose {
         _ if identity.unauthenticated_since().is_some() => Err(identity.authentication_error()),
         Purpose::SetPassword(user) => identity.check_password_of(user),
-        _ => identity.check_cluster(Action::Manage),
+        Purpose::CreateUser(name, _) | Purpose::CreateApiKey(name, _) => identity.check_manager_of(tenant_of(name)),
+        Purpose::Login(_) => Ok(()),
     }
 }
 

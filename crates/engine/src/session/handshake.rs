@@ -35,8 +35,12 @@ impl Sessions {
             theirs => theirs,
         };
         session.client.id = shown(&hello.client_id);
-        if !is_authentication_required(core, view) {
-            session.authenticate(Identity::anonymous());
+        let certified =
+            session.client.certificate.as_ref().and_then(|names| Identity::of_certificate(&view.access, names));
+        if let Some(identity) =
+            certified.or_else(|| (!is_authentication_required(core, view)).then(Identity::anonymous))
+        {
+            session.authenticate(identity);
         }
         self.find(core, origin, hello.resume.as_ref());
     }

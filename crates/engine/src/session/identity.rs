@@ -3,9 +3,11 @@
 
 use std::sync::Arc;
 
+use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Access, Action, Principal, PrincipalKind, TopicRights};
 use lockgate_catalog::view::{ClusterView, TopicView};
-use lockgate_wire::{Error, ErrorKind, MonoTime, PartitionId, TopicId, TopicName};
+use lockgate_wire::name::shown;
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, PartitionId, TopicId, TopicName};
 use rustc_hash::FxHashMap;
 
 use crate::limits::TOPIC_RIGHTS_KEPT;
@@ -13,6 +15,8 @@ use crate::limits::TOPIC_RIGHTS_KEPT;
 /// The authentication state of a session, with a cache of its topic permissions.
 pub(crate) struct Identity {
     state: State,
+    /// The names in the client certificate that it rests on, if it does.
+    certificate: Option<Arc<[String]>>,
     /// Cached permissions per topic; cleared when full.
     topics: FxHashMap<TopicId, TopicRights>,
 }
@@ -30,15 +34,24 @@ enum State {
 
 impl Identity {
     pub(crate) fn unauthenticated(since: MonoTime) -> Self {
-        Self { state: State::Unauthenticated { since, was: None }, topics: FxHashMap::default() }
+        Self { state: State::Unauthenticated { since, was: None }, certificate: None, topics: FxHashMap::default() }
     }
 
     pub(crate) fn anonymous() -> Self {
-        Self { state: State::Anonymous, topics: FxHashMap::default() }
+        Self { state: State::Anonymous, certificate: None, topics: FxHashMap::default() }
     }
 
     pub(crate) fn known(principal: Arc<Principal>) -> Self {
-        Self { state: State::Known(principal), topics: FxHashMap::default() }
+        Self { state: State::Known(principal), certificate: None, topics: FxHashMap::default() }
+    }
+
+    /// The identity of a connection whose client certificate has a rule.
+    pub(crate) fn of_certificate(access: &Access, names: &Arc<[String]>) -> Option<Self> {
+        Some(Self { certificate: Some(names.clone()), ..Self::known(access.certificate_principal(names)?.clone()) })
+    }
+
+    pub(crate) fn is_from_certificate(&self) -> bool {
+        self.certificate.is_some()
     }
 
     /// Since when authentication has been required and missing, if it is.
@@ -54,6 +67,7 @@ impl Identity {
         let message = match &self.state {
             State::Unauthenticated { was: Some(principal), .. } => {
                 let happened = match principal.kind {
+                    _ if self.certificate.is_some() => "was deleted or is no longer mapped to its certificate",
                     PrincipalKind::User => "was deleted or had its password changed",
                     PrincipalKind::ApiKey => "was deleted",
                 };
@@ -81,14 +95,25 @@ impl Identity {
             State::Unauthenticated { .. } => return false,
             State::Anonymous if !is_needed => return false,
             State::Anonymous => self.state = State::Unauthenticated { since: now, was: None },
-            State::Known(held) => match current(access, held) {
-                Some(principal) if Arc::ptr_eq(held, principal) => return false,
-                Some(principal) => self.state = State::Known(principal.clone()),
+            State::Known(held) => match self.successor(access, held) {
+                Some(principal) if Arc::ptr_eq(held, &principal) => return false,
+                Some(principal) => self.state = State::Known(principal),
                 None => self.state = State::Unauthenticated { since: now, was: Some(held.clone()) },
             },
         }
         self.topics.clear();
         true
+    }
+
+    /// The principal under changed rules. A certificate that now maps to another one does not carry the session over.
+    fn successor(&self, access: &Access, held: &Principal) -> Option<Arc<Principal>> {
+        let is_mapped = |principal: &&Arc<Principal>| {
+            let mapped = |names: &Arc<[String]>| access.certificate_principal(names);
+            self.certificate
+                .as_ref()
+                .is_none_or(|names| mapped(names).is_some_and(|mapped| Arc::ptr_eq(mapped, principal)))
+        };
+        current(access, held).filter(is_mapped).cloned()
     }
 
     /// Looks up a topic and authorizes an action on it. A missing topic is revealed only to principals that may perform
@@ -160,10 +185,48 @@ impl Identity {
         if may { Ok(()) } else { Err(self.forbidden(action, "the cluster")) }
     }
 
-    /// Authorizes a password change, which is allowed for the user itself and for cluster managers.
+    /// Authorizes changing the principals and roles of a tenant, or with `None`, those of the cluster.
+    pub(crate) fn check_manager_of(&self, tenant: Option<&str>) -> Result<(), Error> {
+        match tenant {
+            Some(tenant) if self.principal().is_some_and(|principal| principal.manages_tenant(tenant)) => Ok(()),
+            Some(tenant) => self
+                .check_cluster(Action::Manage)
+                .map_err(|_| self.forbidden(Action::Manage, &format!("tenant {}", shown(tenant)))),
+            None => self.check_cluster(Action::Manage),
+        }
+    }
+
+    /// Whether it may see the principals and roles of a tenant, or with `None`, those of the cluster.
+    pub(crate) fn oversees(&self, tenant: Option<&str>) -> bool {
+        match &self.state {
+            State::Known(principal) => {
+                principal.may_on_cluster(Action::View) || tenant.is_some_and(|tenant| principal.manages_tenant(tenant))
+            }
+            State::Anonymous => true,
+            State::Unauthenticated { .. } => false,
+        }
+    }
+
+    /// Checks that it oversees the cluster or at least one tenant.
+    pub(crate) fn check_overseer(&self) -> Result<(), Error> {
+        let has_tenant =
+            |principal: &Arc<Principal>| principal.effective_grants().any(|grant| grant.managed_tenant().is_some());
+        if self.principal().is_some_and(has_tenant) { Ok(()) } else { self.check_cluster(Action::View) }
+    }
+
+    /// Authorizes draining, resuming or removing a node.
+    pub(crate) fn check_node(&self, node: NodeId) -> Result<(), Error> {
+        if self.principal().is_some_and(|principal| principal.manages_node(node)) {
+            Ok(())
+        } else {
+            self.check_cluster(Action::Manage)
+        }
+    }
+
+    /// Authorizes a password change, which is allowed for the user itself and for its managers.
     pub(crate) fn check_password_of(&self, user: &str) -> Result<(), Error> {
         let is_own = |principal: &Arc<Principal>| principal.kind == PrincipalKind::User && principal.name == user;
-        if self.principal().is_some_and(is_own) { Ok(()) } else { self.check_cluster(Action::Manage) }
+        if self.principal().is_some_and(is_own) { Ok(()) } else { self.check_manager_of(tenant_of(user)) }
     }
 
     fn forbidden(&self, action: Action, what: &str) -> Error {

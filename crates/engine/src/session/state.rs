@@ -41,6 +41,8 @@ pub(crate) struct Client {
     pub(crate) address: Arc<str>,
     /// Escaped and shortened.
     pub(crate) id: String,
+    /// The names in its verified TLS certificate, if it has one.
+    pub(crate) certificate: Option<Arc<[String]>>,
 }
 
 /// A session that is attached to a transport on this shard.
@@ -74,7 +76,7 @@ pub(crate) struct Session {
 impl Session {
     pub(crate) fn new(core: &Core, address: Arc<str>, listener: Listener) -> Self {
         Self {
-            client: Client { address, id: String::new() },
+            client: Client { address, id: String::new(), certificate: None },
             listener,
             phase: Phase::Handshake,
             identity: Identity::unauthenticated(core.now.mono),

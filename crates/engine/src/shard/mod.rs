@@ -124,6 +124,11 @@ impl Shard {
                 let endpoints = if core.node.hides(&listener) { Arc::default() } else { endpoints };
                 connections.opened(core, sessions, connection, (peer, Listener { name: listener, endpoints }));
             }
+            Input::ClientCertificate { connection, names } => {
+                if let Some(session) = sessions.get_mut(SessionKey::direct(connection)) {
+                    session.client.certificate = Some(names);
+                }
+            }
             Input::FrameReceived { connection, frame } => {
                 connections.received(connection, core.now.mono);
                 self.frame(SessionKey::direct(connection), frame);

@@ -51,6 +51,7 @@ mod stop;
 mod streams;
 mod support;
 mod suspects;
+mod tenants;
 mod topics;
 mod withdrawn;
 mod work;

@@ -40,6 +40,8 @@ pub(crate) trait Handler {
     fn may_read(&mut self, connection: ConnectionId) -> bool;
     /// The largest frame that the connection may send right now.
     fn frame_limit(&self, connection: ConnectionId) -> u32;
+    /// The client has a verified certificate with these names. Precedes its first frame.
+    fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>);
     /// A whole frame.
     fn received(&mut self, connection: ConnectionId, frame: Frame);
     /// Some bytes of a frame that is not whole, and no whole frame, or a client that is not read before the next round: a sign of life. At most

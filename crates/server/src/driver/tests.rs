@@ -112,6 +112,7 @@ impl Handler for Toy {
     fn frame_limit(&self, _connection: ConnectionId) -> u32 {
         self.limit
     }
+    fn certified(&mut self, _connection: ConnectionId, _names: std::sync::Arc<[String]>) {}
     fn received(&mut self, connection: ConnectionId, frame: Frame) {
         self.frames.push((connection, frame));
         std::thread::sleep(self.busy);

@@ -2,6 +2,7 @@
 //! something is read, and what the kernel does not take stays here until it does.
 
 use std::io::{self, BufRead, Read as _, Write};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use lockgate_wire::frame::FrameError;
@@ -12,6 +13,7 @@ use super::incoming::SHARED_BUFFER_BYTES;
 use super::socket::{Read, Socket};
 use super::way_in::{Refusal, Refused};
 use crate::tls::Certificate;
+use crate::tls_names::client_names;
 
 /// Reads of the socket in one read of this: a peer whose records are empty has its turn and no more.
 const MAX_READS: usize = 64;
@@ -127,6 +129,11 @@ impl Tls {
             }
         }
         Ok(())
+    }
+
+    /// The names in the client's certificate, once the handshake has verified one.
+    pub(super) fn client_names(&self) -> Option<Arc<[String]>> {
+        self.session.peer_certificates().filter(|_| !self.session.is_handshaking()).and_then(client_names)
     }
 
     /// Whether something encrypted waits for the kernel.

@@ -1,6 +1,7 @@
 //! What a connection's bytes pass between its socket and frames: nothing, TLS, a WebSocket, or both.
 
 use std::io::{self, IoSlice, Write};
+use std::sync::Arc;
 
 use bytes::BytesMut;
 
@@ -29,6 +30,10 @@ impl<S: Socket> Transport<S> {
 
     pub(super) fn is_tls(&self) -> bool {
         self.tls.is_some()
+    }
+
+    pub(super) fn client_names(&self) -> Option<Arc<[String]>> {
+        self.tls.as_ref()?.client_names()
     }
 
     /// Reads into the room behind what is there. A [`Refused`](super::way_in::Refused) within the error tells what the

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connecting, Endpoint, EndpointConfig, Incoming, ServerConfig, TokioRuntime, TransportConfig, VarInt};
+use rustls::pki_types::CertificateDer;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -18,6 +19,7 @@ use super::relay::{CUT_OFF, relay};
 use super::{Counted, Served, Shared, is_to_end, refusal};
 use crate::listen::Listener;
 use crate::tls::Certificate;
+use crate::tls_names::client_names;
 
 /// What both sides must say they speak (ALPN).
 const PROTOCOL: &[u8] = b"lockgate";
@@ -148,13 +150,16 @@ impl Door {
             Ok(Err(error)) => return self.shared.refused(peer, refusal::of(&error)),
             Err(_) => return self.shared.refused(peer, refusal::too_slow()),
         };
+        let chain = connection.peer_identity().and_then(|identity| identity.downcast::<Vec<CertificateDer>>().ok());
+        let client_names = chain.and_then(|chain| client_names(&chain));
+        let listener = Arc::new(Listener { client_names, ..Listener::clone(&self.listener) });
         let mut streams = JoinSet::new();
         loop {
             tokio::select! {
                 stream = connection.accept_bi() => {
                     // It is over. What had come before is still brought to the shards.
                     let Ok((mut to_client, from_client)) = stream else { break };
-                    match self.connect(connection.remote_address()) {
+                    match self.connect(connection.remote_address(), &listener) {
                         Some((socket, counted)) => {
                             let shared = Arc::clone(&self.shared);
                             streams.spawn(async move {
@@ -186,7 +191,7 @@ impl Door {
     }
 
     /// A socket whose other end a shard has taken for a connection, if there is room for one.
-    fn connect(&self, peer: SocketAddr) -> Option<(UnixStream, Counted)> {
+    fn connect(&self, peer: SocketAddr, listener: &Arc<Listener>) -> Option<(UnixStream, Counted)> {
         let pair = std::os::unix::net::UnixStream::pair().and_then(|(ours, theirs)| {
             ours.set_nonblocking(true)?;
             Ok((UnixStream::from_std(ours)?, TcpStream::from(OwnedFd::from(theirs))))
@@ -194,7 +199,7 @@ impl Door {
         match pair {
             Ok((ours, theirs)) => {
                 let counted = Counted::new(&self.shared, |shared| &shared.entrance.more_descriptors);
-                self.shared.entrance.let_in(theirs, peer, &self.listener).then_some((ours, counted))
+                self.shared.entrance.let_in(theirs, peer, listener).then_some((ours, counted))
             }
             Err(error) => {
                 self.shared.status.accept_failures.fetch_add(1, Ordering::Relaxed);

@@ -1,5 +1,6 @@
 //! What the driver tells, on its way to the engine.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use lockgate_engine::{Input, Output, Shard};
@@ -40,6 +41,9 @@ impl Handler for EngineHandler<'_> {
     fn frame_limit(&self, connection: ConnectionId) -> u32 {
         self.shard.frame_limit(connection)
     }
+    fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>) {
+        self.handle(Input::ClientCertificate { connection, names });
+    }
     fn received(&mut self, connection: ConnectionId, frame: Frame) {
         self.handle(Input::FrameReceived { connection, frame });
     }
@@ -77,6 +81,7 @@ impl Handler for Deaf {
     fn frame_limit(&self, _connection: ConnectionId) -> u32 {
         0
     }
+    fn certified(&mut self, _connection: ConnectionId, _names: Arc<[String]>) {}
     fn received(&mut self, _connection: ConnectionId, _frame: Frame) {}
     fn progressed(&mut self, _connection: ConnectionId) {}
     fn stalled(&mut self, _connection: ConnectionId) {}

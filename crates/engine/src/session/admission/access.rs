@@ -1,13 +1,15 @@
-//! Admission of requests about users, API keys and grants. They need the manage permission on the cluster, except that
-//! users may change their own passwords.
+//! Admission of requests about users, API keys and grants. They need the manage permission on the cluster or on the
+//! principal's tenant, except that users may change their own passwords.
 
 use std::collections::BTreeSet;
 
 use lockgate_catalog::Command;
+use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Action, Grant, PrincipalKind, check_grants};
 use lockgate_wire::name::check_principal_name;
 use lockgate_wire::{Error, proto};
 
+use super::tenancy::check_feature;
 use super::{Admission, Admitted, Query, invalid, page};
 use crate::api::{ControllerRequest, SecretRequest};
 use crate::limits::PASSWORD_BYTES;
@@ -23,17 +25,17 @@ pub(super) fn set_password(admission: &Admission<'_>, body: &proto::SetPassword)
 
 pub(super) fn create_user(admission: &Admission<'_>, body: &proto::CreateUser) -> Result {
     let name = managed(admission, &body.name)?;
-    let (password, grants) = (password(&body.password)?, grants(&body.grants)?);
+    let (password, grants) = (password(&body.password)?, grants(admission, &body.grants)?);
     Ok(Admitted::Secret(SecretRequest::CreateUser { name, password, grants }))
 }
 
 pub(super) fn create_api_key(admission: &Admission<'_>, body: &proto::CreateApiKey) -> Result {
     let name = managed(admission, &body.name)?;
-    Ok(Admitted::Secret(SecretRequest::CreateApiKey { name, grants: grants(&body.grants)? }))
+    Ok(Admitted::Secret(SecretRequest::CreateApiKey { name, grants: grants(admission, &body.grants)? }))
 }
 
 pub(super) fn list<'r>(admission: &Admission<'_>, body: &'r proto::ListPrincipals) -> Result<Admitted<'r>> {
-    admission.identity.check_cluster(Action::View)?;
+    admission.identity.check_overseer()?;
     Ok(Admitted::Query(Query::Principals { kind: kind(body.kind)?, after: &body.after, limit: page(body.limit) }))
 }
 
@@ -44,13 +46,13 @@ pub(super) fn delete(admission: &Admission<'_>, body: &proto::DeletePrincipal) -
 
 pub(super) fn change_grants(admission: &Admission<'_>, body: &proto::ChangeGrants) -> Result {
     let name = managed(admission, &body.name)?;
-    let (grant, revoke) = (grants(&body.grant)?, grants(&body.revoke)?);
+    let (grant, revoke) = (grants(admission, &body.grant)?, grants(admission, &body.revoke)?);
     Ok(change(Command::ChangeGrants { kind: kind(body.kind)?, name, grant, revoke, time: admission.time }))
 }
 
 /// The name of a principal that the session may manage.
 fn managed(admission: &Admission<'_>, name: &str) -> Result<String> {
-    admission.identity.check_cluster(Action::Manage)?;
+    admission.identity.check_manager_of(tenant_of(name))?;
     check_principal_name(name)?;
     Ok(name.to_owned())
 }
@@ -64,9 +66,12 @@ fn kind(number: i32) -> Result<PrincipalKind> {
         .map_err(|_| invalid(format!("unknown principal kind {number}; expected user (0) or API key (1)")))
 }
 
-fn grants(texts: &[String]) -> Result<BTreeSet<Grant>> {
+fn grants(admission: &Admission<'_>, texts: &[String]) -> Result<BTreeSet<Grant>> {
     let grants = texts.iter().map(|text| Grant::parse(text)).collect::<Result<_>>()?;
     check_grants(&grants)?;
+    if grants.iter().any(Grant::needs_tenants) {
+        check_feature(admission)?;
+    }
     Ok(grants)
 }
 

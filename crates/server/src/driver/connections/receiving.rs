@@ -104,6 +104,10 @@ impl<S: Socket> Connections<S> {
                     let first = connection.begin(limit);
                     if !connection.is_new && !connection.listener.is_for_nodes {
                         self.ways_in.count(connection.way());
+                        let of_quic = connection.listener.client_names.clone();
+                        if let Some(names) = of_quic.or_else(|| connection.transport.client_names()) {
+                            handler.certified(id, names);
+                        }
                     }
                     connection.list_writable(id, &mut self.writable);
                     first.map_err(|refused| self.ways_in.refuse(refused))

@@ -1,0 +1,98 @@
+//! Listings of tenants, roles and certificate rules. Each has only what the principal may see.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::access::tenant::{Tenant, tenant_of};
+use lockgate_catalog::access::{Action, Grant};
+use lockgate_wire::proto;
+use prost::Message;
+
+use super::queries::Queries;
+
+impl Queries<'_> {
+    /// The tenants that the principal oversees, and those in which it can see a topic or manages a namespace.
+    pub(super) fn tenants(&self, after: &str, limit: usize) -> proto::ListTenantsOk {
+        let mut visible: BTreeMap<&str, BTreeMap<&str, u32>> = BTreeMap::new();
+        for (name, tenant) in self.view.access.tenants.iter().filter(|(name, _)| name.as_str() > after) {
+            let is_overseen = self.identity.oversees(Some(name));
+            let is_visible = |namespace: &&String| {
+                is_overseen || self.identity.rights_by_name(&format!("{name}/{namespace}/*")).allow(Action::View)
+            };
+            let namespaces: BTreeMap<&str, u32> =
+                tenant.namespaces.keys().filter(is_visible).map(|one| (&**one, 0)).collect();
+            if is_overseen || !namespaces.is_empty() {
+                visible.insert(name, namespaces);
+            }
+        }
+        for topic in self.view.topics().filter(|topic| !topic.is_system()) {
+            let mut parts = topic.name.split('/');
+            let Some((tenant, namespace)) = parts.next().zip(parts.next()).filter(|(tenant, _)| *tenant > after) else {
+                continue;
+            };
+            if self.identity.oversees(Some(tenant)) || self.identity.rights_by_name(&topic.name).allow(Action::View) {
+                *visible.entry(tenant).or_default().entry(namespace).or_default() += 1;
+            }
+        }
+        let (tenants, more) = self.page(visible.iter().map(|(name, namespaces)| self.tenant(name, namespaces)), limit);
+        proto::ListTenantsOk { tenants, more }
+    }
+
+    fn tenant(&self, name: &str, namespaces: &BTreeMap<&str, u32>) -> proto::TenantSummary {
+        let (registered, none) = (self.view.access.tenants.get(name), Tenant::default());
+        let shown = registered.filter(|_| self.identity.oversees(Some(name))).map_or(&none, |tenant| tenant);
+        let namespace =
+            |(name, topics): (&&str, &u32)| proto::NamespaceSummary { name: (*name).to_owned(), topics: *topics };
+        proto::TenantSummary {
+            name: name.to_owned(),
+            is_registered: registered.is_some(),
+            created_ms: shown.created_ms,
+            description: shown.description.clone(),
+            namespaces: namespaces.iter().map(namespace).collect(),
+        }
+    }
+
+    pub(super) fn roles(&self, after: &str, limit: usize) -> proto::ListRolesOk {
+        let roles = self.view.access.roles.iter();
+        let visible = roles.filter(|(name, _)| name.as_str() > after && self.identity.oversees(tenant_of(name)));
+        let described = visible.map(|(name, role)| proto::Principal {
+            name: name.clone(),
+            created_ms: role.created.0,
+            grants: role.grants.iter().map(Grant::to_string).collect(),
+        });
+        let (roles, more) = self.page(described, limit);
+        proto::ListRolesOk { roles, more }
+    }
+
+    pub(super) fn certificate_rules(&self, after: &str, limit: usize) -> proto::ListCertificateRulesOk {
+        let rules = self.view.access.certificate_rules.iter().filter(|(name, _)| name.as_str() > after);
+        let described =
+            rules.map(|(name, rule)| proto::NamedCertificateRule { name: name.clone(), rule: Some(rule.clone()) });
+        let (rules, more) = self.page(described, limit);
+        proto::ListCertificateRulesOk { rules, more }
+    }
+
+    pub(super) fn own_identity(&self) -> proto::WhoAmIOk {
+        let Some(principal) = self.identity.principal() else {
+            return proto::WhoAmIOk { is_anonymous: true, ..Default::default() };
+        };
+        proto::WhoAmIOk {
+            is_anonymous: false,
+            description: principal.to_string(),
+            tenant: tenant_of(&principal.name).unwrap_or_default().to_owned(),
+            grants: principal.effective_grants().map(Grant::to_string).collect(),
+        }
+    }
+
+    /// The first items that fit a response, and whether there are more.
+    pub(super) fn page<T: Message>(&self, items: impl Iterator<Item = T>, limit: usize) -> (Vec<T>, bool) {
+        let (max, mut page, mut bytes) = (self.core.node.limits.listing_bytes(), Vec::new(), 0);
+        for item in items {
+            bytes += item.encoded_len();
+            if page.len() == limit || (bytes > max && !page.is_empty()) {
+                return (page, true);
+            }
+            page.push(item);
+        }
+        (page, false)
+    }
+}
