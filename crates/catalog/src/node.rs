@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_wire::NodeId;
 pub use lockgate_wire::proto::{NodeIntent, NodeState};
+use lockgate_wire::{NodeId, ReplicaId};
 use prost::Message;
 
 use crate::limits::DEFAULT_WEIGHT;
@@ -61,6 +61,15 @@ pub struct RemovedNode {
     /// When it was removed, as Unix time.
     #[prost(int64, tag = "2")]
     pub time_ms: i64,
+    /// The disks of earlier nodes with this id, newest first.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub earlier_disks: Vec<Vec<u8>>,
+}
+
+impl RemovedNode {
+    pub(crate) fn disks(&self) -> impl Iterator<Item = &Vec<u8>> {
+        std::iter::once(&self.disk).chain(&self.earlier_disks)
+    }
 }
 
 /// The word for a state in messages and metrics.
@@ -118,6 +127,16 @@ impl ClusterView {
 
     /// Whether the node with this disk was removed.
     pub fn is_removed(&self, node: NodeId, disk: &[u8]) -> bool {
-        self.removed_nodes.get(&node).is_some_and(|removed| removed.disk == disk)
+        self.removed_nodes.get(&node).is_some_and(|removed| removed.disks().any(|one| one == disk))
+    }
+
+    /// Whether a peer with this [lineage](Self::lineage) has the catalog of another cluster.
+    pub fn is_foreign(&self, lineage: u64) -> bool {
+        self.lineage != 0 && lineage != 0 && self.lineage != lineage
+    }
+
+    /// Whether this catalog allocated the id. Only then does a replica's absence mean that it was removed.
+    pub fn has_allocated(&self, replica: ReplicaId) -> bool {
+        replica <= self.last_replica && !self.skipped_replicas.contains(replica.0)
     }
 }

@@ -56,6 +56,8 @@ impl Catalog {
             removed_nodes: view.removed_nodes.iter().map(|(node, removed)| (node.0, removed.clone())).collect(),
             founders: view.founders.iter().map(|node| node.0).collect(),
             epoch: view.epoch,
+            lineage: view.lineage,
+            skipped_replicas: store_ranges(&view.skipped_replicas),
             tenants: view.access.tenants.iter().map(|(name, tenant)| (name.clone(), Tenant::clone(tenant))).collect(),
             roles: view.access.roles.iter().map(|(name, role)| (name.clone(), StoredRole::from(&**role))).collect(),
             certificate_rules: view.access.certificate_rules.clone(),
@@ -89,6 +91,8 @@ impl Catalog {
         let nodes = stored.nodes.iter().map(|(&node, stored)| Ok((NodeId(node), stored.restore(newest)?)));
         view.nodes = Arc::new(nodes.collect::<Result<_, CatalogError>>()?);
         view.deleted_topics = Arc::new(restore_ranges("deleted topics", &stored.deleted_topics, ids.topics)?);
+        view.lineage = stored.lineage;
+        view.skipped_replicas = Arc::new(restore_ranges("skipped replicas", &stored.skipped_replicas, ids.replicas)?);
         view.deleted_groups = Arc::new(restore_ranges("deleted groups", &stored.deleted_groups, ids.groups)?);
         for topic in stored.topics {
             let topic = topic.restore(&view)?;
@@ -208,6 +212,10 @@ struct StoredCatalog {
     roles: BTreeMap<String, StoredRole>,
     #[prost(btree_map = "string, message", tag = "28")]
     certificate_rules: BTreeMap<String, CertificateRule>,
+    #[prost(uint64, tag = "29")]
+    lineage: u64,
+    #[prost(btree_map = "uint64, uint64", tag = "30")]
+    skipped_replicas: BTreeMap<u64, u64>,
 }
 
 impl StoredCatalog {

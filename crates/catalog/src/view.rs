@@ -42,6 +42,9 @@ pub struct ClusterView {
     pub removed_nodes: Arc<BTreeMap<NodeId, RemovedNode>>,
     /// The first members of the catalog's Raft group; empty until membership is enabled.
     pub founders: Arc<[NodeId]>,
+    /// Tells apart clusters that were created with the same secret, such as by a founder that lost its disk: the time of
+    /// the first registration. 0 until membership is enabled.
+    pub lineage: u64,
     /// How often the catalog was recovered from a minority.
     pub epoch: u64,
     /// The newest replica id of any partition. This view cannot judge a replica with a higher one.
@@ -56,6 +59,8 @@ pub struct ClusterView {
     partitions: usize,
     pub(crate) deleted_topics: Arc<IdRanges>,
     pub(crate) deleted_groups: Arc<IdRanges>,
+    /// The replica ids that commands lost in a recovery may have allocated.
+    pub(crate) skipped_replicas: Arc<IdRanges>,
     /// Nodes that whoever plans with this view does not reach. A hint that is in no log: what is new goes to others, if there are enough.
     pub away: BTreeSet<NodeId>,
     /// The newest replica of a partition that this node may have begun before it started. In no log either.

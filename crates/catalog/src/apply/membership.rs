@@ -10,12 +10,18 @@ use crate::limits::{MAX_LABEL_BYTES, MAX_LABELS, MAX_NODE_ID, MAX_WEIGHT};
 use crate::node::{NodeIntent, NodeProfile, NodeState, RemovedNode};
 use crate::{Catalog, NodeView};
 
+/// How many earlier removed disks of a reused node id stay refused.
+const EARLIER_DISKS: usize = 8;
+
 impl Catalog {
     pub(crate) fn change_cluster(&mut self, change: &ClusterChange, time: WallMs) -> Result<(), Error> {
         match change {
             ClusterChange::Enable(_) if self.view.has_features(MEMBERSHIP) => Ok(()),
             ClusterChange::Enable(founders) => {
                 self.view.features |= MEMBERSHIP;
+                // Not this command's time: two leaders of one cluster may each have proposed it.
+                let created = self.view.nodes.values().map(|known| known.registered).min().unwrap_or(time);
+                self.view.lineage = created.0.unsigned_abs().max(1);
                 self.view.founders = founders.nodes.iter().copied().map(NodeId).collect();
                 Ok(())
             }
@@ -116,7 +122,9 @@ impl Catalog {
                 "node {node} cannot be deleted: it holds {holds} replicas, votes on the catalog, or was resumed"
             )));
         }
-        let removed = RemovedNode { disk: known.disk.0.to_vec(), time_ms: time.0 };
+        let earlier = self.view.removed_nodes.get(&node).into_iter().flat_map(RemovedNode::disks);
+        let earlier_disks = earlier.take(EARLIER_DISKS).cloned().collect();
+        let removed = RemovedNode { disk: known.disk.0.to_vec(), time_ms: time.0, earlier_disks };
         Arc::make_mut(&mut self.view.removed_nodes).insert(node, removed);
         Arc::make_mut(&mut self.view.nodes).remove(&node);
         Ok(())

@@ -21,6 +21,7 @@ impl Catalog {
         }
         Arc::make_mut(&mut self.view.deleted_topics).append(ids.topics + 1, ids.topics + SKIPPED_IDS);
         Arc::make_mut(&mut self.view.deleted_groups).append(ids.groups + 1, ids.groups + SKIPPED_IDS);
+        Arc::make_mut(&mut self.view.skipped_replicas).append(ids.replicas + 1, ids.replicas + SKIPPED_IDS);
         [&mut ids.topics, &mut ids.groups, &mut ids.replicas].into_iter().for_each(|count| *count += SKIPPED_IDS);
         self.ids = ids;
         for (node, known) in Arc::make_mut(&mut self.view.nodes) {

@@ -85,3 +85,24 @@ fn a_node_waits_for_its_seed_and_then_registers_its_profile() {
     let described = members.run("node describe 40");
     assert!(described.contains("labels: disk=ssd\n") && described.contains("placement: eligible\n"), "{described}");
 }
+
+#[test]
+fn a_member_keeps_its_data_when_the_founder_creates_another_cluster_with_the_same_secret() {
+    let mut members = Members::of(2);
+    members.run("topic create orders --replicas 2");
+    members.produce("orders", "one\n");
+    members.stop(2);
+    members.kill(1);
+    let Member { broker, scratch } = members.nodes.remove(&1).unwrap();
+    std::fs::remove_dir_all(scratch.file("data")).unwrap();
+    let other = ready(broker.begin_again(&scratch));
+    // Its catalog gets the higher version, and reuses the id of the member's topic.
+    for number in 0..30 {
+        scratch.run(&other, &["topic", "create", &format!("other-{number}")]);
+    }
+    members.restart(2);
+    let refused = "different clusters that were created with the same secret";
+    wait_until("the nodes refuse each other", || (members.broker(2).log() + &other.log()).contains(refused));
+    members.run("cluster recover --yes");
+    assert_eq!(members.run("consume orders"), "one\n");
+}

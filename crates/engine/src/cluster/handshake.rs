@@ -40,6 +40,7 @@ impl Handshake {
             starts: settings.starts.clone(),
             has_promised_nothing: false,
             known_at: 0,
+            lineage: 0,
             features: settings.features.used,
             wall_ms: 0,
             supported_features: settings.features.known,
@@ -55,6 +56,7 @@ impl Handshake {
     pub(super) fn apply_view(&mut self, view: &ClusterView) {
         let own = view.nodes.get(&NodeId(self.own.node_id));
         self.own.known_at = if own.is_some_and(|own| own.disk == self.settings.disk) { view.version } else { 0 };
+        self.own.lineage = view.lineage;
         self.is_member |= view.has_features(MEMBERSHIP);
         self.own.features = self.settings.features.used | view.features;
     }
@@ -119,6 +121,13 @@ impl Handshake {
             return Err(Error::new(ErrorKind::Unauthenticated, message));
         }
         let node = NodeId(identity.node_id);
+        if view.is_foreign(identity.lineage) {
+            return refuse(format!(
+                "nodes {node} and {} belong to different clusters that were created with the same secret; a founder that \
+                 starts with an empty data directory needs --join, or it creates a new cluster",
+                self.own.node_id
+            ));
+        }
         if let Some(expected) = expected.filter(|expected| *expected != node) {
             return refuse(format!(
                 "it is node {node}, but is listed as node {expected}: cluster.nodes must be the same list on every \

@@ -281,7 +281,7 @@ fn time_out(core: &mut Core, sessions: &mut Sessions, key: SessionKey, timeout: 
 }
 
 fn log_and_abort(core: &mut Core, sessions: &mut Sessions, key: SessionKey, error: &Error) {
-    if let Some(Client { address, id }) = sessions.get(key).map(|session| &session.client) {
+    if let Some(Client { address, id, .. }) = sessions.get(key).map(|session| &session.client) {
         core.log(Level::Info, format!("connection from {address} (client '{id}') closed: {}", error.message));
     }
     sessions.abort(core, key, error);

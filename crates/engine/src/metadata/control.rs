@@ -94,9 +94,13 @@ impl Metadata {
         from: NodeId,
         mut heartbeat: proto::NodeHeartbeat,
     ) -> proto::NodeHeartbeatOk {
-        let catalog_version = self.newest_catalog(cx).version();
+        let newest = self.newest_catalog(cx).view();
         let leader = self.heartbeats.leader(cx).filter(|leader| *leader != cx.core.node.node);
-        let mut response = proto::NodeHeartbeatOk { catalog_version, ..Default::default() };
+        let mut response =
+            proto::NodeHeartbeatOk { catalog_version: newest.version, lineage: newest.lineage, ..Default::default() };
+        if newest.is_foreign(heartbeat.lineage) {
+            return response;
+        }
         let Some(planner) = self.planner.as_mut().filter(|_| self.controller.leads_in().is_some()) else {
             let address = leader.zip(cx.peers.as_ref()).and_then(|(leader, peers)| peers.address_of(leader));
             response.leader_address = address.map(ToString::to_string).unwrap_or_default();
@@ -116,6 +120,10 @@ impl Metadata {
     }
 
     fn heartbeat_done(&mut self, cx: &mut Context<'_>, from: NodeId, response: &proto::NodeHeartbeatOk) {
+        // Following another cluster's leader would delete this node's replicas.
+        if self.newest_catalog(cx).view().is_foreign(response.lineage) {
+            return;
+        }
         self.heartbeats.responded(cx, from, response);
         // A response from before this replica was created says nothing about it.
         let since = catalog_replica_parts(self.controller.replica()).1;

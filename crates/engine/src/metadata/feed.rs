@@ -83,7 +83,8 @@ fn respond(
 ) -> Result<(proto::WatchCatalogOk, Vec<Bytes>), Error> {
     let term = term.ok_or_else(|| Error::new(ErrorKind::LeaderUnknown, "this node does not lead the catalog"))?.0;
     let catalog: &Catalog = controller.catalog();
-    let is_same_history = watch.after > 0 && watch.epoch == catalog.view().epoch;
+    let view = catalog.view();
+    let is_same_history = watch.after > 0 && watch.epoch == view.epoch && !view.is_foreign(watch.lineage);
     if let Some(changes) = controller.history().between(watch.after, catalog.applied()).filter(|_| is_same_history) {
         return Ok((proto::WatchCatalogOk { changes, term }, Vec::new()));
     }

@@ -65,7 +65,8 @@ impl Follower {
         }
         self.last_poll += 1;
         let after = if self.wants_snapshot { 0 } else { self.copy.catalog.applied().0 };
-        let watch = proto::WatchCatalog { after, epoch: self.copy.catalog.view().epoch };
+        let ClusterView { epoch, lineage, .. } = self.copy.catalog.view();
+        let watch = proto::WatchCatalog { after, epoch, lineage };
         if peers.send(core, leader, OutFrame::request(self.last_poll, &watch)) {
             self.poll = Some((leader, now.plus_ms(WATCH_TIMEOUT_MS)));
         }
@@ -108,6 +109,9 @@ impl Follower {
             Ok(catalog) => catalog,
             Err(error) => return self.failed(core, &error.to_string()),
         };
+        if [&self.copy.catalog.view(), &*core.view].iter().any(|own| own.is_foreign(catalog.view().lineage)) {
+            return self.failed(core, "the leader belongs to another cluster that was created with the same secret");
+        }
         // An older catalog would give out the ids of partitions that this node has data for.
         let (theirs, own) = (catalog.version(), self.copy.catalog.version().max(core.view.version));
         if theirs < own {

@@ -70,6 +70,7 @@ impl Heartbeats {
             is_stopping: cx.is_stopping,
             registration: registration(cx).map(|command| command.encode()).unwrap_or_default(),
             catalog_version: cx.view.version,
+            lineage: cx.view.lineage,
             cannot_reach: peers.unreachable().filter(is_running).map(|node| node.0).collect(),
             impairment: impairment.unwrap_or_default().to_owned(),
             leaderless: self.health.values().flat_map(|health| health.leaderless.iter().copied()).collect(),

@@ -39,7 +39,7 @@ impl Replica {
 
     /// The next change towards the members that the catalog wants, if this replica leads and one is due. One that cannot be made
     /// now is tried again at the next look.
-    pub(super) fn follow_assignment(&mut self, core: &mut Core) {
+    pub(super) fn follow_assignment(&mut self, core: &mut Core, is_damaged: bool) {
         let (Phase::Serving(_), Some((assignment, _))) = (&self.phase, &self.placed) else {
             self.is_changing = false;
             return;
@@ -67,7 +67,9 @@ impl Replica {
         };
         let next = next_step(members, &wanted, node_of, |voters| self.is_majority(core, voters));
         let is_due = next.is_some();
-        let next = next.filter(|_| !is_stale);
+        // A damaged log must not become the only copy.
+        let is_needed = is_damaged && wanted.len() == 1;
+        let next = next.filter(|(voters, _)| !is_stale && (!is_needed || voters.len() >= members.voters.len()));
         let is_joint = members.is_joint();
         let has_to_leave = members.voters.iter().any(|voter| !is_placed(&wanted, *voter));
         let is_held_up = has_to_leave && next.is_none() && !is_joint;

@@ -50,7 +50,7 @@ impl Partition {
         if is_recovering {
             core.host.force_sole(replica.group, RECOVERY_TERMS);
         } else if replica.is_serving() && assignment.movement.is_some() {
-            replica.follow_assignment(core);
+            replica.follow_assignment(core, self.damaged.is_of_log(self.log.segments.start_offset()));
             replica.report_phase(core, &assignment);
         } else {
             replica.mover.complete_since = None;

@@ -325,7 +325,7 @@ impl Partition {
                 self.forget_producers(core);
             }
             self.checkpoint(core, stopping);
-            self.replica.follow_assignment(core);
+            self.replica.follow_assignment(core, self.damaged.is_of_log(self.log.segments.start_offset()));
             let would_leave = self.would_leave(core);
             core.host.set_would_leave(self.replica.group, would_leave);
             self.replica.return_lead(core);

@@ -18,7 +18,7 @@ impl Replicas {
             return;
         };
         let is_only_copy = core.host.configuration(replica.group) == Some(&Configuration::sole(replica.id));
-        if replica.id <= view.last_replica && (!is_only_copy || assignment.is_fenced(replica.id)) {
+        if view.has_allocated(replica.id) && (!is_only_copy || assignment.is_fenced(replica.id)) {
             self.departing.insert(assignment.partition);
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::tenant_of;
-use lockgate_catalog::access::{Action, Grant, PrincipalKind, check_grants};
+use lockgate_catalog::access::{Grant, PrincipalKind, check_grants};
 use lockgate_wire::name::check_principal_name;
 use lockgate_wire::{Error, proto};
 
