@@ -50,6 +50,8 @@ pub const MAX_PRODUCER_IDS_PER_BLOCK: u32 = 65_536;
 pub const MAX_PRINCIPALS: usize = 100_000;
 /// Grants of one user or API key.
 pub const MAX_GRANTS: usize = 100;
+/// Roles of one user or API key. Authorization checks the grants of each.
+pub const MAX_ASSUMED_ROLES: usize = 16;
 /// Registered tenants.
 pub const MAX_TENANTS: usize = 10_000;
 /// Registered namespaces of one tenant.

@@ -173,16 +173,23 @@ impl Grant {
     /// Whether it allows some of what the other one does.
     pub(crate) fn meets(&self, other: &Self) -> bool {
         match (&self.object, &other.object) {
-            (Object::Topic(one), Object::Topic(two)) => {
-                let mut parts = one.split('/').zip(two.split('/'));
-                self.action == other.action && parts.all(|(one, two)| parts_meet(one.as_bytes(), two.as_bytes()))
-            }
+            (Object::Topic(one), Object::Topic(two)) => self.action == other.action && patterns_meet(one, two),
             // Who manages the cluster may look at it too.
             (Object::Cluster, Object::Cluster) => self.action == Action::Manage || self.action == other.action,
-            (Object::Tenant(_) | Object::Namespace(_), Object::Topic(pattern)) => {
-                self.topic_rights(pattern) != TopicRights::NONE
+            (Object::Tenant(_) | Object::Namespace(_), _) => {
+                self.pattern().zip(other.pattern()).is_some_and(|(one, two)| patterns_meet(&one, &two))
             }
             _ => self == other,
+        }
+    }
+
+    /// The topics that it covers, if any.
+    fn pattern(&self) -> Option<String> {
+        match &self.object {
+            Object::Topic(pattern) => Some(pattern.clone()),
+            Object::Tenant(name) => Some(format!("{name}/*/*")),
+            Object::Namespace(name) => Some(format!("{name}/*")),
+            Object::Cluster | Object::Node(_) | Object::Role(_) => None,
         }
     }
 
@@ -278,26 +285,22 @@ fn part_covers(pattern: &[u8], text: &[u8]) -> bool {
     pattern[at..].iter().all(|rest| *rest == b'*')
 }
 
-/// Whether there is a text that fits both patterns. Goes through `one`, and knows for each beginning of `two` whether some text
-/// fits both so far.
+fn patterns_meet(one: &str, two: &str) -> bool {
+    one.split('/').zip(two.split('/')).all(|(one, two)| parts_meet(one.as_bytes(), two.as_bytes()))
+}
+
+/// Whether some text matches both patterns. If both have a star, each can absorb the middle of the other, so only their
+/// literal prefixes and suffixes can conflict.
 fn parts_meet(one: &[u8], two: &[u8]) -> bool {
-    let mut so_far = vec![true];
-    so_far.extend(two.iter().scan(true, |fits, byte| {
-        *fits &= *byte == b'*';
-        Some(*fits)
-    }));
-    for byte in one {
-        let mut next = vec![so_far[0] && *byte == b'*'];
-        for (at, other) in two.iter().enumerate() {
-            next.push(match (byte, other) {
-                // The star stands for nothing more, or for what the other one has here.
-                (b'*', _) | (_, b'*') => so_far[at + 1] || next[at],
-                (byte, other) => so_far[at] && byte == other,
-            });
-        }
-        so_far = next;
+    if !one.contains(&b'*') {
+        return part_covers(two, one);
     }
-    so_far[two.len()]
+    if !two.contains(&b'*') {
+        return part_covers(one, two);
+    }
+    let is_literal = |(a, b): &(&u8, &u8)| **a != b'*' && **b != b'*';
+    one.iter().zip(two).take_while(is_literal).all(|(a, b)| a == b)
+        && one.iter().rev().zip(two.iter().rev()).take_while(is_literal).all(|(a, b)| a == b)
 }
 
 #[cfg(test)]

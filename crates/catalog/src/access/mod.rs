@@ -17,7 +17,7 @@ use lockgate_wire::proto::CertificateRule;
 use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
 
 use self::tenant::{Role, Tenant};
-use crate::limits::MAX_GRANTS;
+use crate::limits::{MAX_ASSUMED_ROLES, MAX_GRANTS};
 pub use credential::{ApiKey, Credential, PasswordHash, ScramVerifier, Verifiers};
 pub use grant::{Action, Grant, TopicRights};
 /// Whether somebody is a user or an API key; each has names of its own.
@@ -48,6 +48,11 @@ impl Principal {
         self.grants.iter().chain(self.roles.iter().flat_map(|role| &role.grants))
     }
 
+    /// Whether it belongs to a tenant, and this full name does not belong to the same.
+    pub fn is_foreign_to(&self, name: &str) -> bool {
+        tenant_of(&self.name).is_some_and(|own| tenant_of(name) != Some(own))
+    }
+
     /// Whether it manages this tenant through a grant on the tenant.
     pub fn manages_tenant(&self, tenant: &str) -> bool {
         self.effective_grants().any(|grant| grant.managed_tenant() == Some(tenant))
@@ -60,6 +65,9 @@ impl Principal {
 
     /// What it may do with a topic of this full name, or with all topics of a full pattern.
     pub fn topic_rights(&self, name: &str) -> TopicRights {
+        if self.is_foreign_to(name) {
+            return TopicRights::NONE;
+        }
         self.effective_grants().fold(TopicRights::NONE, |rights, grant| rights | grant.topic_rights(name))
     }
 
@@ -92,6 +100,11 @@ pub(crate) fn in_words(kind: PrincipalKind, name: &str) -> String {
 
 /// Refuses more grants than somebody may have.
 pub fn check_grants(grants: &BTreeSet<Grant>) -> Result<(), Error> {
+    let roles = grants.iter().filter_map(Grant::role).count();
+    if roles > MAX_ASSUMED_ROLES {
+        let message = format!("{roles} roles exceed the limit of {MAX_ASSUMED_ROLES} per user or API key; merge some");
+        return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_ASSUMED_ROLES as u64));
+    }
     if grants.len() <= MAX_GRANTS {
         return Ok(());
     }

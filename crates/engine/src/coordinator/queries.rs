@@ -61,7 +61,9 @@ fn summary(name: &str, group: &Group) -> proto::GroupSummary {
 }
 
 pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usize) -> proto::ListGroupsOk {
-    let mut visible = groups.by_name.after(after).filter(|(_, group)| access.allows(Action::View, &topics_of(group)));
+    let mut visible = groups.by_name.after(after).filter(|(name, group)| {
+        access.principal.is_none_or(|own| !own.is_foreign_to(name)) && access.allows(Action::View, &topics_of(group))
+    });
     let page = visible.by_ref().take(limit).map(|(name, group)| summary(name, group)).collect();
     proto::ListGroupsOk { groups: page, more: visible.next().is_some() }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_catalog::access::tenant::{Tenant, tenant_of};
 use lockgate_catalog::access::{Action, Grant};
+use lockgate_catalog::limits::MAX_NAMESPACES;
 use lockgate_wire::proto;
 use prost::Message;
 
@@ -47,7 +48,7 @@ impl Queries<'_> {
             is_registered: registered.is_some(),
             created_ms: shown.created_ms,
             description: shown.description.clone(),
-            namespaces: namespaces.iter().map(namespace).collect(),
+            namespaces: namespaces.iter().take(MAX_NAMESPACES).map(namespace).collect(),
         }
     }
 

@@ -177,6 +177,9 @@ impl Authenticator {
         let Some(credential) = auth.credential else {
             return Err(malformed(core, "Auth contains neither an API key nor a user"));
         };
+        if may_switch {
+            session.identity = Identity::unauthenticated(core.now.mono);
+        }
         session.is_authenticating = true;
         let principal = owner_of(&credential, access).cloned();
         let login = Login { credential, principal, is_current: !core.node.shares_catalog(), rejection: None };

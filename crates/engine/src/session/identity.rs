@@ -223,10 +223,15 @@ impl Identity {
         }
     }
 
-    /// Authorizes a password change, which is allowed for the user itself and for its managers.
+    /// Authorizes a password change, which is allowed for the user itself and for its managers. A certificate does not
+    /// count as the user: the password would outlast its rule.
     pub(crate) fn check_password_of(&self, user: &str) -> Result<(), Error> {
         let is_own = |principal: &Arc<Principal>| principal.kind == PrincipalKind::User && principal.name == user;
-        if self.principal().is_some_and(is_own) { Ok(()) } else { self.check_manager_of(tenant_of(user)) }
+        if !self.is_from_certificate() && self.principal().is_some_and(is_own) {
+            Ok(())
+        } else {
+            self.check_manager_of(tenant_of(user))
+        }
     }
 
     fn forbidden(&self, action: Action, what: &str) -> Error {

@@ -7,7 +7,7 @@ use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, CloseReason, PrincipalKind};
 use lockgate_wire::{ConnectionId, ErrorKind};
 
-use crate::access::{connect_as, create_key, guarded, texts, with_key};
+use crate::access::{connect_as, create_key, create_user, guarded, texts, with_key};
 use crate::support::{Node, batch};
 
 const KEY: i32 = PrincipalKind::ApiKey as i32;
@@ -254,4 +254,29 @@ fn tenants_roles_and_rules_survive_a_restart() {
     let listed: proto::ListTenantsOk = node.ask(c, &proto::ListTenants::default());
     assert_eq!(listed.tenants[0].namespaces, [proto::NamespaceSummary { name: "shop".into(), topics: 0 }]);
     assert_eq!(failure(&mut node, c, &new_role("acme/admins", &[])), Some(ErrorKind::PrincipalExists));
+}
+
+#[test]
+fn a_certificate_sets_no_password_and_does_not_outlast_wrong_credentials() {
+    let (mut node, admin) = two_tenants();
+    create_user(&mut node, admin, "ann", &[]);
+    let user = Some(proto::CertificateRule { kind: PrincipalKind::User as i32, principal: "ann".into() });
+    succeed(&mut node, admin, &proto::ChangeCertificateRule { name: "cn:ann".into(), rule: user });
+    let c = connect_certified(&mut node, &["cn:ann"]);
+    let set = proto::SetPassword { user: "ann".into(), password: "battery staple".into() };
+    assert_eq!(failure(&mut node, c, &set), Some(ErrorKind::Forbidden));
+    assert_eq!(failure(&mut node, c, &with_key("malformed")), Some(ErrorKind::Unauthenticated));
+    assert_eq!(principal_of(&mut node, c), Err(ErrorKind::Unauthenticated));
+}
+
+#[test]
+fn a_revocation_that_a_scope_would_defeat_or_that_is_too_long_is_rejected() {
+    let (mut node, admin) = two_tenants();
+    succeed(&mut node, admin, &new_role("support", &["manage:tenant:acme"]));
+    let mut revoke = |grants: &[&str]| {
+        let change = proto::ChangeRole { name: "support".into(), revoke: texts(grants), ..Default::default() };
+        failure(&mut node, admin, &change).is_none()
+    };
+    assert!(!revoke(&["publish:topic:*/*/*"]) && !revoke(&["manage:namespace:acme/shop"]));
+    assert!(revoke(&["publish:topic:acme2/*/*"; 100]) && !revoke(&["publish:topic:acme2/*/*"; 101]));
 }

@@ -33,6 +33,10 @@ fn admit(admission: &Admission<'_>, at: (u64, u32), group: String, op: GroupOp) 
 }
 
 fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: GroupOp) -> Result {
+    if let Some(principal) = admission.identity.principal().filter(|own| own.is_foreign_to(&group.to_string())) {
+        let message = format!("{principal} cannot use group {group} of another tenant; use TENANT/NAMESPACE/GROUP");
+        return Err(Error::new(ErrorKind::Forbidden, message));
+    }
     if coordinator_of(group) != at.1 {
         return Err(invalid(format!(
             "group {group} is coordinated by partition {}, not {}",
