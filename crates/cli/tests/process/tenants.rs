@@ -34,7 +34,7 @@ fn a_tenant_administrator_runs_the_tenant_through_every_node_of_a_cluster() {
         json!({
             "principal": "API key acme/shop",
             "tenant": "acme",
-            "grants": ["publish:topic:acme/shop/*", "assume:role:acme/writers"],
+            "grants": ["assume:role:acme/writers", "publish:topic:acme/shop/*"],
         })
     );
     assert_eq!(members.json(&through(2, &admin, "namespace list")), json!([{ "name": "acme/shop", "topics": 1 }]));
