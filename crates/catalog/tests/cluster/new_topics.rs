@@ -13,13 +13,13 @@ use crate::harness::{Cluster, TIME, assert_even, nodes_of};
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
+    /// With unequal weights this does not hold: a heavier node can take only one replica of each of the last partitions.
     #[test]
-    fn new_topics_cause_no_moves(
-        weights in prop::collection::vec(prop::sample::select(&[100, 100, 150][..]), 6..12),
+    fn new_topics_cause_no_moves_among_nodes_of_equal_weight(
+        nodes in 6..12_u32,
         topics in prop::collection::vec((1..40_u32, 1..=3_u32), 1..12),
     ) {
-        let mut cluster = Cluster::of(weights.len() as u32);
-        (1..).zip(weights).for_each(|(id, weight)| cluster.restart(id, |node| node.profile.weight = weight));
+        let mut cluster = Cluster::of(nodes);
         for (number, (partitions, factor)) in topics.into_iter().enumerate() {
             cluster.create(&format!("t{number}"), partitions, factor).unwrap();
             prop_assert!(!cluster.plan().has_work, "{:?}", cluster.replicas());
