@@ -16,7 +16,7 @@ use std::sync::Arc;
 use lockgate_wire::proto::CertificateRule;
 use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
 
-use self::tenant::{Role, Tenant};
+use self::tenant::{Role, Tenant, tenant_of};
 use crate::limits::{MAX_ASSUMED_ROLES, MAX_GRANTS};
 pub use credential::{ApiKey, Credential, PasswordHash, ScramVerifier, Verifiers};
 pub use grant::{Action, Grant, TopicRights};
