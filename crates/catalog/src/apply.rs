@@ -10,6 +10,7 @@ mod recovery;
 mod replacement;
 mod settings;
 mod tenancy;
+mod tokens;
 mod topic;
 
 pub(crate) use growth::check_growth;

@@ -200,7 +200,7 @@ pub enum Command {
         /// When it was decided.
         time: WallMs,
     },
-    /// Changes tenants, roles or certificate rules. Requires [`TENANTS`](crate::features::TENANTS).
+    /// Changes tenants or what belongs to them. Requires the change's [feature](TenancyChange::feature).
     ChangeTenancy {
         /// The change.
         change: TenancyChange,

@@ -15,9 +15,13 @@ pub const GROUPS: u64 = 1 << 2;
 pub const MEMBERSHIP: u64 = 1 << 3;
 /// Tenants, namespaces, roles and certificate rules.
 pub const TENANTS: u64 = 1 << 4;
+/// Identity providers, signing keys, and tokens in forwarded sessions.
+pub const TOKENS: u64 = 1 << 5;
+/// Relaying InspectNode to another node.
+pub const INSPECTION: u64 = 1 << 6;
 
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS;
+pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS | TOKENS | INSPECTION;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -27,6 +31,8 @@ pub fn names(features: u64) -> String {
         (GROUPS, "groups"),
         (MEMBERSHIP, "membership"),
         (TENANTS, "tenants"),
+        (TOKENS, "tokens"),
+        (INSPECTION, "inspection"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -54,6 +54,18 @@ pub const MAX_GRANTS: usize = 100;
 pub const MAX_ASSUMED_ROLES: usize = 16;
 /// Registered tenants.
 pub const MAX_TENANTS: usize = 10_000;
+/// Identity providers of one tenant.
+pub const MAX_PROVIDERS: usize = 8;
+/// Role mappings of one identity provider, and so the roles of a token.
+pub const MAX_ROLE_MAPPINGS: usize = 64;
+/// One identity provider as it is stored, with its key set. All of a tenant's fit into one response.
+pub const MAX_PROVIDER_BYTES: usize = 24 << 10;
+/// Signing keys of one tenant.
+pub const MAX_SIGNING_KEYS: usize = 3;
+/// The lifetimes that an identity provider may give to tokens.
+pub const TOKEN_LIFETIME_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
+/// The lifetime if it gives none.
+pub const DEFAULT_TOKEN_LIFETIME_MS: u64 = 900_000;
 /// Registered namespaces of one tenant.
 pub const MAX_NAMESPACES: usize = 1_000;
 /// Roles of the cluster and all tenants together.

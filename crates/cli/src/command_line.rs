@@ -3,8 +3,10 @@
 use clap::{Parser, Subcommand};
 
 use crate::access::certificate::CertificateCommand;
+use crate::access::provider::ProviderCommand;
 use crate::access::role::RoleCommand;
 use crate::access::tenant::{NamespaceCommand, TenantCommand};
+use crate::access::token::TokenCommand;
 use crate::access::{KeyCommand, UserCommand};
 use crate::args::Global;
 use crate::bench::BenchCommand;
@@ -77,6 +79,12 @@ pub(crate) enum Command {
     /// Map TLS client certificates to users and API keys
     #[command(subcommand)]
     Certificate(CertificateCommand),
+    /// Manage a tenant's OpenID Connect identity providers
+    #[command(subcommand)]
+    Provider(ProviderCommand),
+    /// Exchange tokens, and manage the keys that sign them
+    #[command(subcommand)]
+    Token(TokenCommand),
     /// Show the authenticated principal and its permissions
     Whoami,
     /// Check and show the server's configuration

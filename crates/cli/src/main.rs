@@ -90,6 +90,8 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Tenant(command) => connect::run(global, access::tenant::tenant(command, global)),
         Command::Namespace(command) => connect::run(global, access::tenant::namespace(command, global)),
         Command::Certificate(command) => connect::run(global, access::certificate::certificate(command, global)),
+        Command::Provider(command) => connect::run(global, access::provider::provider(command, global)),
+        Command::Token(command) => connect::run(global, access::token::token(command, global)),
         Command::Whoami => connect::run(global, access::who_am_i(global)),
         Command::Topic(command) => connect::run(global, topic::run(command, global)),
         Command::Node(command) => connect::run(global, node::run(command, global)),

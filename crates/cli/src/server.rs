@@ -28,7 +28,7 @@ pub(crate) struct ServerArgs {
     /// Address for client connections; port 0 selects a free port
     #[arg(long, value_name = "H:P")]
     listen: Option<String>,
-    /// HTTP address for health probes and metrics; port 0 selects a free port
+    /// HTTP address of the dashboard, the API, health probes and metrics; port 0 selects a free port
     #[arg(long, value_name = "H:P")]
     admin: Option<String>,
     /// Node id, stored in the data directory; defaults to 1
@@ -91,9 +91,10 @@ pub(crate) fn run(args: ServerArgs, global: &Global) -> Result<(), Failure> {
     let data_dir = config.data_dir.display().to_string();
     let key_file = config.data_dir.join(ADMIN_KEY_FILE);
     let is_first_start = !key_file.exists();
+    let scheme = if config.admin_tls.is_some() { "https" } else { "http" };
     let ready = |Addresses { client, admin, .. }: Addresses| {
         // Nobody may read it: a server that serves does not end for that.
-        drop(output::line(format!("lockgate is ready: clients {client}, admin http://{admin}, data {data_dir}")));
+        drop(output::line(format!("lockgate is ready: clients {client}, admin {scheme}://{admin}, data {data_dir}")));
         if is_first_start && let Ok(key) = fs::read_to_string(&key_file) {
             let file = key_file.display();
             drop(output::line(format!("admin API key (shown once, stored in {file}): {}", key.trim())));

@@ -99,7 +99,7 @@ impl ClientConfig {
 /// Client credentials. The `Debug` output omits secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// An API key, as returned when it was created.
+    /// An API key, as returned when it was created, or a token from the token exchange.
     ApiKey(String),
     /// A user's name and password.
     Password {

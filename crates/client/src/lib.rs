@@ -27,6 +27,7 @@ pub use crate::shell::{
     Access, Admin, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
     TopicSpec,
 };
+pub use crate::shell::{Connector, Transport};
 pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
 pub use crate::shell::{Message, Peek, PeekedMessage, Redrive, RedriveReport, Settlement, WorkGroups, Worker};
 pub use crate::work::{SettleError, WorkerConfig, WorkerReport};

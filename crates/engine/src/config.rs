@@ -200,6 +200,11 @@ impl Default for ScrubSettings {
     }
 }
 
+/// The name of the listener that the settings `listen` and `broker.advertise` describe.
+pub const DEFAULT_LISTENER: &str = "default";
+/// The listener name of the HTTP API's in-process connections. No configured listener can have it, so no broker has an
+/// address for them: every node, even a private one, forwards their requests.
+pub const HTTP_LISTENER: &str = "(http)";
 /// The directory of the catalog's checkpoints.
 pub const METADATA_DIRECTORY: &str = "metadata";
 /// The directory of the catalog's copy on a node that follows it without voting.

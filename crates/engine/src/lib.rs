@@ -25,6 +25,7 @@ mod machine;
 mod metadata;
 mod metrics;
 mod moving;
+mod node_inspection;
 mod offline;
 mod output;
 mod pacer;
@@ -44,8 +45,9 @@ mod work;
 
 pub use api::mesh::MeshFrame;
 pub use config::{
-    AccessSettings, ClusterSecret, Exposure, FOLLOWER_DIRECTORY, Features, JournalSettings, METADATA_DIRECTORY,
-    MemberSettings, NodeConfig, PeerSettings, ScrubSettings, is_journals_directory,
+    AccessSettings, ClusterSecret, DEFAULT_LISTENER, Exposure, FOLLOWER_DIRECTORY, Features, HTTP_LISTENER,
+    JournalSettings, METADATA_DIRECTORY, MemberSettings, NodeConfig, PeerSettings, ScrubSettings,
+    is_journals_directory,
 };
 pub use credential::{NodeCredential, PeerSecret};
 pub use input::Input;

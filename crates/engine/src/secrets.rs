@@ -2,8 +2,11 @@
 //! would hold up a shard.
 
 use std::fmt;
+use std::sync::Arc;
 
-use lockgate_catalog::access::{PasswordHash, Verifiers};
+use lockgate_catalog::access::{Access, PasswordHash, Verifiers};
+use lockgate_wire::Uid;
+use lockgate_wire::proto::TokenClaims;
 
 /// Ties a [`SecretDone`](crate::Input::SecretDone) to its job; never reused while the process lives.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -40,6 +43,15 @@ pub enum SecretJob {
         /// Without one there is no such user: that takes as long as a comparison and comes out false.
         hash: Option<PasswordHash>,
     },
+    /// Verify a token's signature, issuer and audience. The engine checks its expiry.
+    VerifyToken {
+        /// The token.
+        token: Password,
+        /// The rules, which have the tenants' keys.
+        access: Arc<Access>,
+        /// The cluster, which is the audience.
+        cluster: Uid,
+    },
 }
 
 /// What came of a job.
@@ -51,6 +63,8 @@ pub enum SecretResult {
     Protected(Verifiers),
     /// Whether it is the password.
     Checked(bool),
+    /// The token's claims, if it is genuine.
+    Token(Option<TokenClaims>),
     /// The machine could not do it; the text says why.
     Failed(String),
 }
@@ -61,6 +75,7 @@ impl fmt::Debug for SecretResult {
             Self::Drawn(_) => f.write_str("Drawn"),
             Self::Protected(_) => f.write_str("Protected"),
             Self::Checked(is_right) => write!(f, "Checked({is_right})"),
+            Self::Token(claims) => write!(f, "Token({claims:?})"),
             Self::Failed(why) => write!(f, "Failed({why})"),
         }
     }

@@ -37,6 +37,8 @@ bodies! {
     DescribeTopicOk, ListTopics, ListTopicsOk, AlterTopic, AlterTopicOk, ListSettings, ListSettingsOk,
     ChangeSettings, ChangeSettingsOk,
     TopologyUpdate, PartitionsAdded, AddPartitions, AddPartitionsOk, Purge, PurgeOk,
+    ChangeIdentityProvider, ChangeIdentityProviderOk, ListIdentityProviders, ListIdentityProvidersOk,
+    RotateSigningKey, RotateSigningKeyOk, InspectNode, InspectNodeOk,
     ListNodes, ListNodesOk, ListReplicas, ListReplicasOk, ReplaceNode, ReplaceNodeOk,
     WhoAmI, WhoAmIOk, ChangeTenant, ChangeTenantOk, ChangeNamespace, ChangeNamespaceOk,
     ListTenants, ListTenantsOk, ChangeRole, ChangeRoleOk, ListRoles, ListRolesOk,

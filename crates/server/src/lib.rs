@@ -17,6 +17,7 @@ pub mod log;
 #[cfg(test)]
 #[path = "../../cli/tests/support/not_run.rs"]
 mod not_run;
+mod paired_stream;
 mod peers;
 mod quic;
 pub mod rehearsal;

@@ -2,6 +2,8 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -11,6 +13,7 @@ use mio::{Events, Interest, Poll, Token};
 use rustls::pki_types::ServerName;
 use socket2::{Domain, Protocol, Socket, Type};
 
+use crate::paired_stream::PairedStream;
 use crate::shard_loop::inbox::{InboxSender, Message};
 use crate::shard_loop::peer_connections_max;
 use crate::status::NodeStatus;
@@ -136,6 +139,22 @@ impl Entrance {
         };
         self.refuse(&mut refused, peer, &why);
         false
+    }
+
+    /// Gives a shard one end of a socket pair as a client's connection, and returns the other end. Needs the context of a
+    /// tokio runtime.
+    pub(crate) fn let_in_pair(
+        self: &Arc<Self>,
+        peer: SocketAddr,
+        listener: &Arc<Listener>,
+    ) -> io::Result<PairedStream> {
+        let (ours, theirs) = UnixStream::pair().inspect_err(|error| {
+            self.status.accept_failures.fetch_add(1, Ordering::Relaxed);
+            self.turn_away(peer, &format!("an in-process connection needs two file descriptors: {error}"));
+        })?;
+        let ours = PairedStream::new(ours, self.clone())?;
+        let is_accepted = self.let_in(TcpStream::from(OwnedFd::from(theirs)), peer, listener);
+        if is_accepted { Ok(ours) } else { Err(io::Error::other("the node accepts no more connections")) }
     }
 
     fn give(&self, shard: usize, mut message: Message) -> bool {

@@ -13,6 +13,7 @@ mod tests;
 mod untold;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -20,7 +21,7 @@ use lockgate_engine::Level;
 
 use crate::config::{Config, IoDriver};
 use crate::driver::uring::UringDriver;
-use crate::tls::Certificates;
+use crate::tls::{Certificate, Certificates};
 use clients::{Door, bind, take_descriptors};
 pub use error::{Failure, ServerError};
 use peers::Gate;
@@ -34,7 +35,7 @@ const SPARE_EVENTS: usize = 16;
 pub struct Addresses {
     /// Clients.
     pub client: SocketAddr,
-    /// Probes and metrics.
+    /// The dashboard, the HTTP API, probes and metrics.
     pub admin: SocketAddr,
     /// The cluster's other nodes, if it is one of several.
     pub peer: Option<SocketAddr>,
@@ -57,11 +58,13 @@ fn live(
     let door = Door::hold(config)?;
     let gate = Gate::hold(config, &door)?;
     let admin = bind("admin", config.admin_listen)?;
+    let admin_tls = config.admin_tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?;
     // Shards have many files open while they recover, and as long as they wait for other nodes.
     take_descriptors();
     // Locks the data directory, checks whose it is, and answers probes from here on: what follows may take long.
     let cluster = gate.as_ref().map(Gate::cluster);
-    let certificates = Certificates { clients: door.tls.clone(), nodes: gate.as_ref().and_then(Gate::certificate) };
+    let nodes = gate.as_ref().and_then(Gate::certificate);
+    let certificates = Certificates { clients: door.tls.clone(), nodes, admin: admin_tls.map(Arc::new) };
     let mut node = Node::begin(config, cluster, admin, certificates, with_signals, &told, heard)?;
     let config = &config.fitted_to_volume();
     let (client, peer) = (door.address(), gate.as_ref().map(Gate::address));
@@ -76,6 +79,8 @@ fn live(
     let of_others = peer.map(|peer| format!(", other nodes {peer}")).unwrap_or_default();
     let message = format!("ready: clients {client}, admin {}{of_others}", addresses.admin);
     node.status.events.happened(Level::Info, "ready", &message);
+    let scheme = if config.admin_tls.is_some() { "https" } else { "http" };
+    tracing::info!("dashboard: {scheme}://{}/", addresses.admin);
     on_ready(addresses);
     let failures = node.wait_for_a_reason_to_stop();
     node.stop(failures)

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lockgate_engine::catalog_limits::MAX_NODE_ID;
 use lockgate_engine::{LATENCY_BOUNDS_US, Latencies, NodeConfig, ShardMetrics, Standing, latency_bucket};
+use lockgate_http::History;
 use lockgate_wire::{ConnectionId, NodeId, ShardId};
+use tokio::sync::watch;
 
 use crate::admin::access::Access;
 use crate::config::IoDriver;
@@ -39,6 +41,9 @@ pub(crate) enum Phase {
 pub(crate) struct NodeStatus {
     phase: AtomicU8,
     draining_since: OnceLock<Instant>,
+    /// Ends the HTTP API's long polls.
+    pub(crate) is_draining: watch::Sender<bool>,
+    pub(crate) history: History,
     /// Grows with every start of the node.
     pub(crate) incarnation: u64,
     pub(crate) events: Events,
@@ -126,6 +131,8 @@ impl NodeStatus {
             settings: ArcSwapOption::empty(),
             phase: AtomicU8::new(Phase::Starting as u8),
             draining_since: OnceLock::new(),
+            is_draining: watch::Sender::default(),
+            history: History::default(),
             shards: (0..shards).map(|_| ShardStatus::default()).collect(),
             unstopped: Arc::default(),
             last_connection: AtomicU64::new(0),
@@ -194,6 +201,7 @@ impl NodeStatus {
     pub(crate) fn enter(&self, phase: Phase) {
         if phase == Phase::Draining {
             self.draining_since.get_or_init(Instant::now);
+            self.is_draining.send_replace(true);
         }
         self.phase.fetch_max(phase as u8, Ordering::AcqRel);
     }

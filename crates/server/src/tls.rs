@@ -68,6 +68,8 @@ pub(crate) struct Certificates {
     pub(crate) clients: Option<Arc<Certificate>>,
     /// What other nodes are shown.
     pub(crate) nodes: Option<Arc<Certificate>>,
+    /// The admin port's.
+    pub(crate) admin: Option<Arc<Certificate>>,
 }
 
 /// See the module.

@@ -98,6 +98,8 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         Auth AuthOk, CreateUser CreateUserOk, SetPassword SetPasswordOk, CreateApiKey CreateApiKeyOk,
         DeletePrincipal DeletePrincipalOk, ListPrincipals ListPrincipalsOk, ChangeGrants ChangeGrantsOk,
         ListSettings ListSettingsOk, ChangeSettings ChangeSettingsOk,
+        ChangeIdentityProvider ChangeIdentityProviderOk, ListIdentityProviders ListIdentityProvidersOk,
+        RotateSigningKey RotateSigningKeyOk, InspectNode InspectNodeOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         WhoAmI WhoAmIOk, ChangeTenant ChangeTenantOk, ChangeNamespace ChangeNamespaceOk,
         ListTenants ListTenantsOk, ChangeRole ChangeRoleOk, ListRoles ListRolesOk,

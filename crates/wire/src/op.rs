@@ -151,6 +151,12 @@ ops! {
     ListSettings = 176,
     /// Changes runtime settings.
     ChangeSettings = 177,
+    /// Creates, replaces or deletes a tenant's identity provider.
+    ChangeIdentityProvider = 180,
+    /// Lists a tenant's identity providers and signing keys.
+    ListIdentityProviders = 181,
+    /// Gives a tenant a new signing key.
+    RotateSigningKey = 182,
     /// Lists the cluster's nodes.
     ListNodes = 192,
     /// Lists the partition replicas on a node.
@@ -169,6 +175,8 @@ ops! {
     RecoverPartition = 199,
     /// Continues the catalog from one node's copy.
     RecoverCatalog = 200,
+    /// Returns a node's traffic, problems and connections.
+    InspectNode = 201,
     /// Opens a connection between two nodes.
     PeerHello = 224,
     /// Proves that the connecting node belongs to the cluster.
@@ -286,6 +294,10 @@ bodies! {
     ListCertificateRules: ListCertificateRules, ListCertificateRulesOk;
     ListSettings: ListSettings, ListSettingsOk;
     ChangeSettings: ChangeSettings, ChangeSettingsOk;
+    ChangeIdentityProvider: ChangeIdentityProvider, ChangeIdentityProviderOk;
+    ListIdentityProviders: ListIdentityProviders, ListIdentityProvidersOk;
+    RotateSigningKey: RotateSigningKey, RotateSigningKeyOk;
+    InspectNode: InspectNode, InspectNodeOk;
     ListNodes: ListNodes, ListNodesOk;
     ListReplicas: ListReplicas, ListReplicasOk;
     ReplaceNode: ReplaceNode, ReplaceNodeOk;

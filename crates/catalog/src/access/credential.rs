@@ -3,6 +3,7 @@
 use std::fmt;
 
 use lockgate_wire::name::check_principal_name;
+use lockgate_wire::proto::TokenClaims;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -62,6 +63,8 @@ pub enum Credential {
     Key([u8; 32]),
     /// What is kept of a password.
     Password(Verifiers),
+    /// The verified claims of a token. Its principal exists only in sessions, and is never stored.
+    Token(TokenClaims),
 }
 
 impl Credential {
@@ -80,6 +83,7 @@ impl fmt::Debug for Credential {
         f.write_str(match self {
             Self::Key(_) => "Key",
             Self::Password(_) => "Password",
+            Self::Token(_) => "Token",
         })
     }
 }

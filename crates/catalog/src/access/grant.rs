@@ -194,7 +194,7 @@ impl Grant {
     }
 
     /// What it allows with a topic of this full name. A pattern may stand for the name: then, with all its topics.
-    pub(crate) fn topic_rights(&self, name: &str) -> TopicRights {
+    pub fn topic_rights(&self, name: &str) -> TopicRights {
         match &self.object {
             Object::Topic(pattern) if covers(pattern, name) => TopicRights::of(self.action),
             Object::Tenant(scope) | Object::Namespace(scope)

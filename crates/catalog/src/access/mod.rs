@@ -1,18 +1,20 @@
 //! Who there is, and what each may do: users and API keys with their grants.
 //!
-//! Part of the view, so that every shard decides for itself and nobody is asked. It holds no secret, only what one is
-//! checked against.
+//! Part of the view, so that every shard decides for itself and nobody is asked. Apart from the tenants' signing keys,
+//! it holds no secret, only what one is checked against.
 
 mod credential;
 mod grant;
 pub(crate) mod stored;
 pub mod tenant;
+pub mod token;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use lockgate_wire::name::shown;
 use lockgate_wire::proto::CertificateRule;
 use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
 
@@ -86,7 +88,10 @@ impl Principal {
 /// `user alice`, `API key billing`.
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&in_words(self.kind, &self.name))
+        match self.token() {
+            Some(claims) => write!(f, "token of {} from {}/{}", shown(&claims.subject), claims.tenant, claims.provider),
+            None => f.write_str(&in_words(self.kind, &self.name)),
+        }
     }
 }
 

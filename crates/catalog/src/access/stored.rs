@@ -74,7 +74,7 @@ impl StoredRole {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct StoredTenancyChange {
-    #[prost(oneof = "TenancyChange", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "TenancyChange", tags = "1, 2, 3, 4, 5, 6")]
     pub(crate) change: Option<TenancyChange>,
 }
 
@@ -92,6 +92,7 @@ impl From<&Credential> for StoredCredential {
         match credential {
             Credential::Key(digest) => Self { key: digest.to_vec(), password: None },
             Credential::Password(verifiers) => Self { key: Vec::new(), password: Some(verifiers.clone()) },
+            Credential::Token(_) => Self::default(),
         }
     }
 }

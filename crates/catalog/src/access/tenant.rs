@@ -6,6 +6,8 @@ use lockgate_wire::{WallMs, proto};
 use prost::Message;
 
 use super::Grant;
+use super::token::{KeyRotation, ProviderChange, Seed, SigningKey};
+use crate::features::{TENANTS, TOKENS};
 
 /// The tenant of a principal or a role, whose name is then `TENANT/NAME`. `None`: it belongs to the cluster.
 pub fn tenant_of(name: &str) -> Option<&str> {
@@ -13,7 +15,7 @@ pub fn tenant_of(name: &str) -> Option<&str> {
 }
 
 /// A registered tenant, also in its stored form. Topics can have a tenant that is not registered.
-#[derive(Clone, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub struct Tenant {
     /// When it was registered, as Unix time.
     #[prost(int64, tag = "1")]
@@ -24,7 +26,16 @@ pub struct Tenant {
     /// The registered namespaces, each with its creation time.
     #[prost(btree_map = "string, int64", tag = "3")]
     pub namespaces: BTreeMap<String, i64>,
+    /// The identity providers, by name.
+    #[prost(btree_map = "string, message", tag = "4")]
+    pub providers: BTreeMap<String, proto::IdentityProvider>,
+    /// Oldest first. The last one signs, and all verify.
+    #[prost(message, repeated, tag = "5")]
+    pub keys: Vec<SigningKey>,
 }
+
+// The generated provider has no floating-point field, but derives only `PartialEq`.
+impl Eq for Tenant {}
 
 /// A named set of grants.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -35,7 +46,7 @@ pub struct Role {
     pub created: WallMs,
 }
 
-/// A change of tenants, roles or certificate rules. The requests of the protocol are its stored form.
+/// A change of tenants, roles, certificate rules or token settings. The requests of the protocol are its stored form.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum TenancyChange {
     /// A tenant.
@@ -50,25 +61,46 @@ pub enum TenancyChange {
     /// A certificate rule.
     #[prost(message, tag = "4")]
     Certificate(proto::ChangeCertificateRule),
+    /// An identity provider.
+    #[prost(message, tag = "5")]
+    Provider(ProviderChange),
+    /// A signing key.
+    #[prost(message, tag = "6")]
+    Key(KeyRotation),
 }
 
 impl TenancyChange {
+    /// The cluster feature without which an older build could not decode it.
+    pub fn feature(&self) -> u64 {
+        if matches!(self, Self::Provider(_) | Self::Key(_)) { TOKENS } else { TENANTS }
+    }
+
+    /// Its random bytes, if it needs any.
+    pub fn seed_mut(&mut self) -> Option<&mut Seed> {
+        match self {
+            Self::Provider(ProviderChange { seed, .. }) | Self::Key(KeyRotation { seed, .. }) => Some(seed),
+            _ => None,
+        }
+    }
+
     /// Whether it may give a principal a credential or a permission.
     pub fn gives(&self) -> bool {
         match self {
             Self::Tenant(_) | Self::Namespace(_) => false,
             Self::Role(change) => !change.grant.is_empty(),
             Self::Certificate(change) => change.rule.is_some(),
+            Self::Provider(change) => change.request.provider.is_some(),
+            Self::Key(_) => false,
         }
     }
 
-    /// Whether it may take one away. A certificate rule can replace another.
+    /// Whether it may take one away. A certificate rule, a provider or a key can replace another.
     pub fn withdraws(&self) -> bool {
         match self {
             Self::Tenant(change) => change.delete,
             Self::Namespace(_) => false,
             Self::Role(change) => change.delete || !change.revoke.is_empty(),
-            Self::Certificate(_) => true,
+            Self::Certificate(_) | Self::Provider(_) | Self::Key(_) => true,
         }
     }
 
@@ -78,6 +110,8 @@ impl TenancyChange {
             Self::Tenant(_) | Self::Certificate(_) => None,
             Self::Namespace(change) => Some(&change.tenant),
             Self::Role(change) => tenant_of(&change.name),
+            Self::Provider(change) => Some(&change.request.tenant),
+            Self::Key(change) => Some(&change.request.tenant),
         }
     }
 }

@@ -8,6 +8,7 @@ use lockgate_wire::{Error, ErrorKind, WallMs, proto};
 
 use super::access::check_scope;
 use super::membership::invalid;
+use super::tokens::{change_provider, rotate_key};
 use crate::access::tenant::{Role, TenancyChange, Tenant, tenant_of};
 use crate::access::{Access, Grant, PrincipalKind, check_grants, in_words};
 use crate::limits::{MAX_CERTIFICATE_RULES, MAX_NAMESPACES, MAX_ROLES, MAX_SETTING_VALUE_BYTES, MAX_TENANTS};
@@ -23,6 +24,8 @@ impl Catalog {
             TenancyChange::Namespace(change) => change_namespace(&mut access, &self.view, change, time)?,
             TenancyChange::Role(change) => change_role(&mut access, change, time)?,
             TenancyChange::Certificate(change) => change_rule(&mut access, change)?,
+            TenancyChange::Provider(change) => change_provider(&mut access, change, time)?,
+            TenancyChange::Key(rotation) => rotate_key(&mut access, rotation, time)?,
         }
         self.put_access(access)
     }
@@ -139,7 +142,7 @@ fn change_rule(access: &mut Access, change: &proto::ChangeCertificateRule) -> Re
     Ok(())
 }
 
-fn tenant_mut<'a>(access: &'a mut Access, name: &str) -> Result<&'a mut Tenant, Error> {
+pub(super) fn tenant_mut<'a>(access: &'a mut Access, name: &str) -> Result<&'a mut Tenant, Error> {
     access.tenants.get_mut(name).map(Arc::make_mut).ok_or_else(|| unknown_tenant(name))
 }
 
@@ -173,7 +176,7 @@ fn check_new(what: &str, exists: bool) -> Result<(), Error> {
     if exists { Err(Error::new(ErrorKind::PrincipalExists, format!("{what} already exists"))) } else { Ok(()) }
 }
 
-fn check_room(what: &str, count: usize, max: usize) -> Result<(), Error> {
+pub(super) fn check_room(what: &str, count: usize, max: usize) -> Result<(), Error> {
     if count < max {
         return Ok(());
     }

@@ -2,8 +2,10 @@
 
 pub(crate) mod certificate;
 mod password;
+pub(crate) mod provider;
 pub(crate) mod role;
 pub(crate) mod tenant;
+pub(crate) mod token;
 
 use std::path::PathBuf;
 

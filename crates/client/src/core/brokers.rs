@@ -13,7 +13,7 @@ use super::ids::{LinkId, Way};
 use super::link::{Link, LinkEvent, Manners, Targets};
 use super::retry::Rng;
 use super::topology::Place;
-use crate::config::ClientConfig;
+use crate::config::{ClientConfig, Credentials};
 
 /// Maximum connections per client. Beyond it, requests use the control connection and follow redirects if necessary.
 pub const MAX_CONNECTIONS: usize = 256;
@@ -89,6 +89,10 @@ impl Brokers {
     /// The way whose connection this is, if it still counts.
     pub(super) fn way_of(&self, id: LinkId) -> Option<Way> {
         self.links.iter().find(|(_, entry)| entry.link.is_current(id)).map(|(way, _)| *way)
+    }
+
+    pub(super) fn set_credentials(&mut self, credentials: &Credentials) {
+        self.links.values_mut().for_each(|entry| entry.link.manners.credentials = Some(credentials.clone()));
     }
 
     pub(super) fn ways(&self) -> Vec<Way> {
@@ -288,7 +292,7 @@ impl Brokers {
         if self.links.len() >= MAX_CONNECTIONS || endpoints.is_empty() {
             return None;
         }
-        let link = Link::new(self.home_link().manners().clone(), self.targets(node, endpoints), node, now);
+        let link = Link::new(self.home_link().manners.clone(), self.targets(node, endpoints), node, now);
         self.last_way += 1;
         let way = Way(self.last_way);
         self.links.insert(way, Entry { link, used_at: now });

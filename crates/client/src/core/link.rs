@@ -53,7 +53,7 @@ pub(super) enum LinkEvent {
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Link {
-    manners: Manners,
+    pub(super) manners: Manners,
     targets: Targets,
     /// The address that is tried, or was reached.
     at: usize,
@@ -90,7 +90,7 @@ pub(super) struct Link {
 pub(super) struct Manners {
     /// Without a session.
     hello: proto::Hello,
-    auth: Option<proto::Auth>,
+    pub(super) credentials: Option<Credentials>,
     attempt_timeout: Duration,
     /// Attempts go by QUIC, where nobody says that nobody is there.
     over_quic: bool,
@@ -109,7 +109,7 @@ impl Manners {
         let share = config.connect_timeout / config.seeds.len().max(1) as u32;
         Self {
             hello,
-            auth: config.credentials.as_ref().map(Credentials::to_proto),
+            credentials: config.credentials.clone(),
             attempt_timeout: share.max(ATTEMPT_MIN),
             over_quic: config.tls.as_ref().is_some_and(|tls| tls.quic),
         }
@@ -192,10 +192,6 @@ impl Link {
             backoff: Backoff::default(),
             returns_by: MonoTime(0),
         }
-    }
-
-    pub(super) fn manners(&self) -> &Manners {
-        &self.manners
     }
 
     /// From now on these are its addresses. The one that it is connected to, or tries, stays one of them.
@@ -393,9 +389,9 @@ impl Link {
                     (self.node, self.cluster) = (node_id, cluster_id);
                     self.reached = Some(self.targets.addresses[self.at].clone());
                     self.resume = Some(proto::ResumeIdentity { node_id, session_id, token });
-                    let Some(auth) = &self.manners.auth else { return self.is_let_in(up) };
+                    let Some(login) = &self.manners.credentials else { return self.is_let_in(up) };
                     let request = *request;
-                    out.push_back(Output::Send { link: up.id, frame: OutFrame::request(request, auth) });
+                    out.push_back(Output::Send { link: up.id, frame: OutFrame::request(request, &login.to_proto()) });
                     let deadline = now.plus_ms(milliseconds(AUTHENTICATION));
                     self.state = State::Authenticating { up, request, deadline };
                     Received::Ignored

@@ -45,7 +45,7 @@ use self::context::Context;
 use self::producer::Producer;
 use self::reader::Reader;
 use self::subscriber::{Subscriber, Subscribers};
-use crate::config::{ClientConfig, ProducerConfig, ReaderConfig};
+use crate::config::{ClientConfig, Credentials, ProducerConfig, ReaderConfig};
 use crate::error::ClientError;
 
 pub use self::brokers::{IDLE_CONNECTION_MS, MAX_CONNECTIONS, MAX_LEARNED_ENDPOINTS};
@@ -89,6 +89,16 @@ pub struct Core {
 }
 
 impl Core {
+    /// Returns the credentials that new connections present.
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.context.brokers.home_link().manners.credentials.as_ref()
+    }
+
+    /// Sets the credentials that new connections present.
+    pub fn set_credentials(&mut self, credentials: &Credentials) {
+        self.context.brokers.set_credentials(credentials);
+    }
+
     /// Creates a client that dials at its first [`Input::Tick`]. `seed` determines its jitter and random choices.
     pub fn new(config: &ClientConfig, now: Now, seed: u64) -> Result<Self, ClientError> {
         config.check()?;

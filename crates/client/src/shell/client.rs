@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::access::Access;
 use super::admin::Admin;
 use super::connection::CLOSE_WITHIN;
+use super::connector::Connector;
 use super::cursors::Cursors;
 use super::producer::Producer;
 use super::reader::Reader;
@@ -19,7 +20,7 @@ use super::shared::{Shared, State, read_clocks};
 use super::tls::Tls;
 use super::work_groups::WorkGroups;
 use super::worker::Worker;
-use crate::config::{Ack, ClientConfig, ProducerConfig, ReaderConfig};
+use crate::config::{Ack, ClientConfig, Credentials, ProducerConfig, ReaderConfig};
 use crate::core::{CallId, Core, Input, MAX_BATCH_BYTES, Resend, Stats, Topic};
 use crate::error::ClientError;
 use crate::record::Receipt;
@@ -89,17 +90,59 @@ impl Client {
     /// [`ClientError::Refused`] if the credentials are invalid; [`ClientError::InvalidArgument`] for an invalid
     /// configuration or unusable TLS files.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
-        Self::connect_to(&Bytes::new(), config).await
+        Self::connect_to(&Bytes::new(), config, None).await
+    }
+
+    /// Like [`connect`](Self::connect), but opens every connection through `connector`, without TLS of its own.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect).
+    pub async fn connect_with(config: ClientConfig, connector: Arc<dyn Connector>) -> Result<Self, ClientError> {
+        Self::connect_to(&Bytes::new(), config, Some(connector)).await
+    }
+
+    /// Replaces the credentials, such as a token that is about to expire, and reconnects with them. Readers, workers and
+    /// idempotent producers continue, as after any lost connection; other changes in flight end with
+    /// [`ClientError::OutcomeUnknown`].
+    pub fn reauthenticate(&self, credentials: &Credentials) {
+        let beside = self.inner.shared.with(|state, now| {
+            state.core.set_credentials(credentials);
+            for (link, open) in state.links.extract_if(|_, open| open.connected).collect::<Vec<_>>() {
+                open.task.abort();
+                state.input(now, Input::Disconnected { link, reason: "the credentials were replaced".into() });
+            }
+            state.beside.clone()
+        });
+        beside.iter().flatten().filter_map(Weak::upgrade).for_each(|inner| Self { inner }.reauthenticate(credentials));
+    }
+
+    /// Sends any request of the [protocol](proto) that has no payload, and returns the response with its payload. The
+    /// request is routed and retried like every call, for up to `timeout`.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] or [`ClientError::NotFound`] with the broker's error; [`ClientError::Unavailable`],
+    /// [`ClientError::OutcomeUnknown`].
+    pub async fn request<B: Body, A: Body>(
+        &self,
+        request: &B,
+        timeout: Duration,
+        resend: Resend,
+    ) -> Result<(A, Bytes), ClientError> {
+        self.exchange(request, None, timeout, resend).await
     }
 
     /// The same for brokers of this cluster alone, unless it is empty.
-    async fn connect_to(cluster: &Bytes, config: ClientConfig) -> Result<Self, ClientError> {
+    async fn connect_to(
+        cluster: &Bytes,
+        config: ClientConfig,
+        connector: Option<Arc<dyn Connector>>,
+    ) -> Result<Self, ClientError> {
         let started = Instant::now();
         let mut core = Core::new(&config, read_clocks(started), seed())?;
         core.look_for(cluster);
         let tls = config.tls.as_ref().map(Tls::new).transpose()?;
         let (told, connected) = oneshot::channel();
-        let shared = Shared::new(core, started, config.max_frame_bytes, tls, told);
+        let shared = Shared::new(core, started, config.max_frame_bytes, (tls, connector), told);
         let timer = tokio::spawn(keep_time(Timekeeper(Arc::clone(&shared)))).abort_handle();
         let inner = Inner { shared, config, timer };
         inner.shared.with(|state, now| state.input(now, Input::Tick));
@@ -116,9 +159,10 @@ impl Client {
         let share = own.connect_timeout / own.seeds.len().max(1) as u32;
         let in_all = own.call_timeout.max(own.connect_timeout);
         let connect_timeout = share.saturating_mul(seeds.len() as u32).min(in_all);
-        let config = ClientConfig { seeds, connect_timeout, ..own.clone() };
+        let credentials = self.inner.shared.look(|state| state.core.credentials().cloned());
+        let config = ClientConfig { seeds, connect_timeout, credentials, ..own.clone() };
         let cluster = self.cluster();
-        let client = Self::connect_to(&cluster, config).await?;
+        let client = Self::connect_to(&cluster, config, self.inner.shared.connector.clone()).await?;
         self.inner.shared.with(|state, _| {
             let beside = state.beside.as_mut().ok_or(ClientError::Closed)?;
             beside.retain(|other| other.strong_count() > 0);

@@ -61,6 +61,10 @@ fn end(shared: &Arc<Shared>, link: LinkId, told: Input) {
 
 /// Dials, and talks until the connection ends; gives the reason.
 async fn open(shared: &Arc<Shared>, link: LinkId, address: &HostPort, to_write: Arc<Notify>) -> io::Result<String> {
+    if let Some(connector) = &shared.connector {
+        let (reading, writing) = tokio::io::split(connector.connect(address).await?);
+        return Ok(talk(shared, link, address, reading, writing, to_write).await);
+    }
     #[cfg(feature = "quic")]
     if let Some(tls) = shared.tls.as_ref().filter(|tls| tls.over_quic) {
         let (writing, reading) = super::quic::open(tls, address).await?;
@@ -323,7 +327,7 @@ mod tests {
     async fn a_close_with_much_to_write_does_not_wait_for_who_reads_nothing() {
         let (config, started) = (ClientConfig::default(), Instant::now());
         let core = Core::new(&config, read_clocks(started), 1).unwrap();
-        let shared = Shared::new(core, started, config.max_frame_bytes, None, oneshot::channel().0);
+        let shared = Shared::new(core, started, config.max_frame_bytes, (None, None), oneshot::channel().0);
         let frame = OutFrame::new(FrameKind::Request, 0, &proto::Ping {}, vec![Bytes::from(vec![0; WRITE_BYTES])]);
         let (link, to_write) = (LinkId(1), Arc::new(Notify::new()));
         let open = OpenLink {

@@ -15,6 +15,7 @@ use tokio::task::AbortHandle;
 
 use super::client::Inner;
 use super::connection;
+use super::connector::Connector;
 use super::delivery::Completion;
 use super::spans::Spans;
 use super::tls::Tls;
@@ -33,6 +34,8 @@ pub(crate) struct Shared {
     pub(super) deadline_moved: Notify,
     /// What connections speak, if not plain TCP.
     pub(super) tls: Option<Tls>,
+    /// Replaces TCP and TLS.
+    pub(super) connector: Option<Arc<dyn Connector>>,
     started: Instant,
     pub(super) runtime: Handle,
 }
@@ -78,7 +81,7 @@ impl Shared {
         core: Core,
         started: Instant,
         max_frame_bytes: u32,
-        tls: Option<Tls>,
+        (tls, connector): (Option<Tls>, Option<Arc<dyn Connector>>),
         connected: Answer<()>,
     ) -> Arc<Self> {
         let state = State {
@@ -102,6 +105,7 @@ impl Shared {
             written: Notify::new(),
             deadline_moved: Notify::new(),
             tls,
+            connector,
             started,
             runtime: Handle::current(),
         })

@@ -1,4 +1,4 @@
-//! Tenants and their namespaces.
+//! Tenants with their namespaces, identity providers and signing keys.
 
 use lockgate_wire::proto;
 
@@ -7,7 +7,7 @@ use super::client::Client;
 use crate::core::Resend;
 use crate::error::ClientError;
 
-/// Manages tenants and namespaces. Created cheaply by [`Client::tenants`].
+/// Manages tenants, namespaces and identity providers. Created cheaply by [`Client::tenants`].
 ///
 /// A change whose attempt gets no response is not retried; it fails with [`ClientError::OutcomeUnknown`]. Cancel
 /// safety: a change whose future is dropped may still be applied.
@@ -59,6 +59,42 @@ impl Tenants {
     pub async fn list(&self) -> Result<Vec<proto::TenantSummary>, ClientError> {
         let request = |after| proto::ListTenants { after, limit: PAGE };
         all_pages(&self.client, request, |ok: proto::ListTenantsOk| (ok.tenants, ok.more), |tenant| &tenant.name).await
+    }
+
+    /// Creates or replaces an identity provider, whose tokens can then be exchanged for the tenant's.
+    pub async fn set_provider(
+        &self,
+        tenant: &str,
+        name: &str,
+        provider: proto::IdentityProvider,
+    ) -> Result<(), ClientError> {
+        self.change_provider(tenant, name, Some(provider)).await
+    }
+
+    /// Deletes an identity provider and revokes the tokens that were issued through it.
+    pub async fn delete_provider(&self, tenant: &str, name: &str) -> Result<(), ClientError> {
+        self.change_provider(tenant, name, None).await
+    }
+
+    /// Lists a tenant's identity providers and signing keys.
+    pub async fn providers(&self, tenant: &str) -> Result<proto::ListIdentityProvidersOk, ClientError> {
+        self.client.call(&proto::ListIdentityProviders { tenant: tenant.into() }, Resend::Safe).await
+    }
+
+    /// Gives a tenant a new signing key. The tokens of the previous two stay valid unless `revoke_previous` is set.
+    pub async fn rotate_signing_key(&self, tenant: &str, revoke_previous: bool) -> Result<(), ClientError> {
+        let rotate = proto::RotateSigningKey { tenant: tenant.into(), revoke_previous };
+        self.client.call(&rotate, Resend::Never).await.map(|proto::RotateSigningKeyOk {}| ())
+    }
+
+    async fn change_provider(
+        &self,
+        tenant: &str,
+        name: &str,
+        provider: Option<proto::IdentityProvider>,
+    ) -> Result<(), ClientError> {
+        let change = proto::ChangeIdentityProvider { tenant: tenant.into(), name: name.into(), provider };
+        self.client.call(&change, Resend::Never).await.map(|proto::ChangeIdentityProviderOk {}| ())
     }
 
     async fn change(&self, change: proto::ChangeTenant) -> Result<(), ClientError> {

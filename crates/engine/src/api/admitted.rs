@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use lockgate_catalog::Command;
+use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_catalog::access::{ApiKey, Grant};
 use lockgate_catalog::work_group::WorkGroupChange;
 use lockgate_consensus::Base;
@@ -190,4 +191,5 @@ pub(crate) enum SecretRequest {
     CreateUser { name: String, password: Password, grants: BTreeSet<Grant> },
     SetPassword { user: String, password: Password },
     CreateApiKey { name: String, grants: BTreeSet<Grant> },
+    ChangeTenancy(TenancyChange),
 }

@@ -95,6 +95,15 @@ pub(crate) enum Message {
         origin: Origin,
         partition: PartitionId,
     },
+    /// Requests the target's part of a node inspection. Answered by `Inspected`.
+    Inspect {
+        gather: u64,
+        max_connections: usize,
+    },
+    Inspected {
+        gather: u64,
+        part: Box<proto::InspectNodeOk>,
+    },
     /// Requests the description of a partition of the target. Answered by `Described`.
     Describe {
         gather: u64,
@@ -164,6 +173,8 @@ impl fmt::Debug for MeshFrame {
             }
             Message::DescribeFor { origin, partition } => write!(f, "describe partition {partition} for {origin}"),
             Message::Describe { gather, partition } => write!(f, "describe partition {partition} (gather {gather})"),
+            Message::Inspect { gather, .. } => write!(f, "inspect (gather {gather})"),
+            Message::Inspected { gather, .. } => write!(f, "inspection for gather {gather}"),
             Message::Described { gather, .. } => write!(f, "description for gather {gather}"),
         }
     }

@@ -15,7 +15,8 @@ macro_rules! with_requests {
             OpenGroups, GroupHeartbeat, LeaveGroup, CommitOffsets, DescribeGroup, ListGroups, DeleteGroup,
             DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition, RecoverCatalog,
             WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles,
-            ChangeCertificateRule, ListCertificateRules
+            ChangeCertificateRule, ListCertificateRules,
+            ChangeIdentityProvider, ListIdentityProviders, RotateSigningKey, InspectNode
         }
     };
 }

@@ -30,7 +30,9 @@ macro_rules! with_responses {
             WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk), ChangeNamespace(ChangeNamespaceOk),
             ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
             ChangeCertificateRule(ChangeCertificateRuleOk),
-            ListCertificateRules(ListCertificateRulesOk);
+            ListCertificateRules(ListCertificateRulesOk), ChangeIdentityProvider(ChangeIdentityProviderOk),
+            ListIdentityProviders(ListIdentityProvidersOk), RotateSigningKey(RotateSigningKeyOk),
+            InspectNode(InspectNodeOk);
             Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk)
         }
     };

@@ -46,6 +46,10 @@ pub(crate) enum PeerEvent {
     Watch { from: Caller, watch: proto::WatchCatalog },
     /// The response to this node's poll, with the snapshot if it has one.
     Watched { request_id: u64, result: Result<(proto::WatchCatalogOk, Bytes), Error> },
+    /// The peer relays a client's inspection of this node.
+    Inspect { from: Caller, request: proto::InspectNode },
+    /// The outcome of an inspection that this shard relayed.
+    Inspected { request_id: u64, outcome: Outcome },
     /// The peer leads these partitions.
     Led { by: NodeId, partitions: Vec<(PartitionId, Term)> },
     /// A request to describe a partition that this node leads.

@@ -172,6 +172,7 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
         }
         Some(Op::AskController) => PeerEvent::Asked { from, ask: frame.message()? },
         Some(Op::NodeHeartbeat) => PeerEvent::Heartbeat { from, heartbeat: frame.message()? },
+        Some(Op::InspectNode) => PeerEvent::Inspect { from, request: frame.message()? },
         Some(Op::WatchCatalog) => PeerEvent::Watch { from, watch: frame.message()? },
         Some(Op::AskLeader) => {
             PeerEvent::Errand { by, request_id, frame: Frame::nested(frame.payload).map_err(|error| error.to_error())? }

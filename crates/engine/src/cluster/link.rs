@@ -416,6 +416,7 @@ fn decode_event(from: NodeId, frame: Frame) -> Result<FrameOutcome, Error> {
         }
         Some(Op::CopyLog) if is_error => PeerEvent::NotCopied { from, partition: partition_of(request_id) },
         Some(Op::CopyLog) => PeerEvent::Copied { from, piece: frame.message()?, payload: frame.payload },
+        Some(Op::InspectNode) => PeerEvent::Inspected { request_id, outcome: decode_response(frame)? },
         Some(Op::NodeHeartbeat) if !is_error => PeerEvent::HeartbeatDone { from, response: frame.message()? },
         Some(Op::WatchCatalog) if is_error => PeerEvent::Watched { request_id, result: Err(error_of(&frame)) },
         Some(Op::WatchCatalog) => PeerEvent::Watched { request_id, result: Ok((frame.message()?, frame.payload)) },

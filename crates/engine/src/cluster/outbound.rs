@@ -79,7 +79,7 @@ impl Peers {
         let Some(inbound) = self.inbound.get_mut(&link) else { return };
         let frame = encode_response(origin.op, origin.request_id, outcome);
         let frame = match Op::from_number(origin.op) {
-            Some(Op::DescribePartition) => frame,
+            Some(Op::DescribePartition | Op::InspectNode) => frame,
             Some(Op::AskLeader) => {
                 OutFrame::new(FrameKind::Response, origin.request_id, &proto::AskLeaderOk {}, frame.into_pieces())
             }

@@ -118,6 +118,8 @@ impl Controller {
                 TenancyChange::Namespace(_) => proto::ChangeNamespaceOk {}.into(),
                 TenancyChange::Role(_) => proto::ChangeRoleOk {}.into(),
                 TenancyChange::Certificate(_) => proto::ChangeCertificateRuleOk {}.into(),
+                TenancyChange::Provider(_) => proto::ChangeIdentityProviderOk {}.into(),
+                TenancyChange::Key(_) => proto::RotateSigningKeyOk {}.into(),
             }),
             (_, Command::CreatePrincipal { .. }) => Ok(proto::CreateUserOk {}.into()),
             (_, Command::SetPassword { .. }) => Ok(proto::SetPasswordOk {}.into()),

@@ -18,7 +18,7 @@ use crate::core::Core;
 use crate::limits::{FORWARD_SEND_WINDOW_BYTES, FORWARD_UNWRITTEN_BYTES, TUNNELS_MAX};
 use crate::metrics::ShardMetrics;
 use crate::output::Level;
-use crate::session::{Listener, Session, Sessions};
+use crate::session::{Listener, Session, Sessions, VIA_NODE};
 
 /// A full send window, the frame that may exceed it, and as much again for credit and reconcile frames. A gateway that
 /// queues more is violating the protocol.
@@ -110,7 +110,7 @@ impl Tunnels {
             Tunnel { address, release_on_close: request.release_on_close, queue: VecDeque::new(), queued_bytes: 0 };
         self.open.insert(key, tunnel);
         self.by_address.insert(address, key);
-        let client = format!("{} via node {gateway}", shown(&request.remote_address));
+        let client = format!("{}{VIA_NODE}{gateway}", shown(&request.remote_address));
         let principal = request.principal.as_ref().map_or("anonymous".into(), |principal| shown(&principal.name));
         core.log(Level::Debug, format!("forwarded session of {client} opened for {principal}"));
         sessions.attach(key, Session::new(core, client.into(), Listener::default()));

@@ -86,7 +86,8 @@ impl Upstream {
         match (&self.principal, session.identity.principal()) {
             (Some(own), Some(now)) => {
                 Arc::ptr_eq(own, now)
-                    || (own.kind, &own.name, own.credential_version) == (now.kind, &now.name, now.credential_version)
+                    || (own.kind, &own.name, own.credential_version, own.token())
+                        == (now.kind, &now.name, now.credential_version, now.token())
             }
             (own, now) => own.is_none() && now.is_none(),
         }
@@ -101,6 +102,7 @@ impl Upstream {
             kind: principal.kind as i32,
             name: principal.name.clone(),
             credential_version: principal.credential_version,
+            token: principal.token().cloned(),
         });
         let open = proto::ForwardedSession {
             origin_node: cx.core.node.node.0,

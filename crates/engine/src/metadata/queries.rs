@@ -11,8 +11,10 @@ use lockgate_catalog::work_group::{GROUP_SETTINGS, WorkGroup};
 use lockgate_catalog::{TopicKind, settings};
 use lockgate_wire::{NodeId, PartitionId, proto};
 
+use super::tenancy::providers;
 use crate::api::Response;
 use crate::cluster::{PeerStatus, Peers};
+use crate::config::{DEFAULT_LISTENER, HTTP_LISTENER};
 use crate::core::Core;
 use crate::routing::Leaders;
 use crate::session::Listener;
@@ -44,6 +46,7 @@ impl Queries<'_> {
             Query::Tenants { after, limit } => self.tenants(after, limit).into(),
             Query::Roles { after, limit } => self.roles(after, limit).into(),
             Query::CertificateRules { after, limit } => self.certificate_rules(after, limit).into(),
+            Query::Providers(ref tenant) => providers(tenant).into(),
             Query::OwnIdentity => self.own_identity().into(),
             Query::Settings => crate::settings::list(&self.core.own, &self.view.settings).into(),
             Query::WorkGroups(ref topic) => work_groups(topic).into(),
@@ -112,7 +115,8 @@ impl Queries<'_> {
     /// Removes the addresses of the private network, for a client outside it. Connection errors quote them too.
     fn redact(&self, node: &mut proto::NodeSummary) {
         node.peer_address.clear();
-        node.listeners.retain(|listener| listener.name == *self.listener.name);
+        let own = if *self.listener.name == *HTTP_LISTENER { DEFAULT_LISTENER } else { &self.listener.name };
+        node.listeners.retain(|listener| listener.name == own);
         if !node.unreached_why.is_empty() {
             node.unreached_why = "see the broker's log, or connect through an internal listener".into();
         }

@@ -1,4 +1,4 @@
-//! Listings of tenants, roles and certificate rules. Each has only what the principal may see.
+//! Listings of tenants, roles, certificate rules and providers. Each has only what the principal may see.
 
 use std::collections::BTreeMap;
 
@@ -81,6 +81,7 @@ impl Queries<'_> {
             description: principal.to_string(),
             tenant: tenant_of(&principal.name).unwrap_or_default().to_owned(),
             grants: principal.effective_grants().map(Grant::to_string).collect(),
+            expires_ms: principal.token().map(|claims| claims.expires_ms),
         }
     }
 
@@ -96,4 +97,9 @@ impl Queries<'_> {
         }
         (page, false)
     }
+}
+
+pub(super) fn providers(tenant: &Tenant) -> proto::ListIdentityProvidersOk {
+    let keys = tenant.keys.iter().map(|key| proto::SigningKeySummary { id: key.id, created_ms: key.created_ms });
+    proto::ListIdentityProvidersOk { providers: tenant.providers.clone(), keys: keys.collect() }
 }

@@ -24,7 +24,7 @@ pub(crate) use self::placement::shard_of;
 use crate::api::mesh::Message;
 use crate::api::{NO_LEADER_ADVICE, SessionKey};
 use crate::cluster::Peers;
-use crate::config::NodeConfig;
+use crate::config::{HTTP_LISTENER, NodeConfig};
 use crate::core::Core;
 use crate::limits::{BOUND_TOLD_EVERY_MS, NO_GATEWAY_WARNING_AFTER_MS};
 use crate::output::{About, EventKind, Level};
@@ -122,7 +122,7 @@ impl Router {
         if let Some(address) = foreign(addresses(view, leader, listener)).filter(|_| !self.is_forced(view)) {
             return redirect(Some(address));
         }
-        if !self.node.is_private() {
+        if !self.node.is_private() || listener == HTTP_LISTENER {
             let can_forward = view.has_features(FORWARDING);
             return if can_forward { Route::Gateway(leader) } else { Route::ForwardingDisabled(leader) };
         }

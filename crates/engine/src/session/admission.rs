@@ -9,7 +9,7 @@ pub(super) mod work;
 
 use bytes::Bytes;
 use lockgate_catalog::TopicKind;
-use lockgate_catalog::access::tenant::TenancyChange;
+use lockgate_catalog::access::tenant::{TenancyChange, Tenant};
 use lockgate_catalog::access::{Action, PrincipalKind};
 use lockgate_catalog::features::GROUPS;
 use lockgate_catalog::settings::Timestamps;
@@ -45,6 +45,7 @@ pub(crate) enum Admitted<'a> {
         name: String,
     },
     Query(Query<'a>),
+    Inspect(proto::InspectNode),
     Controller(ControllerRequest),
     Secret(SecretRequest),
     Partition(PartitionId, PartitionRequest),
@@ -66,6 +67,7 @@ pub(crate) enum Query<'a> {
     Roles { after: &'a str, limit: usize },
     CertificateRules { after: &'a str, limit: usize },
     OwnIdentity,
+    Providers(Arc<Tenant>),
     WorkGroups(Arc<TopicView>),
     Settings,
     Nodes,
@@ -164,6 +166,11 @@ impl Admission<'_> {
                 let after = PartitionId { topic: TopicId(body.after_topic_id), partition: body.after_partition };
                 self.view_cluster(Query::Replicas { node: NodeId(body.node_id), after, limit: page(body.limit) })?
             }
+            Request::InspectNode(body) => {
+                self.identity.check_cluster(Action::View)?;
+                at_most("connections", body.max_connections.into(), PAGE as u64)?;
+                Admitted::Inspect(*body)
+            }
             Request::ReplaceNode(body) => self.manage_cluster(ControllerRequest::ReplaceNode(NodeId(body.node_id)))?,
             Request::DescribeCluster(body) => {
                 self.identity.check_cluster(Action::View)?;
@@ -257,6 +264,9 @@ impl Admission<'_> {
             Request::ChangeNamespace(body) => tenancy::change(self, TenancyChange::Namespace(body.clone()))?,
             Request::ChangeRole(body) => tenancy::change(self, TenancyChange::Role(body.clone()))?,
             Request::ChangeCertificateRule(body) => tenancy::change(self, TenancyChange::Certificate(body.clone()))?,
+            Request::ChangeIdentityProvider(body) => tenancy::change_provider(self, body)?,
+            Request::ListIdentityProviders(body) => tenancy::list_providers(self, body)?,
+            Request::RotateSigningKey(body) => tenancy::rotate_key(self, body)?,
             Request::SetPassword(body) => access::set_password(self, body)?,
             Request::CreateUser(body) => access::create_user(self, body)?,
             Request::CreateApiKey(body) => access::create_api_key(self, body)?,

@@ -143,6 +143,17 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         Request::ChangeRole(body) => {
             format!("grant {} and revoke {} for role {}", list(&body.grant), list(&body.revoke), shown(&body.name))
         }
+        Request::ChangeIdentityProvider(body) => {
+            let name = format!("identity provider {} of tenant {}", shown(&body.name), shown(&body.tenant));
+            match &body.provider {
+                Some(provider) => format!("set {name} to issuer {}", shown(&provider.issuer)),
+                None => format!("delete {name}"),
+            }
+        }
+        Request::RotateSigningKey(body) => {
+            let previous = if body.revoke_previous { " and revoke the previous ones" } else { "" };
+            format!("rotate the signing key of tenant {}{previous}", shown(&body.tenant))
+        }
         Request::ChangeCertificateRule(body) => match &body.rule {
             Some(rule) => {
                 format!("map certificate {} to {}", shown(&body.name), principal(rule.kind(), &rule.principal))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_catalog::access::tenant::{TenancyChange, tenant_of};
 use lockgate_catalog::access::{Access, ApiKey, Credential, Grant, Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{self, auth};
@@ -29,6 +29,7 @@ enum Purpose {
     CreateUser(String, BTreeSet<Grant>),
     SetPassword(String),
     CreateApiKey(String, BTreeSet<Grant>),
+    ChangeTenancy(TenancyChange),
 }
 
 /// An attempt to authenticate.
@@ -93,6 +94,9 @@ impl Authenticator {
             SecretRequest::SetPassword { user, password } => {
                 self.start(core, origin, Purpose::SetPassword(user), SecretJob::Protect(password))
             }
+            SecretRequest::ChangeTenancy(change) => {
+                self.start(core, origin, Purpose::ChangeTenancy(change), SecretJob::Draw)
+            }
             SecretRequest::CreateApiKey { name, grants } => {
                 self.start(core, origin, Purpose::CreateApiKey(name, grants), SecretJob::Draw)
             }
@@ -134,6 +138,15 @@ impl Authenticator {
             (Purpose::Login(login), SecretResult::Checked(matches)) => {
                 self.compared(core, (sessions, access), origin, login, matches);
                 return None;
+            }
+            (Purpose::Login(login), SecretResult::Token(claims)) => {
+                let principal = claims.and_then(|claims| access.token_principal(&claims, time));
+                self.conclude(core, sessions, origin, login, principal.map(Arc::new));
+                return None;
+            }
+            (Purpose::ChangeTenancy(mut change), SecretResult::Drawn(bits)) => {
+                change.seed_mut().into_iter().for_each(|seed| seed.bytes = bits.into());
+                (Command::ChangeTenancy { change, time }, None)
             }
             (Purpose::CreateUser(name, grants), SecretResult::Protected(verifiers)) => {
                 let (kind, credential) = (PrincipalKind::User, Credential::Password(verifiers));
@@ -195,6 +208,11 @@ impl Authenticator {
     ) -> Result<(), Error> {
         let stored = login.principal.as_ref().map(|principal| &principal.credential);
         let result = match &login.credential {
+            auth::Credential::ApiKey(text) if is_token(&login.credential) => {
+                let (access, cluster) = (core.view.access.clone(), core.view.cluster_id);
+                let job = SecretJob::VerifyToken { token: Password(text.clone()), access, cluster };
+                self.start(core, origin, Purpose::Login(login), job)
+            }
             auth::Credential::ApiKey(text) => match ApiKey::parse(text) {
                 Some(key) => {
                     let matches = stored.is_some_and(|stored| stored.is(&key.credential()));
@@ -206,7 +224,7 @@ impl Authenticator {
             auth::Credential::Login(proto::Login { password, .. }) => {
                 let hash = match stored {
                     Some(Credential::Password(verifiers)) => Some(verifiers.hash.clone()),
-                    Some(Credential::Key(_)) | None => None,
+                    Some(Credential::Key(_) | Credential::Token(_)) | None => None,
                 };
                 let job = SecretJob::Check { password: Password(password.clone()), hash };
                 self.start(core, origin, Purpose::Login(login), job)
@@ -225,9 +243,22 @@ impl Authenticator {
         matches: bool,
     ) {
         let principal = login.principal.as_ref().filter(|_| matches).and_then(|held| current(access, held));
+        self.conclude(core, sessions, origin, login, principal.cloned());
+    }
+
+    fn conclude(
+        &mut self,
+        core: &mut Core,
+        sessions: &mut Sessions,
+        origin: Origin,
+        login: Login,
+        principal: Option<Arc<Principal>>,
+    ) {
         let Some(principal) = principal else { return self.reject_later(core, origin, login) };
+        let identity = Identity::known(principal);
+        sessions.expiry.note(&identity);
         if let Some(session) = sessions.get_mut(origin.key()) {
-            session.authenticate(Identity::known(principal.clone()));
+            session.authenticate(identity);
             session.is_authenticating = false;
         }
         core.answer(origin, proto::AuthOk {});
@@ -251,7 +282,10 @@ impl Authenticator {
             sessions.get(origin.key()).map_or("a closed connection".into(), |session| session.client.address.clone());
         sessions.audit.login_failed(core, login.principal.as_ref().map(ToString::to_string), &address);
         end_authentication(sessions, origin);
-        let message = "invalid API key, user name or password";
+        let message = match is_token(&login.credential) {
+            true => "the token is invalid, expired or revoked; get a new one from the token exchange",
+            false => "invalid API key, user name or password",
+        };
         Some((origin, Error::new(ErrorKind::Unauthenticated, message), login.is_current))
     }
 
@@ -274,7 +308,8 @@ impl Authenticator {
         for (_, (_, origin, login)) in stale.collect::<Vec<_>>() {
             let principal = owner_of(&login.credential, access).cloned();
             let version = |owner: &Option<Arc<Principal>>| owner.as_ref().map(|owner| owner.credential_version);
-            let is_unchanged = version(&principal) == version(&login.principal);
+            // A token's key may be new, and verifying it again is cheap.
+            let is_unchanged = version(&principal) == version(&login.principal) && !is_token(&login.credential);
             let login = Login { principal, is_current: true, ..login };
             if is_unchanged {
                 self.reject_later(core, origin, login);
@@ -298,6 +333,7 @@ fn reauthorize(sessions: &Sessions, origin: Origin, purpose: &Purpose) -> Result
         _ if identity.unauthenticated_since().is_some() => Err(identity.authentication_error()),
         Purpose::SetPassword(user) => identity.check_password_of(user),
         Purpose::CreateUser(name, _) | Purpose::CreateApiKey(name, _) => identity.check_manager_of(tenant_of(name)),
+        Purpose::ChangeTenancy(change) => identity.check_manager_of(change.scope()),
         Purpose::Login(_) => Ok(()),
     }
 }
@@ -314,6 +350,11 @@ fn malformed(core: &mut Core, what: &str) -> Error {
         ErrorKind::Unauthenticated,
         format!("{what}; a key has the form lg_NAME_SECRET, as shown when it was created"),
     )
+}
+
+/// Whether a credential has the form of a JSON Web Token, whose header starts with `{"`.
+fn is_token(credential: &auth::Credential) -> bool {
+    matches!(credential, auth::Credential::ApiKey(text) if text.starts_with("eyJ"))
 }
 
 /// The principal that a credential names.

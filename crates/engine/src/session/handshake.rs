@@ -58,6 +58,7 @@ impl Sessions {
             Ok(_) if self.is_draining => Err(Error::new(ErrorKind::ShuttingDown, "the owner is shutting down")),
             identity => identity,
         };
+        identity.iter().for_each(|identity| self.expiry.note(identity));
         let Some(session) = self.attached.get_mut(&origin.key()) else { return };
         match identity {
             Ok(identity) => session.authenticate(identity),
@@ -216,6 +217,9 @@ fn acting_identity(core: &Core, view: &ClusterView, open: &proto::ForwardedSessi
     }
     let identity = match &open.principal {
         None => (!is_authentication_required(core, view)).then(Identity::anonymous),
+        Some(proto::ActingPrincipal { token: Some(claims), .. }) => {
+            view.access.token_principal(claims, core.now.wall).map(|principal| Identity::known(principal.into()))
+        }
         Some(acting) => PrincipalKind::try_from(acting.kind)
             .ok()
             .and_then(|kind| view.access.principal(kind, &acting.name))

@@ -7,7 +7,7 @@ use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Access, Action, Principal, PrincipalKind, TopicRights};
 use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::name::shown;
-use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, PartitionId, TopicId, TopicName};
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, PartitionId, TopicId, TopicName, WallMs};
 use rustc_hash::FxHashMap;
 
 use crate::limits::TOPIC_RIGHTS_KEPT;
@@ -67,6 +67,7 @@ impl Identity {
         let message = match &self.state {
             State::Unauthenticated { was: Some(principal), .. } => {
                 let happened = match principal.kind {
+                    _ if principal.token().is_some() => "has expired or was revoked",
                     _ if self.certificate.is_some() => "was deleted or is no longer mapped to its certificate",
                     PrincipalKind::User => "was deleted or had its password changed",
                     PrincipalKind::ApiKey => "was deleted",
@@ -90,12 +91,12 @@ impl Identity {
     }
 
     /// Applies changed access rules. Returns whether this session's permissions may have changed.
-    pub(crate) fn refresh(&mut self, access: &Access, is_needed: bool, now: MonoTime) -> bool {
+    pub(crate) fn refresh(&mut self, access: &Access, is_needed: bool, Now { mono: now, wall }: Now) -> bool {
         match &self.state {
             State::Unauthenticated { .. } => return false,
             State::Anonymous if !is_needed => return false,
             State::Anonymous => self.state = State::Unauthenticated { since: now, was: None },
-            State::Known(held) => match self.successor(access, held) {
+            State::Known(held) => match self.successor(access, held, wall) {
                 Some(principal) if Arc::ptr_eq(held, &principal) => return false,
                 Some(principal) => self.state = State::Known(principal),
                 None => self.state = State::Unauthenticated { since: now, was: Some(held.clone()) },
@@ -106,7 +107,11 @@ impl Identity {
     }
 
     /// The principal under changed rules. A certificate that now maps to another one does not carry the session over.
-    fn successor(&self, access: &Access, held: &Principal) -> Option<Arc<Principal>> {
+    fn successor(&self, access: &Access, held: &Arc<Principal>, now: WallMs) -> Option<Arc<Principal>> {
+        if let Some(claims) = held.token() {
+            let principal = access.token_principal(claims, now)?;
+            return Some(if principal == **held { held.clone() } else { Arc::new(principal) });
+        }
         let is_mapped = |principal: &&Arc<Principal>| {
             let mapped = |names: &Arc<[String]>| access.certificate_principal(names);
             self.certificate

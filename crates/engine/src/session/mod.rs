@@ -7,6 +7,7 @@ pub(crate) mod admission;
 mod audit;
 mod authentication;
 mod credit;
+mod expiry;
 mod handshake;
 pub(crate) mod identity;
 mod interests;
@@ -25,10 +26,11 @@ use self::audit::Audit;
 pub(crate) use self::authentication::{Authenticator, is_authentication_required};
 pub(crate) use self::credit::Bound;
 use self::credit::Totals;
+use self::expiry::Expiry;
 pub(crate) use self::interests::{BROKER_LIST, TopologyQueue};
 pub(crate) use self::reconcile::{Continued, reconcile};
 use self::registry::Registry;
-pub(crate) use self::state::{Client, Listener, Phase, Session};
+pub(crate) use self::state::{Client, Listener, Phase, Session, VIA_NODE};
 pub(crate) use self::subscriptions::Delivered;
 use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey};
 use crate::core::Core;
@@ -58,6 +60,7 @@ pub(crate) struct Sessions {
     outbox: VecDeque<(SessionKey, Outgoing)>,
     totals: Totals,
     audit: Audit,
+    pub(crate) expiry: Expiry,
     /// During a graceful shutdown, new work is rejected and accepted work is completed.
     pub(crate) is_draining: bool,
 }
@@ -295,6 +298,22 @@ impl Sessions {
             outgoing_bytes: session.credit.unsent_bytes as u64,
             subscriptions: session.subscriptions.len() as u64,
         })
+    }
+
+    /// The first sessions, and how many there are.
+    pub(crate) fn describe(&self, max: usize) -> (Vec<proto::ConnectionSummary>, u32) {
+        (self.attached.values().take(max).map(Session::summary).collect(), self.attached.len() as u32)
+    }
+
+    /// Applies changed access rules and expired tokens. Returns the sessions whose permissions may have changed.
+    pub(crate) fn refresh_identities(&mut self, core: &Core, view: &ClusterView) -> Vec<SessionKey> {
+        let is_required = is_authentication_required(core, view);
+        let changed = self.attached.iter_mut().filter_map(|(key, session)| {
+            let has_changed = session.identity.refresh(&view.access, is_required, core.now);
+            self.expiry.note(&session.identity);
+            has_changed.then_some(*key)
+        });
+        changed.collect()
     }
 
     /// Ends dormant sessions whose grace has expired.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use lockgate_wire::ShardId;
+use lockgate_wire::{ShardId, proto};
 
 use super::credit::Credit;
 use super::identity::Identity;
@@ -12,6 +12,9 @@ use super::subscriptions::SubscriptionTable;
 use crate::api::mesh::Message;
 use crate::api::{Departure, Incoming, Serial, Subscriptions};
 use crate::core::Core;
+
+/// Separates a forwarded session's client address from its gateway's id.
+pub(crate) const VIA_NODE: &str = " via node ";
 
 /// A session's place in its life cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,6 +100,20 @@ impl Session {
 
     pub(crate) fn authenticate(&mut self, identity: Identity) {
         (self.identity, self.was_authenticated) = (identity, true);
+    }
+
+    pub(super) fn summary(&self) -> proto::ConnectionSummary {
+        let (address, gateway) = self.client.address.rsplit_once(VIA_NODE).unwrap_or((&self.client.address, ""));
+        proto::ConnectionSummary {
+            address: address.to_owned(),
+            via_node: gateway.parse().unwrap_or(0),
+            client_id: self.client.id.clone(),
+            principal: self.identity.principal().map(ToString::to_string).unwrap_or_default(),
+            listener: self.listener.name.to_string(),
+            subscriptions: self.subscriptions.len() as u32,
+            requests_in_flight: self.credit.requests,
+            unsent_bytes: self.credit.unsent_bytes as u64,
+        }
     }
 
     /// Whether its state allows another request, bounds aside.

@@ -74,6 +74,11 @@ impl Shard {
                 let description = replicas.describe(core, view, partition);
                 core.send_mesh(from, Message::Described { gather, description });
             }
+            Message::Inspect { gather, max_connections } => {
+                let part = Box::new(self.inspection(max_connections));
+                self.core.send_mesh(from, Message::Inspected { gather, part });
+            }
+            Message::Inspected { gather, part } => self.status.node_inspections.add(core, gather, *part),
             Message::Described { gather, description } => self.router.descriptions.add(core, gather, description),
         }
     }
@@ -133,6 +138,13 @@ impl Shard {
             }
             PeerEvent::Errand { by, request_id, frame } => self.errand_from_peer(by, request_id, frame),
             PeerEvent::ErrandDone { request_id, outcome } => self.errand_done(Ticket(request_id), outcome),
+            PeerEvent::Inspect { from, request } => {
+                let origin = origin(from.link, from.request_id, Op::InspectNode);
+                self.inspect(origin, request).unwrap_or_else(|error| self.core.refuse(origin, &error));
+            }
+            PeerEvent::Inspected { request_id, outcome } => {
+                self.status.node_inspections.responded(core, request_id, outcome);
+            }
             PeerEvent::Led { by, partitions } => {
                 partitions.into_iter().for_each(|(partition, term)| self.leader_is(partition, (term, by), true));
             }
@@ -177,6 +189,7 @@ impl Shard {
         self.core.host.disconnected(node);
         self.router.leaders.lost(node);
         self.fail_errands_to(node);
+        self.status.node_inspections.node_lost(&mut self.core, node);
         self.replicas.link_changed(node);
         self.with_metadata(|metadata, cx| metadata.peer_event(cx, PeerEvent::Down(node)));
         self.router.descriptions.node_lost(&mut self.core, &self.view, node);

@@ -175,6 +175,9 @@ impl Shard {
         self.core.inspection.begin_round();
         self.frontend.connections.sweep(&mut self.core, &mut self.sessions);
         self.sessions.tick(&mut self.core);
+        if self.sessions.expiry.take_due(now) {
+            self.apply_access();
+        }
         self.refresh_for_logins();
         self.store.journals.update_eligibility(&mut self.core, self.shutdown.has_begun());
         self.core.host.tick(now.mono);
@@ -242,6 +245,7 @@ impl Shard {
             core.pacer.deadline(&core.node).filter(|_| !is_stopping),
             self.frontend.deadline(core, &self.sessions),
             self.sessions.deadline(),
+            self.sessions.expiry.deadline(core.now),
             self.authenticator.deadline(),
             self.gateway.deadline(now),
             self.peers.as_ref().and_then(Peers::deadline),

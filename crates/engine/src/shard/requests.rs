@@ -18,7 +18,7 @@ use crate::metadata::{in_doubt, redact};
 use crate::routing::{Route, shard_of};
 use crate::secrets::{SecretResult, SecretToken};
 use crate::session::admission::{Admission, Admitted, Source};
-use crate::session::{Continued, Delivered, Phase, is_authentication_required, reconcile};
+use crate::session::{Continued, Delivered, Phase, reconcile};
 
 impl Shard {
     pub(super) fn frame(&mut self, key: SessionKey, frame: Frame) {
@@ -119,6 +119,7 @@ impl Shard {
                 self.refresh.check_topology(core, &mut topology)?;
                 sessions.respond(core, origin, topology);
             }
+            Admitted::Inspect(request) => return self.inspect(origin, request),
             Admitted::Query(query) => {
                 let Some(session) = sessions.get(key) else { return Ok(()) };
                 let (leaders, peers) = (&self.router.leaders, self.peers.as_ref());
@@ -483,16 +484,12 @@ impl Shard {
         }
     }
 
-    /// The view has other users, keys or grants. Sessions lose what they are no longer permitted, and requests that
-    /// were authorized under the old rules and have not left yet are rejected.
+    /// The access rules have changed, or a token has expired. Sessions lose what they are no longer permitted, and
+    /// requests that were authorized under the old rules and have not left yet are rejected.
     pub(super) fn apply_access(&mut self) {
-        let (is_required, now) = (is_authentication_required(&self.core, &self.view), self.core.now.mono);
-        let sessions = self.sessions.iter_mut();
-        let changed = sessions
-            .filter_map(|(key, session)| session.identity.refresh(&self.view.access, is_required, now).then_some(key));
         let message = "this connection's permissions changed while the request was waiting; retry";
         let (error, mut changes) = (Error::new(ErrorKind::Overloaded, message), AccessChanges::new());
-        for key in changed.collect::<Vec<_>>() {
+        for key in self.sessions.refresh_identities(&self.core, &self.view) {
             let ended = self.sessions.end_unauthorized(key, &self.view);
             let Some(session) = self.sessions.get_mut(key) else { continue };
             for origin in self.router.mesh.cancel(&mut self.core, key, session, true) {

@@ -2,15 +2,17 @@
 
 use lockgate_catalog::view::CATALOG;
 use lockgate_consensus::GroupStatus;
-use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, ReplicaId, Term};
+use lockgate_wire::{Error, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, Term, proto};
 
 use super::Shard;
+use crate::api::Origin;
 use crate::api::mesh::{Message, ShardHealth};
 use crate::cluster::Peers;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::limits::{NAMED_MAX, REPLACE_EVERY_MS};
 use crate::metadata::{Metadata, wanted_replicas};
 use crate::metrics::ShardMetrics;
+use crate::node_inspection::{self, NodeInspections};
 use crate::output::Output;
 use crate::replica::{CatchUp, LeaderWatch};
 use crate::session::ConnectionUse;
@@ -27,6 +29,7 @@ pub(super) struct Status {
     catch_up: CatchUp,
     /// What shard 0 was last told for the heartbeats.
     health: ShardHealth,
+    pub(super) node_inspections: NodeInspections,
 }
 
 impl Status {
@@ -95,6 +98,18 @@ impl Shard {
         all.extend(self.metadata.iter().flat_map(|metadata| metadata.controller.growths_held_up()).take(NAMED_MAX));
         all.extend(self.replicas.impairments(core));
         all
+    }
+
+    pub(super) fn inspect(&mut self, origin: Origin, request: proto::InspectNode) -> Result<(), Error> {
+        if let Some(id) = self.status.node_inspections.start(&mut self.core, self.peers.as_mut(), origin, request)? {
+            let part = self.inspection(request.max_connections as usize);
+            self.status.node_inspections.add(&mut self.core, id, part);
+        }
+        Ok(())
+    }
+
+    pub(super) fn inspection(&self, max_connections: usize) -> proto::InspectNodeOk {
+        node_inspection::part(&self.core, &self.sessions, self.impairments(), max_connections)
     }
 
     /// Describes the replicas that are still catching up after a restart. Clients are served meanwhile. It ends after

@@ -1,22 +1,21 @@
-//! Access control for the admin port.
+//! Access control for probes, metrics and events. The HTTP API authenticates its own requests.
 //!
 //! The policy depends on the bind address, never on a request's source address: a sidecar proxy makes remote requests
 //! arrive from loopback.
 
 use std::fs::File;
 use std::io;
-use std::net::IpAddr;
 use std::path::Path;
 
-use axum::extract::{Request, State};
-use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use lockgate_http::{Api, Peer, is_local_host};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::{LIVE_PATH, METRICS_PATH, READY_PATH, STARTING_PATH};
+use super::{EVENTS_PATH, LIVE_PATH, METRICS_PATH, READY_PATH, STARTING_PATH};
 use crate::config::Config;
 use crate::run::ServerError;
 
@@ -52,9 +51,7 @@ impl Access {
             return Ok(Self::Local);
         }
         if token.is_none() && !config.admin_public_metrics {
-            tracing::info!(
-                "the admin port serves only probes; for metrics, set admin.token_file or admin.public_metrics"
-            );
+            tracing::info!("the admin port serves no metrics; set admin.token_file or admin.public_metrics");
         }
         Ok(Self::Restricted { token, public_metrics: config.admin_public_metrics })
     }
@@ -74,39 +71,45 @@ fn read_token(file: &Path) -> io::Result<[u8; 32]> {
 }
 
 /// Middleware that enforces the policy. Routes are protected unless they are listed here.
-pub(super) async fn enforce(State(access): State<Access>, mut request: Request, next: Next) -> Response {
-    let is_trusted = match access {
-        Access::Local if request.headers().get(header::HOST).is_none_or(is_local_host) => true,
+pub(super) async fn enforce(
+    State((access, api)): State<(Access, Api)>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let headers = request.headers();
+    let has_own_access = match access {
+        Access::Local => headers.get(header::HOST).is_none_or(is_local_host),
+        Access::Restricted { token, .. } => token.is_some_and(|token| presents(headers, &token)),
+    };
+    // A principal that may view the cluster needs no admin token for events.
+    if request.uri().path() == EVENTS_PATH && !has_own_access && headers.contains_key(header::AUTHORIZATION) {
+        return match api.check_viewer(headers, &peer).await {
+            Ok(()) => next.run(request).await,
+            Err(rejection) => rejection,
+        };
+    }
+    match access {
+        _ if has_own_access => {}
         Access::Local => {
             let why = "this port only serves requests whose Host is localhost or an IP address\n";
             return (StatusCode::MISDIRECTED_REQUEST, why).into_response();
         }
-        Access::Restricted { token, public_metrics } => {
-            let is_trusted = token.is_some_and(|token| presents(request.headers(), &token));
+        Access::Restricted { public_metrics, .. } => {
             let is_open = match request.uri().path() {
                 LIVE_PATH | READY_PATH | STARTING_PATH => true,
                 METRICS_PATH => public_metrics,
                 _ => false,
             };
-            if !is_trusted && !is_open {
+            if !is_open {
                 let why = "send the token from admin.token_file as `Authorization: Bearer TOKEN`; \
                            admin.public_metrics = on opens /metrics without one\n";
                 return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], why).into_response();
             }
-            is_trusted
         }
-    };
-    request.extensions_mut().insert(ShowDetails(is_trusted));
+    }
+    request.extensions_mut().insert(ShowDetails(has_own_access));
     next.run(request).await
-}
-
-/// Any other host name may be a DNS rebinding attack, in which a web page reads the response.
-fn is_local_host(host: &HeaderValue) -> bool {
-    let authority = host.to_str().ok().and_then(|host| host.parse::<Authority>().ok());
-    authority.is_some_and(|authority| {
-        let name = authority.host().trim_matches(['[', ']']);
-        name == "localhost" || name.parse::<IpAddr>().is_ok()
-    })
 }
 
 /// Whether the request carries the bearer token with this digest.

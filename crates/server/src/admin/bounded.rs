@@ -1,65 +1,100 @@
-//! The admin port's listener: so many connections at a time, and one more takes the place of the oldest. Descriptors that nobody
-//! gives back would be missing for files, and a probe must get through whoever holds the others.
+//! The admin port's listener: optional TLS, and a bound on connections.
+//!
+//! At the bound, a new connection closes an old one, so that a probe always gets through and idle connections cannot
+//! take the descriptors that files need. Connections that have authenticated are closed last.
 
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
 
 use axum::serve::Listener;
+use lockgate_http::{Peer, Transport};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
+use tokio_rustls::{Accept, TlsAcceptor};
 
-/// See the module.
-pub(super) const CONNECTIONS_MAX: usize = 64;
+use crate::tls::Certificate;
 
-/// See the module.
+/// The bound under any open file limit.
+pub(super) const MIN_CONNECTIONS: usize = 64;
+
 pub(super) struct Bounded {
     listener: TcpListener,
-    /// Connections that are open, oldest first. To drop one ends it.
-    open: VecDeque<oneshot::Sender<()>>,
+    certificate: Option<Arc<Certificate>>,
+    max_connections: usize,
+    /// The open connections, oldest first. Dropping a sender closes its connection.
+    open: VecDeque<(oneshot::Sender<()>, Peer)>,
 }
 
 impl Bounded {
-    pub(super) fn new(listener: TcpListener) -> Self {
-        Self { listener, open: VecDeque::new() }
+    pub(super) fn new(listener: TcpListener, certificate: Option<Arc<Certificate>>, max_connections: usize) -> Self {
+        Self { listener, certificate, max_connections, open: VecDeque::new() }
     }
 }
 
 impl Listener for Bounded {
     type Io = Connection;
-    type Addr = SocketAddr;
+    type Addr = Peer;
 
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let (stream, peer) = Listener::accept(&mut self.listener).await;
-        self.open.retain(|one| !one.is_closed());
-        if self.open.len() == CONNECTIONS_MAX {
-            self.open.pop_front();
+    async fn accept(&mut self) -> (Connection, Peer) {
+        let (stream, address) = Listener::accept(&mut self.listener).await;
+        // It fails only for a connection that is gone already.
+        drop(stream.set_nodelay(true));
+        self.open.retain(|(open, _)| !open.is_closed());
+        if self.open.len() >= self.max_connections {
+            let anonymous = self.open.iter().position(|(_, peer)| !peer.is_authenticated.load(Ordering::Relaxed));
+            self.open.remove(anonymous.unwrap_or(0));
         }
-        let (open, end) = oneshot::channel();
-        self.open.push_back(open);
-        (Connection { stream, end, has_ended: false }, peer)
+        let ((open, end), peer) = (oneshot::channel(), peer(address));
+        self.open.push_back((open, peer.clone()));
+        let stream = match &self.certificate {
+            Some(certificate) => Stream::Handshake(Box::new(TlsAcceptor::from(certificate.current()).accept(stream))),
+            None => Stream::Open(Box::new(stream)),
+        };
+        (Connection { stream, end }, peer)
     }
 
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+    fn local_addr(&self) -> io::Result<Peer> {
+        self.listener.local_addr().map(peer)
     }
 }
 
-/// A connection that may be ended from outside.
+fn peer(address: SocketAddr) -> Peer {
+    Peer { address, is_authenticated: Arc::default() }
+}
+
+enum Stream {
+    /// It advances with the first read, so that a slow client does not hold up the listener.
+    Handshake(Box<Accept<TcpStream>>),
+    Open(Box<dyn Transport>),
+    Closed,
+}
+
+/// A connection that the listener can close.
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     end: oneshot::Receiver<()>,
-    has_ended: bool,
 }
 
 impl Connection {
-    /// An error once it was ended. Asked by writes too: of somebody who sends more while he is answered nothing is read.
-    fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        self.has_ended = self.has_ended || Pin::new(&mut self.end).poll(context).is_ready();
-        if self.has_ended { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+    /// Writes check for the end too, because nothing is read while a response is being sent.
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Transport>>> {
+        if !matches!(self.stream, Stream::Closed) && Pin::new(&mut self.end).poll(context).is_ready() {
+            self.stream = Stream::Closed;
+        }
+        if let Stream::Handshake(accept) = &mut self.stream {
+            self.stream =
+                ready!(Pin::new(accept).poll(context)).map_or(Stream::Closed, |tls| Stream::Open(Box::new(tls)));
+        }
+        Poll::Ready(match &mut self.stream {
+            Stream::Open(stream) => Ok(Pin::new(&mut **stream)),
+            _ => Err(io::ErrorKind::ConnectionAborted.into()),
+        })
     }
 }
 
@@ -69,23 +104,20 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        ready!(self.poll_open(context))?.poll_read(context, buffer)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        ready!(self.poll_open(context))?.poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_flush(context)
+        ready!(self.poll_open(context))?.poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        ready!(self.poll_open(context))?.poll_shutdown(context)
     }
 }

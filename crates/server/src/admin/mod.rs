@@ -1,7 +1,8 @@
-//! The admin thread: probes and metrics over HTTP, reports to a collector, and the process's signals. The one place with an async runtime.
+//! The admin thread: the HTTP API, probes and metrics, reports to a collector, and the process's signals.
 //! Nothing on the hot path waits for it; it reads what shards publish.
 
 pub(crate) mod access;
+mod api_node;
 mod bounded;
 mod following;
 pub mod metrics;
@@ -22,15 +23,22 @@ use axum::http::{StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use axum::serve::ListenerExt;
 use axum::{Extension, Router};
+use lockgate_http::{Api, Peer};
+use lockgate_wire::{HostPort, NodeId};
+use rustix::process::{Resource, getrlimit};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use self::access::ShowDetails;
-use self::bounded::Bounded;
+use self::access::{Access, ShowDetails};
+use self::api_node::ApiNode;
+use self::bounded::{Bounded, MIN_CONNECTIONS};
 use self::telemetry::Telemetry;
+use crate::config::Config;
+use crate::listen::Entrance;
 use crate::status::{NodeStatus, Phase};
 use crate::tls::{Certificate, Certificates, LOOK_EVERY};
 
@@ -42,6 +50,7 @@ const SIGHUP_IGNORED: &str = "SIGHUP ignored: certificates reload automatically;
 const LIVE_PATH: &str = "/v1/system/live";
 const READY_PATH: &str = "/v1/system/ready";
 const STARTING_PATH: &str = "/v1/system/starting";
+const EVENTS_PATH: &str = "/v1/events";
 const METRICS_PATH: &str = "/metrics";
 
 /// How long the node's end may wait for a collector to take the last report.
@@ -50,8 +59,29 @@ const LAST_REPORT: Duration = Duration::from_secs(2);
 /// Called with a signal's name.
 pub(crate) type OnSignal = Box<dyn Fn(&'static str) + Send>;
 
+/// The admin thread's part of the configuration.
+pub(crate) struct AdminSettings {
+    node: NodeId,
+    telemetry: Option<Telemetry>,
+    trusted_providers: Vec<HostPort>,
+    pub(crate) max_connections: usize,
+}
+
+impl AdminSettings {
+    pub(crate) fn of(config: &Config) -> Self {
+        let share = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |all| (all / 8) as usize);
+        Self {
+            node: config.node,
+            telemetry: config.telemetry.clone(),
+            trusted_providers: config.oidc_trusted_hosts.clone(),
+            max_connections: config.admin_max_connections.min(share).max(MIN_CONNECTIONS),
+        }
+    }
+}
+
 /// The admin thread.
 pub(crate) struct Admin {
+    node: Arc<ApiNode>,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
@@ -62,7 +92,7 @@ impl Admin {
     pub(crate) fn start(
         listener: TcpListener,
         status: Arc<NodeStatus>,
-        telemetry: Option<Telemetry>,
+        AdminSettings { node: id, telemetry, trusted_providers, max_connections }: AdminSettings,
         on_signal: Option<OnSignal>,
         on_failure: impl FnOnce(io::Error) + Send + 'static,
     ) -> io::Result<Self> {
@@ -79,6 +109,8 @@ impl Admin {
         };
         drop(guard);
         let (stop, stopped) = oneshot::channel();
+        let (node, is_local) = (Arc::new(ApiNode::new(status.clone())), matches!(status.admin_access, Access::Local));
+        let api = Api::new(node.clone(), lockgate_http::Settings { node: id, is_local, trusted_providers });
         let thread = std::thread::Builder::new().name("admin".into()).spawn(move || {
             runtime.block_on(async {
                 if let Some((mut interrupt, mut terminate, mut hangup, on_signal)) = signals {
@@ -93,14 +125,18 @@ impl Admin {
                         }
                     });
                 }
-                let Certificates { clients, nodes } = status.certificates.clone();
-                for certificate in clients.into_iter().chain(nodes) {
+                let Certificates { clients, nodes, admin } = status.certificates.clone();
+                // Only a tapped listener gives handlers its own address type as `ConnectInfo`.
+                let listener = Bounded::new(listener, admin.clone(), max_connections).tap_io(|_| {});
+                tokio::spawn(api.clone().maintain());
+                for certificate in clients.into_iter().chain(nodes).chain(admin) {
                     tokio::spawn(watch(certificate));
                 }
                 let (end, ended) = oneshot::channel();
                 let reports = telemetry.map(|to| tokio::spawn(telemetry::report(to, status.clone(), ended)));
+                let service = routes(status, api).into_make_service_with_connect_info::<Peer>();
                 tokio::select! {
-                    result = axum::serve(Bounded::new(listener), routes(status)).into_future() => {
+                    result = axum::serve(listener, service).into_future() => {
                         if let Err(error) = result {
                             on_failure(error);
                         }
@@ -115,7 +151,12 @@ impl Admin {
             // Neither the name of a collector that is still looked up nor a certificate that is still read is waited for.
             runtime.shutdown_background();
         })?;
-        Ok(Self { stop, thread })
+        Ok(Self { node, stop, thread })
+    }
+
+    /// Lets the HTTP API reach the shards.
+    pub(crate) fn open_api(&self, entrance: Arc<Entrance>) {
+        self.node.entrance.get_or_init(|| entrance);
     }
 
     pub(crate) fn stop(self) {
@@ -140,15 +181,17 @@ async fn watch(certificate: Arc<Certificate>) {
     }
 }
 
-fn routes(status: Arc<NodeStatus>) -> Router {
+fn routes(status: Arc<NodeStatus>, api: Api) -> Router {
     Router::new()
         .route(LIVE_PATH, get(|| async { answer(StatusCode::OK, r#"{"live":true}"#.into()) }))
         .route(READY_PATH, get(ready))
         .route(STARTING_PATH, get(starting))
-        .route("/v1/events", get(following::events))
+        .route(EVENTS_PATH, get(following::events))
         .route(METRICS_PATH, get(metrics_text))
-        .layer(from_fn_with_state(status.admin_access, access::enforce))
+        .route_layer(from_fn_with_state((status.admin_access, api.clone()), access::enforce))
         .with_state(status)
+        .merge(api.router())
+        .fallback(async || lockgate_http::not_found())
 }
 
 fn answer(code: StatusCode, body: String) -> impl IntoResponse {

@@ -6,22 +6,24 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::time::{Duration, Instant};
 
 use lockgate_engine::Standing;
-use lockgate_wire::NodeId;
 use rcgen::{CertificateParams, KeyPair};
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 
-use super::bounded::CONNECTIONS_MAX;
 use super::metrics::{METRICS, MetricKind, documentation};
 use super::*;
 use crate::status::{LoopMetrics, Published};
 use crate::tls::{TlsFile, TlsFiles};
+
+fn settings(telemetry: Option<Telemetry>) -> AdminSettings {
+    AdminSettings { node: NodeId(1), telemetry, trusted_providers: Vec::new(), max_connections: MIN_CONNECTIONS }
+}
 
 fn start(shards: u16) -> (Admin, Arc<NodeStatus>, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap();
     let status = Arc::new(NodeStatus::new(shards, 3));
-    let admin = Admin::start(listener, status.clone(), None, None, |error| panic!("{error}")).unwrap();
+    let admin = Admin::start(listener, status.clone(), settings(None), None, |error| panic!("{error}")).unwrap();
     (admin, status, address)
 }
 
@@ -147,7 +149,7 @@ fn connections_that_nobody_gives_back_keep_no_probe_out() {
     // The second time with the beginning of one more request.
     for next in ["", "GET"] {
         let (admin, _, address) = start(1);
-        let mut held: Vec<TcpStream> = (0..CONNECTIONS_MAX).map(|_| TcpStream::connect(address).unwrap()).collect();
+        let mut held: Vec<TcpStream> = (0..MIN_CONNECTIONS).map(|_| TcpStream::connect(address).unwrap()).collect();
         let follow = format!("GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n{next}");
         held[0].write_all(follow.as_bytes()).unwrap();
         held[0].read_exact(&mut [0; 12]).unwrap();
@@ -203,7 +205,8 @@ fn a_collector_is_sent_every_metric_again_and_again_also_after_it_refused_one() 
     listener.set_nonblocking(true).unwrap();
     let status = Arc::new(NodeStatus::new(1, 3));
     status.shards[0].synced_writes.record(Duration::from_micros(90));
-    let admin = Admin::start(listener, status.clone(), Some(telemetry), None, |error| panic!("{error}")).unwrap();
+    let admin =
+        Admin::start(listener, status.clone(), settings(Some(telemetry)), None, |error| panic!("{error}")).unwrap();
     take_report(&collector, "503 Service Unavailable");
     let (head, report) = take_report(&collector, "200 OK");
     assert_eq!(status.reports_failed.load(Ordering::Relaxed), 1);
@@ -245,7 +248,7 @@ fn a_certificate_whose_file_is_read_without_an_end_holds_up_no_stop() {
     mkfifoat(CWD, place, Mode::RUSR | Mode::WUSR).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    let admin = Admin::start(listener, Arc::new(status), None, None, |error| panic!("{error}")).unwrap();
+    let admin = Admin::start(listener, Arc::new(status), settings(None), None, |error| panic!("{error}")).unwrap();
     // It can be opened to write as soon as somebody reads it.
     let open = || File::options().write(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(place);
     let begin = Instant::now();

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+pub use lockgate_engine::DEFAULT_LISTENER;
+
 use super::table::{LISTENER_SETTINGS, Preset, Setting};
 use super::{ConfigError, Place, Value};
 
-/// The name of the listener that `listen` and `broker.advertise` describe.
-pub const DEFAULT_LISTENER: &str = "default";
 /// Most of them; each costs a socket and nothing else.
 pub const MAX_LISTENERS: usize = 16;
 /// Longest name.

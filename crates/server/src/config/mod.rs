@@ -28,7 +28,7 @@ use std::time::Duration;
 use lockgate_engine::{
     AccessSettings, ClusterLimits, JournalSettings, Limits, NodeConfig, ResumeKey, RoutingLimits, ScrubSettings,
 };
-use lockgate_wire::NodeId;
+use lockgate_wire::{HostPort, NodeId};
 
 pub use crate::admin::telemetry::Telemetry;
 use crate::cpus::{Cpu, Placement, Topology};
@@ -116,12 +116,18 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Where clients connect: the one of `listen` first, then the others by name.
     pub listeners: Vec<ListenerConfig>,
-    /// Where probes and metrics are served.
+    /// Where the dashboard, the HTTP API, probes and metrics are served.
     pub admin_listen: SocketAddr,
     /// File with the admin port's bearer token.
     pub admin_token_file: Option<PathBuf>,
     /// Whether metrics are served without the token.
     pub admin_public_metrics: bool,
+    /// The admin port's certificate, if it serves HTTPS.
+    pub admin_tls: Option<TlsFiles>,
+    /// Connections to the admin port, if the open file limit allows that many.
+    pub admin_max_connections: usize,
+    /// Identity providers that may be reached at private addresses or without TLS.
+    pub oidc_trusted_hosts: Vec<HostPort>,
     /// The cluster that it is part of; `None`: it stands alone.
     pub cluster: Option<ClusterConfig>,
     /// The certificate under which clients are served, if they are to speak TLS.
@@ -308,6 +314,16 @@ impl Config {
             admin_listen: values.address("admin.listen"),
             admin_token_file: values.file("admin.token_file").cloned(),
             admin_public_metrics: values.word("admin.public_metrics") == "on",
+            admin_tls: values
+                .tls_file("admin.tls_cert_file")
+                .zip(values.tls_file("admin.tls_key_file"))
+                .map(|(cert, key)| TlsFiles { cert, key, ca: None }),
+            admin_max_connections: values.number("admin.max_connections") as usize,
+            oidc_trusted_hosts: values
+                .list("oidc.trusted_hosts")
+                .iter()
+                .filter_map(|host| HostPort::parse(host).ok())
+                .collect(),
             cluster: None,
             warnings: Vec::new(),
             tls: values.tls(["tls.cert_file", "tls.key_file", "tls.client_ca_file"]),

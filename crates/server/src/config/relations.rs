@@ -68,9 +68,13 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
             ),
         ));
     }
-    for (name, needed) in
-        [("tls.cert_file", "tls.key_file"), ("tls.key_file", "tls.cert_file"), ("tls.client_ca_file", "tls.cert_file")]
-    {
+    for (name, needed) in [
+        ("tls.cert_file", "tls.key_file"),
+        ("tls.key_file", "tls.cert_file"),
+        ("tls.client_ca_file", "tls.cert_file"),
+        ("admin.tls_cert_file", "admin.tls_key_file"),
+        ("admin.tls_key_file", "admin.tls_cert_file"),
+    ] {
         if values.file(name).is_some() && values.file(needed).is_none() {
             errors.push(error(values, &[name], format!("TLS also requires {needed}")));
         }

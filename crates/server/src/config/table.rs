@@ -179,7 +179,7 @@ pub const SETTINGS: &[Setting] = &[
             "admin.listen",
             Kind::Address,
             "127.0.0.1:7480",
-            "HTTP address for health probes and metrics; port 0 selects a free port.",
+            "HTTP address of the dashboard, the API, health probes and metrics; port 0 selects a free port.",
         ),
     ),
     setting(
@@ -194,6 +194,27 @@ pub const SETTINGS: &[Setting] = &[
         Kind::Plain(Plain::Choice(&["off", "on"])),
         "off",
         "Whether /metrics is served without a token, on any address.",
+    ),
+    setting(
+        "admin.tls_cert_file",
+        Kind::File,
+        "",
+        "PEM certificate chain with which the admin port serves only HTTPS.",
+    ),
+    setting("admin.tls_key_file", Kind::File, "", "PEM private key of the admin port's certificate."),
+    setting(
+        "admin.max_connections",
+        count(64, 100_000),
+        "4096",
+        "Connections to the admin port, at most an eighth of the open file limit. One more closes the oldest, \
+         preferably one that has not authenticated.",
+    ),
+    setting(
+        "oidc.trusted_hosts",
+        Kind::Hosts { max: 64 },
+        "",
+        "Identity providers (host:port) whose keys may be fetched from private addresses or without TLS. Others must be \
+         public HTTPS servers.",
     ),
     with_flag(
         "--node-id",

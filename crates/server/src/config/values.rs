@@ -138,8 +138,10 @@ impl Values {
     }
     /// The files of these settings, if there are a certificate and a key.
     pub(super) fn tls(&self, [cert, key, ca]: [&'static str; 3]) -> Option<TlsFiles> {
-        let file = |setting| self.file(setting).map(|path| TlsFile { setting, path: path.clone() });
-        Some(TlsFiles { cert: file(cert)?, key: file(key)?, ca: file(ca) })
+        Some(TlsFiles { cert: self.tls_file(cert)?, key: self.tls_file(key)?, ca: self.tls_file(ca) })
+    }
+    pub(super) fn tls_file(&self, setting: &'static str) -> Option<TlsFile> {
+        self.file(setting).map(|path| TlsFile { setting, path: path.clone() })
     }
     pub(crate) fn word(&self, name: &'static str) -> &'static str {
         match self.get(name) {

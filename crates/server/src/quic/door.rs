@@ -1,8 +1,7 @@
 //! One address where clients come by QUIC: who gets a connection and for how long, and the way of its streams to shards.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::OwnedFd;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,7 +9,6 @@ use std::time::{Duration, Instant};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connecting, Endpoint, EndpointConfig, Incoming, ServerConfig, TokioRuntime, TransportConfig, VarInt};
 use rustls::pki_types::CertificateDer;
-use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -159,16 +157,13 @@ impl Door {
                 stream = connection.accept_bi() => {
                     // It is over. What had come before is still brought to the shards.
                     let Ok((mut to_client, from_client)) = stream else { break };
-                    match self.connect(connection.remote_address(), &listener) {
-                        Some((socket, counted)) => {
+                    match self.shared.entrance.let_in_pair(connection.remote_address(), &listener) {
+                        Ok(socket) => {
                             let shared = Arc::clone(&self.shared);
-                            streams.spawn(async move {
-                                relay(&shared, to_client, from_client, socket).await;
-                                drop(counted);
-                            });
+                            streams.spawn(async move { relay(&shared, to_client, from_client, socket).await });
                         }
                         // Fails only for a stream that its client has given up.
-                        None => drop(to_client.reset(CUT_OFF)),
+                        Err(_) => drop(to_client.reset(CUT_OFF)),
                     }
                 }
                 Some(_) = streams.join_next() => {}
@@ -188,25 +183,6 @@ impl Door {
             }
         }
         let _ = timeout(LINGER, connection.closed()).await;
-    }
-
-    /// A socket whose other end a shard has taken for a connection, if there is room for one.
-    fn connect(&self, peer: SocketAddr, listener: &Arc<Listener>) -> Option<(UnixStream, Counted)> {
-        let pair = std::os::unix::net::UnixStream::pair().and_then(|(ours, theirs)| {
-            ours.set_nonblocking(true)?;
-            Ok((UnixStream::from_std(ours)?, TcpStream::from(OwnedFd::from(theirs))))
-        });
-        match pair {
-            Ok((ours, theirs)) => {
-                let counted = Counted::new(&self.shared, |shared| &shared.entrance.more_descriptors);
-                self.shared.entrance.let_in(theirs, peer, listener).then_some((ours, counted))
-            }
-            Err(error) => {
-                self.shared.status.accept_failures.fetch_add(1, Ordering::Relaxed);
-                self.shared.entrance.turn_away(peer, &format!("a QUIC stream needs two file descriptors: {error}"));
-                None
-            }
-        }
     }
 }
 

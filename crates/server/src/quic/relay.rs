@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quinn::{RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::AsyncWriteExt;
-use tokio::net::UnixStream;
 use tokio::net::unix::{ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
 use super::Shared;
+use crate::paired_stream::PairedStream;
 
 /// The error of a stream that ends before its client has all of it, or that got no connection at all.
 pub(super) const CUT_OFF: VarInt = VarInt::from_u32(1);
@@ -23,17 +23,17 @@ pub(super) async fn relay(
     shared: &Shared,
     mut to_client: SendStream,
     mut from_client: RecvStream,
-    mut socket: UnixStream,
+    mut pair: PairedStream,
 ) {
     let patience = || shared.time(|limits| limits.send_stall_ms);
-    let (from_shard, to_shard) = socket.split();
+    let (from_shard, to_shard) = pair.socket.split();
     let is_whole = tokio::select! {
         () = inwards(&mut from_client, to_shard) => false,
         is_whole = outwards(from_shard, &mut to_client, patience) => is_whole,
     };
     // The shard waits for this, whatever the client still has to take. The client is told to send no more when it has that:
     // it could give up on what it was sent last.
-    drop(socket);
+    drop(pair);
     let arrived = is_whole && to_client.finish().is_ok() && timeout(patience(), to_client.stopped()).await.is_ok();
     if !arrived {
         // Fails only when nobody is left to be told.

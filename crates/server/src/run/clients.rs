@@ -8,6 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::supervise::{Event, Node};
 use super::{Failure, ServerError};
+use crate::admin::AdminSettings;
 use crate::config::Config;
 use crate::listen::{AcceptLimits, Acceptor, Bound, Entrance, Listener};
 use crate::quic::{Quic, Served, Shared};
@@ -16,8 +17,8 @@ use crate::tls::Certificate;
 
 /// Descriptors of a shard for its poll, its waker, its journals and files on their way from one name to another.
 const DESCRIPTORS_PER_SHARD: usize = 16;
-/// Descriptors of everything else: listeners, the lock, the admin's connections.
-const OTHER_DESCRIPTORS: usize = 128;
+/// Descriptors of everything else: listeners, the lock, standard streams.
+const OTHER_DESCRIPTORS: usize = 64;
 
 /// See the module.
 pub(super) struct Door {
@@ -99,6 +100,7 @@ impl Node {
             sockets.push((socket, Arc::new(listener)));
         }
         let entrance = Arc::new(Entrance::new(self.inboxes.clone(), self.status.clone(), limits));
+        self.admin.open_api(entrance.clone());
         let acceptor = Acceptor::start(sockets, entrance.clone(), on_failure);
         self.acceptor = Some(acceptor.map_err(|error| Failure::of("acceptor", error))?);
         if !by_quic.is_empty() {
@@ -129,6 +131,9 @@ pub(super) fn take_descriptors() {
 fn descriptors_for_connections(max_open_files: usize, config: &Config) -> (usize, usize) {
     let all = getrlimit(Resource::Nofile).current;
     let all = all.map_or(usize::MAX, |all| usize::try_from(all).unwrap_or(usize::MAX));
-    let files = max_open_files + OTHER_DESCRIPTORS + DESCRIPTORS_PER_SHARD * usize::from(config.shards);
+    let files = max_open_files
+        + OTHER_DESCRIPTORS
+        + AdminSettings::of(config).max_connections
+        + DESCRIPTORS_PER_SHARD * usize::from(config.shards);
     (all.saturating_sub(files), all - all / 2)
 }

@@ -14,7 +14,7 @@ use lockgate_wire::ShardId;
 use super::untold::{RETRY, Untold};
 use super::{Failure, ServerError, panic_text};
 use crate::admin::access::Access;
-use crate::admin::{Admin, OnSignal, SIGTERM};
+use crate::admin::{Admin, AdminSettings, OnSignal, SIGTERM};
 use crate::cluster_key::ClusterKey;
 use crate::config::Config;
 use crate::data_dir::{DataDir, Entry};
@@ -68,7 +68,7 @@ pub(super) struct Node {
     pub(super) status: Arc<NodeStatus>,
     /// Of the shards, once they are started.
     pub(super) inboxes: Arc<[InboxSender]>,
-    admin: Admin,
+    pub(super) admin: Admin,
     pub(super) admin_address: SocketAddr,
     pub(super) acceptor: Option<Acceptor>,
     pub(super) quic: Option<Quic>,
@@ -117,7 +117,7 @@ impl Node {
             with_signals.then(|| -> OnSignal { Box::new(move |name| drop(signals.try_send(Event::Signal(name)))) });
         let failures = told.clone();
         let on_failure = move |error: std::io::Error| drop(failures.send(Event::Failed(Failure::of("admin", error))));
-        let admin = Admin::start(listener, status.clone(), config.telemetry.clone(), on_signal, on_failure)
+        let admin = Admin::start(listener, status.clone(), AdminSettings::of(config), on_signal, on_failure)
             .map_err(ServerError::Admin)?;
         Ok(Self {
             data,

@@ -375,6 +375,7 @@ impl<D: Driver> ShardLoop<D> {
                 Output::Secret { token, job } => self.work_on_secret(token, job),
                 Output::View(view) => {
                     self.peers.follow(&self.status, &view);
+                    self.status.history.record(&view);
                     let own = self.id;
                     for other in (0..self.inboxes.len() as u16).map(ShardId).filter(|shard| *shard != own) {
                         self.send(other, Message::View(view.clone()));

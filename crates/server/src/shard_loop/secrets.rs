@@ -33,6 +33,9 @@ pub(super) fn execute(job: SecretJob) -> SecretResult {
     let done = match job {
         SecretJob::Draw => drawn().map(SecretResult::Drawn),
         SecretJob::Protect(password) => protect(password.reveal()).map(SecretResult::Protected),
+        SecretJob::VerifyToken { token, access, cluster } => {
+            Ok(SecretResult::Token(lockgate_http::token::verify(token.reveal(), &access, cluster)))
+        }
         SecretJob::Check { password, hash } => {
             let hash = hash.as_ref();
             let made = argon2id(password.reveal(), hash.unwrap_or(&NOBODY));

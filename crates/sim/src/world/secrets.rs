@@ -29,6 +29,7 @@ impl World {
 /// Does such a job.
 pub(crate) fn work_on_secret(job: SecretJob, rng: &mut Rng) -> SecretResult {
     match job {
+        SecretJob::VerifyToken { .. } => SecretResult::Token(None),
         SecretJob::Draw => {
             let mut bits = [0; 32];
             bits.chunks_mut(8).for_each(|part| part.copy_from_slice(&rng.draw().to_le_bytes()));

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::tenant_of;
 use lockgate_catalog::access::{Grant, PrincipalKind, check_grants};
+use lockgate_catalog::features::TENANTS;
 use lockgate_wire::name::check_principal_name;
 use lockgate_wire::{Error, proto};
 
@@ -70,7 +71,7 @@ fn grants(admission: &Admission<'_>, texts: &[String]) -> Result<BTreeSet<Grant>
     let grants = texts.iter().map(|text| Grant::parse(text)).collect::<Result<_>>()?;
     check_grants(&grants)?;
     if grants.iter().any(Grant::needs_tenants) {
-        check_feature(admission)?;
+        check_feature(admission, TENANTS)?;
     }
     Ok(grants)
 }

@@ -433,6 +433,7 @@ impl Node {
 /// Passwords are kept as they are, and random bits are not random.
 pub fn work_on_secret(job: SecretJob) -> SecretResult {
     match job {
+        SecretJob::VerifyToken { .. } => SecretResult::Token(None),
         SecretJob::Draw => SecretResult::Drawn([7; 32]),
         SecretJob::Protect(password) => {
             let hash = PasswordHash { hash: password.reveal().into(), ..PasswordHash::default() };

@@ -1,0 +1,91 @@
+//! Extractors for paths, queries and JSON bodies, with bounds and with errors in the API's format.
+
+use std::time::Duration;
+
+use axum::body::{HttpBody, to_bytes};
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::header;
+use axum::http::request::Parts;
+use lockgate_wire::{Error, ErrorKind};
+use serde::de::DeserializeOwned;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::Api;
+use crate::error::{ApiError, Result};
+
+/// The largest body, unless a route allows more.
+const BODY_BYTES: usize = 64 << 10;
+/// How long a body may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// A parser's message may quote the input.
+const MESSAGE_CHARS: usize = 500;
+
+pub(crate) struct Path<T>(pub(crate) T);
+
+impl<T: DeserializeOwned + Send> FromRequestParts<Api> for Path<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
+        let path = axum::extract::Path::from_request_parts(parts, api).await;
+        path.map(|path| Self(path.0)).map_err(|error| malformed("path", error.body_text()))
+    }
+}
+
+pub(crate) struct Query<T>(pub(crate) T);
+
+impl<T: DeserializeOwned> FromRequestParts<Api> for Query<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self> {
+        let query = serde_html_form::Deserializer::from_bytes(parts.uri.query().unwrap_or_default().as_bytes());
+        serde_path_to_error::deserialize(query).map(Self).map_err(|error| malformed("query", error))
+    }
+}
+
+/// A JSON body of at most `MAX` bytes; no body counts as `{}`. A handler of large bodies keeps the second field, which
+/// is their share of the node's memory, until it is done.
+pub(crate) struct Body<T, const MAX: usize = BODY_BYTES>(pub(crate) T, pub(crate) Option<OwnedSemaphorePermit>);
+
+impl<T: DeserializeOwned, const MAX: usize> FromRequest<Api> for Body<T, MAX> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, api: &Api) -> Result<Self> {
+        let (parts, body) = request.into_parts();
+        let declared = body.size_hint().exact();
+        if let Some(bytes) = declared.filter(|bytes| *bytes > MAX as u64) {
+            return Err(too_large(&format!("has {bytes} bytes"), MAX));
+        }
+        let bytes = declared.map_or(MAX, |bytes| bytes as usize);
+        let reserve = || api.0.body_bytes.clone().try_acquire_many_owned(bytes as u32);
+        let permit = (bytes > BODY_BYTES).then(reserve).transpose();
+        let permit =
+            permit.map_err(|_| ApiError::new(ErrorKind::Overloaded, "too many large requests; retry shortly"))?;
+        let slow = |_| ApiError::http(408, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
+        let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, MAX)).await.map_err(slow)?;
+        let body = body.map_err(|_| too_large("is incomplete or too long", MAX))?;
+        // A page of another origin can send other media types without a preflight request.
+        let media_type =
+            parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+        if !body.is_empty() && !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json")) {
+            return Err(ApiError::http(
+                415,
+                "send the body with `Content-Type: application/json`, as `curl --json` does",
+            ));
+        }
+        let text = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&body);
+        let mut json = serde_json::Deserializer::from_slice(if text.is_empty() { b"{}" } else { text });
+        let value = serde_path_to_error::deserialize(&mut json).map_err(|error| malformed("body", error))?;
+        json.end().map_err(|error| malformed("body", error))?;
+        Ok(Self(value, permit))
+    }
+}
+
+fn malformed(part: &str, error: impl ToString) -> ApiError {
+    let why: String = error.to_string().chars().take(MESSAGE_CHARS).collect();
+    ApiError::invalid(format!("invalid {part}: {why}"))
+}
+
+fn too_large(problem: &str, max: usize) -> ApiError {
+    let message = format!("the body {problem}; this route accepts at most {max} bytes, so split the request");
+    Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64).into()
+}

@@ -1,0 +1,154 @@
+//! The HTTP API, the token exchange and the dashboard.
+//!
+//! A handler translates between JSON and the native protocol's typed requests, and sends those over an in-process
+//! session that carries the caller's credentials. The engine therefore makes every access decision, and forwards
+//! requests for partitions that other nodes lead.
+
+#[macro_use]
+mod json;
+
+mod dashboard;
+mod error;
+mod extract;
+mod history;
+mod openapi;
+pub mod outbound;
+mod routes;
+mod session;
+pub mod token;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use axum::Router;
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use lockgate_catalog::ClusterView;
+use lockgate_wire::{ErrorKind, HostPort, NodeId, proto};
+use tokio::sync::{Semaphore, watch};
+
+pub use lockgate_client::Transport;
+
+pub use crate::history::History;
+pub use crate::session::is_local_host;
+
+use crate::error::ApiError;
+use crate::session::Pool;
+use crate::token::provider_keys::ProviderKeys;
+
+/// Request bodies that are held at once.
+const BODY_BYTES_IN_FLIGHT: usize = 256 << 20;
+
+/// What the API needs of the node that serves it.
+pub trait Node: Send + Sync + 'static {
+    /// Opens a native connection to this node on behalf of an HTTP client. It may block briefly, and needs the context of
+    /// a tokio runtime.
+    fn connect(&self, client: SocketAddr) -> io::Result<Box<dyn Transport>>;
+
+    /// The catalog's versions as this node has received them.
+    fn history(&self) -> &History;
+
+    /// Becomes true when the node starts to shut down.
+    fn draining(&self) -> watch::Receiver<bool>;
+}
+
+/// The API's part of a node's configuration.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The serving node.
+    pub node: NodeId,
+    /// Whether the port is local, so that requests without credentials may reach the engine.
+    pub is_local: bool,
+    /// Identity providers that may be reached at private addresses or without TLS.
+    pub trusted_providers: Vec<HostPort>,
+}
+
+/// The connection of a request. The server provides it as `ConnectInfo`.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// Set once a request on this connection has presented valid credentials.
+    pub is_authenticated: Arc<AtomicBool>,
+}
+
+/// The state that all handlers share.
+#[derive(Clone)]
+pub struct Api(Arc<Shared>);
+
+struct Shared {
+    node: Arc<dyn Node>,
+    settings: Settings,
+    sessions: Pool,
+    provider_keys: ProviderKeys,
+    body_bytes: Arc<Semaphore>,
+}
+
+impl Api {
+    /// Creates the API of a node.
+    pub fn new(node: Arc<dyn Node>, settings: Settings) -> Self {
+        let provider_keys = ProviderKeys::new(settings.trusted_providers.clone());
+        let body_bytes = Arc::new(Semaphore::new(BODY_BYTES_IN_FLIGHT));
+        Self(Arc::new(Shared { node, settings, sessions: Pool::default(), provider_keys, body_bytes }))
+    }
+
+    /// The routes of the API and the dashboard. Each authenticates its own requests.
+    pub fn router(&self) -> Router {
+        let (router, description) = routes::all().split_for_parts();
+        router
+            .merge(openapi::router(description))
+            .merge(dashboard::router())
+            .method_not_allowed_fallback(async || ApiError::http(405, "this route does not support the method"))
+            .with_state(self.clone())
+    }
+
+    /// Closes idle sessions. Runs until it is dropped.
+    pub async fn maintain(self) {
+        self.0.sessions.expire_idle().await;
+    }
+
+    /// Checks that a request's credentials may view the cluster, for the node's own routes.
+    ///
+    /// # Errors
+    /// The response that rejects the request.
+    pub async fn check_viewer(&self, headers: &HeaderMap, peer: &Peer) -> Result<(), Response> {
+        let check = async {
+            let session = session::Session::open(self, headers, peer).await?;
+            session.read::<_, proto::ListSettingsOk>(proto::ListSettings {}).await
+        };
+        check.await.map(drop).map_err(IntoResponse::into_response)
+    }
+
+    fn view(&self) -> Result<Arc<ClusterView>, ApiError> {
+        self.0
+            .node
+            .history()
+            .latest()
+            .ok_or_else(|| ApiError::new(ErrorKind::Recovering, "the node is starting; retry"))
+    }
+
+    /// Completes when the node starts to shut down, with the error for a request that was waiting.
+    async fn drained(&self) -> ApiError {
+        drop(self.0.node.draining().wait_for(|is_draining| *is_draining).await);
+        ApiError::new(ErrorKind::ShuttingDown, "the node is shutting down; retry through another one")
+    }
+}
+
+/// The response for a path that no route matches.
+pub fn not_found() -> Response {
+    ApiError::http(404, "no such route; /v1/openapi.json lists all").into_response()
+}
+
+fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
+}
+
+/// Unpredictable, and never 0.
+fn random() -> Result<u64, ApiError> {
+    let bits = ring::rand::generate::<[u8; 8]>(&ring::rand::SystemRandom::new());
+    let bits = bits.map_err(|_| ApiError::new(ErrorKind::Overloaded, "the operating system gave no random bytes"))?;
+    Ok(u64::from_le_bytes(bits.expose()) | 1 << 63)
+}

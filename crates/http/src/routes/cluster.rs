@@ -1,0 +1,149 @@
+//! The cluster's state, replica assignments and moves.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use lockgate_wire::name::TopicName;
+use lockgate_wire::proto;
+use utoipa_axum::routes;
+
+use super::Routes;
+use crate::error::Result;
+use crate::extract::{Body, Query};
+use crate::json::{all, node_id};
+use crate::session::Session;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(get_info))
+        .routes(routes!(get_cluster))
+        .routes(routes!(list_assignments))
+        .routes(routes!(list_moves))
+        .routes(routes!(cancel_moves))
+}
+
+response! {
+    Info {
+        /// The responding node.
+        node: u32,
+        version: &'static str,
+        cluster_id: String,
+    }
+}
+
+/// Identify the responding node and its cluster
+#[utoipa::path(get, path = "/v1/system/info", responses((status = 200, description = "The node.", body = Info)))]
+async fn get_info(session: Session) -> Result<Json<Info>> {
+    session.access().who_am_i().await?;
+    let (node, cluster_id) = (session.api.0.settings.node.0, session.api.view()?.cluster_id.to_string());
+    Ok(Json(Info { node, version: env!("CARGO_PKG_VERSION"), cluster_id }))
+}
+
+response! {
+    Cluster from cluster: proto::DescribeClusterOk {
+        catalog_leader: Option<u32> = node_id(cluster.catalog_leader),
+        catalog_version: u64,
+        /// The finalized cluster features.
+        features: Vec<String>,
+        nodes: usize = cluster.nodes.len(),
+        partitions: u32,
+        leaderless: u32,
+        under_replicated: u32,
+        /// Partitions that need a move which cannot be made.
+        unplaceable: u32,
+        moves_in_flight: u32,
+        moves_paused: bool,
+        /// No move or membership change is in flight or due.
+        is_settled: bool,
+    }
+}
+
+/// Summarize the cluster's state
+#[utoipa::path(get, path = "/v1/cluster", responses((status = 200, description = "The summary.", body = Cluster)))]
+async fn get_cluster(session: Session) -> Result<Json<Cluster>> {
+    Ok(Json(session.admin().cluster().describe().await?.into()))
+}
+
+parameters! {
+    AssignmentFilter in Query {
+        /// Only partitions that this node leads.
+        leader: Option<u32>,
+        /// Only partitions with a replica on this node.
+        node: Option<u32>,
+        /// Only this topic.
+        topic: Option<String>,
+    }
+}
+response! { Assignment { topic: String, partition: u32, leader: Option<u32>, replicas: Vec<u32>, } }
+response! { Assignments { items: Vec<Assignment>, } }
+
+pub(super) async fn assignments(session: &Session) -> Result<Vec<Assignment>> {
+    let mut by_partition = BTreeMap::new();
+    for node in session.admin().nodes().await?.nodes {
+        for proto::ReplicaSummary { topic, partition, leader_node, .. } in
+            session.admin().replicas_of(node.node_id).await?
+        {
+            let key = (topic.clone(), partition);
+            let new = || Assignment { topic, partition, leader: node_id(leader_node), replicas: Vec::new() };
+            by_partition.entry(key).or_insert_with(new).replicas.push(node.node_id);
+        }
+    }
+    Ok(by_partition.into_values().collect())
+}
+
+/// List each partition's leader and replicas
+#[utoipa::path(get, path = "/v1/assignments", params(AssignmentFilter),
+    responses((status = 200, description = "Those of the topics that the caller can see.", body = Assignments)))]
+async fn list_assignments(session: Session, Query(filter): Query<AssignmentFilter>) -> Result<Json<Assignments>> {
+    let mut items = assignments(&session).await?;
+    let topic = filter.topic.as_deref().map(TopicName::parse).transpose()?;
+    items.retain(|one| {
+        (filter.leader.is_none() || filter.leader == one.leader)
+            && filter.node.is_none_or(|node| one.replicas.contains(&node))
+            && topic.as_ref().is_none_or(|topic| topic.as_str() == one.topic)
+    });
+    Ok(Json(Assignments { items }))
+}
+
+enumeration! { MoveReason { Balance, NodeRemoval, NodeFailure, ReplicationFactor, Zones, Capacity, Cancelled } }
+response! {
+    Move from one: proto::ReplicaMove {
+        topic: String,
+        partition: u32,
+        /// Absent if a replica is only added.
+        from_node: Option<u32> = node_id(one.from_node),
+        /// Absent if a replica is only removed.
+        to_node: Option<u32> = node_id(one.to_node),
+        /// Only then can it be cancelled.
+        is_copying: bool,
+        reason: MoveReason,
+        started_ms: i64,
+    }
+}
+response! {
+    Moves from cluster: proto::DescribeClusterOk {
+        /// At most 1000, of the topics that the caller can see.
+        items: Vec<Move> = all(cluster.moves),
+        total: u32 = cluster.moves_in_flight,
+        /// The setting `placement.moves`.
+        paused: bool = cluster.moves_paused,
+    }
+}
+body! { MoveSelection { topic: Option<String>, partition: Option<u32>, } }
+response! { CancelledMoves { cancelled: u32, } }
+
+/// List the replica moves in flight
+#[utoipa::path(get, path = "/v1/moves", responses((status = 200, description = "The moves.", body = Moves)))]
+async fn list_moves(session: Session) -> Result<Json<Moves>> {
+    Ok(Json(session.admin().cluster().describe().await?.into()))
+}
+
+/// Cancel moves that are still copying
+///
+/// They are planned again unless `placement.moves` is `paused`.
+#[utoipa::path(post, path = "/v1/moves/cancel", request_body = MoveSelection,
+    responses((status = 200, description = "How many.", body = CancelledMoves)))]
+async fn cancel_moves(session: Session, Body(only, _): Body<MoveSelection>) -> Result<Json<CancelledMoves>> {
+    let cancelled = session.admin().cluster().cancel_moves(only.topic.as_deref(), only.partition).await?;
+    Ok(Json(CancelledMoves { cancelled }))
+}

@@ -1,0 +1,133 @@
+//! Consumer groups: members, lag and offsets.
+
+use axum::Json;
+use axum::http::StatusCode;
+use lockgate_client::{GroupDescription, Reset, TopicPartition};
+use lockgate_wire::proto;
+use utoipa_axum::routes;
+
+use super::Routes;
+use super::reading::parse_start;
+use crate::error::Result;
+use crate::extract::{Body, Path};
+use crate::json::all;
+use crate::session::Session;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(list_consumer_groups))
+        .routes(routes!(get_consumer_group, delete_consumer_group))
+        .routes(routes!(reset_consumer_group))
+}
+
+parameters! { ConsumerGroupPath in Path { tenant: String, namespace: String, group: String, } }
+
+impl ConsumerGroupPath {
+    fn name(&self) -> String {
+        format!("{}/{}/{}", self.tenant, self.namespace, self.group)
+    }
+}
+
+enumeration! { GroupState { Empty, Stable, Rebalancing } }
+response! {
+    ConsumerGroupSummary from group: proto::GroupSummary {
+        /// `TENANT/NAMESPACE/GROUP`.
+        name: String,
+        state: GroupState,
+        generation: u64,
+        members: u32,
+    }
+}
+response! { ConsumerGroups { items: Vec<ConsumerGroupSummary>, } }
+response! { PartitionName from one: TopicPartition { topic: String = one.topic.to_string(), partition: u32, } }
+response! {
+    GroupMember from member: lockgate_client::GroupMember {
+        id: String,
+        assigned: Vec<PartitionName> = all(member.assigned),
+        /// The partitions that it has yet to release.
+        revoking: Vec<PartitionName> = all(member.revoking),
+    }
+}
+response! {
+    PartitionProgress from one: lockgate_client::PartitionProgress {
+        topic: String = one.partition.topic.to_string(),
+        partition: u32 = one.partition.partition,
+        /// A member's id.
+        owner: Option<String>,
+        /// The next offset to read.
+        committed: Option<u64> = one.committed.map(|offset| offset.0),
+        /// Absent, like the lag, while the partition is unavailable.
+        high_watermark: Option<u64> = one.high_watermark.map(|offset| offset.0),
+        lag: Option<u64>,
+    }
+}
+response! {
+    ConsumerGroup from group: GroupDescription {
+        name: String = group.summary.name,
+        state: GroupState = group.summary.state.into(),
+        generation: u64 = group.summary.generation,
+        /// The sum over the available partitions.
+        lag: u64 = group.partitions.iter().filter_map(|one| one.lag).sum(),
+        members: Vec<GroupMember> = all(group.members),
+        partitions: Vec<PartitionProgress> = all(group.partitions),
+    }
+}
+
+/// List the consumer groups that the caller can see
+#[utoipa::path(get, path = "/v1/groups", responses((status = 200, description = "Ordered by name.", body = ConsumerGroups)))]
+async fn list_consumer_groups(session: Session) -> Result<Json<ConsumerGroups>> {
+    Ok(Json(ConsumerGroups { items: all(session.groups().list().await?) }))
+}
+
+/// Describe a consumer group
+#[utoipa::path(get, path = in_namespace!("/groups/{group}"), params(ConsumerGroupPath),
+    responses((status = 200, description = "The group.", body = ConsumerGroup)))]
+async fn get_consumer_group(session: Session, Path(path): Path<ConsumerGroupPath>) -> Result<Json<ConsumerGroup>> {
+    Ok(Json(session.groups().describe(&path.name()).await?.into()))
+}
+
+/// Delete a consumer group that has no members
+#[utoipa::path(delete, path = in_namespace!("/groups/{group}"), params(ConsumerGroupPath), responses((status = 204, description = "Deleted.")))]
+async fn delete_consumer_group(session: Session, Path(path): Path<ConsumerGroupPath>) -> Result<StatusCode> {
+    session.groups().delete(&path.name()).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+body! {
+    GroupReset {
+        /// `earliest`, `latest`, an offset, `last:COUNT` or `time:UNIX_MS`.
+        to: String,
+        /// Topics of the group's namespace. Default: those in which it has offsets. Naming one creates the group.
+        #[serde(default)]
+        topics: Vec<String>,
+        /// Only this partition of each topic.
+        partition: Option<u32>,
+        /// Returns the offsets without committing them.
+        #[serde(default)]
+        dry_run: bool,
+    }
+}
+response! { GroupOffset { topic: String, partition: u32, offset: u64, } }
+response! { GroupOffsets { items: Vec<GroupOffset>, } }
+
+/// Move the offsets of a consumer group that has no members
+#[utoipa::path(post, path = in_namespace!("/groups/{group}/reset"), params(ConsumerGroupPath), request_body = GroupReset,
+    responses((status = 200, description = "The new offsets.", body = GroupOffsets)))]
+async fn reset_consumer_group(
+    session: Session,
+    Path(path): Path<ConsumerGroupPath>,
+    Body(body, _): Body<GroupReset>,
+) -> Result<Json<GroupOffsets>> {
+    let in_full =
+        |topic: String| if topic.contains('/') { topic } else { format!("{}/{}/{topic}", path.tenant, path.namespace) };
+    let mut reset = Reset::to(parse_start(&body.to)?);
+    (reset.topics, reset.partition, reset.dry_run) =
+        (body.topics.into_iter().map(in_full).collect(), body.partition, body.dry_run);
+    let offsets = session.groups().reset(&path.name(), &reset).await?.into_iter();
+    let items = offsets.map(|(at, offset)| GroupOffset {
+        topic: at.topic.to_string(),
+        partition: at.partition,
+        offset: offset.0,
+    });
+    Ok(Json(GroupOffsets { items: items.collect() }))
+}

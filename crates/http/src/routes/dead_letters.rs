@@ -1,0 +1,118 @@
+//! A topic's dead letters: listing them, and moving them back.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use lockgate_client::{PeekedMessage, Redrive, RedriveReport};
+use lockgate_wire::queue::{DEFAULT_GROUP, header};
+use lockgate_wire::{ErrorKind, TopicName, proto};
+use utoipa_axum::routes;
+
+use super::work_groups::{Messages, Peek, peek};
+use super::{Routes, TopicPath};
+use crate::error::{ApiError, Result, bounded};
+use crate::extract::{Body, Path, Query};
+use crate::session::Session;
+
+/// The most dead letters that one request moves.
+const MAX_REDRIVEN: u32 = 100_000;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(list_dead_letters)).routes(routes!(redrive))
+}
+
+/// A topic's full name, and the dead-letter topics of its work groups.
+async fn locate(session: &Session, path: &TopicPath) -> Result<(String, BTreeSet<String>)> {
+    let proto::ListWorkGroupsOk { groups } = session.read(proto::ListWorkGroups { topic: path.name() }).await?;
+    let targets = groups.into_iter().filter_map(|mut group| group.settings.remove("dead_letter"));
+    // A topic's full name has slashes, unlike the value for no topic.
+    Ok((TopicName::parse(&path.name())?.to_string(), targets.filter(|name| name.contains('/')).collect()))
+}
+
+/// List a topic's dead letters
+///
+/// They are the messages from this topic that the group `default` of its dead-letter topics has not settled. Their
+/// `lockgate-dead-*` headers say why they died.
+#[utoipa::path(get, path = in_topic!("/dead-letters"), params(TopicPath, Peek),
+    responses((status = 200, description = "Empty if it has no dead-letter topic.", body = Messages)))]
+async fn list_dead_letters(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Query(query): Query<Peek>,
+) -> Result<Json<Messages>> {
+    let (source, targets) = locate(&session, &path).await?;
+    let is_own = |message: &PeekedMessage| {
+        let mut headers = message.record.headers.iter();
+        headers.any(|one| one.name == header::DEAD_TOPIC && one.value.as_deref() == Some(source.as_bytes()))
+    };
+    let mut all = Messages { items: Vec::new(), more: false };
+    for target in targets {
+        let limit = query.limit.unwrap_or(100).saturating_sub(all.items.len() as u32);
+        if all.more || (limit == 0 && !all.items.is_empty()) {
+            all.more = true;
+            break;
+        }
+        let query = Peek { limit: Some(limit), ..query };
+        if let Some(found) = unless_missing(peek(&session, (&target, DEFAULT_GROUP), query, is_own).await)? {
+            all.items.extend(found.items);
+            all.more = found.more;
+        }
+    }
+    Ok(Json(all))
+}
+
+/// A dead-letter topic need not exist yet.
+fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is(ErrorKind::TopicNotFound) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+body! {
+    RedriveSelection {
+        /// Only those that died in this work group.
+        group: Option<String>,
+        /// Only those with this `lockgate-dead-reason`.
+        reason: Option<String>,
+        /// Default: 100000.
+        #[schema(minimum = 1, maximum = 100000)]
+        max: Option<u32>,
+    }
+}
+response! {
+    Redriven {
+        redriven: u64,
+        /// Left in place, because they are leased, no longer fit the topic, or their group is gone.
+        skipped: u64,
+    }
+}
+
+/// Move a topic's dead letters back to it
+///
+/// Each returns to the group in which it died, with a fresh attempt count. An interrupted redrive may duplicate
+/// messages, but loses none.
+#[utoipa::path(post, path = in_topic!("/dead-letters/redrive"), params(TopicPath), request_body = RedriveSelection,
+    responses((status = 200, description = "How many.", body = Redriven)))]
+async fn redrive(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Body(only, _): Body<RedriveSelection>,
+) -> Result<Json<Redriven>> {
+    let max = bounded("max", only.max.unwrap_or(MAX_REDRIVEN), 1..=MAX_REDRIVEN)?;
+    let (source, targets) = locate(&session, &path).await?;
+    if targets.is_empty() {
+        return Err(ApiError::invalid(format!("topic {source} has no dead-letter topic; see its setting dead_letter")));
+    }
+    let mut redrive = Redrive::default().with_filter(header::DEAD_TOPIC, source);
+    redrive.filter.extend(only.group.map(|group| (header::DEAD_GROUP.into(), group)));
+    redrive.filter.extend(only.reason.map(|reason| (header::DEAD_REASON.into(), reason)));
+    let mut sum = Redriven { redriven: 0, skipped: 0 };
+    for target in targets {
+        redrive.max = Some(u64::from(max) - sum.redriven);
+        let moved = async { Ok(session.work_groups(&target).await?.redrive(&redrive).await?) };
+        let RedriveReport { redriven, skipped, .. } = unless_missing(moved.await)?.unwrap_or_default();
+        sum = Redriven { redriven: sum.redriven + redriven, skipped: sum.skipped + skipped };
+    }
+    Ok(Json(sum))
+}

@@ -1,0 +1,214 @@
+//! Traffic, connections and health, gathered from all nodes.
+
+use std::time::Duration;
+
+use axum::Json;
+use futures_util::future::join_all;
+use lockgate_client::core::Resend;
+use lockgate_wire::proto::{self, NodeState};
+use utoipa_axum::routes;
+
+use super::{PAGE, Routes};
+use crate::error::{Result, bounded};
+use crate::extract::Query;
+use crate::json::{node_id, text};
+use crate::session::Session;
+
+/// How long a node may take to report.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Partitions that are named for each kind of problem.
+const MAX_NAMED: usize = 10;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(get_traffic)).routes(routes!(list_connections)).routes(routes!(get_health))
+}
+
+/// Returns the reports of these nodes, and the ids of those that gave none.
+async fn inspect(
+    session: &Session,
+    nodes: &[proto::NodeSummary],
+    max_connections: u32,
+) -> (Vec<proto::InspectNodeOk>, Vec<u32>) {
+    let reports = join_all(nodes.iter().filter(|node| node.is_reached).map(|node| async move {
+        let request = proto::InspectNode { node_id: node.node_id, max_connections };
+        session.request::<_, proto::InspectNodeOk>(&request, INSPECTION_TIMEOUT, Resend::Safe).await
+    }));
+    let reports: Vec<_> = reports.await.into_iter().flatten().map(|(report, _)| report).collect();
+    let silent = nodes.iter().map(|node| node.node_id).filter(|id| reports.iter().all(|report| report.node_id != *id));
+    let silent = silent.collect();
+    (reports, silent)
+}
+
+response! {
+    /// A node's counters. They start at 0 in each incarnation; a rate is the difference of two readings.
+    NodeTraffic from report: proto::InspectNodeOk {
+        node: u32 = report.node_id,
+        incarnation: u64,
+        /// The node's clock at this reading.
+        time_ms: i64,
+        /// To the partitions that it leads.
+        published_records: u64,
+        published_bytes: u64,
+        delivered_records: u64,
+        delivered_bytes: u64,
+        /// As a gateway to other nodes.
+        forwarded_requests: u64,
+        forwarded_bytes: u64,
+        rejected_requests: u64,
+        /// The upper bounds of the latency buckets, in microseconds.
+        latency_bounds_us: Vec<u64>,
+        /// Acknowledged publishes per bucket, not cumulative. The last bucket has no upper bound.
+        publish_latencies: Vec<u64>,
+        /// Current connections and forwarded sessions.
+        connections: u32 = report.connection_count,
+    }
+}
+response! { Traffic { items: Vec<NodeTraffic>, unavailable_nodes: Vec<u32>, } }
+
+/// Read every node's traffic counters
+#[utoipa::path(get, path = "/v1/traffic", responses((status = 200, description = "One item per node.", body = Traffic)))]
+async fn get_traffic(session: Session) -> Result<Json<Traffic>> {
+    let (reports, unavailable_nodes) = inspect(&session, &session.admin().nodes().await?.nodes, 0).await;
+    Ok(Json(Traffic { items: crate::json::all(reports), unavailable_nodes }))
+}
+
+parameters! {
+    ConnectionFilter in Query {
+        /// Only this node's.
+        node: Option<u32>,
+        /// Per node. Default: 200.
+        #[param(minimum = 1, maximum = 1000)]
+        limit: Option<u32>,
+    }
+}
+response! {
+    /// A client's connection to a node, or a session that a gateway forwards to it.
+    Connection {
+        node: u32,
+        /// The client's address.
+        address: String,
+        /// The gateway of a forwarded session.
+        via_node: Option<u32>,
+        /// Chosen by the client; control characters are escaped.
+        client_id: String,
+        /// Such as `user ann`; absent if it has not authenticated.
+        principal: Option<String>,
+        /// `(http)` for this API.
+        listener: Option<String>,
+        subscriptions: u32,
+        requests_in_flight: u32,
+        unsent_bytes: u64,
+    }
+}
+response! {
+    Connections {
+        items: Vec<Connection>,
+        /// Includes those beyond the limit.
+        total: u32,
+        unavailable_nodes: Vec<u32>,
+    }
+}
+
+/// List client connections and forwarded sessions
+#[utoipa::path(get, path = "/v1/connections", params(ConnectionFilter),
+    responses((status = 200, description = "Ordered by node.", body = Connections)))]
+async fn list_connections(session: Session, Query(filter): Query<ConnectionFilter>) -> Result<Json<Connections>> {
+    let mut nodes = session.admin().nodes().await?.nodes;
+    nodes.retain(|node| filter.node.is_none_or(|id| id == node.node_id));
+    let (reports, unavailable_nodes) =
+        inspect(&session, &nodes, bounded("limit", filter.limit.unwrap_or(200), 1..=PAGE)?).await;
+    let total = reports.iter().map(|report| report.connection_count).sum();
+    let items = reports.into_iter().flat_map(|report| {
+        report.connections.into_iter().map(move |one| Connection {
+            node: report.node_id,
+            address: one.address,
+            via_node: node_id(one.via_node),
+            client_id: one.client_id,
+            principal: text(one.principal),
+            listener: text(one.listener),
+            subscriptions: one.subscriptions,
+            requests_in_flight: one.requests_in_flight,
+            unsent_bytes: one.unsent_bytes,
+        })
+    });
+    Ok(Json(Connections { items: items.collect(), total, unavailable_nodes }))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Severity {
+    Critical,
+    Warning,
+    Ok,
+}
+
+response! { Problem { severity: Severity, message: String, node: Option<u32>, topic: Option<String>, } }
+response! {
+    Health {
+        /// That of the worst problem.
+        status: Severity,
+        /// The worst first.
+        problems: Vec<Problem>,
+    }
+}
+
+/// List what needs an operator's attention
+#[utoipa::path(get, path = "/v1/system/health", responses((status = 200, description = "Also if there are problems.", body = Health)))]
+async fn get_health(session: Session) -> Result<Json<Health>> {
+    let (nodes, cluster) = (session.admin().nodes().await?.nodes, session.admin().cluster().describe().await?);
+    let mut problems = cluster_problems(cluster);
+    let mut warn =
+        |node, message| problems.push(Problem { severity: Severity::Warning, message, node: Some(node), topic: None });
+    for node in &nodes {
+        let id = node.node_id;
+        match node.state() {
+            NodeState::Dead => warn(id, format!("node {id} is dead; restart, replace or remove it")),
+            NodeState::Left => warn(id, format!("node {id} has shut down")),
+            NodeState::Draining => warn(id, format!("node {id} is draining")),
+            NodeState::Live if !node.is_reached => {
+                warn(id, format!("node {id} is unreachable: {}", node.unreached_why))
+            }
+            NodeState::Live => {}
+        }
+    }
+    for report in inspect(&session, &nodes, 0).await.0 {
+        report.impairments.iter().for_each(|text| warn(report.node_id, format!("node {}: {text}", report.node_id)));
+    }
+    problems.sort_by_key(|problem| problem.severity);
+    Ok(Json(Health { status: problems.first().map_or(Severity::Ok, |worst| worst.severity), problems }))
+}
+
+fn cluster_problems(cluster: proto::DescribeClusterOk) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut add = |severity, topic, message| problems.push(Problem { severity, message, node: None, topic });
+    if cluster.catalog_leader == 0 {
+        add(Severity::Critical, None, "the catalog has no leader, so topics and access rules cannot change".to_owned());
+    }
+    for (count, severity, state) in [
+        (cluster.leaderless, Severity::Critical, "without a leader"),
+        (cluster.under_replicated, Severity::Warning, "under-replicated"),
+        (cluster.unplaceable, Severity::Warning, "in need of a move that cannot be made"),
+    ] {
+        if count > 0 {
+            add(
+                severity,
+                None,
+                format!("{count} {} {state}", if count == 1 { "partition is" } else { "partitions are" }),
+            );
+        }
+    }
+    for proto::StalledPartition { topic, partition, .. } in cluster.stalled_partitions.into_iter().take(MAX_NAMED) {
+        let message = format!(
+            "partition {partition} of {topic} has lost its majority; restart its nodes, or run `lockgate cluster recover`"
+        );
+        add(Severity::Critical, Some(topic), message);
+    }
+    for one in cluster.unplaceable_partitions.into_iter().take(MAX_NAMED) {
+        let message = format!("partition {} of {} cannot be placed: {}", one.partition, one.topic, one.reason);
+        add(Severity::Warning, Some(one.topic), message);
+    }
+    if cluster.moves_paused {
+        add(Severity::Warning, None, "replica moves are paused (placement.moves)".to_owned());
+    }
+    problems
+}

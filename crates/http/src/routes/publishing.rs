@@ -1,0 +1,137 @@
+//! Publishing records.
+
+use std::time::Duration;
+
+use axum::Json;
+use lockgate_client::{ClientError, ProducerConfig, Record, Topic};
+use lockgate_wire::ErrorKind;
+use lockgate_wire::batch::{self, BatchBuilder, Codec};
+use lockgate_wire::queue::MAX_TAGS;
+use utoipa_axum::routes;
+
+use super::record::{Header, decode};
+use super::{Routes, TopicPath};
+use crate::error::{ApiError, Result, bounded};
+use crate::extract::{Body, Path};
+use crate::session::{Session, TIMEOUT};
+
+/// The largest request.
+const MAX_BODY_BYTES: usize = 16 << 20;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(publish))
+}
+
+body! {
+    NewRecord {
+        /// Records with the same key go to the same partition.
+        key: Option<String>,
+        key_base64: Option<String>,
+        value: Option<String>,
+        value_base64: Option<String>,
+        #[serde(default)]
+        headers: Vec<Header>,
+        /// Default: chosen by the key, or at random.
+        partition: Option<u32>,
+        /// Default: now.
+        #[schema(minimum = 0)]
+        timestamp_ms: Option<i64>,
+        /// In a queue: how long until it is delivered.
+        delay_ms: Option<u64>,
+        /// In a queue: how long until it expires.
+        ttl_ms: Option<u64>,
+    }
+}
+body! {
+    Publish {
+        #[schema(min_items = 1, max_items = 10000)]
+        records: Vec<NewRecord>,
+    }
+}
+response! { Position { partition: u32, offset: u64, } }
+response! {
+    Published {
+        /// One per record, in the request's order.
+        items: Vec<Position>,
+    }
+}
+
+/// Publish records
+///
+/// The response follows a quorum's acknowledgement. Records keep their order within a partition. After an error,
+/// `applied` lists the records that were published; after status 504, others may have been.
+#[utoipa::path(post, path = in_topic!("/records"), params(TopicPath), request_body = Publish,
+    responses((status = 200, description = "All records were published.", body = Published)))]
+async fn publish(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Body(body, _memory): Body<Publish, MAX_BODY_BYTES>,
+) -> Result<Json<Published>> {
+    bounded("the number of records", body.records.len() as u32, 1..=MAX_TAGS as u32)?;
+    // An idempotent producer would leave state in the partitions for every request. The linger makes the records of a
+    // partition one batch, and the flush ends it.
+    let config = ProducerConfig {
+        idempotent: false,
+        in_flight: 1,
+        linger: Duration::from_secs(1),
+        batch_bytes: MAX_BODY_BYTES,
+        buffer_bytes: 4 * MAX_BODY_BYTES,
+        timeout: TIMEOUT,
+        ..ProducerConfig::default()
+    };
+    let producer = session.producer(&path.name(), config).await?;
+    let convert = |(at, record)| {
+        to_record(producer.topic(), record).map_err(|mut error| {
+            error.error.message.insert_str(0, &format!("record {at}: "));
+            error
+        })
+    };
+    let records: Vec<_> = body.records.into_iter().enumerate().map(convert).collect::<Result<_>>()?;
+    let deliveries: Vec<_> =
+        records.into_iter().map(|(partition, record)| producer.try_send(partition, record)).collect();
+    // Each delivery reports its own outcome.
+    drop(producer.flush().await);
+    let (mut items, mut applied, mut failure) = (Vec::new(), Vec::new(), None::<ClientError>);
+    for (at, delivery) in deliveries.into_iter().enumerate() {
+        match async { delivery?.await }.await {
+            Ok(receipt) => {
+                items.push(Position { partition: receipt.partition, offset: receipt.offset.unwrap_or_default().0 });
+                applied.push(at);
+            }
+            Err(error) if failure.is_none() || error.outcome_unknown() => failure = Some(error),
+            Err(_) => {}
+        }
+    }
+    let Some(mut error) = failure.map(ApiError::from) else { return Ok(Json(Published { items })) };
+    error.error.applied = Some(applied);
+    Err(error)
+}
+
+/// Checks everything that can be known in advance, so that a bad record keeps all from being published.
+fn to_record(topic: &Topic, new: NewRecord) -> Result<(Option<u32>, Record)> {
+    if let Some(partition) = new.partition.filter(|partition| *partition >= topic.partitions) {
+        let message = format!("partition {partition} does not exist; the topic has {}", topic.partitions);
+        return Err(ApiError::new(ErrorKind::PartitionNotFound, message));
+    }
+    if let Some(ms) = new.timestamp_ms.filter(|ms| *ms < 0) {
+        return Err(ApiError::invalid(format!("timestamp_ms is {ms}; it must not be negative")));
+    }
+    let mut record = Record {
+        key: decode("the key", new.key, new.key_base64)?,
+        value: decode("the value", new.value, new.value_base64)?,
+        headers: new.headers.into_iter().map(Header::decode).collect::<Result<_>>()?,
+        timestamp_ms: new.timestamp_ms,
+    };
+    if let Some(ms) = new.delay_ms {
+        record = record.with_delay(Duration::from_millis(ms));
+    }
+    if let Some(ms) = new.ttl_ms {
+        record = record.with_ttl(Duration::from_millis(ms));
+    }
+    let Record { key, value, headers, .. } = record.clone();
+    let bytes = BatchBuilder::new(Codec::None).size_with(&batch::Record { key, value, headers, timestamp_ms: 0 });
+    match topic.max_batch_bytes as usize {
+        limit if bytes > limit => Err(ClientError::RecordTooLarge { bytes, limit }.into()),
+        _ => Ok((new.partition, record)),
+    }
+}

@@ -1,0 +1,301 @@
+//! Reading records without leasing them: from positions onwards, or the newest ones.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::Json;
+use futures_util::stream::{self, StreamExt};
+use lockgate_client::{ClientError, Fetched, Start, Topic};
+use lockgate_wire::Offset;
+use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode, split};
+use lockgate_wire::name::shown;
+use utoipa_axum::routes;
+
+use super::record::{MAX_RESPONSE_BYTES, Record};
+use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
+use crate::error::{ApiError, Result, bounded};
+use crate::extract::{Path, Query};
+use crate::random;
+use crate::session::{Session, TIMEOUT};
+
+/// How long one of several partitions may hold up the others.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Partitions that are asked at once. It stays below a session's limit of requests in flight.
+pub(super) const CONCURRENCY: usize = 256;
+/// The bytes of one fetch.
+const FETCH_BYTES: u32 = 512 << 10;
+/// A search for the newest records examines this many times the limit, over all partitions.
+const NEWEST_EFFORT: usize = 16;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(fetch))
+}
+
+parameters! {
+    Read in Query {
+        /// Where each partition starts: `earliest` (default), `latest`, an offset, `last:COUNT`, `time:UNIX_MS` or
+        /// `cursor:NAME`. `newest` selects the latest records of all partitions together.
+        from: Option<String>,
+        /// The `next` of an earlier response. It overrides `from` for the partitions that it names.
+        positions: Option<String>,
+        /// Only this partition.
+        partition: Option<u32>,
+        /// Default: 100.
+        #[param(minimum = 1, maximum = 1000)]
+        limit: Option<u32>,
+        /// How long to wait if there is no record. Default: 0.
+        #[param(maximum = 30000)]
+        wait_ms: Option<u32>,
+        /// Cuts longer values.
+        max_value_bytes: Option<u32>,
+    }
+}
+
+response! {
+    Records {
+        /// In offset order within each partition.
+        items: Vec<Record>,
+        /// The `positions` after these records, as `PARTITION:OFFSET,…`.
+        next: String,
+        /// Partitions that could not be read now.
+        unavailable_partitions: Vec<u32>,
+    }
+}
+
+pub(super) fn parse_start(text: &str) -> Result<Start> {
+    let start = match text.split_once(':') {
+        None if text == "earliest" => Some(Start::Earliest),
+        None if text == "latest" => Some(Start::Latest),
+        None => text.parse().ok().map(|offset| Start::Offset(Offset(offset))),
+        Some(("last", count)) => count.parse().ok().map(Start::Last),
+        Some(("time", ms)) => ms.parse().ok().map(Start::Time),
+        Some(("cursor", name)) => Some(Start::Cursor(name.into())),
+        Some(_) => None,
+    };
+    let expected = "earliest, latest, an offset, last:COUNT, time:UNIX_MS or cursor:NAME";
+    start.ok_or_else(|| ApiError::invalid(format!("invalid position `{}`; expected {expected}", shown(text))))
+}
+
+fn parse_positions(text: &str) -> Result<BTreeMap<u32, Offset>> {
+    let parse = |entry: &str| {
+        entry
+            .split_once(':')
+            .and_then(|(partition, offset)| Some((partition.parse().ok()?, Offset(offset.parse().ok()?))))
+    };
+    let invalid = |entry| ApiError::invalid(format!("invalid position `{}`; expected PARTITION:OFFSET", shown(entry)));
+    text.split_terminator(',').map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
+}
+
+/// Runs a request for one of `count` partitions. `None`: that partition is unavailable, which fails only a sole one.
+pub(super) async fn if_available<T>(count: usize, request: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+    if count == 1 {
+        return request.await.map(Some);
+    }
+    match tokio::time::timeout(PARTITION_TIMEOUT, request).await {
+        Ok(Err(error)) if !error.is_transient() => Err(error),
+        outcome => Ok(outcome.ok().and_then(Result::ok)),
+    }
+}
+
+/// Fetch records
+///
+/// To follow a topic, repeat the request with `positions` set to the response's `next`, and a `wait_ms`.
+#[utoipa::path(get, path = in_topic!("/records"), params(TopicPath, Read),
+    responses((status = 200, description = "Up to the limit, or about 4 MiB.", body = Records)))]
+async fn fetch(mut session: Session, Path(path): Path<TopicPath>, Query(read): Query<Read>) -> Result<Json<Records>> {
+    let limit = bounded("limit", read.limit.unwrap_or(100), 1..=PAGE)? as usize;
+    let wait = Duration::from_millis(bounded("wait_ms", read.wait_ms.unwrap_or(0), 0..=MAX_WAIT_MS)?.into());
+    let topic = session.topology(&path.name()).await?;
+    let partitions: Vec<u32> = read.partition.map_or_else(|| (0..topic.partitions).collect(), |one| vec![one]);
+    let given = parse_positions(read.positions.as_deref().unwrap_or_default())?;
+    let is_newest = read.from.as_deref() == Some("newest");
+    let from = match read.from.as_deref().unwrap_or("earliest") {
+        "newest" => Start::Last((NEWEST_EFFORT * limit / partitions.len().max(1)).clamp(1, limit) as u64),
+        text => parse_start(text)?,
+    };
+    let keeps_newest = is_newest && given.is_empty();
+    let mut scan = Scan {
+        topic,
+        limit,
+        max_value_bytes: read.max_value_bytes,
+        keeps_newest,
+        partitions,
+        ranges: BTreeMap::new(),
+        unavailable: Vec::new(),
+        records: Vec::new(),
+        bytes: 0,
+    };
+    scan.locate(&session, &from, given).await?;
+    scan.read(&session).await?;
+    if scan.records.is_empty() && !wait.is_zero() && !scan.ranges.is_empty() {
+        session.is_reusable = false;
+        session.is_reusable = scan.wait(&session, wait).await?;
+    }
+    if scan.records.is_empty() && scan.unavailable.len() == scan.partitions.len() {
+        return Err(ApiError::http(503, "no partition of the topic is available"));
+    }
+    Ok(Json(scan.finish()))
+}
+
+/// One request's progress through a topic.
+struct Scan {
+    topic: Topic,
+    limit: usize,
+    max_value_bytes: Option<u32>,
+    /// At the limit, older records are dropped instead of ending the scan.
+    keeps_newest: bool,
+    partitions: Vec<u32>,
+    /// Each partition's position, and its high watermark when the request began.
+    ranges: BTreeMap<u32, (Offset, Offset)>,
+    unavailable: Vec<u32>,
+    /// Each with a time that never decreases within its partition.
+    records: Vec<(i64, Record)>,
+    bytes: usize,
+}
+
+impl Scan {
+    async fn locate(&mut self, session: &Session, from: &Start, given: BTreeMap<u32, Offset>) -> Result<()> {
+        let (topic, count, given) = (&self.topic, self.partitions.len(), &given);
+        let ranges = stream::iter(self.partitions.clone()).map(|partition| async move {
+            let from = given.get(&partition).map_or_else(|| from.clone(), |offset| Start::Offset(*offset));
+            (partition, if_available(count, range(session, topic, partition, from)).await)
+        });
+        for (partition, range) in ranges.buffered(CONCURRENCY).collect::<Vec<_>>().await {
+            let range = range?;
+            if range.is_none() {
+                self.unavailable.push(partition);
+            }
+            // An unavailable partition keeps its position for the next request.
+            let range = range.or_else(|| given.get(&partition).map(|offset| (*offset, *offset)));
+            self.ranges.extend(range.map(|range| (partition, range)));
+        }
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        !self.keeps_newest && (self.records.len() >= self.limit || self.bytes >= MAX_RESPONSE_BYTES)
+    }
+
+    /// Starts at a random partition, so that a busy one does not starve the others.
+    async fn read(&mut self, session: &Session) -> Result<()> {
+        let (mut order, deadline) =
+            (self.ranges.keys().copied().collect::<Vec<_>>(), tokio::time::Instant::now() + TIMEOUT);
+        let first = random()? as usize % order.len().max(1);
+        order.rotate_left(first);
+        for partition in order {
+            while let (position, end) = self.ranges[&partition]
+                && position < end
+                && !self.is_full()
+                && tokio::time::Instant::now() < deadline
+            {
+                let fetch =
+                    async { Ok(session.fetch(&self.topic, partition, position, FETCH_BYTES, Duration::ZERO).await?) };
+                match if_available(self.partitions.len(), fetch).await? {
+                    Some(fetched) if fetched.next_offset > position => self.take(partition, fetched)?,
+                    Some(_) => break,
+                    None => {
+                        self.unavailable.push(partition);
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for a record in any partition. Returns whether no fetch is left waiting in the session.
+    async fn wait(&mut self, session: &Session, wait: Duration) -> Result<bool> {
+        // More partitions than can wait at once take turns.
+        let turns = self.ranges.len().div_ceil(CONCURRENCY) as u32;
+        let (topic, wait_each) = (self.topic.clone(), wait / turns);
+        let fetches = stream::iter(self.ranges.clone()).map(|(partition, (position, _))| {
+            let topic = &topic;
+            async move { (partition, session.fetch(topic, partition, position, 1, wait_each).await) }
+        });
+        let mut left = self.ranges.len();
+        let mut fetches = std::pin::pin!(
+            fetches.buffer_unordered(CONCURRENCY).take_until(tokio::time::sleep(wait + PARTITION_TIMEOUT))
+        );
+        while self.records.is_empty() {
+            let (partition, fetched) = tokio::select! {
+                next = fetches.next() => if let Some(next) = next { next } else { break },
+                error = session.api.drained() => return Err(error),
+            };
+            left -= 1;
+            match fetched.map_err(ApiError::from) {
+                Ok(fetched) => self.take(partition, fetched)?,
+                Err(error) if error.is_transient() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(left == 0)
+    }
+
+    fn take(&mut self, partition: u32, fetched: Fetched) -> Result<()> {
+        let (mut position, end) = self.ranges[&partition];
+        let mut time = self
+            .records
+            .iter()
+            .filter(|(_, record)| record.partition == partition)
+            .map(|(time, _)| *time)
+            .max()
+            .unwrap_or(i64::MIN);
+        for (at, batch) in split(fetched.batches).enumerate() {
+            if self.is_full() {
+                break;
+            }
+            let corrupt = |error| ClientError::Corrupt { partition, offset: position, error };
+            let batch = batch.and_then(|batch| decode(batch, MAX_DECOMPRESSED_BYTES)).map_err(corrupt)?;
+            time = time.max(fetched.append_time_ms.get(at).copied().unwrap_or(time));
+            for (offset, record) in batch.records {
+                if offset >= position && !self.is_full() {
+                    let record = Record::new(partition, offset, record, self.max_value_bytes);
+                    (position, self.bytes) = (Offset(offset.0 + 1), self.bytes + record.size());
+                    self.records.push((time, record));
+                }
+            }
+            self.drop_oldest();
+        }
+        self.ranges.insert(partition, (if self.is_full() { position } else { fetched.next_offset.max(position) }, end));
+        Ok(())
+    }
+
+    /// Sorts the records, and keeps the newest within the limits if the request is for those.
+    fn drop_oldest(&mut self) {
+        self.records.sort_by_key(|(time, record)| (*time, record.partition, record.offset));
+        let mut dropped = 0;
+        while self.keeps_newest
+            && let [(_, oldest), _, ..] = &self.records[dropped..]
+            && (self.records.len() - dropped > self.limit || self.bytes > MAX_RESPONSE_BYTES)
+        {
+            (self.bytes, dropped) = (self.bytes - oldest.size(), dropped + 1);
+        }
+        self.records.drain(..dropped);
+    }
+
+    fn finish(self) -> Records {
+        let next: Vec<String> =
+            self.ranges.iter().map(|(partition, (offset, _))| format!("{partition}:{offset}")).collect();
+        let items = self.records.into_iter().map(|(_, record)| record).collect();
+        Records { items, next: next.join(","), unavailable_partitions: self.unavailable }
+    }
+}
+
+/// The offset that a start position denotes in a partition, and the high watermark.
+async fn range(session: &Session, topic: &Topic, partition: u32, from: Start) -> Result<(Offset, Offset)> {
+    let time = if let Start::Time(ms) = from { Some(ms) } else { None };
+    let lockgate_client::Offsets { earliest, high_watermark, at } =
+        session.list_offsets(topic, partition, time).await?;
+    let offset = match from {
+        Start::Earliest | Start::Positions(_) => earliest,
+        Start::Latest => high_watermark,
+        Start::Offset(offset) => offset,
+        Start::Time(_) => at.map_or(high_watermark, |(offset, _)| offset),
+        Start::Last(count) => Offset(high_watermark.0.saturating_sub(count)).max(earliest),
+        Start::Cursor(name) => session.cursors(&topic.name).await?.get(&name, partition).await?.unwrap_or(earliest),
+    };
+    if !(earliest..=high_watermark).contains(&offset) {
+        return Err(ClientError::OffsetOutOfRange { partition, earliest, high_watermark }.into());
+    }
+    Ok((offset, high_watermark))
+}

@@ -1,0 +1,117 @@
+//! Records as JSON. Bytes that are UTF-8 appear as text, and others in a field with the suffix `_base64`.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use lockgate_client::{ReceivedRecord, RecordHeader};
+use lockgate_wire::{Offset, batch};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::error::{ApiError, Result};
+
+/// A response takes no further record once it has this many bytes of them.
+pub(super) const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Header {
+    name: String,
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+}
+
+impl Header {
+    pub(super) fn decode(self) -> Result<RecordHeader> {
+        Ok(RecordHeader { name: self.name.into(), value: decode("a header's value", self.value, self.value_base64)? })
+    }
+}
+
+response! {
+    Record {
+        partition: u32,
+        offset: u64,
+        timestamp_ms: i64,
+        /// Null if there is none, or if it is in `key_base64`.
+        key: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_base64: Option<String>,
+        /// Null if there is none, or if it is in `value_base64`.
+        value: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value_base64: Option<String>,
+        /// The value's whole size.
+        value_bytes: usize,
+        /// The value was cut to `max_value_bytes`.
+        is_truncated: bool,
+        headers: Vec<Header>,
+    }
+}
+
+impl Record {
+    pub(super) fn new(partition: u32, offset: Offset, record: batch::Record, max_value_bytes: Option<u32>) -> Self {
+        let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
+        let max = max_value_bytes.map_or(usize::MAX, |max| max as usize);
+        let (key, key_base64) = encode(record.key.as_deref());
+        let (value, value_base64) = encode(record.value.as_deref().map(|value| prefix(value, max)));
+        let header = |header: RecordHeader| {
+            let (value, value_base64) = encode(header.value.as_deref());
+            Header { name: String::from_utf8_lossy(&header.name).into(), value, value_base64 }
+        };
+        let (timestamp_ms, headers) = (record.timestamp_ms, record.headers.into_iter().map(header).collect());
+        let is_truncated = value_bytes > max;
+        Self {
+            partition,
+            offset: offset.0,
+            timestamp_ms,
+            key,
+            key_base64,
+            value,
+            value_base64,
+            value_bytes,
+            is_truncated,
+            headers,
+        }
+    }
+
+    pub(super) fn received(record: ReceivedRecord, max_value_bytes: Option<u32>) -> Self {
+        let ReceivedRecord { partition, offset, timestamp_ms, key, value, headers, .. } = record;
+        Self::new(partition, offset, batch::Record { key, value, headers, timestamp_ms }, max_value_bytes)
+    }
+
+    /// Roughly its size as JSON.
+    pub(super) fn size(&self) -> usize {
+        let size = |texts: [&Option<String>; 2]| texts.into_iter().flatten().map(String::len).sum::<usize>() + 32;
+        let headers = self.headers.iter().map(|header| header.name.len() + size([&header.value, &header.value_base64]));
+        size([&self.key, &self.key_base64]) + size([&self.value, &self.value_base64]) + headers.sum::<usize>()
+    }
+}
+
+/// At most `max` bytes, without splitting a character of text.
+fn prefix(bytes: &[u8], max: usize) -> &[u8] {
+    let Some(cut) = bytes.get(..max).filter(|cut| cut.len() < bytes.len()) else { return bytes };
+    match std::str::from_utf8(cut) {
+        Err(error) if error.error_len().is_none() => &cut[..error.valid_up_to()],
+        _ => cut,
+    }
+}
+
+fn encode(bytes: Option<&[u8]>) -> (Option<String>, Option<String>) {
+    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| STANDARD.encode(bytes))) {
+        None => (None, None),
+        Some(Ok(text)) => (Some(text.to_owned()), None),
+        Some(Err(base64)) => (None, Some(base64)),
+    }
+}
+
+pub(super) fn decode(what: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(ApiError::invalid(format!("{what} is given both as text and in base64; give one"))),
+        (None, Some(base64)) => match STANDARD.decode(base64) {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(error) => Err(ApiError::invalid(format!("{what} is not padded base64: {error}"))),
+        },
+        (text, None) => Ok(text.map(Bytes::from)),
+    }
+}

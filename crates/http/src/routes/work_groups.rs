@@ -1,0 +1,228 @@
+//! Work groups: their settings, counts and unsettled messages.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::http::StatusCode;
+use futures_util::stream::{self, StreamExt};
+use lockgate_client::{PeekedMessage, Topic};
+use lockgate_wire::name::shown;
+use lockgate_wire::{ErrorKind, proto};
+use utoipa_axum::routes;
+
+use super::reading::{CONCURRENCY, if_available};
+use super::record::{MAX_RESPONSE_BYTES, Record};
+use super::{GroupPath, PAGE, Routes, TopicPath};
+use crate::error::{ApiError, Result, bounded};
+use crate::extract::{Body, Path, Query};
+use crate::json::text;
+use crate::session::Session;
+
+/// A listing with a filter examines at most this many messages.
+const MAX_EXAMINED: usize = 100_000;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(list_work_groups, create_work_group))
+        .routes(routes!(get_work_group, change_work_group, delete_work_group))
+        .routes(routes!(list_messages))
+        .routes(routes!(purge_work_group))
+}
+
+response! {
+    WorkGroup from group: proto::WorkGroup {
+        name: String,
+        paused: bool,
+        /// The effective values.
+        settings: BTreeMap<String, String>,
+        /// The settings that the group sets itself.
+        overridden: Vec<String>,
+    }
+}
+response! { WorkGroups { items: Vec<WorkGroup>, } }
+response! {
+    /// Sums over the available partitions.
+    #[derive(Default)]
+    WorkCounts {
+        ready: u64,
+        /// Waiting for a delay or a backoff.
+        delayed: u64,
+        leased: u64,
+        /// Waiting for an earlier message with the same key.
+        blocked: u64,
+        /// Waiting to be published to the dead-letter topic.
+        dead: u64,
+        /// This and the next two are totals since the group's creation.
+        acked: u64,
+        dead_lettered: u64,
+        dropped: u64,
+        /// The most workers that any partition has.
+        members: u32,
+        /// Why dead messages cannot be published.
+        dead_letter_error: Option<String>,
+        unavailable_partitions: Vec<u32>,
+    }
+}
+response! { WorkGroupDescription { #[serde(flatten)] group: WorkGroup, counts: WorkCounts, } }
+
+/// List a topic's work groups
+#[utoipa::path(get, path = in_topic!("/groups"), params(TopicPath), responses((status = 200, description = "All of them.", body = WorkGroups)))]
+async fn list_work_groups(session: Session, Path(path): Path<TopicPath>) -> Result<Json<WorkGroups>> {
+    let proto::ListWorkGroupsOk { groups } = session.read(proto::ListWorkGroups { topic: path.name() }).await?;
+    Ok(Json(WorkGroups { items: crate::json::all(groups) }))
+}
+
+pub(super) async fn find(session: &Session, topic: &str, name: &str) -> Result<proto::WorkGroup> {
+    let proto::ListWorkGroupsOk { groups } = session.read(proto::ListWorkGroups { topic: topic.into() }).await?;
+    let missing =
+        || ApiError::new(ErrorKind::GroupNotFound, format!("topic {topic} has no work group {}", shown(name)));
+    groups.into_iter().find(|group| group.name == name).ok_or_else(missing)
+}
+
+/// Describe a work group, with its message counts
+#[utoipa::path(get, path = in_topic!("/groups/{group}"), params(GroupPath),
+    responses((status = 200, description = "The group.", body = WorkGroupDescription)))]
+async fn get_work_group(session: Session, Path(path): Path<GroupPath>) -> Result<Json<WorkGroupDescription>> {
+    let group = find(&session, &path.name(), &path.group).await?.into();
+    let counts = count(&session, &session.topology(&path.name()).await?, &path.group).await?;
+    Ok(Json(WorkGroupDescription { group, counts }))
+}
+
+async fn count(session: &Session, topic: &Topic, group: &str) -> Result<WorkCounts> {
+    let parts = stream::iter(0..topic.partitions).map(|partition| {
+        let request = proto::DescribeWork { topic_id: topic.id.0, partition, group: group.into() };
+        if_available(topic.partitions as usize, session.read::<_, proto::DescribeWorkOk>(request))
+    });
+    let mut sum = WorkCounts::default();
+    for (partition, part) in (0..).zip(parts.buffered(CONCURRENCY).collect::<Vec<_>>().await) {
+        let Some(part) = part? else {
+            sum.unavailable_partitions.push(partition);
+            continue;
+        };
+        sum.ready += part.ready;
+        sum.delayed += part.delayed;
+        sum.leased += part.leased;
+        sum.blocked += part.blocked;
+        sum.dead += part.dead;
+        sum.acked += part.acked;
+        sum.dead_lettered += part.dead_lettered;
+        sum.dropped += part.dropped;
+        sum.members = sum.members.max(part.members);
+        sum.dead_letter_error = sum.dead_letter_error.or(text(part.dead_letter_error));
+    }
+    Ok(sum)
+}
+
+body! {
+    NewWorkGroup {
+        name: String,
+        /// Overrides of the topic's settings.
+        #[serde(default)]
+        settings: BTreeMap<String, String>,
+    }
+}
+
+/// Create a work group unless it exists
+#[utoipa::path(post, path = in_topic!("/groups"), params(TopicPath), request_body = NewWorkGroup,
+    responses((status = 204, description = "It exists.")))]
+async fn create_work_group(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Body(group, _): Body<NewWorkGroup>,
+) -> Result<StatusCode> {
+    session.work_groups(&path.name()).await?.create(&group.name, group.settings).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+body! {
+    WorkGroupChange {
+        /// Overrides of the topic's settings. An empty value removes one.
+        #[serde(default)]
+        set: BTreeMap<String, String>,
+        /// Stops or resumes deliveries.
+        paused: Option<bool>,
+    }
+}
+
+/// Configure, pause or resume a work group
+#[utoipa::path(patch, path = in_topic!("/groups/{group}"), params(GroupPath), request_body = WorkGroupChange,
+    responses((status = 204, description = "Changed.")))]
+async fn change_work_group(
+    session: Session,
+    Path(path): Path<GroupPath>,
+    Body(change, _): Body<WorkGroupChange>,
+) -> Result<StatusCode> {
+    let (topic, WorkGroupChange { set, paused }) = (path.name(), change);
+    let request = proto::ChangeWorkGroup { topic, group: path.group, set, paused, ..Default::default() };
+    let proto::ChangeWorkGroupOk {} = session.change(request).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete a work group
+#[utoipa::path(delete, path = in_topic!("/groups/{group}"), params(GroupPath), responses((status = 204, description = "Deleted.")))]
+async fn delete_work_group(session: Session, Path(path): Path<GroupPath>) -> Result<StatusCode> {
+    session.work_groups(&path.name()).await?.delete(&path.group).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+enumeration! { MessageState { Ready, Delayed, Leased, Blocked, Dead } }
+parameters! {
+    Peek in Query {
+        /// Default: 100.
+        #[param(minimum = 1, maximum = 1000)]
+        limit: Option<u32>,
+        /// Cuts longer values.
+        max_value_bytes: Option<u32>,
+    }
+}
+response! { Message { state: MessageState, failures: u32, #[serde(flatten)] record: Record, } }
+response! {
+    Messages {
+        items: Vec<Message>,
+        /// The listing ended before the last message.
+        more: bool,
+    }
+}
+
+pub(super) async fn peek(
+    session: &Session,
+    (topic, group): (&str, &str),
+    query: Peek,
+    is_wanted: impl Fn(&PeekedMessage) -> bool,
+) -> Result<Messages> {
+    let limit = bounded("limit", query.limit.unwrap_or(100), 1..=PAGE)? as usize;
+    let mut peek = session.work_groups(topic).await?.peek(group).await?;
+    let (mut items, mut bytes, mut examined) = (Vec::new(), 0, 0);
+    while let Some(message) = peek.next().await? {
+        examined += 1;
+        if items.len() == limit || bytes >= MAX_RESPONSE_BYTES || examined > MAX_EXAMINED {
+            return Ok(Messages { items, more: true });
+        }
+        if is_wanted(&message) {
+            let record = Record::received(message.record, query.max_value_bytes);
+            bytes += record.size();
+            items.push(Message { state: (message.state as i32).into(), failures: message.failures, record });
+        }
+    }
+    Ok(Messages { items, more: false })
+}
+
+/// List a work group's unsettled messages without leasing them
+#[utoipa::path(get, path = in_topic!("/groups/{group}/messages"), params(GroupPath, Peek),
+    responses((status = 200, description = "By partition and offset.", body = Messages)))]
+async fn list_messages(
+    session: Session,
+    Path(path): Path<GroupPath>,
+    Query(query): Query<Peek>,
+) -> Result<Json<Messages>> {
+    peek(&session, (&path.name(), &path.group), query, |_| true).await.map(Json)
+}
+
+response! { Discarded { discarded: u64, } }
+
+/// Remove all of a work group's unsettled messages
+#[utoipa::path(post, path = in_topic!("/groups/{group}/purge"), params(GroupPath),
+    responses((status = 200, description = "How many.", body = Discarded)))]
+async fn purge_work_group(session: Session, Path(path): Path<GroupPath>) -> Result<Json<Discarded>> {
+    Ok(Json(Discarded { discarded: session.work_groups(&path.name()).await?.purge(&path.group).await? }))
+}

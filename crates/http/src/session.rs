@@ -1,0 +1,224 @@
+//! Authentication, and the pool of native sessions through which requests reach the engine.
+//!
+//! A request has a session to itself, so a long poll never holds up another request. Idle sessions are reused for the
+//! same credentials and client address, which saves hashing a password for every request.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Deref;
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::extract::{ConnectInfo, FromRequestParts};
+use axum::http::request::Parts;
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, header};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use lockgate_client::core::Resend;
+use lockgate_client::{Client, ClientConfig, Connector, Credentials, Transport};
+use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
+use lockgate_wire::op::Body;
+use lockgate_wire::{ErrorKind, HostPort};
+use ring::digest::{SHA256, digest};
+
+use crate::error::{ApiError, Result};
+use crate::{Api, Node, Peer};
+
+/// How long a native request is retried.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Idle sessions that are kept; one more replaces the oldest.
+const MAX_IDLE: usize = 256;
+/// An idle session is closed after one to two times this period.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest `Authorization` header. It leaves space for a token with the most roles.
+const MAX_CREDENTIAL_BYTES: usize = 32 << 10;
+
+#[derive(Clone, PartialEq)]
+struct Key {
+    /// A digest of the `Authorization` header.
+    credentials: Vec<u8>,
+    client: IpAddr,
+    /// A session that was revoked under other access rules must not reject credentials that are valid again.
+    access_version: u64,
+}
+
+/// The idle sessions, oldest first.
+#[derive(Default)]
+pub(crate) struct Pool(Mutex<VecDeque<(Key, Client, Instant)>>);
+
+impl Pool {
+    fn idle(&self) -> MutexGuard<'_, VecDeque<(Key, Client, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self, key: &Key) -> Option<Client> {
+        let mut idle = self.idle();
+        let at = idle.iter().rposition(|(other, ..)| other == key)?;
+        idle.remove(at).map(|(_, client, _)| client).filter(Client::is_connected)
+    }
+
+    fn put(&self, key: Key, client: Client) {
+        let mut idle = self.idle();
+        if idle.len() == MAX_IDLE {
+            idle.pop_front();
+        }
+        idle.push_back((key, client, Instant::now()));
+    }
+
+    pub(crate) async fn expire_idle(&self) {
+        loop {
+            tokio::time::sleep(IDLE_TIMEOUT).await;
+            self.idle().retain(|(.., since)| since.elapsed() < IDLE_TIMEOUT);
+        }
+    }
+}
+
+/// A native session with the caller's credentials. It returns to the pool when it is dropped.
+pub(crate) struct Session {
+    client: Client,
+    key: Key,
+    /// Cleared while a long poll may still occupy it.
+    pub(crate) is_reusable: bool,
+    pub(crate) api: Api,
+}
+
+impl Session {
+    pub(crate) async fn open(api: &Api, headers: &HeaderMap, peer: &Peer) -> Result<Self> {
+        let authorization = headers.get(header::AUTHORIZATION);
+        let credentials = authorization.map(parse_credentials).transpose()?;
+        let view = api.view()?;
+        if credentials.is_none() {
+            check_anonymous(api.0.settings.is_local && !view.access.is_required, headers)?;
+        }
+        let key = Key {
+            credentials: authorization
+                .map(|value| digest(&SHA256, value.as_bytes()).as_ref().into())
+                .unwrap_or_default(),
+            client: peer.address.ip(),
+            access_version: view.access.version,
+        };
+        let client = match api.0.sessions.take(&key) {
+            Some(client) => client,
+            None => connect(api, peer.address, credentials).await?,
+        };
+        peer.is_authenticated.fetch_or(authorization.is_some(), Ordering::Relaxed);
+        Ok(Self { client, key, is_reusable: true, api: api.clone() })
+    }
+
+    /// Sends a request that is safe to repeat.
+    pub(crate) async fn read<B: Body, A: Body>(&self, request: B) -> Result<A> {
+        Ok(self.client.request(&request, TIMEOUT, Resend::Safe).await?.0)
+    }
+
+    /// Sends a request that must not be applied twice.
+    pub(crate) async fn change<B: Body, A: Body>(&self, request: B) -> Result<A> {
+        Ok(self.client.request(&request, TIMEOUT, Resend::Never).await?.0)
+    }
+}
+
+impl Deref for Session {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if self.is_reusable {
+            self.api.0.sessions.put(self.key.clone(), self.client.clone());
+        }
+    }
+}
+
+impl FromRequestParts<Api> for Session {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
+        let peer = ConnectInfo::<Peer>::from_request_parts(parts, api).await;
+        let ConnectInfo(peer) = peer.map_err(|error| ApiError::new(ErrorKind::Internal, error.body_text()))?;
+        Self::open(api, &parts.headers, &peer).await
+    }
+}
+
+struct InProcess {
+    node: Arc<dyn Node>,
+    client: SocketAddr,
+}
+
+impl Connector for InProcess {
+    fn connect(&self, _: &HostPort) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + '_>> {
+        let (node, client) = (self.node.clone(), self.client);
+        Box::pin(async move { tokio::task::spawn_blocking(move || node.connect(client)).await? })
+    }
+}
+
+async fn connect(api: &Api, client: SocketAddr, credentials: Option<Credentials>) -> Result<Client> {
+    let config = ClientConfig {
+        seeds: vec![HostPort { host: "this-node".into(), port: 0 }],
+        client_id: "http-api".into(),
+        credentials,
+        call_timeout: TIMEOUT,
+        max_frame_bytes: HARD_MAX_FRAME_BYTES,
+        ..ClientConfig::default()
+    };
+    Ok(Client::connect_with(config, Arc::new(InProcess { node: api.0.node.clone(), client })).await?)
+}
+
+fn parse_credentials(header: &HeaderValue) -> Result<Credentials> {
+    let parts =
+        header.to_str().ok().filter(|text| text.len() <= MAX_CREDENTIAL_BYTES).and_then(|text| text.split_once(' '));
+    let credentials = parts.and_then(|(scheme, value)| match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => Some(Credentials::ApiKey(value.trim().into())),
+        "basic" => {
+            let login = String::from_utf8(STANDARD.decode(value.trim()).ok()?).ok()?;
+            let (user, password) = login.split_once(':')?;
+            Some(Credentials::Password { user: user.into(), password: password.into() })
+        }
+        _ => None,
+    });
+    credentials.ok_or_else(unauthenticated)
+}
+
+fn unauthenticated() -> ApiError {
+    let message = "send `Authorization: Bearer` with an API key or a token, or `Basic` with a user and a password; the \
+                   initial key is in the file admin-key in the data directory";
+    ApiError::new(ErrorKind::Unauthenticated, message)
+}
+
+/// Without credentials, only the location of a request protects a development node from web pages. A request with
+/// credentials needs no such check: a page of another origin cannot set the header, as no preflight request succeeds.
+fn check_anonymous(is_allowed: bool, headers: &HeaderMap) -> Result<()> {
+    if !is_allowed {
+        return Err(unauthenticated());
+    }
+    let host = headers.get(header::HOST);
+    if !host.is_none_or(is_local_host) {
+        return Err(ApiError::http(421, "without credentials, the Host must be localhost or an IP address"));
+    }
+    let is_own = |origin: &HeaderValue| {
+        let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+        authority.zip(host).is_some_and(|((_, authority), host)| host == authority)
+    };
+    // Browsers omit Origin from plain GET requests, such as for an image.
+    let is_own_site = |site: &HeaderValue| site == "same-origin" || site == "none";
+    if headers.get(header::ORIGIN).is_none_or(is_own) && headers.get("sec-fetch-site").is_none_or(is_own_site) {
+        return Ok(());
+    }
+    Err(ApiError::new(ErrorKind::Forbidden, "a web page of another origin cannot use this API"))
+}
+
+/// Whether a `Host` header is `localhost` or an IP address. Any other name may be a DNS rebinding attack, in which a web
+/// page reads the response.
+pub fn is_local_host(host: &HeaderValue) -> bool {
+    let authority = host.to_str().ok().and_then(|host| host.parse::<Authority>().ok());
+    authority.is_some_and(|authority| {
+        let name = authority.host().trim_matches(['[', ']']);
+        name == "localhost" || name.parse::<IpAddr>().is_ok()
+    })
+}
