@@ -3,6 +3,7 @@
 //! Some of it needs root, for mounts and other users' files: `./test` lists what does not run without.
 
 mod access;
+mod access_matrix;
 mod admin_access;
 mod blocked;
 mod copy_on_write;
@@ -34,6 +35,7 @@ mod signals;
 mod starting;
 mod stopped;
 mod tenants;
+mod tokens;
 mod turned_bit;
 mod under_load;
 mod unread_log;

@@ -68,6 +68,16 @@ impl Members {
         members
     }
 
+    /// A settled cluster of the public node 1 and the private node 2, which requires credentials.
+    pub(crate) fn with_gateway() -> Self {
+        let mut members = Self::found(&[]);
+        members.join([2], &[("LOCKGATE_BROKER_VISIBILITY", "private")]);
+        members.settle();
+        let key = members.run("key create root --grant manage:cluster:* --grant manage:topic:*/*/* --grant publish:topic:*/*/* --grant subscribe:topic:*/*/*");
+        fs::write(members.clients.file("admin-key"), key).unwrap();
+        members
+    }
+
     /// The flags with which a node joins through the member with the highest id, other than itself.
     pub(crate) fn join_flags(&self, id: u32, address: &str) -> String {
         let (_, seed) = self.nodes.iter().rfind(|(other, _)| **other != id).unwrap();

@@ -2,6 +2,7 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod certificates;
+pub(crate) mod identity_provider;
 pub(crate) mod members;
 pub(crate) mod mount;
 pub(crate) mod names;

@@ -263,6 +263,8 @@ pub enum What {
     },
     /// Something about the settings of the cluster.
     Settings(SettingsEvent),
+    /// An event of a tenant's signing keys.
+    Keys(KeyEvent),
     /// An event of the queue and its work groups.
     Work(WorkEvent),
     /// An event of the consumer group.
@@ -450,6 +452,18 @@ pub enum SettingsEvent {
         /// The value.
         value: u64,
     },
+}
+
+/// What the only client that rotates a tenant's signing keys was told.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum KeyEvent {
+    /// A rotation was acknowledged.
+    Rotated {
+        /// Whether it revoked the previous keys.
+        revokes: bool,
+    },
+    /// The ids of the keys that verify tokens, oldest first.
+    Listed(Vec<u64>),
 }
 
 /// A topic name's state as far as its owner varies it.

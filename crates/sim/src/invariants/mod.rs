@@ -34,7 +34,8 @@ mod only_the_purged_goes;
 mod order_per_producer;
 mod readers_neither_skip_nor_go_back;
 mod refused_never_appears;
-pub mod scrubs_find_damage_only;
+pub mod revoked_keys_never_return;
+mod scrubs_find_damage_only;
 mod settings_change_one_at_a_time;
 mod settles_are_final;
 #[cfg(test)]
@@ -139,6 +140,7 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<keys_keep_their_order::KeysKeepTheirOrder>::default(),
         Box::<fences_keep_versions_apart::FencesKeepVersionsApart>::default(),
         Box::<topic_operations_persist::TopicOperationsPersist>::default(),
+        Box::<revoked_keys_never_return::RevokedKeysNeverReturn>::default(),
         Box::<settings_change_one_at_a_time::SettingsChangeOneAtATime>::default(),
         Box::<nobody_votes_twice::NobodyVotesTwice>::default(),
         Box::<one_leader_per_term::OneLeaderPerTerm>::default(),

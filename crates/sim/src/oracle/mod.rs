@@ -21,6 +21,7 @@ mod replacer;
 mod sentry;
 mod session;
 mod settings;
+mod signing_keys;
 mod subscriber;
 mod topics;
 mod witness;
@@ -204,6 +205,12 @@ pub fn cast(topics: Vec<TopicPlan>, rng: &mut Rng) -> Vec<Box<dyn Actor>> {
     for _ in 0..rng.within(0..=2) {
         let seeds = vec!["node:7400".to_owned()];
         actors.push(Box::new(library::LibraryClient::new(actors.len() as ClientNo, seeds, rng.fork())));
+    }
+    // Drawn from a copy, so that the runs without this client are the same for their seeds.
+    let mut own = rng.clone();
+    if own.per_mille(250) {
+        let role = Box::<signing_keys::KeyRotator>::default();
+        actors.push(Box::new(Client::new(actors.len() as ClientNo, role, own.fork(), 0)));
     }
     actors
 }

@@ -221,6 +221,10 @@ impl Role for Member {
                     saw(io, GroupEvent::CommitEnded { offset, applied });
                 }
             }
+            // A group without offsets ends with its last member. The invariants judge whether it should have had any.
+            Request::Describe if response.as_ref().is_err_and(|error| error.kind == ErrorKind::GroupNotFound) => {
+                self.described(io, &proto::DescribeGroupOk::default(), sent_at);
+            }
             Request::Describe => body(io, &response).into_iter().for_each(|group| self.described(io, &group, sent_at)),
             Request::Leave if is_fenced(&response) => {}
             Request::Leave => drop(body::<proto::LeaveGroupOk>(io, &response)),

@@ -1,0 +1,40 @@
+//! Tokens on the data path, through a gateway.
+
+use lockgate_client::{Client, ClientConfig, Credentials, Item, ProducerConfig, ReaderConfig, Record};
+
+use crate::support::members::Members;
+use crate::support::{bound, identity_provider};
+
+#[tokio::test]
+async fn a_client_renews_its_token_without_losing_its_place() {
+    let members = Members::with_gateway();
+    members.run("tenant create acme");
+    members.run("role create acme/all --grant publish:topic:acme/*/* --grant subscribe:topic:acme/*/*");
+    members.run("topic create acme/shop/orders --partitions 2 --replicas 1");
+    identity_provider::set_up(&members, "acme", "--role all");
+    let token = || Credentials::ApiKey(identity_provider::exchange(&members, "acme"));
+    let config = ClientConfig::with_seeds([&members.broker(1).client]).unwrap();
+    let client = Client::connect(ClientConfig { credentials: Some(token()), ..config }).await.unwrap();
+    let producer = client.producer("acme/shop/orders", ProducerConfig::default()).await.unwrap();
+    // The second reader has connections of its own.
+    let mut readers = Vec::new();
+    for _ in 0..2 {
+        readers.push(client.reader("acme/shop/orders", ReaderConfig::default()).await.unwrap());
+    }
+    for round in 0..4 {
+        for partition in 0..2 {
+            producer.send_to(partition, Record::new("order")).await.unwrap().await.unwrap();
+            for reader in &mut readers {
+                let item = tokio::time::timeout(bound(20), reader.next()).await.unwrap().unwrap();
+                let Ok(Item::Record(record)) = item else { panic!("{item:?}") };
+                assert_eq!((record.partition, record.offset.0), (partition, round));
+            }
+        }
+        // The first token's key is retired by the third rotation.
+        members.run("token rotate-key acme");
+        client.reauthenticate(&token());
+    }
+    members.run("token rotate-key acme --revoke-previous");
+    let end = tokio::time::timeout(bound(20), readers[0].next()).await.unwrap();
+    assert_eq!(end.unwrap().unwrap_err().kind(), "unauthenticated");
+}
