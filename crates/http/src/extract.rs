@@ -1,11 +1,15 @@
 //! Extractors for paths, queries and JSON bodies, with bounds and with errors in the API's format.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::{HttpBody, to_bytes};
 use axum::extract::{FromRequest, FromRequestParts, Request};
-use axum::http::header;
 use axum::http::request::Parts;
+use axum::http::{HeaderValue, header};
+use axum::middleware::Next;
+use axum::response::Response;
 use lockgate_wire::{Error, ErrorKind};
 use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
@@ -63,6 +67,7 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<Api> for Body<T, MAX> {
         let slow = |_| ApiError::http(408, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
         let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, MAX)).await.map_err(slow)?;
         let body = body.map_err(|_| too_large("is incomplete or too long", MAX))?;
+        parts.extensions.get::<IsRead>().inspect(|is_read| is_read.0.store(true, Ordering::Relaxed));
         // A page of another origin can send other media types without a preflight request.
         let media_type =
             parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
@@ -78,6 +83,20 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<Api> for Body<T, MAX> {
         json.end().map_err(|error| malformed("body", error))?;
         Ok(Self(value, permit))
     }
+}
+
+#[derive(Clone)]
+struct IsRead(Arc<AtomicBool>);
+
+/// A connection cannot be reused if a body was left unread. Unless it is told, the client loses its next request.
+pub(crate) async fn close_after_unread_body(mut request: Request, next: Next) -> Response {
+    let is_read = IsRead(Arc::new(request.body().is_end_stream().into()));
+    request.extensions_mut().insert(is_read.clone());
+    let mut response = next.run(request).await;
+    if !is_read.0.load(Ordering::Relaxed) {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 fn malformed(part: &str, error: impl ToString) -> ApiError {

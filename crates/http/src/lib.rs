@@ -102,6 +102,8 @@ impl Api {
             .merge(openapi::router(description))
             .merge(dashboard::router())
             .method_not_allowed_fallback(async || ApiError::http(405, "this route does not support the method"))
+            .fallback(async || ApiError::http(404, "no such route; /v1/openapi.json lists all"))
+            .layer(axum::middleware::from_fn(extract::close_after_unread_body))
             .with_state(self.clone())
     }
 
@@ -135,11 +137,6 @@ impl Api {
         drop(self.0.node.draining().wait_for(|is_draining| *is_draining).await);
         ApiError::new(ErrorKind::ShuttingDown, "the node is shutting down; retry through another one")
     }
-}
-
-/// The response for a path that no route matches.
-pub fn not_found() -> Response {
-    ApiError::http(404, "no such route; /v1/openapi.json lists all").into_response()
 }
 
 fn now_ms() -> i64 {

@@ -31,6 +31,7 @@ const ERRORS: &[(&str, &str)] = &[
     ("410", "The position is no longer available."),
     ("413", "The request is too large."),
     ("421", "A request without credentials has a Host other than localhost or an IP address."),
+    ("429", "A limit on a count is reached."),
     ("500", "Stored data is damaged."),
     ("503", "Not applied; retry."),
 ];
@@ -41,8 +42,8 @@ const CHANGE_ERRORS: &[(&str, &str)] = &[
     ("409", "The change conflicts with the current state."),
     ("412", "A precondition does not hold."),
     ("415", "The body is not JSON."),
-    ("429", "A limit on a count is reached."),
     ("504", "The change may or may not have been applied."),
+    ("507", "The disk is full; not applied."),
 ];
 
 pub(crate) fn router(description: utoipa::openapi::OpenApi) -> Router<Api> {

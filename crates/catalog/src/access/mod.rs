@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::CertificateRule;
-use lockgate_wire::{Error, ErrorKind, NodeId, WallMs};
+use lockgate_wire::{Error, ErrorKind, NodeId, TopicName, WallMs};
 
 use self::tenant::{Role, Tenant, tenant_of};
 use crate::limits::{MAX_ASSUMED_ROLES, MAX_GRANTS};
@@ -71,6 +71,14 @@ impl Principal {
             return TopicRights::NONE;
         }
         self.effective_grants().fold(TopicRights::NONE, |rights, grant| rights | grant.topic_rights(name))
+    }
+
+    /// Whether it has a permission on any topic, existing or not, of this topic's namespace.
+    pub fn has_topics_beside(&self, name: &TopicName) -> bool {
+        let all = format!("{}/{}/*", name.tenant(), name.namespace());
+        let actions = ["publish", "subscribe", "manage"].map(|action| Grant::parse(&format!("{action}:topic:{all}")));
+        let meets = |grant: &Grant| actions.iter().flatten().any(|whole| grant.meets(whole));
+        !self.is_foreign_to(&all) && self.effective_grants().any(meets)
     }
 
     /// Whether there are topics with which it may do this.

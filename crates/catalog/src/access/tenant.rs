@@ -32,6 +32,9 @@ pub struct Tenant {
     /// Oldest first. The last one signs, and all verify.
     #[prost(message, repeated, tag = "5")]
     pub keys: Vec<SigningKey>,
+    /// By provider name: the log index at which it got its issuer. Tokens from before that are revoked.
+    #[prost(btree_map = "string, uint64", tag = "6")]
+    pub provider_ids: BTreeMap<String, u64>,
 }
 
 // The generated provider has no floating-point field, but derives only `PartialEq`.

@@ -80,7 +80,7 @@ impl Access {
     pub fn token_principal(&self, claims: &proto::TokenClaims, now: WallMs) -> Option<Principal> {
         let tenant = self.tenants.get(&claims.tenant)?;
         let is_valid = now.0 < claims.expires_ms
-            && tenant.providers.contains_key(&claims.provider)
+            && tenant.provider_ids.get(&claims.provider) == Some(&claims.provider_id)
             && tenant.keys.iter().any(|key| key.id == claims.key_id);
         let role = |name: &String| self.roles.get(&format!("{}/{name}", claims.tenant)).cloned();
         is_valid.then(|| Principal {

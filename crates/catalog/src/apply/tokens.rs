@@ -17,6 +17,7 @@ pub(super) fn change_provider(access: &mut Access, change: &ProviderChange, time
     let tenant = tenant_mut(access, tenant_name)?;
     let Some(provider) = provider else {
         let missing = || not_found(format!("tenant {tenant_name} has no identity provider {name}"));
+        tenant.provider_ids.remove(name);
         return tenant.providers.remove(name).map(drop).ok_or_else(missing);
     };
     if !tenant.providers.contains_key(name) {
@@ -29,7 +30,9 @@ pub(super) fn change_provider(access: &mut Access, change: &ProviderChange, time
     if let Some((other, _)) = tenant.providers.iter().find(|(other, existing)| *other != name && is_same(existing)) {
         return Err(invalid(format!("identity provider {other} has the same issuer and audience; change that one")));
     }
-    tenant.providers.insert(name.clone(), provider.clone());
+    if tenant.providers.insert(name.clone(), provider.clone()).is_none_or(|old| old.issuer != provider.issuer) {
+        tenant.provider_ids.insert(name.clone(), key.id);
+    }
     if tenant.keys.is_empty() {
         tenant.keys.push(key);
     }

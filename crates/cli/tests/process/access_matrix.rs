@@ -55,6 +55,7 @@ const KEYS: &[(&str, &str, &[Need], &[Need])] = &[
 const OF_SESSION: &[Op] = &[
     Op::Hello,
     Op::Auth,
+    Op::Ping,
     Op::Close,
     Op::Reconcile,
     Op::Credit,
@@ -83,7 +84,7 @@ struct Target {
 type Outcome = (Op, Need, Result<(), ClientError>);
 
 async fn send<B: Body, A: Body>(client: &Client, need: Need, request: B) -> Outcome {
-    (B::OP, need, client.request::<B, A>(&request, Duration::from_secs(20), Resend::Safe).await.map(drop))
+    (B::OP, need, client.request::<B, A>(&request, Duration::from_secs(5), Resend::Safe).await.map(drop))
 }
 
 async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
@@ -102,7 +103,6 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         )+};
     }
     send! {
-        Nothing: Ping -> PingOk {};
         Nothing: WhoAmI -> WhoAmIOk {};
         Nothing: ListTopics -> ListTopicsOk {};
         Nothing: ListTenants -> ListTenantsOk {};
@@ -200,7 +200,7 @@ async fn check(
         assert_eq!(missing.collect::<Vec<_>>(), [] as [&Op; 0], "operations without an expectation");
         for (op, need, result) in outcomes {
             let expected = match credentials {
-                None if op != Op::Ping => "unauthenticated",
+                None => "unauthenticated",
                 _ if need == Nothing || has.1.contains(&need) || (tenant == "acme" && has.0.contains(&need)) => {
                     "allowed"
                 }
@@ -212,6 +212,7 @@ async fn check(
                 Err(ClientError::Refused(_) | ClientError::NotFound(_)) => "allowed",
                 Err(_) => "a failure",
             };
+            assert_ne!(found, "a failure", "{op:?}: {result:?}");
             if found != expected {
                 wrong.push(format!(
                     "{op:?} ({need:?}) in {tenant}, partition {partition}: {result:?}, expected {expected}"

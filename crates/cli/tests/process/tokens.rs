@@ -1,6 +1,8 @@
 //! Tokens on the data path, through a gateway.
 
-use lockgate_client::{Client, ClientConfig, Credentials, Item, ProducerConfig, ReaderConfig, Record};
+use lockgate_client::{
+    Client, ClientConfig, ClientError, Credentials, Item, ProducerConfig, Reader, ReaderConfig, ReceivedRecord, Record,
+};
 
 use crate::support::members::Members;
 use crate::support::{bound, identity_provider};
@@ -25,8 +27,7 @@ async fn a_client_renews_its_token_without_losing_its_place() {
         for partition in 0..2 {
             producer.send_to(partition, Record::new("order")).await.unwrap().await.unwrap();
             for reader in &mut readers {
-                let item = tokio::time::timeout(bound(20), reader.next()).await.unwrap().unwrap();
-                let Ok(Item::Record(record)) = item else { panic!("{item:?}") };
+                let record = next_record(reader).await.unwrap();
                 assert_eq!((record.partition, record.offset.0), (partition, round));
             }
         }
@@ -35,6 +36,13 @@ async fn a_client_renews_its_token_without_losing_its_place() {
         client.reauthenticate(&token());
     }
     members.run("token rotate-key acme --revoke-previous");
-    let end = tokio::time::timeout(bound(20), readers[0].next()).await.unwrap();
-    assert_eq!(end.unwrap().unwrap_err().kind(), "unauthenticated");
+    assert_eq!(next_record(&mut readers[0]).await.unwrap_err().kind(), "unauthenticated");
+}
+
+async fn next_record(reader: &mut Reader) -> Result<ReceivedRecord, ClientError> {
+    loop {
+        if let Item::Record(record) = tokio::time::timeout(bound(20), reader.next()).await.unwrap().unwrap()? {
+            return Ok(record);
+        }
+    }
 }

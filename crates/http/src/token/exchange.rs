@@ -56,8 +56,9 @@ pub(crate) async fn exchange(
     }
     let now_ms = now_ms();
     let expires_ms = now_ms.saturating_add_unsigned(lifetime_ms(provider) + 999) / 1_000 * 1_000;
+    let provider_id = view.access.tenants[tenant_name].provider_ids.get(name).copied().unwrap_or_default();
     let (tenant, provider, subject) = (tenant_name.to_owned(), name.clone(), subject.to_owned());
-    let claims = TokenClaims { tenant, provider, subject, roles, key_id: key.id, expires_ms };
+    let claims = TokenClaims { tenant, provider, provider_id, subject, roles, key_id: key.id, expires_ms };
     let token = sign(&claims, key, view.cluster_id, now_ms);
     let token = token.map_err(|error| ApiError::new(ErrorKind::Internal, format!("cannot sign the token: {error}")))?;
     let (subject, roles) = (shown(&claims.subject), claims.roles.join(", "));

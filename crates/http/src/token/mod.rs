@@ -22,6 +22,7 @@ struct Claims {
     exp: i64,
     tenant: String,
     provider: String,
+    provider_id: u64,
     roles: Vec<String>,
 }
 
@@ -48,9 +49,10 @@ pub(crate) fn public_key(key: &SigningKey) -> Option<Vec<u8>> {
 /// The expiry is rounded down to a second.
 fn sign(claims: &TokenClaims, key: &SigningKey, cluster: Uid, now_ms: i64) -> jsonwebtoken::errors::Result<String> {
     crypto::install();
-    let TokenClaims { tenant, provider, subject: sub, roles, expires_ms, .. } = claims.clone();
+    let TokenClaims { tenant, provider, provider_id, subject: sub, roles, expires_ms, .. } = claims.clone();
     let (iss, aud) = (issuer(cluster, &tenant), audience(cluster));
-    let claims = Claims { iss, aud, sub, iat: now_ms / 1_000, exp: expires_ms / 1_000, tenant, provider, roles };
+    let claims =
+        Claims { iss, aud, sub, iat: now_ms / 1_000, exp: expires_ms / 1_000, tenant, provider, provider_id, roles };
     let mut header = Header::new(Algorithm::EdDSA);
     header.kid = Some(key.id.to_string());
     jsonwebtoken::encode(&header, &claims, &EncodingKey::from_ed_der(&key.seed.bytes))
@@ -67,8 +69,8 @@ pub fn verify(token: &str, access: &Access, cluster: Uid) -> Option<TokenClaims>
     validation.set_issuer(&[issuer(cluster, &unverified.claims.tenant)]);
     validation.set_audience(&[audience(cluster)]);
     let verified = jsonwebtoken::decode(token, &DecodingKey::from_ed_der(&public_key(key)?), &validation).ok()?;
-    let Claims { sub: subject, exp, tenant, provider, roles, .. } = verified.claims;
-    Some(TokenClaims { tenant, provider, subject, roles, key_id, expires_ms: exp.checked_mul(1_000)? })
+    let Claims { sub: subject, exp, tenant, provider, provider_id, roles, .. } = verified.claims;
+    Some(TokenClaims { tenant, provider, provider_id, subject, roles, key_id, expires_ms: exp.checked_mul(1_000)? })
 }
 
 #[cfg(test)]

@@ -84,10 +84,11 @@ pub(super) async fn enforce(
     };
     // A principal that may view the cluster needs no admin token for events.
     if request.uri().path() == EVENTS_PATH && !has_own_access && headers.contains_key(header::AUTHORIZATION) {
-        return match api.check_viewer(headers, &peer).await {
-            Ok(()) => next.run(request).await,
-            Err(rejection) => rejection,
-        };
+        match api.check_viewer(headers, &peer).await {
+            Ok(()) => return next.run(request).await,
+            Err(rejection) if rejection.status() != StatusCode::UNAUTHORIZED => return rejection,
+            Err(_) => {}
+        }
     }
     match access {
         _ if has_own_access => {}

@@ -191,7 +191,6 @@ fn routes(status: Arc<NodeStatus>, api: Api) -> Router {
         .route_layer(from_fn_with_state((status.admin_access, api.clone()), access::enforce))
         .with_state(status)
         .merge(api.router())
-        .fallback(async || lockgate_http::not_found())
 }
 
 fn answer(code: StatusCode, body: String) -> impl IntoResponse {

@@ -37,6 +37,11 @@ fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: G
         let message = format!("{principal} cannot use group {group} of another tenant; use TENANT/NAMESPACE/GROUP");
         return Err(Error::new(ErrorKind::Forbidden, message));
     }
+    // Checked before the group's existence, which would otherwise show in the response.
+    if let Some(principal) = admission.identity.principal().filter(|own| !own.has_topics_beside(group)) {
+        let message = format!("{principal} has no permission on any topic in the namespace of group {group}");
+        return Err(Error::new(ErrorKind::Forbidden, message));
+    }
     if coordinator_of(group) != at.1 {
         return Err(invalid(format!(
             "group {group} is coordinated by partition {}, not {}",
