@@ -1,0 +1,151 @@
+// The dashboard's frame: signing in, navigation and the current page.
+
+import { ApiError, authorization, credentials, get, setAuthorization } from "./lib/api.js";
+import { h, mount, redraw } from "./lib/dom.js";
+import { shortName } from "./lib/format.js";
+import { identity, isDevelopmentMode, may } from "./lib/identity.js";
+import { currentRoute, href } from "./lib/route.js";
+import { Scope, asError } from "./lib/scope.js";
+import { accessPage } from "./pages/access.js";
+import { clusterPage } from "./pages/cluster.js";
+import { connectionsPage } from "./pages/connections.js";
+import { groupPage, groupsPage } from "./pages/groups.js";
+import { loginPage } from "./pages/login.js";
+import { overviewPage } from "./pages/overview.js";
+import { queuePage } from "./pages/queue.js";
+import { queuesPage } from "./pages/queues.js";
+import { settingsPage } from "./pages/settings.js";
+import { tenantPage } from "./pages/tenants.js";
+import { topicPage } from "./pages/topic.js";
+import { topicsPage } from "./pages/topics.js";
+import { closeDialogs } from "./ui/dialog.js";
+import { badge, button, loaded, switcher } from "./ui/widgets.js";
+
+/** @import { View } from "./lib/dom.js" */
+
+/**
+ * @typedef {object} Section
+ * @property {string} id
+ * @property {string} label
+ * @property {string} icon An SVG path.
+ * @property {(scope: Scope) => View} page
+ * @property {(scope: Scope, name: string) => View} [detail] The page of one of its objects.
+ * @property {() => boolean} [isOffered]
+ */
+
+const IDENTITY_INTERVAL_MS = 30_000;
+
+/** @type {Section[]} */
+const SECTIONS = [
+  { id: "overview", label: "Overview", page: overviewPage, isOffered: may.viewCluster, icon: "M2 10h4l2-6 4 12 2-6h4" },
+  {
+    id: "cluster", label: "Cluster", page: clusterPage, isOffered: may.viewCluster,
+    icon: "M7.5 2.5h5v5h-5zM2 12.5h5v5H2zM13 12.5h5v5h-5zM10 7.5V10M4.5 12.5V10h11v2.5",
+  },
+  { id: "topics", label: "Topics", page: topicsPage, detail: topicPage, icon: "m10 3 8 4-8 4-8-4zM2 10.5l8 4 8-4M2 14l8 4 8-4" },
+  { id: "queues", label: "Queues", page: queuesPage, detail: queuePage, icon: "M3 5v10M7 5v10M11 5v10M15 7l3 3-3 3" },
+  {
+    id: "groups", label: "Consumer groups", page: groupsPage, detail: groupPage,
+    icon: "M2 10h16M6 10l5-6h7M6 10l5 6h7",
+  },
+  {
+    id: "connections", label: "Connections", page: connectionsPage, isOffered: may.viewCluster,
+    icon: "M3 6h14l-3-3M17 14H3l3 3",
+  },
+  {
+    id: "access", label: "Access", page: accessPage, detail: tenantPage,
+    isOffered: () => may.viewCluster() || may.manageTenant(), icon: "M4 9h12v8H4zM7 9V6a3 3 0 0 1 6 0v3M10 12v2",
+  },
+  {
+    id: "settings", label: "Settings", page: settingsPage, isOffered: may.viewCluster,
+    icon: "M3 5h14M3 10h14M3 15h14M7 3v4M13 8v4M8 13v4",
+  },
+];
+
+let isMenuOpen = false;
+/** Set while the user has to sign in. @type {View | undefined} */
+let login;
+let sessions = 0;
+
+/** @param {string} [reason] */
+function signOut(reason) {
+  setAuthorization(null);
+  identity.current = undefined;
+  closeDialogs();
+  login = loginPage(reason, signIn);
+  redraw();
+}
+
+/** @param {string} header */
+async function signIn(header) {
+  setAuthorization(header);
+  try {
+    await get("whoami");
+  } catch (thrown) {
+    setAuthorization(null);
+    throw thrown instanceof ApiError && thrown.status === 401 ? new Error("the credentials are invalid") : asError(thrown);
+  }
+  login = undefined;
+  sessions++;
+}
+
+/** @param {Section[]} sections @param {Section} open @param {Api.Info | undefined} info */
+function sidebar(sections, open, info) {
+  const link = (/** @type {Section} */ { id, label, icon }) =>
+    h("a", { href: href(id), "aria-current": id === open.id && "page", onclick: () => (isMenuOpen = false) },
+      h("svg", { viewBox: "0 0 20 20", "aria-hidden": "true" }, h("path", { d: icon })), label);
+  return h("aside.sidebar", { class: isMenuOpen && "open" },
+    h("div.brand", h("img", { src: "dashboard/logo.svg", alt: "" }), "Lockgate",
+      button("Menu", () => (isMenuOpen = !isMenuOpen), { class: "menu", "aria-expanded": String(isMenuOpen) })),
+    h("nav", { "aria-label": "Main" }, sections.map(link)),
+    h("footer",
+      isDevelopmentMode()
+        ? [badge("Development mode", "warn"), h("span", "Every local client has full access.")]
+        : [h("strong", identity.current?.description), button("Sign out", () => signOut(), { class: "small" })],
+      h("a", { href: "v1/openapi.json" }, "OpenAPI description"),
+      h("span", info && `Node ${info.node} · version ${info.version}`)));
+}
+
+/** @param {Scope} scope @returns {View} */
+function session(scope) {
+  const own = scope.poll(IDENTITY_INTERVAL_MS, async (signal) => (identity.current = await get("whoami", signal)));
+  /** @type {import("./lib/scope.js").Resource<Api.Info> | undefined} */
+  let info;
+  const show = switcher(scope);
+  return () => {
+    if (!own.data) return h("main.centered", loaded(own, () => ""));
+    info ??= scope.poll(0, (signal) => get("system/info", signal));
+    const sections = SECTIONS.filter((section) => section.isOffered?.() ?? true);
+    const route = currentRoute();
+    const requested = sections.find((section) => section.id === route.section);
+    const [open, name] = requested ? [requested, route.name] : [sections[0], ""];
+    if (!requested) history.replaceState(null, "", href(open.id));
+    const start = (/** @type {Scope} */ page) => {
+      document.title = `${shortName(name) || open.label} · Lockgate`;
+      return name && open.detail ? open.detail(page, name) : open.page(page);
+    };
+    return h("div.shell",
+      button("Skip to content", () => document.querySelector("main")?.focus(), { class: "skip" }),
+      sidebar(sections, open, info.data),
+      h("main", { tabindex: -1 }, show(`${open.id}/${name}`, start)));
+  };
+}
+
+credentials.addEventListener("rejected", () => {
+  if (login) return;
+  if (isDevelopmentMode()) signOut("Development mode has ended. Sign in to continue.");
+  else signOut(authorization().authorization && "Your credentials have expired or were revoked.");
+});
+
+addEventListener("hashchange", ({ oldURL, newURL }) => {
+  closeDialogs();
+  if (oldURL.split("?")[0] !== newURL.split("?")[0]) {
+    document.querySelector("main")?.focus({ preventScroll: true });
+    scrollTo(0, 0);
+  }
+  redraw();
+});
+
+const show = switcher(new Scope());
+mount(/** @type {HTMLElement} */ (document.getElementById("app")), () =>
+  (login ? show("login", () => () => login?.()) : show(`session ${sessions}`, session)));

@@ -1,0 +1,113 @@
+// Requests to the HTTP API, with the credentials of this tab.
+
+const STORAGE_KEY = "lockgate.authorization";
+const TIMEOUT_MS = 60_000;
+/** A listing ends after this many pages of 1,000. */
+export const MAX_PAGES = 100;
+
+/** An error response, or with status 0 the lack of any response. */
+export class ApiError extends Error {
+  /** @param {number} status @param {string} kind @param {string} message */
+  constructor(status, kind, message) {
+    super(message);
+    this.status = status;
+    this.kind = kind;
+  }
+}
+
+/** Emits `rejected` when the server answers 401. */
+export const credentials = new EventTarget();
+
+/** @param {string | null} value The Authorization header; null forgets it. */
+export function setAuthorization(value) {
+  if (value === null) sessionStorage.removeItem(STORAGE_KEY);
+  else sessionStorage.setItem(STORAGE_KEY, value);
+}
+
+/** @returns {Record<string, string>} */
+export function authorization() {
+  const value = sessionStorage.getItem(STORAGE_KEY);
+  return value === null ? {} : { authorization: value };
+}
+
+/** Encodes one part of a path. A browser would resolve dots, and so reach another route. @param {string} name */
+export function segment(name) {
+  if (/^\.{0,2}$/.test(name)) throw new Error(`"${name}" is not a valid name`);
+  return encodeURIComponent(name);
+}
+
+/** Expands NAME and NAMESPACE/NAME to three parts. @param {string} name */
+export function nameParts(name) {
+  const parts = name.split("/");
+  if (parts.length > 3) throw new Error("a name has at most three parts: TENANT/NAMESPACE/NAME");
+  return ["default", "default", ...parts].slice(-3);
+}
+
+/** The path of a topic or a consumer group. @param {"topics" | "groups"} kind @param {string} name */
+export function pathOf(kind, name) {
+  const [tenant, namespace, own] = nameParts(name).map(segment);
+  return `tenants/${tenant}/namespaces/${namespace}/${kind}/${own}`;
+}
+
+/** Makes a query string of the values that are set. @param {Record<string, string | number | undefined>} values */
+export function query(values) {
+  const given = Object.entries(values).filter(([, value]) => value !== undefined && value !== "");
+  return `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}`;
+}
+
+/**
+ * @param {string} method
+ * @param {string} path Below `/v1/`.
+ * @param {object} [body]
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<any>} The response's JSON, which the caller gives a type.
+ */
+export async function send(method, path, body, signal) {
+  const own = authorization();
+  let response, text;
+  try {
+    response = await fetch(`v1/${path}`, {
+      method,
+      headers: { ...own, ...(body && { "content-type": "application/json" }) },
+      body: body && JSON.stringify(body),
+      cache: "no-store",
+      signal: AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(signal ? [signal] : [])]),
+    });
+    text = await response.text();
+  } catch {
+    const doubt = method === "GET" ? "" : "; the change may have been applied";
+    throw new ApiError(0, "no_response", `the server did not respond${doubt}`);
+  }
+  if (response.ok) return text ? JSON.parse(text) : undefined;
+  // A late response to earlier credentials says nothing about the current ones.
+  if (response.status === 401 && own.authorization === authorization().authorization) {
+    credentials.dispatchEvent(new Event("rejected"));
+  }
+  const error = response.headers.get("content-type")?.includes("json") ? JSON.parse(text).error : undefined;
+  throw new ApiError(response.status, error?.kind ?? "http", error?.message ?? `HTTP status ${response.status}`);
+}
+
+/** @param {string} path @param {AbortSignal} [signal] */
+export const get = (path, signal) => send("GET", path, undefined, signal);
+
+/**
+ * Reads all pages of a listing.
+ * @param {string} path
+ * @param {AbortSignal} [signal]
+ * @param {(items: any[]) => void} [onPartial] Gets the items so far, while more follow.
+ * @returns {Promise<any[]>}
+ */
+export async function getAll(path, signal, onPartial) {
+  /** @type {unknown[]} */
+  let items = [];
+  let after = "";
+  for (let pages = 0; pages < MAX_PAGES; pages++) {
+    /** @type {Api.List<unknown>} */
+    const page = await get(path + query({ after }), signal);
+    items = items.concat(page.items);
+    if (!page.next) break;
+    after = page.next;
+    onPartial?.(items);
+  }
+  return items;
+}

@@ -1,0 +1,50 @@
+// The signed-in principal. Its grants only decide what the dashboard offers; the server enforces them.
+
+/** @type {{ current?: Api.Identity }} */
+export const identity = {};
+
+export const isDevelopmentMode = () => identity.current?.is_anonymous === true;
+
+/** @param {(action: string, kind: string, pattern: string) => boolean} allows */
+function hasGrant(allows) {
+  const grants = identity.current?.grants ?? [];
+  return isDevelopmentMode() || grants.some((grant) => {
+    const [action, kind, pattern] = grant.split(":");
+    return allows(action, kind, pattern);
+  });
+}
+
+/** Whether a pattern covers a name, or the leading parts of it. @param {string} pattern @param {string} name */
+function covers(pattern, name) {
+  const parts = name.split("/");
+  return pattern.split("/").every((part, at) => matches(part.split("*"), parts[at] ?? ""));
+}
+
+/** Whether a text consists of these literals with anything between them. @param {string[]} literals @param {string} text */
+function matches([first, ...rest], text) {
+  const last = rest.pop();
+  if (last === undefined) return text === first;
+  let at = first.length;
+  for (const literal of rest) {
+    const found = text.indexOf(literal, at);
+    if (found < 0) return false;
+    at = found + literal.length;
+  }
+  return text.startsWith(first) && text.slice(at).endsWith(last);
+}
+
+export const may = {
+  viewCluster: () => hasGrant((_, kind) => kind === "cluster"),
+  manageCluster: () => hasGrant((action, kind) => action === "manage" && kind === "cluster"),
+  /** @param {number} id */
+  manageNode: (id) => may.manageCluster() || hasGrant((_, kind, node) => kind === "node" && node === String(id)),
+  /** @param {string} [name] Default: any tenant. */
+  manageTenant: (name) =>
+    may.manageCluster() || hasGrant((_, kind, pattern) => kind === "tenant" && (!name || covers(pattern, name))),
+  /** @param {"publish" | "subscribe" | "manage"} wanted @param {string} [name] Default: any topic. */
+  topic: (wanted, name) =>
+    hasGrant((action, kind, pattern) => {
+      const applies = kind === "tenant" || kind === "namespace" || (kind === "topic" && action === wanted);
+      return applies && (!name || covers(pattern, name));
+    }),
+};

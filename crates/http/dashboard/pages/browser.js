@@ -1,0 +1,128 @@
+// The message browser and its live tail. Reading moves no cursor and leases nothing.
+
+import { ApiError, get, pathOf, query } from "../lib/api.js";
+import { h, withValue } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
+import { Scope } from "../lib/scope.js";
+import { MAX_VALUE_BYTES, recordKey, recordTable } from "../ui/record.js";
+import { button, loaded, notice, select } from "../ui/widgets.js";
+
+/** @import { Resource } from "../lib/scope.js" */
+/** @typedef {{ start: string, partition: string, offset: string, time: string }} Selection */
+/** @typedef {Api.Records & { hasSkipped?: boolean }} Batch */
+
+const LIMIT = 100;
+/** The most records that the live tail keeps. */
+const MAX_KEPT = 500;
+const TAIL_INTERVAL_MS = 2000;
+/** @type {[string, string][]} */
+const STARTS = [["newest", "Newest"], ["earliest", "Oldest"], ["offset", "Offset"], ["time", "Time"]];
+
+/** The `from` parameter of a selection. @param {Selection} selection */
+function startOf({ start, offset, time }) {
+  if (start === "offset") return offset || "earliest";
+  if (start === "time") return time ? `time:${new Date(time).getTime()}` : "earliest";
+  return start;
+}
+
+/**
+ * @param {Scope} parent
+ * @param {string} name
+ * @param {Resource<Api.Topic>} topic
+ * @param {EventTarget} changes Emits `published` after the user has published a record.
+ */
+export function messageBrowser(parent, name, topic, changes) {
+  const table = recordTable("messages", "There are none at this position. Publish one, or start the live tail.");
+  /** @type {Selection} */
+  const selection = { start: "newest", partition: "", offset: "", time: "" };
+  /** @type {Scope | undefined} */
+  let scope;
+  /** @type {Resource<Batch>} */
+  let batch;
+  let isLive = false;
+
+  /** @param {string} from @param {string | undefined} positions @param {AbortSignal} signal @returns {Promise<Batch>} */
+  const read = (from, positions, signal) => get(`${pathOf("topics", name)}/records${
+    query({ from, positions, partition: selection.partition, limit: LIMIT, max_value_bytes: MAX_VALUE_BYTES })}`, signal);
+
+  /** The records after a batch. A topic that outruns the tail is sampled. @param {Batch} last @param {AbortSignal} signal */
+  const follow = async (last, signal) => {
+    const more = await read("newest", last.next, signal).catch((error) => {
+      if (!(error instanceof ApiError && error.kind === "offset_out_of_range")) throw error;
+    });
+    const hasSkipped = !more || more.items.length === LIMIT;
+    const fresh = more && !hasSkipped ? more : await read("newest", undefined, signal);
+    const known = new Set(last.items.map(recordKey));
+    const all = [...fresh.items.filter((record) => !known.has(recordKey(record))).reverse(), ...last.items];
+    const items = all.filter((record, at) => at < MAX_KEPT || table.expanded.has(recordKey(record)));
+    return { ...fresh, items, hasSkipped: hasSkipped || last.hasSkipped };
+  };
+
+  /** @param {{ positions?: string, keep?: Batch }} [options] Where to continue, or what to show meanwhile. */
+  const load = ({ positions, keep } = {}) => {
+    scope?.close();
+    scope = new Scope(parent);
+    let last = isLive ? keep : undefined;
+    batch = scope.poll(isLive ? TAIL_INTERVAL_MS : 0, async (signal) => {
+      if (last && isLive) return (last = await follow(last, signal));
+      const first = await read(startOf(selection), positions, signal);
+      return (last = { ...first, items: selection.start === "newest" ? first.items.toReversed() : first.items });
+    });
+    batch.data = keep;
+    table.page = 0;
+  };
+
+  /** @param {Partial<Selection>} change */
+  const choose = (change) => {
+    Object.assign(selection, change);
+    // An offset is a position in one partition.
+    if (selection.start === "offset") selection.partition ||= "0";
+    isLive &&= selection.start === "newest";
+    table.expanded.clear();
+    load();
+  };
+
+  const toggleLive = () => {
+    isLive = !isLive;
+    if (!isLive) return scope?.close();
+    const keep = selection.start === "newest" ? batch.data : undefined;
+    selection.start = "newest";
+    load({ keep });
+  };
+
+  const controls = () => {
+    const { start, partition } = selection;
+    /** @type {[string, string][]} */
+    const partitions = (topic.data?.partitions ?? []).map((one) => [String(one.partition), String(one.partition)]);
+    /** @param {"offset" | "time"} key @param {string} label @param {import("../lib/dom.js").Props} props */
+    const input = (key, label, props) =>
+      h("input", { key, "aria-label": label, value: selection[key], onchange: withValue((value) => choose({ [key]: value })), ...props });
+    return h("div.toolbar",
+      h("div.actions",
+        // Keys rebuild the selects when another control changes their value.
+        h("span", { key: `start ${isLive}` }, select("From", STARTS, start, (value) => choose({ start: value }))),
+        start === "offset" && input("offset", "Start offset", { type: "number", min: 0, placeholder: "offset" }),
+        start === "time" && input("time", "Start time", { type: "datetime-local", step: 1 }),
+        h("span", { key: `partition ${start}` },
+          select("Partition", start === "offset" ? partitions : [["", "All"], ...partitions], partition, (value) => choose({ partition: value })))),
+      h("div.actions",
+        button("Refresh", () => load({ keep: batch.data }), { disabled: isLive }),
+        button([h("span.dot"), "Live tail"], toggleLive, { class: "live", "aria-pressed": String(isLive) })));
+  };
+
+  /** @param {Batch} shown */
+  const results = (shown) => {
+    const { items, next, unavailable_partitions: unavailable, hasSkipped } = shown;
+    const hasMore = selection.start !== "newest" && items.length > 0;
+    const note = `${plural(items.length, "message")} loaded${hasSkipped ? "; the tail skipped some to keep up" : ""}`;
+    return [
+      unavailable.length > 0 && notice("warn", `${plural(unavailable.length, "partition")} could not be read.`),
+      table.draw(items, hasMore && button("Load following", () => load({ positions: next, keep: shown })), items.length > 0 && note),
+    ];
+  };
+
+  const reload = () => isLive || selection.start !== "newest" || load({ keep: batch.data });
+  changes.addEventListener("published", reload, { signal: parent.signal });
+  load();
+  return () => h("div.card", controls(), loaded(batch, results));
+}

@@ -1,0 +1,162 @@
+// Consumer groups: their lag, members and offsets.
+
+import { get, pathOf, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { NONE, count, plural, shortName } from "../lib/format.js";
+import { may } from "../lib/identity.js";
+import { href } from "../lib/route.js";
+import { confirm, field, fieldRow, openDialog } from "../ui/dialog.js";
+import { Table } from "../ui/table.js";
+import { backLink, badge, button, card, chips, lazyCell, loaded, meter, nameLink, notice, pageHeader, tiles } from "../ui/widgets.js";
+
+/** @import { Resource, Scope } from "../lib/scope.js" */
+
+/** @type {Record<string, import("../ui/widgets.js").Tone>} */
+const STATES = { stable: "good", rebalancing: "warn" };
+/** @type {[string, string][]} */
+const TARGETS = [["earliest", "Earliest"], ["latest", "Latest"], ["time", "A time"], ["offset", "An offset"]];
+const MAX_NAMED = 12;
+
+/** @param {{ state: string }} group */
+const stateBadge = ({ state }) => badge(state, STATES[state]);
+
+/** @param {Api.Group} group */
+const topicsOf = (group) => [...new Set(group.partitions.map((one) => one.topic))];
+
+/** @param {string[]} names */
+const some = (names) =>
+  chips(names.length > MAX_NAMED ? [...names.slice(0, MAX_NAMED), `+${count(names.length - MAX_NAMED)}`] : names);
+
+/** @param {Scope} scope */
+export function groupsPage(scope) {
+  /** @type {Resource<Api.GroupSummary[]>} */
+  const groups = scope.list(5000, "groups");
+  const details = scope.rows(5000, async (name, signal) => {
+    /** @type {Api.Group} */
+    const group = await get(pathOf("groups", name), signal);
+    return { lag: group.lag, topics: topicsOf(group).map(shortName) };
+  });
+  /** @type {Table<Api.GroupSummary>} */
+  const table = new Table({
+    noun: "consumer groups",
+    hint: ["A group appears when a consumer joins it, as with ", h("code", "lockgate consume TOPIC --group NAME"), "."],
+    key: (group) => group.name,
+    search: (group) => shortName(group.name),
+    onShow: (rows) => details.show(rows.map((group) => group.name)),
+    columns: [
+      { title: "Name", cell: (group) => nameLink("groups", group.name), sort: (group) => shortName(group.name) },
+      { title: "State", cell: stateBadge, sort: (group) => group.state },
+      { title: "Topics", class: "wide", cell: ({ name }) => lazyCell(details.get(name), ({ topics }) => some(topics)) },
+      { title: "Members", class: "num wide", cell: (group) => count(group.members), sort: (group) => group.members },
+      { title: "Lag", class: "num", cell: ({ name }) => lazyCell(details.get(name), ({ lag }) => count(lag)) },
+    ],
+  });
+  return () => [
+    pageHeader("Consumer groups", "Lag is the number of records after a group's committed offsets."),
+    h("div.card", loaded(groups, (all) => table.draw(all))),
+  ];
+}
+
+/** @param {Api.Group} group @param {() => Promise<void>} refresh */
+function resetOffsets(group, refresh) {
+  /** @type {[string, string][]} */
+  const topics = topicsOf(group).map((topic) => [topic, shortName(topic)]);
+  openDialog({
+    title: `Reset the offsets of ${shortName(group.name)}`,
+    submit: "Reset",
+    isDestructive: true,
+    content: ({ to }) => [
+      h("p", "Consumers then skip records or read them again. The current offsets are not kept."),
+      field("to", "Reset to", { choices: TARGETS }),
+      to === "time" && field("time", "Time", { type: "datetime-local", step: 1, required: true }),
+      to === "offset" && field("offset", "Offset", { type: "number", min: 0, required: true }),
+      fieldRow(
+        field("topic", "Topic", { choices: [["", "All"], ...topics] }),
+        field("partition", "Partition", { type: "number", min: 0, placeholder: "all" })),
+    ],
+    action: async ({ to, time, offset, topic, partition }) => {
+      const { items } = await send("POST", `${pathOf("groups", group.name)}/reset`, {
+        to: { time: `time:${new Date(time).getTime()}`, offset }[to] ?? to,
+        topics: topic ? [topic] : [],
+        partition: partition ? Number(partition) : undefined,
+      });
+      await refresh();
+      return `Reset ${plural(items.length, "offset")}`;
+    },
+  });
+}
+
+/** @param {string} name */
+const deleteGroup = (name) => confirm({
+  title: `Delete ${shortName(name)}?`,
+  text: "This deletes the group's committed offsets. It cannot be undone.",
+  submit: "Delete group",
+  action: async () => {
+    await send("DELETE", pathOf("groups", name));
+    location.hash = href("groups");
+    return `Deleted ${shortName(name)}`;
+  },
+});
+
+/** @param {() => number} highest The largest lag of a partition. @returns {Table<Api.Progress>} */
+const progressTable = (highest) => new Table({
+  noun: "partitions",
+  key: (one) => `${one.topic} ${one.partition}`,
+  columns: [
+    { title: "Topic", cell: (one) => nameLink("topics", one.topic), sort: (one) => one.topic },
+    { title: "Partition", class: "num", cell: (one) => one.partition, sort: (one) => one.partition },
+    { title: "Member", class: "wide", cell: (one) => h("span.mono", one.owner ?? NONE), sort: (one) => one.owner ?? "" },
+    { title: "Committed", class: "num wide", cell: (one) => count(one.committed) },
+    { title: "High watermark", class: "num wide", cell: (one) => count(one.high_watermark) },
+    {
+      title: "Lag",
+      class: "num",
+      cell: (one) => h("span.lag", count(one.lag), meter((one.lag ?? 0) / highest(), "warn")),
+      sort: (one) => one.lag ?? -1,
+    },
+  ],
+});
+
+/** @returns {Table<Api.Member>} */
+function memberTable() {
+  /** @param {Api.PartitionName[]} partitions */
+  const names = (partitions) => some(partitions.map((one) => `${shortName(one.topic)}:${one.partition}`));
+  return new Table({
+    noun: "members",
+    hint: "No consumer is running in this group.",
+    key: (member) => member.id,
+    columns: [
+      { title: "Member", cell: (member) => h("span.mono", member.id) },
+      { title: "Assigned", cell: (member) => names(member.assigned) },
+      { title: "Releasing", class: "wide", cell: (member) => names(member.revoking) },
+    ],
+  });
+}
+
+/** @param {Scope} scope @param {string} name */
+export function groupPage(scope, name) {
+  /** @type {Resource<Api.Group>} */
+  const group = scope.poll(3000, (signal) => get(pathOf("groups", name), signal));
+  let highest = 0;
+  const [partitions, members] = [progressTable(() => highest), memberTable()];
+  return () => {
+    const { data } = group;
+    const disabled = Boolean(data?.members.length);
+    highest = data?.partitions.reduce((most, one) => Math.max(most, one.lag ?? 0), 0) ?? 0;
+    return [
+      backLink("groups", "Consumer groups"),
+      pageHeader([shortName(name), data && stateBadge(data)], disabled && "Stop its members to reset or delete it.",
+        data && topicsOf(data).every((topic) => may.topic("subscribe", topic)) && [
+          button("Reset offsets", () => resetOffsets(data, group.refresh), { disabled }),
+          button("Delete", () => deleteGroup(name), { class: "danger", disabled }),
+        ]),
+      loaded(group, (own) => [
+        own.partitions.some((one) => one.high_watermark === null) && notice("warn", "The lag leaves out unavailable partitions."),
+        tiles(["Lag", count(own.lag)], ["Members", count(own.members.length)], ["Partitions", count(own.partitions.length)],
+          ["Generation", count(own.generation)]),
+        card("Partitions", partitions.draw(own.partitions)),
+        card("Members", members.draw(own.members)),
+      ]),
+    ];
+  };
+}

@@ -1,0 +1,139 @@
+// One topic: its records, partitions and settings.
+
+import { get, nameParts, pathOf, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { NONE, bytes, count, sentence, shortName, time } from "../lib/format.js";
+import { may } from "../lib/identity.js";
+import { href } from "../lib/route.js";
+import { confirm, field, openDialog } from "../ui/dialog.js";
+import { settingsTable } from "../ui/settings.js";
+import { Table } from "../ui/table.js";
+import { backLink, badge, button, loaded, pageHeader, tabs, tiles } from "../ui/widgets.js";
+import { messageBrowser } from "./browser.js";
+import { publishRecord } from "./publish.js";
+import { healthBadge, totals } from "./topics.js";
+
+/** @import { Resource, Scope } from "../lib/scope.js" */
+
+/** @param {Api.Partition} partition */
+function partitionState({ error, in_sync, replicas, last_possible_loss: loss }) {
+  const lost = loss && h("small.description", `Possible loss from offset ${loss.from_offset}, found ${time(loss.found_ms)}`);
+  if (error) return [badge("unavailable", "bad"), h("small.muted.description", error)];
+  return [in_sync.length < replicas.length ? badge("under-replicated", "warn") : badge("in sync", "good"), lost];
+}
+
+/** @param {Api.Partition} partition */
+const replicaList = ({ replicas, in_sync, leader }) => h("span.chips.nowrap", replicas.map((node) => {
+  const isBehind = !in_sync.includes(node);
+  const role = node === leader ? "leader" : isBehind ? "out of sync" : "in sync";
+  return h("span.replica", { class: node === leader ? "leader" : isBehind && "behind", title: `Node ${node}: ${role}` },
+    node, h("span.unseen", ` ${role}`));
+}));
+
+/** @param {Api.Topic} topic @param {() => Promise<void>} refresh */
+function addPartitions({ name, partitions }, refresh) {
+  const least = partitions.length + 1;
+  openDialog({
+    title: "Add partitions",
+    submit: "Add",
+    content: () => [
+      h("p", "Some keys move to the new partitions. The number of partitions cannot be reduced again."),
+      field("total", "New total", { type: "number", min: least, max: 1024, value: least, required: true }),
+    ],
+    action: async ({ total }) => {
+      await send("POST", `${pathOf("topics", name)}/partitions`, { partitions: Number(total) });
+      await refresh();
+      return `${shortName(name)} has ${total} partitions`;
+    },
+  });
+}
+
+/** @param {Resource<Api.Topic>} topic */
+function partitionsTab(topic) {
+  /** @type {(title: string, value: (one: Api.Partition) => number, format?: typeof count) => import("../ui/table.js").Column<Api.Partition>} */
+  const number = (title, value, format = count) =>
+    ({ title, class: "num wide", sort: value, cell: (one) => (one.error ? NONE : format(value(one))) });
+  /** @type {Table<Api.Partition>} */
+  const table = new Table({
+    noun: "partitions",
+    key: (one) => String(one.partition),
+    columns: [
+      { title: "Partition", cell: (one) => h("strong", one.partition), sort: (one) => one.partition },
+      { title: "Leader", class: "wide nowrap", cell: (one) => (one.leader ? `Node ${one.leader}` : NONE), sort: (one) => one.leader ?? 0 },
+      { title: "Replicas", cell: replicaList },
+      number("Earliest offset", (one) => one.earliest_offset),
+      number("High watermark", (one) => one.high_watermark),
+      number("Size", (one) => one.size_bytes, bytes),
+      { title: "State", cell: partitionState, sort: (one) => (one.error ? -Infinity : one.in_sync.length - one.replicas.length) },
+    ],
+  });
+  return () => {
+    const { data } = topic;
+    return data && h("div.card", table.draw(data.partitions,
+      may.topic("manage", data.name) && button("Add partitions", () => addPartitions(data, topic.refresh))));
+  };
+}
+
+/** @param {string} name @param {Resource<Api.Topic>} topic */
+function settingsTab(name, topic) {
+  const table = settingsTable({
+    mayEdit: may.topic("manage", name),
+    version: () => topic.data?.version,
+    save: (set, version) => send("PATCH", pathOf("topics", name), { set, if_version: version }),
+    refresh: topic.refresh,
+  });
+  return () => topic.data && h("div.card", table.draw(
+    topic.data.settings.map((one) => ({ ...one, source: one.origin === "topic" ? "set" : undefined })),
+    undefined, `Durability: ${topic.data.durability}`));
+}
+
+/** @param {string} name */
+const deleteTopic = (name) => confirm({
+  title: `Delete ${shortName(name)}?`,
+  text: "This deletes all its records, cursors and work groups. It cannot be undone.",
+  submit: "Delete topic",
+  name: shortName(name),
+  action: async () => {
+    await send("DELETE", pathOf("topics", name));
+    location.hash = href("topics");
+    return `Deleted ${shortName(name)}`;
+  },
+});
+
+/** The full name, if the URL has a short one. @param {string} name */
+export const fullName = (name) => (name.split("/").length < 3 ? nameParts(name).join("/") : name);
+
+/** @param {Scope} scope @param {string} given */
+export function topicPage(scope, given) {
+  const name = fullName(given);
+  /** @type {Resource<Api.Topic>} */
+  const topic = scope.poll(5000, (signal) => get(pathOf("topics", name), signal));
+  const published = new EventTarget();
+  const onPublished = () => {
+    topic.refresh();
+    published.dispatchEvent(new Event("published"));
+  };
+  const views = tabs(scope, [
+    may.topic("subscribe", name) && ["messages", "Messages", (tab) => messageBrowser(tab, name, topic, published)],
+    ["partitions", "Partitions", () => partitionsTab(topic)],
+    ["settings", "Settings", () => settingsTab(name, topic)],
+  ]);
+  return () => {
+    const { data } = topic;
+    const all = data && totals(data.partitions);
+    return [
+      backLink("topics", "Topics"),
+      pageHeader([shortName(name), all && healthBadge(all)], data && `${sentence(data.kind)}, created ${time(data.created_ms)}.`,
+        data && [
+          h("a.button", { href: href("queues", name) }, "Work groups"),
+          may.topic("manage", name) && button("Delete", () => deleteTopic(name), { class: "danger" }),
+          may.topic("publish", name) && button("Publish", () => publishRecord(data, onPublished), { class: "primary" }),
+        ]),
+      loaded(topic, ({ partitions, replication_factor }) => [
+        tiles(["Records", count(all?.records)], ["Size", bytes(all?.bytes)], ["Partitions", count(partitions.length)],
+          ["Replicas", replication_factor]),
+        views(),
+      ]),
+    ];
+  };
+}

@@ -1,0 +1,104 @@
+// The list of topics, and the form that creates one.
+
+import { MAX_PAGES, get, nameParts, pathOf, segment, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { bytes, count, pairs, plural, shortName, sum } from "../lib/format.js";
+import { identity, may } from "../lib/identity.js";
+import { href } from "../lib/route.js";
+import { field, fieldRow, openDialog } from "../ui/dialog.js";
+import { Table } from "../ui/table.js";
+import { badge, button, lazyCell, loaded, nameLink, pageHeader } from "../ui/widgets.js";
+
+/** @import { Resource, Scope } from "../lib/scope.js" */
+
+/** @param {Api.Partition[]} partitions */
+export function totals(partitions) {
+  const available = partitions.filter((one) => !one.error);
+  return {
+    records: sum(available, (one) => one.high_watermark - one.earliest_offset),
+    bytes: sum(available, (one) => one.size_bytes),
+    unavailable: partitions.length - available.length,
+    lagging: available.filter((one) => one.in_sync.length < one.replicas.length).length,
+  };
+}
+
+/** @param {ReturnType<typeof totals>} state */
+export function healthBadge({ unavailable, lagging }) {
+  if (unavailable) return badge(`${count(unavailable)} unavailable`, "bad");
+  return lagging ? badge(`${count(lagging)} under-replicated`, "warn") : badge("healthy", "good");
+}
+
+/** What to say below a list of topics that is incomplete. @param {Resource<Api.TopicSummary[]>} topics */
+export function listingNote({ data = [], isPartial }) {
+  if (isPartial) return "Loading more…";
+  return data.length >= MAX_PAGES * 1000 && `Only the first ${count(data.length)} topics are listed.`;
+}
+
+/** @param {"stream" | "queue"} kind The preselected kind. */
+export function createTopic(kind) {
+  const tenant = identity.current?.tenant;
+  const noun = kind === "queue" ? "queue" : "topic";
+  openDialog({
+    title: `Create a ${noun}`,
+    submit: "Create",
+    content: (values) => [
+      field("name", "Name", {
+        required: true,
+        value: tenant ? `${tenant}/default/` : "",
+        hint: "NAME in the default namespace, or TENANT/NAMESPACE/NAME.",
+      }),
+      fieldRow(
+        field("kind", "Kind", { value: kind, choices: [["stream", "Stream"], ["queue", "Queue"]] }),
+        field("partitions", "Partitions", { type: "number", min: 1, max: 1024, value: 1, required: true }),
+        field("replicas", "Replicas", { type: "number", min: 1, placeholder: "automatic" })),
+      field("settings", "Settings", {
+        rows: 3,
+        placeholder: (values.kind ?? kind) === "queue" ? "dead_letter=failed\nmax_attempts=5" : "retention_ms=7d",
+        hint: "Optional; one NAME=VALUE per line.",
+      }),
+    ],
+    action: async (values) => {
+      const [owner, namespace, name] = nameParts(values.name.trim());
+      /** @type {{ name: string }} */
+      const created = await send("POST", `tenants/${segment(owner)}/namespaces/${segment(namespace)}/topics`, {
+        name,
+        kind: values.kind,
+        partitions: Number(values.partitions),
+        replication_factor: Number(values.replicas) || undefined,
+        settings: Object.fromEntries(pairs(values.settings)),
+      });
+      location.hash = href(values.kind === "queue" ? "queues" : "topics", created.name);
+      return `Created ${shortName(created.name)}`;
+    },
+  });
+}
+
+/** @param {Scope} scope */
+export function topicsPage(scope) {
+  /** @type {Resource<Api.TopicSummary[]>} */
+  const topics = scope.list(15_000, "topics");
+  const details = scope.rows(15_000, async (name, signal) => totals((await get(pathOf("topics", name), signal)).partitions));
+  /** @type {Table<Api.TopicSummary>} */
+  const table = new Table({
+    noun: "topics",
+    hint: may.topic("manage") ? "Create one to publish records." : "Your grants cover no existing topic.",
+    key: (topic) => topic.name,
+    search: (topic) => shortName(topic.name),
+    onShow: (rows) => details.show(rows.map((topic) => topic.name)),
+    columns: [
+      { title: "Name", cell: (topic) => nameLink("topics", topic.name), sort: (topic) => shortName(topic.name) },
+      { title: "Kind", class: "wide", cell: (topic) => badge(topic.kind), sort: (topic) => topic.kind },
+      { title: "Partitions", class: "num wide", cell: (topic) => count(topic.partitions), sort: (topic) => topic.partitions },
+      { title: "Replicas", class: "num wide", cell: (topic) => topic.replication_factor },
+      { title: "Records", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => count(all.records)) },
+      { title: "Size", class: "num wide", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
+      { title: "Health", cell: ({ name }) => lazyCell(details.get(name), healthBadge) },
+    ],
+  });
+  return () => [
+    pageHeader("Topics",
+      topics.data && `${plural(topics.data.length, "topic")} with ${plural(sum(topics.data, (one) => one.partitions), "partition")}.`,
+      may.topic("manage") && button("Create topic", () => createTopic("stream"), { class: "primary" })),
+    h("div.card", loaded(topics, (all) => table.draw(all, undefined, listingNote(topics)))),
+  ];
+}

@@ -1,0 +1,83 @@
+// A line chart of recent traffic. The plot stretches to its container, and the labels are ordinary text.
+
+import { h } from "../lib/dom.js";
+import { clock } from "../lib/format.js";
+import { INTERVAL_MS } from "../lib/traffic.js";
+
+/** @import { Sample } from "../lib/traffic.js" */
+/** @typedef {[label: string, value: (sample: Sample) => number | undefined]} Series */
+
+const MIN_SPAN_MS = 30_000;
+/** Samples further apart than this are not connected. */
+const GAP_MS = 8 * INTERVAL_MS;
+
+/** The next round number of at least this value. @param {number} value @param {number} base 1000 or 1024. */
+function roundUp(value, base) {
+  const unit = base ** Math.max(0, Math.floor(Math.log(value) / Math.log(base)));
+  const power = unit * 10 ** Math.floor(Math.log10(value / unit));
+  return ([1, 2, 3, 4, 6, 8].find((step) => step * power >= value) ?? 10) * power;
+}
+
+/**
+ * @param {string} title
+ * @param {Series[]} series
+ * @param {(value: number | undefined) => string} format
+ * @param {number} [base] The ratio between the format's units.
+ */
+export function chart(title, series, format, base = 1000) {
+  /** The pointer's position, from 0 to 1. @type {number | undefined} */
+  let pointer;
+  const onpointerleave = () => (pointer = undefined);
+  /** @param {PointerEvent} event */
+  const onpointermove = (event) => {
+    const { left, width } = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
+    pointer = (event.clientX - left) / width;
+  };
+
+  return (/** @type {Sample[]} */ samples) => {
+    const end = samples.at(-1)?.time ?? Date.now();
+    const span = Math.max(MIN_SPAN_MS, end - (samples[0]?.time ?? end));
+    const highest = Math.max(0, ...series.flatMap(([, value]) => samples.map((sample) => value(sample) ?? 0)));
+    const top = roundUp(highest * 1.05 || 2, base);
+    const x = (/** @type {Sample} */ sample) => 100 - ((end - sample.time) / span) * 100;
+    const distance = (/** @type {Sample} */ sample) => Math.abs(x(sample) - (pointer ?? 1) * 100);
+    const [chosen] = samples.toSorted((a, b) => distance(a) - distance(b));
+    const isPointing = pointer !== undefined && chosen !== undefined;
+
+    return h("section.card.chart", { "aria-label": title },
+      h("header", h("h2", title), h("span.muted", isPointing && clock(chosen.time))),
+      h("div.legend", series.map(([label, value], at) =>
+        h("span", { class: `series-${at}` }, `${label} `, h("strong", format(chosen && value(chosen)))))),
+      h("div.plot",
+        h("div.y-axis", [top, top / 2, 0].map((value) => h("span", format(value)))),
+        h("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true", onpointermove, onpointerleave },
+          h("path.grid", { d: "M0 0H100M0 50H100M0 100H100" }),
+          series.map(([, value], at) => curves(samples, value, x, top).map(({ line, area }) => [
+            h("path.area", { class: `series-${at}`, d: area }),
+            h("path.curve", { class: `series-${at}`, d: line }),
+          ])),
+          isPointing && h("line.cursor", { x1: x(chosen), x2: x(chosen), y1: 0, y2: 100 })),
+        h("div.x-axis", h("span", clock(end - span)), h("span", clock(end)))));
+  };
+}
+
+/**
+ * The SVG paths of each unbroken run of values.
+ * @param {Sample[]} samples @param {Series[1]} value @param {(sample: Sample) => number} x @param {number} top
+ */
+function curves(samples, value, x, top) {
+  /** @type {Sample[][]} */
+  const runs = [];
+  samples.forEach((sample, at) => {
+    if (value(sample) === undefined) return;
+    const previous = samples[at - 1];
+    if (!previous || value(previous) === undefined || sample.time - previous.time > GAP_MS) runs.push([]);
+    runs.at(-1)?.push(sample);
+  });
+  return runs.map((run) => {
+    const points = run.map((sample) => `${x(sample).toFixed(2)} ${(100 - ((value(sample) ?? 0) / top) * 100).toFixed(2)}`);
+    // The empty last segment makes a single sample a dot.
+    const line = `M${points.join("L")}h0`;
+    return { line, area: `${line}V100H${x(run[0]).toFixed(2)}Z` };
+  });
+}

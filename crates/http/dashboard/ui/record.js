@@ -1,0 +1,112 @@
+// Shows records: a table of previews, and each one's key, value and headers.
+
+import { h } from "../lib/dom.js";
+import { NONE, bytes, count, time } from "../lib/format.js";
+import { copyButton } from "./dialog.js";
+import { Table } from "./table.js";
+import { badge, facts, muted } from "./widgets.js";
+
+/** @import { Child } from "../lib/dom.js" */
+
+/** Values are requested only up to this size. */
+export const MAX_VALUE_BYTES = 32 << 10;
+const PREVIEW_CHARS = 200;
+const HEX_BYTES = 4096;
+const MAX_HEADERS = 100;
+const MAX_INDENT = 20;
+const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|[^\s{}[\],:"]+/g;
+
+/** @param {Api.Message} record */
+export const recordKey = (record) => `${record.partition}:${record.offset}`;
+
+/** @param {string} binary One character per byte. */
+const hex = (binary) => [...binary].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
+
+/** @param {string} base64 */
+function hexDump(base64) {
+  const rows = atob(base64).slice(0, HEX_BYTES).match(/[^]{1,16}/g) ?? [];
+  const line = (/** @type {string} */ row, /** @type {number} */ at) =>
+    `${(at * 16).toString(16).padStart(4, "0")}  ${hex(row).padEnd(47)}  ${row.replace(/[^ -~]/g, ".")}`;
+  return rows.map(line).join("\n");
+}
+
+/** @param {string | null} text @param {string | undefined} base64 @param {number} [max] */
+function inline(text, base64, max = PREVIEW_CHARS) {
+  if (base64 !== undefined) return [badge("binary"), " ", hex(atob(base64).slice(0, max / 3))];
+  if (!text) return muted(text === null ? "null" : "empty");
+  return text.length > max ? `${text.slice(0, max)}…` : text;
+}
+
+/**
+ * Indents and colors a JSON object or array. It keeps the original tokens, because parsing would round large numbers.
+ * @param {string} text
+ * @returns {Child} Nothing if the text is something else.
+ */
+function prettyJson(text) {
+  try {
+    if (typeof JSON.parse(text) !== "object") return undefined;
+  } catch {
+    return undefined;
+  }
+  let depth = 0;
+  const newline = () => `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
+  return (text.match(JSON_TOKEN) ?? []).map((token, at, all) => {
+    if (token === "{" || token === "[") return depth++, token + newline();
+    if (token === "}" || token === "]") return depth--, newline() + token;
+    if (token === "," || token === ":") return token + (token === "," ? newline() : " ");
+    if (all[at + 1] === ":") return h("span.json-key", token);
+    return h(token.startsWith('"') ? "span.json-string" : "span.json-literal", token);
+  });
+}
+
+/** @param {Api.Message} record */
+function details(record) {
+  const { value, value_base64: base64, headers } = record;
+  const json = value !== null && prettyJson(value);
+  const shown = Math.min(base64 === undefined ? MAX_VALUE_BYTES : HEX_BYTES, record.value_bytes);
+  const whole = base64 ?? value;
+  return h("div.record",
+    h("div",
+      h("div.actions",
+        h("h3", "Value"),
+        badge(base64 === undefined ? (json ? "JSON" : "text") : "binary"),
+        shown < record.value_bytes && badge(`first ${bytes(shown)} of ${bytes(record.value_bytes)}`, "warn"),
+        whole && !record.is_truncated && copyButton(base64 === undefined ? "Copy" : "Copy as Base64", whole)),
+      base64 === undefined ? h("pre", json || value || inline(value, undefined)) : h("pre.hex", hexDump(base64))),
+    h("div",
+      h("h3", "Record"),
+      facts([
+        ["Key", h("span.mono", inline(record.key, record.key_base64, HEX_BYTES))],
+        ["Position", `partition ${record.partition}, offset ${record.offset}`],
+        ["Timestamp", `${time(record.timestamp_ms)} (${record.timestamp_ms})`],
+        ["Size", bytes(record.value_bytes)],
+        ...(record.state ? /** @type {[string, Child][]} */ ([["Failures", record.failures]]) : []),
+      ]),
+      h("h3", headers.length > MAX_HEADERS ? `Headers (first ${MAX_HEADERS} of ${count(headers.length)})` : "Headers"),
+      headers.length === 0 ? muted(NONE) : facts(headers.slice(0, MAX_HEADERS).map((header) =>
+        [header.name, h("span.mono", inline(header.value, header.value_base64, HEX_BYTES))]))));
+}
+
+/**
+ * @param {string} noun
+ * @param {string} hint Shown if there are none.
+ * @param {import("./table.js").Column<Api.Message>[]} [columns] Further columns, before the key.
+ */
+export function recordTable(noun, hint, columns = []) {
+  return new Table({
+    noun,
+    hint,
+    key: recordKey,
+    expand: details,
+    search: (record) => [record.key, record.value, ...record.headers.map((one) => `${one.name}=${one.value}`)].join("\n"),
+    columns: [
+      { title: "Partition", class: "num wide", cell: (record) => record.partition },
+      { title: "Offset", class: "num", cell: (record) => record.offset },
+      { title: "Timestamp", class: "wide nowrap", cell: (record) => time(record.timestamp_ms) },
+      ...columns,
+      { title: "Key", class: "wide", cell: (record) => h("div.preview.key", inline(record.key, record.key_base64)) },
+      { title: "Value", class: "fill", cell: (record) => h("div.preview", inline(record.value, record.value_base64)) },
+      { title: "Size", class: "num wide", cell: (record) => bytes(record.value_bytes) },
+    ],
+  });
+}

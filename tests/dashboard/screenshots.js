@@ -1,0 +1,101 @@
+// Saves screenshots of every page, at two widths, of a loaded cluster that has a dead node.
+//
+//     LOCKGATE_BINARY=target/debug/lockgate node tests/dashboard/screenshots.js DIRECTORY
+
+import { once } from "node:events";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { click, launchBrowser, newPage, shown } from "./support/browser.js";
+import { PAGES, addSampleData } from "./support/sample.js";
+import { directory, launch, run, startServer, stopAll, until } from "./support/server.js";
+
+const VISIBILITY = ["public", "private", "private", "private"];
+/** How long the charts collect samples. */
+const HISTORY_MS = 32_000;
+const LOAD_SECONDS = "300";
+
+const [output] = process.argv.slice(2);
+if (!output) throw new Error("usage: screenshots.js DIRECTORY");
+mkdirSync(output, { recursive: true });
+
+async function freeAddresses(count) {
+  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
+  await Promise.all(listeners.map((listener) => once(listener, "listening")));
+  const addresses = listeners.map((listener) => `127.0.0.1:${listener.address().port}`);
+  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
+  return addresses;
+}
+
+async function startCluster() {
+  await run(["cluster", "secret", "--file", "secret"]);
+  const peers = await freeAddresses(VISIBILITY.length);
+  return Promise.all(VISIBILITY.map((visibility, at) => startServer(
+    ["--node-id", String(at + 1), "--visibility", visibility, "--cluster-secret-file", "secret", "--join", peers.join(","),
+      "--peer-listen", peers[at]],
+    { LOCKGATE_NODE_ZONE: `rack-${at + 1}` },
+  )));
+}
+
+function startLoad(gateway) {
+  writeFileSync(join(directory, "password"), "sample password");
+  const env = { LOCKGATE_SERVER: gateway.client, LOCKGATE_USER: "operator", LOCKGATE_PASSWORD_FILE: "password" };
+  launch(["bench", "produce", "--topic", "payments", "--rate", "600", "--batch-records", "20", "--size", "400",
+    "--seconds", LOAD_SECONDS], env);
+  launch(["consume", "payments", "--group", "ledger", "--follow"], env);
+  launch(["consume", "payments", "--from", "latest", "--follow"], env);
+}
+
+async function save(page, name) {
+  await page.mouse.move(0, 0);
+  await page.screenshot({ path: join(output, `${name}-${page.viewportSize().width}.png`), fullPage: true });
+}
+
+async function saveAll(page) {
+  for (const [name, route, text] of PAGES) {
+    await page.visit(route);
+    await shown(page, text);
+    if (name === "messages") for (const at of [0, 1]) await page.locator(".chevron").nth(at).click();
+    if (name === "tenant") await page.locator(".chevron").click();
+    if (name === "cluster") await page.locator(".chevron").last().click();
+    await save(page, name);
+    if (name === "overview" || name === "cluster" || name === "messages") {
+      await page.emulateMedia({ colorScheme: "dark" });
+      await save(page, `${name}-dark`);
+      await page.emulateMedia({ colorScheme: "light" });
+    }
+    if (name === "queue") {
+      await click(page, "Publish");
+      await save(page, "publish");
+    }
+  }
+}
+
+const browser = await launchBrowser();
+try {
+  const servers = await startCluster();
+  const [gateway] = servers;
+  await addSampleData(gateway);
+  startLoad(gateway);
+  await servers.at(-1).stop();
+  await until("the node to be dead", async () => (await gateway.api("GET", `nodes/${servers.length}`)).state === "dead");
+
+  const page = await newPage(browser, gateway, { key: gateway.key });
+  const login = await newPage(browser, gateway);
+  await page.visit("overview");
+  await sleep(HISTORY_MS);
+  await login.visit();
+  for (const width of [1280, 390]) {
+    for (const one of [page, login]) await one.setViewportSize({ width, height: 800 });
+    await shown(login, "Sign in");
+    await save(login, "login");
+    await saveAll(page);
+  }
+  page.problems.forEach((problem) => console.error(problem));
+  process.exitCode = page.problems.length ? 1 : 0;
+} finally {
+  await browser.close();
+  stopAll();
+}
