@@ -2,42 +2,20 @@
 //
 //     LOCKGATE_BINARY=target/debug/lockgate node tests/dashboard/screenshots.js DIRECTORY
 
-import { once } from "node:events";
 import { mkdirSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 
 import { click, launchBrowser, newPage, shown } from "./support/browser.js";
 import { PAGES, addSampleData } from "./support/sample.js";
-import { directory, launch, run, startServer, stopAll, until } from "./support/server.js";
+import { directory, launch, run, startCluster, stopAll, until } from "./support/server.js";
 
 const VISIBILITY = ["public", "private", "private", "private"];
-/** How long the charts collect samples. */
-const HISTORY_MS = 32_000;
+const BURSTS = 9;
 const LOAD_SECONDS = "300";
 
 const [output] = process.argv.slice(2);
 if (!output) throw new Error("usage: screenshots.js DIRECTORY");
 mkdirSync(output, { recursive: true });
-
-async function freeAddresses(count) {
-  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(listeners.map((listener) => once(listener, "listening")));
-  const addresses = listeners.map((listener) => `127.0.0.1:${listener.address().port}`);
-  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
-  return addresses;
-}
-
-async function startCluster() {
-  await run(["cluster", "secret", "--file", "secret"]);
-  const peers = await freeAddresses(VISIBILITY.length);
-  return Promise.all(VISIBILITY.map((visibility, at) => startServer(
-    ["--node-id", String(at + 1), "--visibility", visibility, "--cluster-secret-file", "secret", "--join", peers.join(","),
-      "--peer-listen", peers[at]],
-    { LOCKGATE_NODE_ZONE: `rack-${at + 1}` },
-  )));
-}
 
 function startLoad(gateway) {
   writeFileSync(join(directory, "password"), "sample password");
@@ -46,6 +24,16 @@ function startLoad(gateway) {
     "--seconds", LOAD_SECONDS], env);
   launch(["consume", "payments", "--group", "ledger", "--follow"], env);
   launch(["consume", "payments", "--from", "latest", "--follow"], env);
+  return env;
+}
+
+/** Publishes short bursts, while the charts collect samples. */
+async function varyLoad(env) {
+  for (let step = 0; step < BURSTS; step++) {
+    const rate = String(200 + ((step * 370) % 900));
+    await run(["bench", "produce", "--topic", "payments", "--rate", rate, "--batch-records", "10", "--size", "150",
+      "--warmup", "0", "--seconds", "4"], env);
+  }
 }
 
 async function save(page, name) {
@@ -75,17 +63,21 @@ async function saveAll(page) {
 
 const browser = await launchBrowser();
 try {
-  const servers = await startCluster();
+  const servers = await startCluster(VISIBILITY);
   const [gateway] = servers;
   await addSampleData(gateway);
-  startLoad(gateway);
+  const load = startLoad(gateway);
   await servers.at(-1).stop();
   await until("the node to be dead", async () => (await gateway.api("GET", `nodes/${servers.length}`)).state === "dead");
 
   const page = await newPage(browser, gateway, { key: gateway.key });
   const login = await newPage(browser, gateway);
   await page.visit("overview");
-  await sleep(HISTORY_MS);
+  await varyLoad(load);
+  // The dead node's replicas are rebuilt, slowly enough to be seen.
+  const slowMoves = { "placement.replace_after": "1s", "placement.move_bytes_per_second": "64KiB", "placement.max_moves_per_node": "2" };
+  await gateway.api("PATCH", "settings", { set: slowMoves });
+  await until("a replica move", async () => (await gateway.api("GET", "moves")).items.length > 0);
   await login.visit();
   for (const width of [1280, 390]) {
     for (const one of [page, login]) await one.setViewportSize({ width, height: 800 });

@@ -6,7 +6,7 @@ import { after, before } from "node:test";
 import { launchBrowser, newPage } from "./browser.js";
 import { startServer, stopAll } from "./server.js";
 
-export function useFixture(prepare = () => {}) {
+export function useFixture(prepare = () => {}, start = startServer) {
   const fixture = {
     /** Opens a route. The test fails on any problem in the page that `expected` does not match. */
     async open(t, route, { expected, server = fixture.server, ...options } = {}) {
@@ -23,7 +23,7 @@ export function useFixture(prepare = () => {}) {
   before(async () => {
     await Promise.all([
       launchBrowser().then((browser) => (fixture.browser = browser)),
-      startServer().then((server) => prepare((fixture.server = server))),
+      start().then((server) => prepare((fixture.server = server))),
     ]);
   });
   after(async () => {

@@ -3,6 +3,7 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -109,4 +110,23 @@ export async function startServer(args = [], env = {}) {
     return /is ready: clients (\S+), admin (\S+),/.exec(output);
   });
   return new Server(child, client, url, readFileSync(join(data, "admin-key"), "utf8").trim());
+}
+
+async function freeAddresses(count) {
+  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
+  await Promise.all(listeners.map((listener) => once(listener, "listening")));
+  const addresses = listeners.map((listener) => `127.0.0.1:${listener.address().port}`);
+  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
+  return addresses;
+}
+
+/** Starts a broker for each `public` or `private` in the list. */
+export async function startCluster(visibilities) {
+  await run(["cluster", "secret", "--file", "secret"]);
+  const peers = await freeAddresses(visibilities.length);
+  return Promise.all(visibilities.map((visibility, at) => startServer(
+    ["--node-id", String(at + 1), "--visibility", visibility, "--cluster-secret-file", "secret", "--join", peers.join(","),
+      "--peer-listen", peers[at]],
+    { LOCKGATE_NODE_ZONE: `rack-${at + 1}` },
+  )));
 }

@@ -100,7 +100,12 @@ const principalsTab = (kind) => (/** @type {Scope} */ scope) => {
     key: (one) => one.name,
     search: (one) => `${one.name} ${one.grants.join(" ")}`,
     columns: [
-      { title: "Name", cell: (one) => [h("strong", one.name), h("div.narrow", chips(one.grants))], sort: (one) => one.name },
+      {
+        title: "Name",
+        class: "subject",
+        cell: (one) => [h("strong", one.name), h("div.narrow", chips(one.grants))],
+        sort: (one) => one.name,
+      },
       { title: "Grants", class: "wide", cell: (one) => chips(one.grants) },
       { title: "Created", class: "wide nowrap", cell: (one) => (one.created_ms ? time(one.created_ms) : NONE), sort: (one) => one.created_ms },
       {
@@ -146,8 +151,8 @@ function certificatesTab(scope) {
     key: (rule) => rule.name,
     search: (rule) => `${rule.name} ${rule.principal}`,
     columns: [
-      { title: "Name in the certificate", cell: (rule) => h("span.mono", rule.name) },
-      { title: "Acts as", cell: (rule) => `${rule.kind === "user" ? "user" : "API key"} ${rule.principal}` },
+      { title: "Certificate", cell: (rule) => h("span.mono", rule.name) },
+      { title: "Acts as", class: "subject", cell: (rule) => `${rule.kind === "user" ? "user" : "API key"} ${rule.principal}` },
       { title: "", cell: (rule) => may.manageCluster() && deleteButton(kind, rule.name, rules.refresh) },
     ],
   });

@@ -91,7 +91,7 @@ export function clusterPage(scope) {
   const moves = scope.poll(5000, (signal) => get("moves", signal));
   const [nodeRows, moveRows] = [nodeTable(nodes.refresh), moveTable()];
   return () => [
-    pageHeader("Cluster", "Clients connect to public brokers, which forward requests to private leaders."),
+    pageHeader("Cluster", "Public brokers serve clients, and forward their requests to private ones."),
     h("div.stack", loaded(nodes, ({ items }) => [
       card("Map", clusterMap(items, traffic.data)),
       card("Nodes", nodeRows.draw(items)),

@@ -22,7 +22,7 @@ export function publishRecord({ name, kind, partitions }, onPublished) {
       field("value", "Value", { rows: 6, autofocus: true }),
       fieldRow(
         field("encoding", "Format", { choices: [["text", "Text"], ["json", "JSON"], ["base64", "Base64"]] }),
-        field("partition", "Partition", { type: "number", min: 0, max: partitions.length - 1, placeholder: "automatic" }),
+        field("partition", "Partition", { type: "number", min: 0, max: partitions.length - 1, placeholder: "auto" }),
         kind === "queue" && field("delay", "Delay (s)", { type: "number", min: 0, placeholder: "none" })),
       field("headers", "Headers", { rows: 2, hint: "Optional; one NAME=VALUE per line." }),
     ],

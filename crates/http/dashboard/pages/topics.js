@@ -50,7 +50,7 @@ export function createTopic(kind) {
       fieldRow(
         field("kind", "Kind", { value: kind, choices: [["stream", "Stream"], ["queue", "Queue"]] }),
         field("partitions", "Partitions", { type: "number", min: 1, max: 1024, value: 1, required: true }),
-        field("replicas", "Replicas", { type: "number", min: 1, placeholder: "automatic" })),
+        field("replicas", "Replicas", { type: "number", min: 1, placeholder: "auto" })),
       field("settings", "Settings", {
         rows: 3,
         placeholder: (values.kind ?? kind) === "queue" ? "dead_letter=failed\nmax_attempts=5" : "retention_ms=7d",
@@ -90,7 +90,7 @@ export function topicsPage(scope) {
       { title: "Kind", class: "wide", cell: (topic) => badge(topic.kind), sort: (topic) => topic.kind },
       { title: "Partitions", class: "num wide", cell: (topic) => count(topic.partitions), sort: (topic) => topic.partitions },
       { title: "Replicas", class: "num wide", cell: (topic) => topic.replication_factor },
-      { title: "Records", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => count(all.records)) },
+      { title: "Records", class: "num wide", cell: ({ name }) => lazyCell(details.get(name), (all) => count(all.records)) },
       { title: "Size", class: "num wide", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
       { title: "Health", cell: ({ name }) => lazyCell(details.get(name), healthBadge) },
     ],

@@ -98,6 +98,7 @@ export function recordTable(noun, hint, columns = []) {
     hint,
     key: recordKey,
     expand: details,
+    searchLabel: "Filter loaded messages",
     search: (record) => [record.key, record.value, ...record.headers.map((one) => `${one.name}=${one.value}`)].join("\n"),
     columns: [
       { title: "Partition", class: "num wide", cell: (record) => record.partition },

@@ -9,6 +9,9 @@ import { badge, rowButton } from "./widgets.js";
 
 /** @typedef {Api.Setting & { source?: string }} Row `source` says where a value other than the default is set. */
 
+/** A whole sentence stays as it is, because it may start with a value. @param {string} description */
+const explain = (description) => (!description || description.endsWith(".") ? description : `${sentence(description)}.`);
+
 /**
  * @param {object} subject
  * @param {boolean} subject.mayEdit
@@ -26,7 +29,7 @@ export function settingsTable({ mayEdit, version, save, refresh }) {
       title: `Edit ${name}`,
       submit: "Save",
       content: () => [
-        h("p.muted", sentence(description)),
+        h("p.muted", explain(description)),
         field("value", "Value", { value, hint: `${allowed && `Allowed: ${allowed}. `}Leave it empty for the default.` }),
       ],
       action: async (values) => {
@@ -50,7 +53,7 @@ export function settingsTable({ mayEdit, version, save, refresh }) {
     columns: [
       {
         title: "Setting",
-        cell: (setting) => [h("strong.mono", setting.name), h("small.muted.description", sentence(setting.description))],
+        cell: (setting) => [h("strong.mono", setting.name), h("small.muted.description", explain(setting.description))],
       },
       {
         title: "Value",

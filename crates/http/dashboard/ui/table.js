@@ -22,6 +22,7 @@ import { button, empty } from "./widgets.js";
  * @property {Column<T>[]} columns
  * @property {(row: T) => string} key
  * @property {(row: T) => string} [search] The text that the search box matches.
+ * @property {string} [searchLabel]
  * @property {Child} [hint] Shown if there are no rows.
  * @property {(row: T) => Child} [expand]
  * @property {(rows: T[]) => void} [onShow] Gets the rows of the page at each draw.
@@ -53,7 +54,7 @@ export class Table {
     const shown = rows.slice(start, start + pageSize);
     onShow?.(shown);
     const oninput = withValue((text) => ([this.#search, this.page] = [text.trim().toLowerCase(), 0]));
-    const label = `Search ${noun}`;
+    const label = this.#options.searchLabel ?? `Search ${noun}`;
     return h("div.table",
       (search || tools) && h("div.toolbar",
         search && h("input", { type: "search", placeholder: label, "aria-label": label, oninput }),
