@@ -35,7 +35,10 @@ const PAGES = [
   ["settings", "settings", "log.level"],
 ];
 
-const median = (numbers) => numbers.toSorted((a, b) => a - b)[numbers.length >> 1];
+function median(numbers) {
+  const sorted = numbers.toSorted((a, b) => a - b);
+  return (sorted[(sorted.length - 1) >> 1] + sorted[sorted.length >> 1]) / 2;
+}
 
 async function fill(server, topics) {
   const partitions = Math.ceil(Number(options.partitions) / topics);
@@ -65,7 +68,7 @@ async function loadTime(browser, server, route, text) {
 async function throughput(browser, server, isWatched) {
   const page = isWatched && await newPage(browser, server, { key: server.key });
   if (page) await page.visit("overview").then(() => shown(page, "Healthy"));
-  const load = ["--size", "256", "--in-flight", "64", "--warmup", "0.5", "--seconds", options.seconds];
+  const load = ["--size", "256", "--in-flight", "64", "--warmup", "1", "--seconds", options.seconds];
   const result = JSON.parse(await run(["bench", "produce", "--json", ...load], server.env));
   if (page) await page.context().close();
   if (result.errors) throw new Error(`publishing failed: ${result.first_error}`);

@@ -7,6 +7,7 @@ import { redraw } from "./dom.js";
 const BACKOFF = 5;
 const MAX_PAUSE_MS = 60_000;
 const ROW_REQUESTS = 3;
+const ROW_REDRAW_MS = 200;
 const ROWS_CACHED = 200;
 
 /** @template T @typedef {{ data?: T, error?: Error }} Loaded The last data stays when a later request fails. */
@@ -93,7 +94,7 @@ export class Scope {
     const cache = new Map();
     /** @type {string[]} */
     let shown = [];
-    let running = 0;
+    let [running, drawnAt] = [0, 0];
     const startDue = () => {
       for (const name of shown) {
         if (running === ROW_REQUESTS || document.hidden || this.signal.aborted) return;
@@ -115,12 +116,14 @@ export class Scope {
       row.due = performance.now() + pause - 1;
       this.later(pause, startDue);
       startDue();
-      redraw();
+      // Rows that arrive in quick succession share one redraw.
+      if (running === 0) redraw();
+      else setTimeout(() => drawnAt < performance.now() - ROW_REDRAW_MS && redraw(), ROW_REDRAW_MS + 1);
     };
     return {
       /** @param {string[]} names */
       show(names) {
-        shown = names;
+        [shown, drawnAt] = [names, performance.now()];
         if (cache.size > ROWS_CACHED) cache.forEach((_, name) => names.includes(name) || cache.delete(name));
         startDue();
       },

@@ -67,6 +67,9 @@ function direction({ from_node: from, to_node: to }) {
   return to ? `add on node ${to}` : `remove from node ${from}`;
 }
 
+/** An internal topic has no tenant, and no page. @param {string} name */
+const topicName = (name) => (name.includes("/") ? nameLink("topics", name) : h("strong", name));
+
 /** @returns {Table<Api.Move>} */
 const moveTable = () => new Table({
   noun: "moves in flight",
@@ -74,8 +77,8 @@ const moveTable = () => new Table({
   pageSize: 10,
   key: (move) => `${move.topic} ${move.partition} ${direction(move)}`,
   columns: [
-    { title: "Partition", cell: (move) => [nameLink("topics", move.topic), ` / ${move.partition}`] },
-    { title: "Move", cell: direction },
+    { title: "Partition", cell: (move) => [topicName(move.topic), ` / ${move.partition}`] },
+    { title: "Move", class: "subject", cell: direction },
     { title: "Reason", class: "wide", cell: (move) => sentence(move.reason.replaceAll("_", " ")) },
     { title: "Phase", class: "wide", cell: (move) => badge(move.is_copying ? "copying" : "switching", "info") },
     { title: "Running for", class: "num wide", cell: (move) => since(move.started_ms) },

@@ -24,7 +24,7 @@ function problems({ problems }) {
     h("li", { key: message },
       badge(severity, STATUS[severity]?.[1]),
       h("span.text", sentence(message)),
-      topic ? h("a", { href: href("topics", topic, { tab: "partitions" }) }, "Topic")
+      topic?.includes("/") ? h("a", { href: href("topics", topic, { tab: "partitions" }) }, "Topic")
         : h("a", { href: href("cluster") }, node ? `Node ${node}` : "Cluster"))));
 }
 
