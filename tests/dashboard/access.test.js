@@ -15,12 +15,15 @@ const fixture = useFixture(async (server) => {
   for (const name of ["acme", "other"]) {
     await server.api("POST", "tenants", { name });
     await server.createTopic(`${name}/default/${name}-orders`);
-    keys[name] = (await server.api("POST", "api-keys", { name: `${name}/admin`, grants: [`manage:tenant:${name}`] })).api_key;
+    keys[name] = (
+      await server.api("POST", "api-keys", { name: `${name}/admin`, grants: [`manage:tenant:${name}`] })
+    ).api_key;
   }
   await server.api("POST", "users", { name: "reader", password: PASSWORD, grants: ["subscribe:topic:acme/*/a*s"] });
 });
 const sections = (page) => page.getByRole("navigation", { name: "Main" }).getByRole("link").allInnerTexts();
-const grantsOf = async (path, name) => (await fixture.server.api("GET", path)).items.find((one) => one.name === name)?.grants;
+const grantsOf = async (path, name) =>
+  (await fixture.server.api("GET", path)).items.find((one) => one.name === name)?.grants;
 
 test("an API key signs in, lasts for the tab, and is forgotten at sign-out", async (t) => {
   const page = await fixture.open(t, "topics", { expected: UNAUTHENTICATED });
@@ -58,7 +61,12 @@ test("a tenant's administrator sees only that tenant, and causes no rejected req
   const page = await fixture.open(t, "cluster", { key: keys.acme });
   await shown(page, "acme-orders");
   assert.deepEqual(await sections(page), ["Topics", "Queues", "Consumer groups", "Access"]);
-  const pages = { topics: "acme-orders", "access?tab=keys": "acme/admin", "access?tab=tenants": "Namespaces", "access/acme": "Signing keys" };
+  const pages = {
+    topics: "acme-orders",
+    "access?tab=keys": "acme/admin",
+    "access?tab=tenants": "Namespaces",
+    "access/acme": "Signing keys",
+  };
   for (const [route, text] of Object.entries(pages)) {
     await page.visit(route);
     await shown(page, text);
@@ -79,7 +87,10 @@ test("a user is created, its grants are narrowed, and it is deleted", async (t) 
   await click(page, "Grants of acme/app");
   await fillDialog(page, { Grants: "publish:topic:acme/default/a\nsubscribe:topic:acme/default/b" }, "Save");
   await notified(page, "Saved");
-  assert.deepEqual(await grantsOf("users", "acme/app"), ["publish:topic:acme/default/a", "subscribe:topic:acme/default/b"]);
+  assert.deepEqual(await grantsOf("users", "acme/app"), [
+    "publish:topic:acme/default/a",
+    "subscribe:topic:acme/default/b",
+  ]);
   await click(page, "Delete acme/app");
   await fillDialog(page, {}, "Delete");
   await notified(page, "Deleted");
@@ -89,22 +100,39 @@ test("a user is created, its grants are narrowed, and it is deleted", async (t) 
 test("an identity provider and a certificate rule are added", async (t) => {
   const { server } = fixture;
   await server.api("POST", "roles", { name: "other/staff" });
-  const { publicKey } = await crypto.subtle.generateKey({ name: "ECDSA", namedCurve: "P-256" }, true, ["sign", "verify"]);
+  const { publicKey } = await crypto.subtle.generateKey({ name: "ECDSA", namedCurve: "P-256" }, true, [
+    "sign",
+    "verify",
+  ]);
   const jwks = { keys: [await crypto.subtle.exportKey("jwk", publicKey)] };
   const page = await fixture.open(t, "access/other", { key: server.key });
   await click(page, "Add provider");
-  await fillDialog(page, {
-    Name: "sso", Issuer: "https://login.example.org", Audience: "lockgate", Keys: JSON.stringify(jwks),
-    "Role mappings": "groups=a b -> staff\n* -> staff",
-  }, "Save");
+  await fillDialog(
+    page,
+    {
+      Name: "sso",
+      Issuer: "https://login.example.org",
+      Audience: "lockgate",
+      Keys: JSON.stringify(jwks),
+      "Role mappings": "groups=a b -> staff\n* -> staff",
+    },
+    "Save",
+  );
   await notified(page, "Saved sso");
   const [provider] = (await server.api("GET", "tenants/other/identity-providers")).items;
   assert.deepEqual(provider.jwks, jwks);
-  assert.deepEqual(provider.mappings, [{ claim: "groups", value: "a b", role: "staff" }, { claim: "", value: "", role: "staff" }]);
+  assert.deepEqual(provider.mappings, [
+    { claim: "groups", value: "a b", role: "staff" },
+    { claim: "", value: "", role: "staff" },
+  ]);
 
   await page.visit("access?tab=certificates");
   await click(page, "Create rule");
-  await fillDialog(page, { "Name in the certificate": "uri:spiffe://example.org/app", Principal: "other/admin" }, "Create");
+  await fillDialog(
+    page,
+    { "Name in the certificate": "uri:spiffe://example.org/app", Principal: "other/admin" },
+    "Create",
+  );
   await shown(page, "API key other/admin");
 });
 

@@ -43,9 +43,11 @@ function median(numbers) {
 async function fill(server, topics) {
   const partitions = Math.ceil(Number(options.partitions) / topics);
   let next = 0;
-  await Promise.all(Array.from({ length: CREATORS }, async () => {
-    while (next < topics) await server.createTopic(`topic-${next++}`, { partitions });
-  }));
+  await Promise.all(
+    Array.from({ length: CREATORS }, async () => {
+      while (next < topics) await server.createTopic(`topic-${next++}`, { partitions });
+    }),
+  );
   const records = Array.from({ length: 2000 }, (_, at) => ({ key: `key ${at}`, value: `record ${at}` }));
   await server.createTopic("jobs", { kind: "queue" });
   for (const topic of ["topic-0", "jobs"]) await server.publish(topic, records);
@@ -66,7 +68,7 @@ async function loadTime(browser, server, route, text) {
 }
 
 async function throughput(browser, server, isWatched) {
-  const page = isWatched && await newPage(browser, server, { key: server.key });
+  const page = isWatched && (await newPage(browser, server, { key: server.key }));
   if (page) await page.visit("overview").then(() => shown(page, "Healthy"));
   const load = ["--size", "256", "--in-flight", "64", "--warmup", "1", "--seconds", options.seconds];
   const result = JSON.parse(await run(["bench", "produce", "--json", ...load], server.env));
@@ -80,11 +82,14 @@ async function compareThroughput(browser, server) {
   for (let round = 0; round < Number(options.rounds); round++) {
     const rates = new Map();
     // The order alternates, so that a drift affects both alike.
-    for (const isWatched of round % 2 ? [true, false] : [false, true]) rates.set(isWatched, await throughput(browser, server, isWatched));
+    for (const isWatched of round % 2 ? [true, false] : [false, true])
+      rates.set(isWatched, await throughput(browser, server, isWatched));
     ratios.push(rates.get(true) / rates.get(false));
     console.log(`  records/s without ${rates.get(false).toFixed(0)}, with ${rates.get(true).toFixed(0)}`);
   }
-  const [middle, low, high] = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map((ratio) => ratio.toFixed(3));
+  const [middle, low, high] = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map((ratio) =>
+    ratio.toFixed(3),
+  );
   console.log(`  publish throughput with an open overview: ${middle} × (median; ${low} to ${high})`);
 }
 
@@ -96,7 +101,9 @@ try {
     for (const [name, route, text] of PAGES) {
       const times = [];
       for (let load = 0; load < LOADS; load++) times.push(await loadTime(browser, server, route, text));
-      console.log(`  ${name.padEnd(12)} ${median(times).toFixed(0).padStart(5)} ms (median; slowest ${Math.max(...times).toFixed(0)})`);
+      console.log(
+        `  ${name.padEnd(12)} ${median(times).toFixed(0).padStart(5)} ms (median; slowest ${Math.max(...times).toFixed(0)})`,
+      );
     }
     await compareThroughput(browser, server);
     await server.stop();

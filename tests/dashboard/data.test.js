@@ -9,7 +9,11 @@ import { pathOf, until } from "./support/server.js";
 
 const fixture = useFixture();
 const values = (page) => page.locator("td.fill").allInnerTexts();
-const tile = (page, label) => page.locator(".tile", { has: page.getByText(label, { exact: true }) }).locator(".value").innerText();
+const tile = (page, label) =>
+  page
+    .locator(".tile", { has: page.getByText(label, { exact: true }) })
+    .locator(".value")
+    .innerText();
 const listed = (page, expected) => until(expected.join(), async () => String(await values(page)) === String(expected));
 
 test("a topic is created, published to, browsed, changed and deleted", async (t) => {
@@ -24,7 +28,10 @@ test("a topic is created, published to, browsed, changed and deleted", async (t)
   const value = '{"id":12345678901234567890,"tags":[],"note":"a, \\"b\\": {c}"}';
   await fillDialog(page, { Key: "k1", Value: value, Partition: "1", Headers: "trace=a=b" }, "Publish");
   await click(page, "Details of 1:0");
-  assert.equal(await page.locator("pre").innerText(), '{\n  "id": 12345678901234567890,\n  "tags": [],\n  "note": "a, \\"b\\": {c}"\n}');
+  assert.equal(
+    await page.locator("pre").innerText(),
+    '{\n  "id": 12345678901234567890,\n  "tags": [],\n  "note": "a, \\"b\\": {c}"\n}',
+  );
   const [record] = (await fixture.server.api("GET", `${pathOf("orders")}/records`)).items;
   assert.deepEqual([record.key, record.value, record.headers], ["k1", value, [{ name: "trace", value: "a=b" }]]);
 
@@ -42,7 +49,10 @@ test("a topic is created, published to, browsed, changed and deleted", async (t)
   await fillDialog(page, { Value: "3d" }, "Save");
   await notified(page, "Saved");
   const topic = await fixture.server.api("GET", pathOf("orders"));
-  assert.deepEqual([topic.partitions.length, topic.settings.find((one) => one.name === "retention_ms").value], [3, "3d"]);
+  assert.deepEqual(
+    [topic.partitions.length, topic.settings.find((one) => one.name === "retention_ms").value],
+    [3, "3d"],
+  );
 
   await click(page, "Delete");
   await fillDialog(page, { "Type orders to confirm": "order" }, "Delete topic");
@@ -55,7 +65,10 @@ test("a topic is created, published to, browsed, changed and deleted", async (t)
 test("the browser starts at the newest record, the oldest, an offset or a time", async (t) => {
   await fixture.server.createTopic("history", { partitions: 2 });
   const at = (minute) => Date.UTC(2030, 0, 1, 0, minute);
-  await fixture.server.publish("history", [0, 1, 2].map((n) => ({ value: `v${n}`, partition: 0, timestamp_ms: at(n) })));
+  await fixture.server.publish(
+    "history",
+    [0, 1, 2].map((n) => ({ value: `v${n}`, partition: 0, timestamp_ms: at(n) })),
+  );
   const page = await fixture.open(t, "topics/history", { timezoneId: "UTC" });
   await listed(page, ["v2", "v1", "v0"]);
   await page.getByLabel("From").selectOption("Oldest");
@@ -83,12 +96,18 @@ test("the live tail adds records, and keeps input, focus, selection and expanded
   await click(page, "Live tail");
   const filter = page.getByRole("searchbox");
   await filter.fill("entry");
-  await fixture.server.publish("tailed", [{ value: "entry two", partition: 2 }, { value: "other", partition: 1 }]);
+  await fixture.server.publish("tailed", [
+    { value: "entry two", partition: 2 },
+    { value: "other", partition: 1 },
+  ]);
   await listed(page, ["entry two", "entry one"]);
   assert.deepEqual(await filter.evaluate((input) => [input.value, document.activeElement === input]), ["entry", true]);
 
   await page.locator("pre").selectText();
-  await fixture.server.publish("tailed", Array.from({ length: 700 }, (_, n) => ({ value: n < 699 ? "filler" : "entry last", partition: 1 })));
+  await fixture.server.publish(
+    "tailed",
+    Array.from({ length: 700 }, (_, n) => ({ value: n < 699 ? "filler" : "entry last", partition: 1 })),
+  );
   await listed(page, ["entry last", "entry two", "entry one"]);
   assert.equal(await page.evaluate(() => getSelection().toString()), "entry one");
   await shown(page, "skipped some");

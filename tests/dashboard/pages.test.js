@@ -13,9 +13,12 @@ const fixture = useFixture(addSampleData);
 const open = (t, route, options) => fixture.open(t, route, { key: fixture.server.key, ...options });
 
 /** The page, and each table that has to be scrolled sideways. */
-const overflowing = (page) => page.evaluate(() =>
-  [document.documentElement, ...document.querySelectorAll(".scroll, .card")]
-    .filter((element) => element.scrollWidth > element.clientWidth).map((element) => element.className || element.tagName));
+const overflowing = (page) =>
+  page.evaluate(() =>
+    [document.documentElement, ...document.querySelectorAll(".scroll, .card")]
+      .filter((element) => element.scrollWidth > element.clientWidth)
+      .map((element) => element.className || element.tagName),
+  );
 
 for (const width of [1280, 390]) {
   test(`every page loads without errors or horizontal overflow at ${width} pixels`, async (t) => {
@@ -41,10 +44,11 @@ test("the overview charts traffic and lists events, and stops polling while it i
   assert.match(await page.getByLabel("Records per second").innerText(), /Published (?!0\s)\d/);
 
   // A headless browser never hides a page.
-  const setHidden = (value) => page.evaluate((hidden) => {
-    Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
-    document.dispatchEvent(new Event("visibilitychange"));
-  }, value);
+  const setHidden = (value) =>
+    page.evaluate((hidden) => {
+      Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+    }, value);
   await setHidden(true);
   await page.evaluate(() => {
     const real = fetch;
@@ -58,7 +62,8 @@ test("the overview charts traffic and lists events, and stops polling while it i
 });
 
 test("a setting is saved, unless another change came first", async (t) => {
-  const value = async () => (await fixture.server.api("GET", "settings")).items.find((one) => one.name === "log.level").value;
+  const value = async () =>
+    (await fixture.server.api("GET", "settings")).items.find((one) => one.name === "log.level").value;
   const page = await open(t, "settings", { expected: /status of 412/ });
   await click(page, "Edit log.level");
   await fixture.server.api("PATCH", "settings", { set: { "log.level": "warn" } });
@@ -85,8 +90,14 @@ test("a page keeps its data and says so while the server does not respond", asyn
 });
 
 test("rates and percentiles come from differences, without nodes that restarted", () => {
-  const reading = (node, incarnation, time_ms, published_records, publish_latencies) =>
-    ({ node, incarnation, time_ms, published_records, publish_latencies, latency_bounds_us: [1000, 3000] });
+  const reading = (node, incarnation, time_ms, published_records, publish_latencies) => ({
+    node,
+    incarnation,
+    time_ms,
+    published_records,
+    publish_latencies,
+    latency_bounds_us: [1000, 3000],
+  });
   const sample = difference(
     [reading(1, 1, 1000, 50, [50, 0, 0]), reading(2, 1, 1000, 0, [0, 0, 0])],
     [reading(1, 1, 3000, 250, [50, 200, 0]), reading(2, 2, 3000, 900, [900, 0, 0])],

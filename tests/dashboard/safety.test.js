@@ -43,7 +43,10 @@ test("markup in records, descriptions, client ids and URLs stays text", async (t
   await server.api("POST", "tenants", { name: "marked", description: markup("description") });
 
   const page = await fixture.open(t, "", { expected: /status of 40[04]/ });
-  for (const [route, text] of [["topics/marked", "messages loaded"], ["queues/marked", "Work group"]]) {
+  for (const [route, text] of [
+    ["topics/marked", "messages loaded"],
+    ["queues/marked", "Work group"],
+  ]) {
     await page.visit(route);
     await shown(page, text);
     await page.locator(".expansion").waitFor({ state: "detached" });
@@ -81,16 +84,30 @@ test("a page of another origin can neither read nor change a broker in developme
   await page.goto(`http://127.0.0.1:${site.address().port}/`);
 
   const topic = `${server.url}/v1/${pathOf("guarded")}`;
-  const attempt = (url, options) => page.evaluate((request) => fetch(...request).then(({ type }) => type, () => "blocked"), [url, options]);
+  const attempt = (url, options) =>
+    page.evaluate(
+      (request) =>
+        fetch(...request).then(
+          ({ type }) => type,
+          () => "blocked",
+        ),
+      [url, options],
+    );
   const body = JSON.stringify({ records: [{ value: "forged" }] });
   assert.equal(await attempt(`${topic}/records`), "blocked");
   assert.equal(await attempt(topic, { method: "DELETE" }), "blocked");
-  assert.equal(await attempt(`${topic}/records`, { method: "POST", headers: { "content-type": "application/json" }, body }), "blocked");
+  assert.equal(
+    await attempt(`${topic}/records`, { method: "POST", headers: { "content-type": "application/json" }, body }),
+    "blocked",
+  );
   // The browser sends these without asking, so only the server can stop them.
   assert.equal(await attempt(`${topic}/records`, { method: "POST", mode: "no-cors", body }), "opaque");
   assert.equal(await attempt(`${topic}/groups/default/purge`, { method: "POST", mode: "no-cors" }), "opaque");
   const unsettled = () => server.api("GET", `${pathOf("guarded")}/groups/default/messages`);
-  assert.deepEqual((await unsettled()).items.map((message) => message.value), ["kept"]);
+  assert.deepEqual(
+    (await unsettled()).items.map((message) => message.value),
+    ["kept"],
+  );
 
   await page.goto(server.url);
   assert.equal(await attempt(`${topic}/groups/default/purge`, { method: "POST", mode: "no-cors" }), "basic");

@@ -20,8 +20,23 @@ mkdirSync(output, { recursive: true });
 function startLoad(gateway) {
   writeFileSync(join(directory, "password"), "sample password");
   const env = { LOCKGATE_SERVER: gateway.client, LOCKGATE_USER: "operator", LOCKGATE_PASSWORD_FILE: "password" };
-  launch(["bench", "produce", "--topic", "payments", "--rate", "600", "--batch-records", "20", "--size", "400",
-    "--seconds", LOAD_SECONDS], env);
+  launch(
+    [
+      "bench",
+      "produce",
+      "--topic",
+      "payments",
+      "--rate",
+      "600",
+      "--batch-records",
+      "20",
+      "--size",
+      "400",
+      "--seconds",
+      LOAD_SECONDS,
+    ],
+    env,
+  );
   launch(["consume", "payments", "--group", "ledger", "--follow"], env);
   launch(["consume", "payments", "--from", "latest", "--follow"], env);
   return env;
@@ -31,8 +46,25 @@ function startLoad(gateway) {
 async function varyLoad(env) {
   for (let step = 0; step < BURSTS; step++) {
     const rate = String(200 + ((step * 370) % 900));
-    await run(["bench", "produce", "--topic", "payments", "--rate", rate, "--batch-records", "10", "--size", "150",
-      "--warmup", "0", "--seconds", "4"], env);
+    await run(
+      [
+        "bench",
+        "produce",
+        "--topic",
+        "payments",
+        "--rate",
+        rate,
+        "--batch-records",
+        "10",
+        "--size",
+        "150",
+        "--warmup",
+        "0",
+        "--seconds",
+        "4",
+      ],
+      env,
+    );
   }
 }
 
@@ -68,14 +100,21 @@ try {
   await addSampleData(gateway);
   const load = startLoad(gateway);
   await servers.at(-1).stop();
-  await until("the node to be dead", async () => (await gateway.api("GET", `nodes/${servers.length}`)).state === "dead");
+  await until(
+    "the node to be dead",
+    async () => (await gateway.api("GET", `nodes/${servers.length}`)).state === "dead",
+  );
 
   const page = await newPage(browser, gateway, { key: gateway.key });
   const login = await newPage(browser, gateway);
   await page.visit("overview");
   await varyLoad(load);
   // The dead node's replicas are rebuilt, slowly enough to be seen.
-  const slowMoves = { "placement.replace_after": "1s", "placement.move_bytes_per_second": "64KiB", "placement.max_moves_per_node": "2" };
+  const slowMoves = {
+    "placement.replace_after": "1s",
+    "placement.move_bytes_per_second": "64KiB",
+    "placement.max_moves_per_node": "2",
+  };
   await gateway.api("PATCH", "settings", { set: slowMoves });
   await until("a replica move", async () => (await gateway.api("GET", "moves")).items.length > 0);
   await login.visit();

@@ -5,34 +5,78 @@ declare namespace Api {
   type Identity = { is_anonymous: boolean; description: string; tenant: string | null; grants: string[] };
   type Info = { node: number; version: string };
   type Cluster = {
-    catalog_leader: number | null; nodes: number; partitions: number; leaderless: number; under_replicated: number;
+    catalog_leader: number | null;
+    nodes: number;
+    partitions: number;
+    leaderless: number;
+    under_replicated: number;
     moves_in_flight: number;
   };
   type Node = {
-    id: number; state: string; state_since_ms: number; intent: string; heartbeat_age_ms: number | null;
-    eligible: boolean; reasons: string[]; is_reached: boolean; unreached_why: string | null; cannot_reach: number[];
-    is_private: boolean; roles: string[]; is_voter: boolean; leads_catalog: boolean; leads: number; holds: number;
-    zone: string | null; region: string | null; labels: Record<string, string>; weight: number;
-    listeners: Record<string, string[]>; peer_address: string | null; version: string | null; incarnation: number;
+    id: number;
+    state: string;
+    state_since_ms: number;
+    intent: string;
+    heartbeat_age_ms: number | null;
+    eligible: boolean;
+    reasons: string[];
+    is_reached: boolean;
+    unreached_why: string | null;
+    cannot_reach: number[];
+    is_private: boolean;
+    roles: string[];
+    is_voter: boolean;
+    leads_catalog: boolean;
+    leads: number;
+    holds: number;
+    zone: string | null;
+    region: string | null;
+    labels: Record<string, string>;
+    weight: number;
+    listeners: Record<string, string[]>;
+    peer_address: string | null;
+    version: string | null;
+    incarnation: number;
   };
   type Move = {
-    topic: string; partition: number; from_node: number | null; to_node: number | null; is_copying: boolean;
-    reason: string; started_ms: number;
+    topic: string;
+    partition: number;
+    from_node: number | null;
+    to_node: number | null;
+    is_copying: boolean;
+    reason: string;
+    started_ms: number;
   };
   type Moves = { items: Move[]; total: number; paused: boolean };
   type Counter =
-    | "published_records" | "published_bytes" | "delivered_records" | "delivered_bytes" | "forwarded_requests"
-    | "forwarded_bytes" | "rejected_requests";
+    | "published_records"
+    | "published_bytes"
+    | "delivered_records"
+    | "delivered_bytes"
+    | "forwarded_requests"
+    | "forwarded_bytes"
+    | "rejected_requests";
   type NodeTraffic = Record<Counter, number> & {
-    node: number; incarnation: number; time_ms: number; latency_bounds_us: number[]; publish_latencies: number[];
+    node: number;
+    incarnation: number;
+    time_ms: number;
+    latency_bounds_us: number[];
+    publish_latencies: number[];
     connections: number;
   };
   type Problem = { severity: string; message: string; node: number | null; topic: string | null };
   type Health = { status: string; problems: Problem[] };
   type Event = { event: string; time_ms: number; level: string; message: string };
   type Connection = {
-    node: number; address: string; via_node: number | null; client_id: string; principal: string | null;
-    listener: string | null; subscriptions: number; requests_in_flight: number; unsent_bytes: number;
+    node: number;
+    address: string;
+    via_node: number | null;
+    client_id: string;
+    principal: string | null;
+    listener: string | null;
+    subscriptions: number;
+    requests_in_flight: number;
+    unsent_bytes: number;
   };
   type Connections = { items: Connection[]; total: number; unavailable_nodes: number[] };
   type Setting = { name: string; value: string; allowed: string; description: string };
@@ -40,27 +84,57 @@ declare namespace Api {
 
   type TopicSummary = { name: string; kind: string; partitions: number; replication_factor: number };
   type Partition = {
-    partition: number; leader: number | null; leader_epoch: number; replicas: number[]; in_sync: number[];
-    earliest_offset: number; high_watermark: number; size_bytes: number; error: string | null;
+    partition: number;
+    leader: number | null;
+    leader_epoch: number;
+    replicas: number[];
+    in_sync: number[];
+    earliest_offset: number;
+    high_watermark: number;
+    size_bytes: number;
+    error: string | null;
     last_possible_loss: { from_offset: number; found_ms: number } | null;
   };
   type Topic = {
-    name: string; kind: string; version: number; replication_factor: number; created_ms: number; durability: string;
-    settings: (Setting & { origin: string })[]; partitions: Partition[];
+    name: string;
+    kind: string;
+    version: number;
+    replication_factor: number;
+    created_ms: number;
+    durability: string;
+    settings: (Setting & { origin: string })[];
+    partitions: Partition[];
   };
   type Header = { name: string; value: string | null; value_base64?: string };
   /** A record, or with `state` and `failures` a work group's message. */
   type Message = {
-    partition: number; offset: number; timestamp_ms: number; key: string | null; key_base64?: string;
-    value: string | null; value_base64?: string; value_bytes: number; is_truncated: boolean; headers: Header[];
-    state?: string; failures?: number;
+    partition: number;
+    offset: number;
+    timestamp_ms: number;
+    key: string | null;
+    key_base64?: string;
+    value: string | null;
+    value_base64?: string;
+    value_bytes: number;
+    is_truncated: boolean;
+    headers: Header[];
+    state?: string;
+    failures?: number;
   };
   type Records = { items: Message[]; next: string; unavailable_partitions: number[] };
   type Messages = { items: Message[]; more: boolean };
   type WorkGroup = { name: string; paused: boolean; settings: Record<string, string>; overridden: string[] };
   type WorkCounts = {
-    ready: number; delayed: number; leased: number; blocked: number; dead: number; acked: number;
-    dead_lettered: number; dropped: number; members: number; dead_letter_error: string | null;
+    ready: number;
+    delayed: number;
+    leased: number;
+    blocked: number;
+    dead: number;
+    acked: number;
+    dead_lettered: number;
+    dropped: number;
+    members: number;
+    dead_letter_error: string | null;
     unavailable_partitions: number[];
   };
   type WorkGroupDescription = WorkGroup & { counts: WorkCounts };
@@ -68,18 +142,33 @@ declare namespace Api {
   type GroupSummary = { name: string; state: string; generation: number; members: number };
   type PartitionName = { topic: string; partition: number };
   type Progress = PartitionName & {
-    owner: string | null; committed: number | null; high_watermark: number | null; lag: number | null;
+    owner: string | null;
+    committed: number | null;
+    high_watermark: number | null;
+    lag: number | null;
   };
   type Member = { id: string; assigned: PartitionName[]; revoking: PartitionName[] };
-  type Group = { name: string; state: string; generation: number; lag: number; members: Member[]; partitions: Progress[] };
+  type Group = {
+    name: string;
+    state: string;
+    generation: number;
+    lag: number;
+    members: Member[];
+    partitions: Progress[];
+  };
 
   type Principal = { name: string; created_ms: number; grants: string[] };
   type Namespace = { name: string; topics: number };
   type Tenant = { name: string; is_registered: boolean; namespaces: Namespace[]; description: string };
   type RoleMapping = { claim: string; value: string; role: string };
   type Provider = {
-    name: string; issuer: string; audience: string; jwks_url: string | null; jwks: object | null;
-    mappings: RoleMapping[]; token_lifetime_ms: number;
+    name: string;
+    issuer: string;
+    audience: string;
+    jwks_url: string | null;
+    jwks: object | null;
+    mappings: RoleMapping[];
+    token_lifetime_ms: number;
   };
   type SigningKey = { id: number; created_ms: number };
   type CertificateRule = { name: string; kind: string; principal: string };

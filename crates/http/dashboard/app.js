@@ -39,25 +39,47 @@ const IDENTITY_INTERVAL_MS = 30_000;
 const SECTIONS = [
   { id: "overview", label: "Overview", page: overviewPage, isOffered: may.viewCluster, icon: "M2 10h4l2-6 4 12 2-6h4" },
   {
-    id: "cluster", label: "Cluster", page: clusterPage, isOffered: may.viewCluster,
+    id: "cluster",
+    label: "Cluster",
+    page: clusterPage,
+    isOffered: may.viewCluster,
     icon: "M7.5 2.5h5v5h-5zM2 12.5h5v5H2zM13 12.5h5v5h-5zM10 7.5V10M4.5 12.5V10h11v2.5",
   },
-  { id: "topics", label: "Topics", page: topicsPage, detail: topicPage, icon: "m10 3 8 4-8 4-8-4zM2 10.5l8 4 8-4M2 14l8 4 8-4" },
+  {
+    id: "topics",
+    label: "Topics",
+    page: topicsPage,
+    detail: topicPage,
+    icon: "m10 3 8 4-8 4-8-4zM2 10.5l8 4 8-4M2 14l8 4 8-4",
+  },
   { id: "queues", label: "Queues", page: queuesPage, detail: queuePage, icon: "M3 5v10M7 5v10M11 5v10M15 7l3 3-3 3" },
   {
-    id: "groups", label: "Consumer groups", page: groupsPage, detail: groupPage,
+    id: "groups",
+    label: "Consumer groups",
+    page: groupsPage,
+    detail: groupPage,
     icon: "M2 10h16M6 10l5-6h7M6 10l5 6h7",
   },
   {
-    id: "connections", label: "Connections", page: connectionsPage, isOffered: may.viewCluster,
+    id: "connections",
+    label: "Connections",
+    page: connectionsPage,
+    isOffered: may.viewCluster,
     icon: "M3 6h14l-3-3M17 14H3l3 3",
   },
   {
-    id: "access", label: "Access", page: accessPage, detail: tenantPage,
-    isOffered: () => may.viewCluster() || may.manageTenant(), icon: "M4 9h12v8H4zM7 9V6a3 3 0 0 1 6 0v3M10 12v2",
+    id: "access",
+    label: "Access",
+    page: accessPage,
+    detail: tenantPage,
+    isOffered: () => may.viewCluster() || may.manageTenant(),
+    icon: "M4 9h12v8H4zM7 9V6a3 3 0 0 1 6 0v3M10 12v2",
   },
   {
-    id: "settings", label: "Settings", page: settingsPage, isOffered: may.viewCluster,
+    id: "settings",
+    label: "Settings",
+    page: settingsPage,
+    isOffered: may.viewCluster,
     icon: "M3 5h14M3 10h14M3 15h14M7 3v4M13 8v4M8 13v4",
   },
 ];
@@ -83,7 +105,9 @@ async function signIn(header) {
     await get("whoami");
   } catch (thrown) {
     setAuthorization(null);
-    throw thrown instanceof ApiError && thrown.status === 401 ? new Error("the credentials are invalid") : asError(thrown);
+    throw thrown instanceof ApiError && thrown.status === 401
+      ? new Error("the credentials are invalid")
+      : asError(thrown);
   }
   login = undefined;
   sessions++;
@@ -92,18 +116,31 @@ async function signIn(header) {
 /** @param {Section[]} sections @param {Section} open @param {Api.Info | undefined} info */
 function sidebar(sections, open, info) {
   const link = (/** @type {Section} */ { id, label, icon }) =>
-    h("a", { href: href(id), "aria-current": id === open.id && "page", onclick: () => (isMenuOpen = false) },
-      h("svg", { viewBox: "0 0 20 20", "aria-hidden": "true" }, h("path", { d: icon })), label);
-  return h("aside.sidebar", { class: isMenuOpen && "open" },
-    h("div.brand", h("img", { src: "dashboard/logo.svg", alt: "" }), "Lockgate",
-      button("Menu", () => (isMenuOpen = !isMenuOpen), { class: "menu", "aria-expanded": String(isMenuOpen) })),
+    h(
+      "a",
+      { href: href(id), "aria-current": id === open.id && "page", onclick: () => (isMenuOpen = false) },
+      h("svg", { viewBox: "0 0 20 20", "aria-hidden": "true" }, h("path", { d: icon })),
+      label,
+    );
+  return h(
+    "aside.sidebar",
+    { class: isMenuOpen && "open" },
+    h(
+      "div.brand",
+      h("img", { src: "dashboard/logo.svg", alt: "" }),
+      "Lockgate",
+      button("Menu", () => (isMenuOpen = !isMenuOpen), { class: "menu", "aria-expanded": String(isMenuOpen) }),
+    ),
     h("nav", { "aria-label": "Main" }, sections.map(link)),
-    h("footer",
+    h(
+      "footer",
       isDevelopmentMode()
         ? [badge("Development mode", "warn"), h("span", "Every local client has full access.")]
         : [h("strong", identity.current?.description), button("Sign out", () => signOut(), { class: "small" })],
       h("a", { href: "v1/openapi.json" }, "OpenAPI description"),
-      h("span", info && `Node ${info.node} · version ${info.version}`)));
+      h("span", info && `Node ${info.node} · version ${info.version}`),
+    ),
+  );
 }
 
 /** @param {Scope} scope @returns {View} */
@@ -113,7 +150,11 @@ function session(scope) {
   let info;
   const show = switcher(scope);
   return () => {
-    if (!own.data) return h("main.centered", loaded(own, () => ""));
+    if (!own.data)
+      return h(
+        "main.centered",
+        loaded(own, () => ""),
+      );
     info ??= scope.poll(0, (signal) => get("system/info", signal));
     const sections = SECTIONS.filter((section) => section.isOffered?.() ?? true);
     const route = currentRoute();
@@ -124,10 +165,12 @@ function session(scope) {
       document.title = `${shortName(name) || open.label} · Lockgate`;
       return name && open.detail ? open.detail(page, name) : open.page(page);
     };
-    return h("div.shell",
+    return h(
+      "div.shell",
       button("Skip to content", () => document.querySelector("main")?.focus(), { class: "skip" }),
       sidebar(sections, open, info.data),
-      h("main", { tabindex: -1 }, show(`${open.id}/${name}`, start)));
+      h("main", { tabindex: -1 }, show(`${open.id}/${name}`, start)),
+    );
   };
 }
 
@@ -148,4 +191,5 @@ addEventListener("hashchange", ({ oldURL, newURL }) => {
 
 const show = switcher(new Scope());
 mount(/** @type {HTMLElement} */ (document.getElementById("app")), () =>
-  (login ? show("login", () => () => login?.()) : show(`session ${sessions}`, session)));
+  login ? show("login", () => () => login?.()) : show(`session ${sessions}`, session),
+);

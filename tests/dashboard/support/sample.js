@@ -37,10 +37,16 @@ const order = (at) => ({
     items: [{ sku: `SKU-${1000 + ((at * 37) % 900)}`, quantity: 1 + (at % 4) }],
     gift: at % 5 === 0,
   }),
-  headers: [{ name: "content-type", value: "application/json" }, { name: "source", value: "checkout" }],
+  headers: [
+    { name: "content-type", value: "application/json" },
+    { name: "source", value: "checkout" },
+  ],
 });
 
-const email = (at) => ({ key: `customer-${100 + at}`, value: JSON.stringify({ template: "receipt", order: 48_200 + at }) });
+const email = (at) => ({
+  key: `customer-${100 + at}`,
+  value: JSON.stringify({ template: "receipt", order: 48_200 + at }),
+});
 
 export async function addSampleData(server) {
   await server.api("POST", "tenants", { name: "acme", description: "The web shop" });
@@ -51,7 +57,9 @@ export async function addSampleData(server) {
   await server.createTopic("emails-failed", { kind: "queue" });
   await server.createTopic("emails", { kind: "queue", settings: { dead_letter: "emails-failed" } });
   await server.publish("orders", times(240, order));
-  await server.publish("orders", [{ key: "thumbnail", value_base64: btoa(`\x89PNG\r\n\x1a\n${"\0\x01\xfe\xffIHDR".repeat(6)}`) }]);
+  await server.publish("orders", [
+    { key: "thumbnail", value_base64: btoa(`\x89PNG\r\n\x1a\n${"\0\x01\xfe\xffIHDR".repeat(6)}`) },
+  ]);
   await server.publish("orders", [order(240)]);
   await server.publish("emails", times(12, email));
   await server.reject("emails", 4);
@@ -61,9 +69,15 @@ export async function addSampleData(server) {
   await server.api("POST", "users", { name: "operator", password: "sample password", grants: operator });
   await server.api("POST", "roles", { name: "acme/writers", grants: ["publish:topic:acme/shop/*"] });
   await server.api("POST", "api-keys", { name: "acme/checkout", grants: ["assume:role:acme/writers"] });
-  await server.api("PUT", "certificate-rules/dns:checkout.example.org", { kind: "api_key", principal: "acme/checkout" });
+  await server.api("PUT", "certificate-rules/dns:checkout.example.org", {
+    kind: "api_key",
+    principal: "acme/checkout",
+  });
   // The key set is given, so the server has no reason to contact the issuer.
-  const { publicKey } = await crypto.subtle.generateKey({ name: "ECDSA", namedCurve: "P-256" }, true, ["sign", "verify"]);
+  const { publicKey } = await crypto.subtle.generateKey({ name: "ECDSA", namedCurve: "P-256" }, true, [
+    "sign",
+    "verify",
+  ]);
   await server.api("PUT", "tenants/acme/identity-providers/sso", {
     issuer: "https://login.example.org",
     audience: "lockgate",

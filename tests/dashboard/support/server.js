@@ -86,7 +86,10 @@ class Server {
   /** Rejects the first messages of a queue, and waits until they are dead letters. */
   async reject(name, count) {
     await run(["queue", "take", name, "--max", String(count), "--settle", "fail"], this.env);
-    await until("the dead letters", async () => (await this.api("GET", `${pathOf(name)}/dead-letters`)).items.length >= count);
+    await until(
+      "the dead letters",
+      async () => (await this.api("GET", `${pathOf(name)}/dead-letters`)).items.length >= count,
+    );
   }
 
   async stop() {
@@ -124,9 +127,23 @@ async function freeAddresses(count) {
 export async function startCluster(visibilities) {
   await run(["cluster", "secret", "--file", "secret"]);
   const peers = await freeAddresses(visibilities.length);
-  return Promise.all(visibilities.map((visibility, at) => startServer(
-    ["--node-id", String(at + 1), "--visibility", visibility, "--cluster-secret-file", "secret", "--join", peers.join(","),
-      "--peer-listen", peers[at]],
-    { LOCKGATE_NODE_ZONE: `rack-${at + 1}` },
-  )));
+  return Promise.all(
+    visibilities.map((visibility, at) =>
+      startServer(
+        [
+          "--node-id",
+          String(at + 1),
+          "--visibility",
+          visibility,
+          "--cluster-secret-file",
+          "secret",
+          "--join",
+          peers.join(","),
+          "--peer-listen",
+          peers[at],
+        ],
+        { LOCKGATE_NODE_ZONE: `rack-${at + 1}` },
+      ),
+    ),
+  );
 }

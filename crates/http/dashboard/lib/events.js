@@ -27,7 +27,7 @@ export function followEvents(scope) {
     feed.isRefused = response.status === 401 || response.status === 403;
     if (!response.ok || !response.body) return;
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    for (let rest = ""; rest.length < MAX_EVENT_CHARS; ) {
+    for (let rest = ""; rest.length < MAX_EVENT_CHARS;) {
       const { value, done } = await reader.read();
       if (done) return;
       const blocks = (rest + value).split("\n\n");

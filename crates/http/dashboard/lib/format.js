@@ -62,11 +62,18 @@ export function time(ms) {
 /** A full name without the default tenant and namespace. @param {string} name */
 export const shortName = (name) => name.replace(/^default\/default\//, "");
 
+/** An internal topic has no page. @param {string} name */
+export const isInternal = (name) => /(^|\/)__[^/]*$/.test(name);
+
 /** @param {string} text */
 export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** @param {string} text */
-export const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean);
+export const lines = (text) =>
+  text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
 
 /** Parses lines of NAME=VALUE. @param {string} text @returns {[string, string][]} */
 export function pairs(text) {

@@ -8,10 +8,13 @@ export const isDevelopmentMode = () => identity.current?.is_anonymous === true;
 /** @param {(action: string, kind: string, pattern: string) => boolean} allows */
 function hasGrant(allows) {
   const grants = identity.current?.grants ?? [];
-  return isDevelopmentMode() || grants.some((grant) => {
-    const [action, kind, pattern] = grant.split(":");
-    return allows(action, kind, pattern);
-  });
+  return (
+    isDevelopmentMode() ||
+    grants.some((grant) => {
+      const [action, kind, pattern] = grant.split(":");
+      return allows(action, kind, pattern);
+    })
+  );
 }
 
 /** Whether a pattern covers a name, or the leading parts of it. @param {string} pattern @param {string} name */
@@ -20,7 +23,11 @@ function covers(pattern, name) {
   return pattern.split("/").every((part, at) => matches(part.split("*"), parts[at] ?? ""));
 }
 
-/** Whether a text consists of these literals with anything between them. @param {string[]} literals @param {string} text */
+/**
+ * Whether a text consists of these literals with anything between them.
+ * @param {string[]} literals
+ * @param {string} text
+ */
 function matches([first, ...rest], text) {
   const last = rest.pop();
   if (last === undefined) return text === first;

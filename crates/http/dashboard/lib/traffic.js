@@ -12,8 +12,13 @@ export const HISTORY_MS = 300_000;
 
 /** @type {Api.Counter[]} */
 const COUNTERS = [
-  "published_records", "published_bytes", "delivered_records", "delivered_bytes", "forwarded_requests",
-  "forwarded_bytes", "rejected_requests",
+  "published_records",
+  "published_bytes",
+  "delivered_records",
+  "delivered_bytes",
+  "forwarded_requests",
+  "forwarded_bytes",
+  "rejected_requests",
 ];
 
 /** The history outlives a page, so that the charts continue after a visit to another one. @type {Traffic} */
@@ -53,9 +58,16 @@ export function difference(before, after) {
   );
   const { latency_bounds_us: bounds, publish_latencies: buckets } = steps[0].now;
   const counts = buckets.map((_, at) =>
-    sum(steps, ({ now, then }) => (now.publish_latencies[at] ?? 0) - (then.publish_latencies[at] ?? 0)));
+    sum(steps, ({ now, then }) => (now.publish_latencies[at] ?? 0) - (then.publish_latencies[at] ?? 0)),
+  );
   const total = rates((name) => sum([...nodes.values()], (node) => node[name]));
-  return { time: Date.now(), total, nodes, p50: percentile(bounds, counts, 0.5), p99: percentile(bounds, counts, 0.99) };
+  return {
+    time: Date.now(),
+    total,
+    nodes,
+    p50: percentile(bounds, counts, 0.5),
+    p99: percentile(bounds, counts, 0.99),
+  };
 }
 
 /** @param {import("./scope.js").Scope} scope */

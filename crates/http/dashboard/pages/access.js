@@ -16,24 +16,33 @@ import { tenantsTab } from "./tenants.js";
 const USERS = { path: "users", noun: "user", hint: "A user signs in with a password." };
 const KEYS = { path: "api-keys", noun: "API key", hint: "An API key identifies an application." };
 const ROLES = { path: "roles", noun: "role", hint: "A role is a named set of grants for users, keys and tokens." };
-const END_OF_DEVELOPMENT = "Creating the first user or API key ends development mode for good. Every client, and this " +
+const END_OF_DEVELOPMENT =
+  "Creating the first user or API key ends development mode for good. Every client, and this " +
   "dashboard, then needs credentials. The administrator's key is in the file admin-key in the data directory.";
 
 /** @param {string[]} grants */
 function grantsField(grants) {
   const tenant = identity.current?.tenant;
-  const examples = tenant ? `publish:topic:${tenant}/*/*, manage:tenant:${tenant}` : "publish:topic:orders*, view:cluster:*";
-  return field("grants", "Grants", { rows: 5, value: grants.join("\n"), hint: `One per line, such as ${examples} or assume:role:NAME.` });
+  const examples = tenant
+    ? `publish:topic:${tenant}/*/*, manage:tenant:${tenant}`
+    : "publish:topic:orders*, view:cluster:*";
+  return field("grants", "Grants", {
+    rows: 5,
+    value: grants.join("\n"),
+    hint: `One per line, such as ${examples} or assume:role:NAME.`,
+  });
 }
 
-const passwordField = () => field("password", "Password", { type: "password", required: true, autocomplete: "new-password" });
+const passwordField = () =>
+  field("password", "Password", { type: "password", required: true, autocomplete: "new-password" });
 
 /** @param {string} key */
-const showKey = (key) => openDialog({
-  title: "Copy the API key",
-  submit: "Done",
-  content: () => [h("p", "It cannot be shown again."), h("pre.secret", key), h("div", copyButton("Copy", key))],
-});
+const showKey = (key) =>
+  openDialog({
+    title: "Copy the API key",
+    submit: "Done",
+    content: () => [h("p", "It cannot be shown again."), h("pre.secret", key), h("div", copyButton("Copy", key))],
+  });
 
 /** @param {Kind} kind @param {Refresh} refresh */
 function create(kind, refresh) {
@@ -43,7 +52,11 @@ function create(kind, refresh) {
     submit: "Create",
     content: () => [
       isDevelopmentMode() && kind !== ROLES && notice("warn", END_OF_DEVELOPMENT),
-      field("name", "Name", { required: true, value: tenant ? `${tenant}/` : "", hint: "TENANT/NAME if it belongs to a tenant." }),
+      field("name", "Name", {
+        required: true,
+        value: tenant ? `${tenant}/` : "",
+        hint: "TENANT/NAME if it belongs to a tenant.",
+      }),
       kind === USERS && passwordField(),
       grantsField([]),
     ],
@@ -57,36 +70,45 @@ function create(kind, refresh) {
 }
 
 /** @param {Kind} kind @param {Api.Principal} principal @param {Refresh} refresh */
-const editGrants = (kind, { name, grants }, refresh) => openDialog({
-  title: `Grants of ${kind.noun} ${name}`,
-  submit: "Save",
-  content: () => grantsField(grants),
-  action: async (values) => {
-    const wanted = lines(values.grants);
-    const revoke = grants.filter((grant) => !wanted.includes(grant));
-    // Revoking a pattern also removes the narrower grants within it, so those that should stay are granted again.
-    const grant = revoke.length ? wanted : wanted.filter((one) => !grants.includes(one));
-    if (grant.length || revoke.length) await send("PATCH", `${kind.path}/${segment(name)}`, { grant, revoke });
-    await refresh();
-    return `Saved the grants of ${name}`;
-  },
-});
+const editGrants = (kind, { name, grants }, refresh) =>
+  openDialog({
+    title: `Grants of ${kind.noun} ${name}`,
+    submit: "Save",
+    content: () => grantsField(grants),
+    action: async (values) => {
+      const wanted = lines(values.grants);
+      const revoke = grants.filter((grant) => !wanted.includes(grant));
+      // Revoking a pattern also removes the narrower grants within it, so those that should stay are granted again.
+      const grant = revoke.length ? wanted : wanted.filter((one) => !grants.includes(one));
+      if (grant.length || revoke.length) await send("PATCH", `${kind.path}/${segment(name)}`, { grant, revoke });
+      await refresh();
+      return `Saved the grants of ${name}`;
+    },
+  });
 
 /** @param {string} name */
-const setPassword = (name) => openDialog({
-  title: `Set the password of ${name}`,
-  submit: "Save",
-  content: passwordField,
-  action: ({ password }) => send("PUT", `users/${segment(name)}/password`, { password }).then(() => "Changed the password"),
-});
+const setPassword = (name) =>
+  openDialog({
+    title: `Set the password of ${name}`,
+    submit: "Save",
+    content: passwordField,
+    action: ({ password }) =>
+      send("PUT", `users/${segment(name)}/password`, { password }).then(() => "Changed the password"),
+  });
 
 /** @param {{ path: string, noun: string }} kind @param {string} name @param {Refresh} refresh */
-const deleteButton = ({ path, noun }, name, refresh) => rowButton("Delete", name, () => confirm({
-  title: `Delete ${noun} ${name}?`,
-  text: "Clients that rely on it lose that access at once, also on open connections.",
-  submit: "Delete",
-  action: () => send("DELETE", `${path}/${segment(name)}`).then(refresh).then(() => `Deleted ${name}`),
-}));
+const deleteButton = ({ path, noun }, name, refresh) =>
+  rowButton("Delete", name, () =>
+    confirm({
+      title: `Delete ${noun} ${name}?`,
+      text: "Clients that rely on it lose that access at once, also on open connections.",
+      submit: "Delete",
+      action: () =>
+        send("DELETE", `${path}/${segment(name)}`)
+          .then(refresh)
+          .then(() => `Deleted ${name}`),
+    }),
+  );
 
 /** @param {Kind} kind */
 const principalsTab = (kind) => (/** @type {Scope} */ scope) => {
@@ -107,37 +129,58 @@ const principalsTab = (kind) => (/** @type {Scope} */ scope) => {
         sort: (one) => one.name,
       },
       { title: "Grants", class: "wide", cell: (one) => chips(one.grants) },
-      { title: "Created", class: "wide nowrap", cell: (one) => (one.created_ms ? time(one.created_ms) : NONE), sort: (one) => one.created_ms },
+      {
+        title: "Created",
+        class: "wide nowrap",
+        cell: (one) => (one.created_ms ? time(one.created_ms) : NONE),
+        sort: (one) => one.created_ms,
+      },
       {
         title: "",
-        cell: (one) => (one.name.includes("/") ? may.manageTenant(one.name) : may.manageCluster()) && [
-          rowButton("Grants", `of ${one.name}`, () => editGrants(kind, one, refresh)),
-          kind === USERS && rowButton("Password", `of ${one.name}`, () => setPassword(one.name)),
-          deleteButton(kind, one.name, refresh),
-        ],
+        cell: (one) =>
+          (one.name.includes("/") ? may.manageTenant(one.name) : may.manageCluster()) && [
+            rowButton("Grants", `of ${one.name}`, () => editGrants(kind, one, refresh)),
+            kind === USERS && rowButton("Password", `of ${one.name}`, () => setPassword(one.name)),
+            deleteButton(kind, one.name, refresh),
+          ],
       },
     ],
   });
-  return () => h("div.card", loaded(principals, (all) =>
-    table.draw(all, may.manageTenant() && button(`Create ${kind.noun}`, () => create(kind, refresh), { class: "primary" }))));
+  return () =>
+    h(
+      "div.card",
+      loaded(principals, (all) =>
+        table.draw(
+          all,
+          may.manageTenant() && button(`Create ${kind.noun}`, () => create(kind, refresh), { class: "primary" }),
+        ),
+      ),
+    );
 };
 
 /** @param {Refresh} refresh */
-const mapCertificate = (refresh) => openDialog({
-  title: "Create certificate rule",
-  submit: "Create",
-  content: () => [
-    field("name", "Name in the certificate", { required: true, hint: "With its prefix: dns:, uri:, email: or cn:." }),
-    fieldRow(
-      field("kind", "Acts as", { choices: [["api_key", "API key"], ["user", "User"]] }),
-      field("principal", "Principal", { required: true })),
-  ],
-  action: async ({ name, kind, principal }) => {
-    await send("PUT", `certificate-rules/${segment(name.trim())}`, { kind, principal: principal.trim() });
-    await refresh();
-    return `Mapped ${name}`;
-  },
-});
+const mapCertificate = (refresh) =>
+  openDialog({
+    title: "Create certificate rule",
+    submit: "Create",
+    content: () => [
+      field("name", "Name in the certificate", { required: true, hint: "With its prefix: dns:, uri:, email: or cn:." }),
+      fieldRow(
+        field("kind", "Acts as", {
+          choices: [
+            ["api_key", "API key"],
+            ["user", "User"],
+          ],
+        }),
+        field("principal", "Principal", { required: true }),
+      ),
+    ],
+    action: async ({ name, kind, principal }) => {
+      await send("PUT", `certificate-rules/${segment(name.trim())}`, { kind, principal: principal.trim() });
+      await refresh();
+      return `Mapped ${name}`;
+    },
+  });
 
 /** @param {Scope} scope */
 function certificatesTab(scope) {
@@ -152,12 +195,24 @@ function certificatesTab(scope) {
     search: (rule) => `${rule.name} ${rule.principal}`,
     columns: [
       { title: "Certificate", cell: (rule) => h("span.mono", rule.name) },
-      { title: "Acts as", class: "subject", cell: (rule) => `${rule.kind === "user" ? "user" : "API key"} ${rule.principal}` },
+      {
+        title: "Acts as",
+        class: "subject",
+        cell: (rule) => `${rule.kind === "user" ? "user" : "API key"} ${rule.principal}`,
+      },
       { title: "", cell: (rule) => may.manageCluster() && deleteButton(kind, rule.name, rules.refresh) },
     ],
   });
-  return () => h("div.card", loaded(rules, (all) =>
-    table.draw(all, may.manageCluster() && button("Create rule", () => mapCertificate(rules.refresh), { class: "primary" }))));
+  return () =>
+    h(
+      "div.card",
+      loaded(rules, (all) =>
+        table.draw(
+          all,
+          may.manageCluster() && button("Create rule", () => mapCertificate(rules.refresh), { class: "primary" }),
+        ),
+      ),
+    );
 }
 
 /** @param {Scope} scope */

@@ -16,7 +16,12 @@ const LIMIT = 100;
 const MAX_KEPT = 500;
 const TAIL_INTERVAL_MS = 2000;
 /** @type {[string, string][]} */
-const STARTS = [["newest", "Newest"], ["earliest", "Oldest"], ["offset", "Offset"], ["time", "Time"]];
+const STARTS = [
+  ["newest", "Newest"],
+  ["earliest", "Oldest"],
+  ["offset", "Offset"],
+  ["time", "Time"],
+];
 
 /** The `from` parameter of a selection. @param {Selection} selection */
 function startOf({ start, offset, time }) {
@@ -41,11 +46,29 @@ export function messageBrowser(parent, name, topic, changes) {
   let batch;
   let isLive = false;
 
-  /** @param {string} from @param {string | undefined} positions @param {AbortSignal} signal @returns {Promise<Batch>} */
-  const read = (from, positions, signal) => get(`${pathOf("topics", name)}/records${
-    query({ from, positions, partition: selection.partition, limit: LIMIT, max_value_bytes: MAX_VALUE_BYTES })}`, signal);
+  /**
+   * @param {string} from
+   * @param {string | undefined} positions
+   * @param {AbortSignal} signal
+   * @returns {Promise<Batch>}
+   */
+  const read = (from, positions, signal) =>
+    get(
+      `${pathOf("topics", name)}/records${query({
+        from,
+        positions,
+        partition: selection.partition,
+        limit: LIMIT,
+        max_value_bytes: MAX_VALUE_BYTES,
+      })}`,
+      signal,
+    );
 
-  /** The records after a batch. A topic that outruns the tail is sampled. @param {Batch} last @param {AbortSignal} signal */
+  /**
+   * The records after a batch. A topic that outruns the tail is sampled.
+   * @param {Batch} last
+   * @param {AbortSignal} signal
+   */
   const follow = async (last, signal) => {
     const more = await read("newest", last.next, signal).catch((error) => {
       if (!(error instanceof ApiError && error.kind === "offset_out_of_range")) throw error;
@@ -96,18 +119,39 @@ export function messageBrowser(parent, name, topic, changes) {
     const partitions = (topic.data?.partitions ?? []).map((one) => [String(one.partition), String(one.partition)]);
     /** @param {"offset" | "time"} key @param {string} label @param {import("../lib/dom.js").Props} props */
     const input = (key, label, props) =>
-      h("input", { key, "aria-label": label, value: selection[key], onchange: withValue((value) => choose({ [key]: value })), ...props });
-    return h("div.toolbar",
-      h("div.actions",
+      h("input", {
+        key,
+        "aria-label": label,
+        value: selection[key],
+        onchange: withValue((value) => choose({ [key]: value })),
+        ...props,
+      });
+    return h(
+      "div.toolbar",
+      h(
+        "div.actions",
         // Keys rebuild the selects when another control changes their value.
-        h("span", { key: `start ${isLive}` }, select("From", STARTS, start, (value) => choose({ start: value }))),
+        h(
+          "span",
+          { key: `start ${isLive}` },
+          select("From", STARTS, start, (value) => choose({ start: value })),
+        ),
         start === "offset" && input("offset", "Start offset", { type: "number", min: 0, placeholder: "offset" }),
         start === "time" && input("time", "Start time", { type: "datetime-local", step: 1 }),
-        h("span", { key: `partition ${start}` },
-          select("Partition", start === "offset" ? partitions : [["", "All"], ...partitions], partition, (value) => choose({ partition: value })))),
-      h("div.actions",
+        h(
+          "span",
+          { key: `partition ${start}` },
+          select("Partition", start === "offset" ? partitions : [["", "All"], ...partitions], partition, (value) =>
+            choose({ partition: value }),
+          ),
+        ),
+      ),
+      h(
+        "div.actions",
         button("Refresh", () => load({ keep: batch.data }), { disabled: isLive }),
-        button([h("span.dot"), "Live tail"], toggleLive, { class: "live", "aria-pressed": String(isLive) })));
+        button([h("span.dot"), "Live tail"], toggleLive, { class: "live", "aria-pressed": String(isLive) }),
+      ),
+    );
   };
 
   /** @param {Batch} shown */
@@ -117,7 +161,11 @@ export function messageBrowser(parent, name, topic, changes) {
     const note = `${plural(items.length, "message")} loaded${hasSkipped ? "; the tail skipped some to keep up" : ""}`;
     return [
       unavailable.length > 0 && notice("warn", `${plural(unavailable.length, "partition")} could not be read.`),
-      table.draw(items, hasMore && button("Load following", () => load({ positions: next, keep: shown })), items.length > 0 && note),
+      table.draw(
+        items,
+        hasMore && button("Load following", () => load({ positions: next, keep: shown })),
+        items.length > 0 && note,
+      ),
     ];
   };
 

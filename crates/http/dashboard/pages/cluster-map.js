@@ -28,16 +28,24 @@ const line = (label, value) => h("div.line", h("span.muted", label), h("span", v
 function nodeCard(node, rates, total) {
   const [state, tone] = nodeState(node);
   const tags = [node.zone, node.leads_catalog ? "catalog leader" : node.is_voter && "voter"].filter(Boolean);
-  return h("li.node", { key: node.id, class: tone },
+  return h(
+    "li.node",
+    { key: node.id, class: tone },
     h("div.line", h("strong", `Node ${node.id}`), badge(state, tone)),
     h("small.muted", tags.join(" · ") || node.roles.join(" · ")),
     line("Leads", `${count(node.leads)} of ${count(node.holds)}`),
-    isDown(node) ? line("Down for", since(node.state_since_ms)) : [
-      line("Published", `${compact(rates?.published_records)}/s`),
-      !node.is_private && line("Forwarded", `${compact(rates?.forwarded_requests)}/s`),
-      h("span", { title: "Share of the cluster's published records" },
-        meter((rates?.published_records ?? 0) / (total?.published_records ?? 0))),
-    ]);
+    isDown(node)
+      ? line("Down for", since(node.state_since_ms))
+      : [
+          line("Published", `${compact(rates?.published_records)}/s`),
+          !node.is_private && line("Forwarded", `${compact(rates?.forwarded_requests)}/s`),
+          h(
+            "span",
+            { title: "Share of the cluster's published records" },
+            meter((rates?.published_records ?? 0) / (total?.published_records ?? 0)),
+          ),
+        ],
+  );
 }
 
 /** @param {string} title @param {string} detail @param {boolean} isActive */
@@ -51,25 +59,46 @@ export function clusterMap(nodes, traffic) {
   const zone = (title, members, kind) => {
     const hidden = members.length - MAX_NODES_PER_ZONE;
     const shown = hidden > 0 ? members.toSorted((a, b) => Number(isDown(b)) - Number(isDown(a))) : members;
-    return h("section.zone", { class: kind, "aria-label": title, vars: { share: String(Math.min(3, members.length)) } },
+    return h(
+      "section.zone",
+      { class: kind, "aria-label": title, vars: { share: String(Math.min(3, members.length)) } },
       h("h3", title),
-      h("ul", shown.slice(0, MAX_NODES_PER_ZONE).map((node) => nodeCard(node, now?.nodes.get(node.id), now?.total))),
+      h(
+        "ul",
+        shown.slice(0, MAX_NODES_PER_ZONE).map((node) => nodeCard(node, now?.nodes.get(node.id), now?.total)),
+      ),
       members.length === 0 && h("p.muted", "None. Clients cannot reach the cluster."),
-      hidden > 0 && h("p.muted", `and ${plural(hidden, "more node")}`));
+      hidden > 0 && h("p.muted", `and ${plural(hidden, "more node")}`),
+    );
   };
   const brokers = nodes.filter((node) => node.roles.includes("broker"));
   const controllers = nodes.filter((node) => !brokers.includes(node));
   const [open, hidden] = [brokers.filter((node) => !node.is_private), brokers.filter((node) => node.is_private)];
   const direct = traffic?.counters.filter((counters) => open.some((node) => node.id === counters.node));
   const { published_records: published, forwarded_requests: forwarded, forwarded_bytes: size } = now?.total ?? {};
-  return h("div.map",
-    h("div.flow",
-      h("div.clients", h("strong", "Clients"), h("small.muted", direct && plural(sum(direct, (one) => one.connections), "connection"))),
+  return h(
+    "div.map",
+    h(
+      "div.flow",
+      h(
+        "div.clients",
+        h("strong", "Clients"),
+        h(
+          "small.muted",
+          direct &&
+            plural(
+              sum(direct, (one) => one.connections),
+              "connection",
+            ),
+        ),
+      ),
       link("Published", `${compact(published)} records/s`, Boolean(published)),
       zone("Public brokers", open, "public"),
       hidden.length > 0 && [
         link("Forwarded", `${compact(forwarded)} requests/s\n${byteRate(size)}`, Boolean(forwarded)),
         zone("Private brokers", hidden, "private"),
-      ]),
-    controllers.length > 0 && zone("Controllers", controllers, "private"));
+      ],
+    ),
+    controllers.length > 0 && zone("Controllers", controllers, "private"),
+  );
 }

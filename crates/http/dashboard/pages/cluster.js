@@ -2,7 +2,7 @@
 
 import { get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, count, duration, plural, sentence, since, time } from "../lib/format.js";
+import { NONE, count, duration, isInternal, plural, sentence, shortName, since, time } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { pollTraffic } from "../lib/traffic.js";
 import { confirm, perform } from "../ui/dialog.js";
@@ -16,50 +16,58 @@ import { clusterMap, nodeState } from "./cluster-map.js";
 const eligibility = (node) => (node.eligible ? "Eligible" : `Not eligible: ${node.reasons.join("; ")}`);
 
 /** @param {Api.Node} node */
-const nodeDetails = (node) => facts([
-  ["State", `${node.state} since ${time(node.state_since_ms)}`],
-  ["Placement", eligibility(node)],
-  ["Reachable", node.is_reached ? "yes" : `no: ${node.unreached_why ?? "unknown reason"}`],
-  ["Cannot reach", node.cannot_reach.map((id) => `node ${id}`).join(", ")],
-  ["Roles", node.roles.join(", ")],
-  ["Listeners", chips(Object.entries(node.listeners).flatMap(([name, all]) => all.map((one) => `${name}: ${one}`)))],
-  ["Peer address", node.peer_address],
-  ["Region and zone", [node.region, node.zone].filter(Boolean).join(", ")],
-  ["Labels", chips(Object.entries(node.labels).map(([name, value]) => `${name}=${value}`))],
-  ["Weight", node.weight],
-  ["Version", `${node.version ?? "unknown"}, incarnation ${node.incarnation}`],
-]);
+const nodeDetails = (node) =>
+  facts([
+    ["State", `${node.state} since ${time(node.state_since_ms)}`],
+    ["Placement", eligibility(node)],
+    ["Reachable", node.is_reached ? "yes" : `no: ${node.unreached_why ?? "unknown reason"}`],
+    ["Cannot reach", node.cannot_reach.map((id) => `node ${id}`).join(", ")],
+    ["Roles", node.roles.join(", ")],
+    ["Listeners", chips(Object.entries(node.listeners).flatMap(([name, all]) => all.map((one) => `${name}: ${one}`)))],
+    ["Peer address", node.peer_address],
+    ["Region and zone", [node.region, node.zone].filter(Boolean).join(", ")],
+    ["Labels", chips(Object.entries(node.labels).map(([name, value]) => `${name}=${value}`))],
+    ["Weight", node.weight],
+    ["Version", `${node.version ?? "unknown"}, incarnation ${node.incarnation}`],
+  ]);
 
 /** @param {Api.Node} node @param {() => Promise<void>} refresh */
 function nodeAction({ id, intent }, refresh) {
   /** @param {string} verb @param {string} outcome */
-  const action = (verb, outcome) => () => send("POST", `nodes/${id}/${verb}`).then(refresh).then(() => outcome);
-  if (intent !== "serve") return rowButton("Resume", `node ${id}`, () => perform(action("resume", `Resumed node ${id}`)));
-  return rowButton("Drain", `node ${id}`, () => confirm({
-    title: `Drain node ${id}?`,
-    text: "It transfers its leaderships and accepts no new replicas until you resume it. It keeps its data.",
-    submit: "Drain",
-    action: action("drain", `Draining node ${id}`),
-  }));
+  const action = (verb, outcome) => () =>
+    send("POST", `nodes/${id}/${verb}`)
+      .then(refresh)
+      .then(() => outcome);
+  if (intent !== "serve")
+    return rowButton("Resume", `node ${id}`, () => perform(action("resume", `Resumed node ${id}`)));
+  return rowButton("Drain", `node ${id}`, () =>
+    confirm({
+      title: `Drain node ${id}?`,
+      text: "It transfers its leaderships and accepts no new replicas until you resume it. It keeps its data.",
+      submit: "Drain",
+      action: action("drain", `Draining node ${id}`),
+    }),
+  );
 }
 
 /** @param {() => Promise<void>} refresh @returns {Table<Api.Node>} */
-const nodeTable = (refresh) => new Table({
-  noun: "nodes",
-  key: (node) => `node ${node.id}`,
-  expand: nodeDetails,
-  columns: [
-    { title: "Node", class: "nowrap", cell: (node) => h("strong", `Node ${node.id}`), sort: (node) => node.id },
-    { title: "State", cell: (node) => badge(...nodeState(node)), sort: (node) => nodeState(node)[0] },
-    { title: "Visibility", class: "wide", cell: (node) => (node.is_private ? "private" : "public") },
-    { title: "Zone", class: "wide nowrap", cell: (node) => node.zone ?? NONE, sort: (node) => node.zone ?? "" },
-    { title: "Leaders", class: "num wide", cell: (node) => count(node.leads), sort: (node) => node.leads },
-    { title: "Replicas", class: "num wide", cell: (node) => count(node.holds), sort: (node) => node.holds },
-    { title: "Heartbeat", class: "num wide", cell: (node) => duration(node.heartbeat_age_ms) },
-    { title: "Placement", class: "wide", cell: eligibility },
-    { title: "", cell: (node) => may.manageNode(node.id) && nodeAction(node, refresh) },
-  ],
-});
+const nodeTable = (refresh) =>
+  new Table({
+    noun: "nodes",
+    key: (node) => `node ${node.id}`,
+    expand: nodeDetails,
+    columns: [
+      { title: "Node", class: "nowrap", cell: (node) => h("strong", `Node ${node.id}`), sort: (node) => node.id },
+      { title: "State", cell: (node) => badge(...nodeState(node)), sort: (node) => nodeState(node)[0] },
+      { title: "Visibility", class: "wide", cell: (node) => (node.is_private ? "private" : "public") },
+      { title: "Zone", class: "wide nowrap", cell: (node) => node.zone ?? NONE, sort: (node) => node.zone ?? "" },
+      { title: "Leaders", class: "num wide", cell: (node) => count(node.leads), sort: (node) => node.leads },
+      { title: "Replicas", class: "num wide", cell: (node) => count(node.holds), sort: (node) => node.holds },
+      { title: "Heartbeat", class: "num wide", cell: (node) => duration(node.heartbeat_age_ms) },
+      { title: "Placement", class: "wide", cell: eligibility },
+      { title: "", cell: (node) => may.manageNode(node.id) && nodeAction(node, refresh) },
+    ],
+  });
 
 /** @param {Api.Move} move */
 function direction({ from_node: from, to_node: to }) {
@@ -67,23 +75,24 @@ function direction({ from_node: from, to_node: to }) {
   return to ? `add on node ${to}` : `remove from node ${from}`;
 }
 
-/** An internal topic has no tenant, and no page. @param {string} name */
-const topicName = (name) => (name.includes("/") ? nameLink("topics", name) : h("strong", name));
+/** @param {string} name */
+const topicName = (name) => (isInternal(name) ? h("strong", shortName(name)) : nameLink("topics", name));
 
 /** @returns {Table<Api.Move>} */
-const moveTable = () => new Table({
-  noun: "moves in flight",
-  hint: "Replicas move when nodes join, leave or fail.",
-  pageSize: 10,
-  key: (move) => `${move.topic} ${move.partition} ${direction(move)}`,
-  columns: [
-    { title: "Partition", cell: (move) => [topicName(move.topic), ` / ${move.partition}`] },
-    { title: "Move", class: "subject", cell: direction },
-    { title: "Reason", class: "wide", cell: (move) => sentence(move.reason.replaceAll("_", " ")) },
-    { title: "Phase", class: "wide", cell: (move) => badge(move.is_copying ? "copying" : "switching", "info") },
-    { title: "Running for", class: "num wide", cell: (move) => since(move.started_ms) },
-  ],
-});
+const moveTable = () =>
+  new Table({
+    noun: "moves in flight",
+    hint: "Replicas move when nodes join, leave or fail.",
+    pageSize: 10,
+    key: (move) => `${move.topic} ${move.partition} ${direction(move)}`,
+    columns: [
+      { title: "Partition", cell: (move) => [topicName(move.topic), ` / ${move.partition}`] },
+      { title: "Move", class: "subject", cell: direction },
+      { title: "Reason", class: "wide", cell: (move) => sentence(move.reason.replaceAll("_", " ")) },
+      { title: "Phase", class: "wide", cell: (move) => badge(move.is_copying ? "copying" : "switching", "info") },
+      { title: "Running for", class: "num wide", cell: (move) => since(move.started_ms) },
+    ],
+  });
 
 /** @param {Scope} scope */
 export function clusterPage(scope) {
@@ -95,12 +104,16 @@ export function clusterPage(scope) {
   const [nodeRows, moveRows] = [nodeTable(nodes.refresh), moveTable()];
   return () => [
     pageHeader("Cluster", "Public brokers serve clients, and forward their requests to private ones."),
-    h("div.stack", loaded(nodes, ({ items }) => [
-      card("Map", clusterMap(items, traffic.data)),
-      card("Nodes", nodeRows.draw(items)),
-    ])),
-    card("Replica moves", loaded(moves, ({ items, total }) =>
-      moveRows.draw(items, undefined, total > items.length && `${plural(total, "move")} in all`)),
-    moves.data?.paused && badge("paused", "warn")),
+    h(
+      "div.stack",
+      loaded(nodes, ({ items }) => [card("Map", clusterMap(items, traffic.data)), card("Nodes", nodeRows.draw(items))]),
+    ),
+    card(
+      "Replica moves",
+      loaded(moves, ({ items, total }) =>
+        moveRows.draw(items, undefined, total > items.length && `${plural(total, "move")} in all`),
+      ),
+      moves.data?.paused && badge("paused", "warn"),
+    ),
   ];
 }

@@ -9,7 +9,12 @@ import { loaded, muted, notice, pageHeader, select } from "../ui/widgets.js";
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
 /** @type {[string, string][]} */
-const KINDS = [["", "All"], ["direct", "Direct"], ["forwarded", "Forwarded"], ["http", "HTTP API"]];
+const KINDS = [
+  ["", "All"],
+  ["direct", "Direct"],
+  ["forwarded", "Forwarded"],
+  ["http", "HTTP API"],
+];
 
 /** @param {Api.Connection} connection */
 const kindOf = ({ via_node, listener }) => (via_node ? "forwarded" : listener === "(http)" ? "http" : "direct");
@@ -38,19 +43,34 @@ export function connectionsPage(scope) {
       },
       { title: "Node", class: "num", cell: (one) => one.node, sort: (one) => one.node },
       { title: "Route", cell: route, sort: route },
-      { title: "Subscriptions", class: "num wide", cell: (one) => count(one.subscriptions), sort: (one) => one.subscriptions },
-      { title: "In flight", class: "num wide", cell: (one) => count(one.requests_in_flight), sort: (one) => one.requests_in_flight },
+      {
+        title: "Subscriptions",
+        class: "num wide",
+        cell: (one) => count(one.subscriptions),
+        sort: (one) => one.subscriptions,
+      },
+      {
+        title: "In flight",
+        class: "num wide",
+        cell: (one) => count(one.requests_in_flight),
+        sort: (one) => one.requests_in_flight,
+      },
       { title: "Unsent", class: "num wide", cell: (one) => bytes(one.unsent_bytes), sort: (one) => one.unsent_bytes },
     ],
   });
   return () => [
     pageHeader("Connections", "A forwarded client appears on its gateway, and on each leader that it uses."),
     loaded(connections, ({ items, total, unavailable_nodes: silent }) => [
-      silent.length > 0 && notice("warn", `No response from ${silent.length === 1 ? "node" : "nodes"} ${silent.join(", ")}.`),
-      h("div.card", table.draw(
-        items.filter((one) => !kind || kindOf(one) === kind),
-        select("Show", KINDS, kind, (value) => (kind = value)),
-        `${plural(total, "connection")}${total > items.length ? `, of which ${count(items.length)} are listed` : ""}`)),
+      silent.length > 0 &&
+        notice("warn", `No response from ${silent.length === 1 ? "node" : "nodes"} ${silent.join(", ")}.`),
+      h(
+        "div.card",
+        table.draw(
+          items.filter((one) => !kind || kindOf(one) === kind),
+          select("Show", KINDS, kind, (value) => (kind = value)),
+          `${plural(total, "connection")}${total > items.length ? `, of which ${count(items.length)} are listed` : ""}`,
+        ),
+      ),
     ]),
   ];
 }

@@ -7,14 +7,32 @@ import { may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
 import { confirm, field, fieldRow, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
-import { backLink, badge, button, card, chips, lazyCell, loaded, meter, nameLink, notice, pageHeader, tiles } from "../ui/widgets.js";
+import {
+  backLink,
+  badge,
+  button,
+  card,
+  chips,
+  lazyCell,
+  loaded,
+  meter,
+  nameLink,
+  notice,
+  pageHeader,
+  tiles,
+} from "../ui/widgets.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
 /** @type {Record<string, import("../ui/widgets.js").Tone>} */
 const STATES = { stable: "good", rebalancing: "warn" };
 /** @type {[string, string][]} */
-const TARGETS = [["earliest", "Earliest"], ["latest", "Latest"], ["time", "A time"], ["offset", "An offset"]];
+const TARGETS = [
+  ["earliest", "Earliest"],
+  ["latest", "Latest"],
+  ["time", "A time"],
+  ["offset", "An offset"],
+];
 const MAX_NAMED = 12;
 
 /** @param {{ state: string }} group */
@@ -53,7 +71,10 @@ export function groupsPage(scope) {
   });
   return () => [
     pageHeader("Consumer groups", "Lag is the number of records after a group's committed offsets."),
-    h("div.card", loaded(groups, (all) => table.draw(all))),
+    h(
+      "div.card",
+      loaded(groups, (all) => table.draw(all)),
+    ),
   ];
 }
 
@@ -72,7 +93,8 @@ function resetOffsets(group, refresh) {
       to === "offset" && field("offset", "Offset", { type: "number", min: 0, required: true }),
       fieldRow(
         field("topic", "Topic", { choices: [["", "All"], ...topics] }),
-        field("partition", "Partition", { type: "number", min: 0, placeholder: "all" })),
+        field("partition", "Partition", { type: "number", min: 0, placeholder: "all" }),
+      ),
     ],
     action: async ({ to, time, offset, topic, partition }) => {
       const { items } = await send("POST", `${pathOf("groups", group.name)}/reset`, {
@@ -87,35 +109,42 @@ function resetOffsets(group, refresh) {
 }
 
 /** @param {string} name */
-const deleteGroup = (name) => confirm({
-  title: `Delete ${shortName(name)}?`,
-  text: "This deletes the group's committed offsets. It cannot be undone.",
-  submit: "Delete group",
-  action: async () => {
-    await send("DELETE", pathOf("groups", name));
-    location.hash = href("groups");
-    return `Deleted ${shortName(name)}`;
-  },
-});
+const deleteGroup = (name) =>
+  confirm({
+    title: `Delete ${shortName(name)}?`,
+    text: "This deletes the group's committed offsets. It cannot be undone.",
+    submit: "Delete group",
+    action: async () => {
+      await send("DELETE", pathOf("groups", name));
+      location.hash = href("groups");
+      return `Deleted ${shortName(name)}`;
+    },
+  });
 
 /** @param {() => number} highest The largest lag of a partition. @returns {Table<Api.Progress>} */
-const progressTable = (highest) => new Table({
-  noun: "partitions",
-  key: (one) => `${one.topic} ${one.partition}`,
-  columns: [
-    { title: "Topic", cell: (one) => nameLink("topics", one.topic), sort: (one) => one.topic },
-    { title: "Partition", class: "num", cell: (one) => one.partition, sort: (one) => one.partition },
-    { title: "Member", class: "wide", cell: (one) => h("span.mono", one.owner ?? NONE), sort: (one) => one.owner ?? "" },
-    { title: "Committed", class: "num wide", cell: (one) => count(one.committed) },
-    { title: "High watermark", class: "num wide", cell: (one) => count(one.high_watermark) },
-    {
-      title: "Lag",
-      class: "num",
-      cell: (one) => h("span.lag", count(one.lag), meter((one.lag ?? 0) / highest(), "warn")),
-      sort: (one) => one.lag ?? -1,
-    },
-  ],
-});
+const progressTable = (highest) =>
+  new Table({
+    noun: "partitions",
+    key: (one) => `${one.topic} ${one.partition}`,
+    columns: [
+      { title: "Topic", cell: (one) => nameLink("topics", one.topic), sort: (one) => one.topic },
+      { title: "Partition", class: "num", cell: (one) => one.partition, sort: (one) => one.partition },
+      {
+        title: "Member",
+        class: "wide",
+        cell: (one) => h("span.mono", one.owner ?? NONE),
+        sort: (one) => one.owner ?? "",
+      },
+      { title: "Committed", class: "num wide", cell: (one) => count(one.committed) },
+      { title: "High watermark", class: "num wide", cell: (one) => count(one.high_watermark) },
+      {
+        title: "Lag",
+        class: "num",
+        cell: (one) => h("span.lag", count(one.lag), meter((one.lag ?? 0) / highest(), "warn")),
+        sort: (one) => one.lag ?? -1,
+      },
+    ],
+  });
 
 /** @returns {Table<Api.Member>} */
 function memberTable() {
@@ -145,15 +174,24 @@ export function groupPage(scope, name) {
     highest = data?.partitions.reduce((most, one) => Math.max(most, one.lag ?? 0), 0) ?? 0;
     return [
       backLink("groups", "Consumer groups"),
-      pageHeader([shortName(name), data && stateBadge(data)], disabled && "Stop its members to reset or delete it.",
-        data && topicsOf(data).every((topic) => may.topic("subscribe", topic)) && [
-          button("Reset offsets", () => resetOffsets(data, group.refresh), { disabled }),
-          button("Delete", () => deleteGroup(name), { class: "danger", disabled }),
-        ]),
+      pageHeader(
+        [shortName(name), data && stateBadge(data)],
+        disabled && "Stop its members to reset or delete it.",
+        data &&
+          topicsOf(data).every((topic) => may.topic("subscribe", topic)) && [
+            button("Reset offsets", () => resetOffsets(data, group.refresh), { disabled }),
+            button("Delete", () => deleteGroup(name), { class: "danger", disabled }),
+          ],
+      ),
       loaded(group, (own) => [
-        own.partitions.some((one) => one.high_watermark === null) && notice("warn", "The lag leaves out unavailable partitions."),
-        tiles(["Lag", count(own.lag)], ["Members", count(own.members.length)], ["Partitions", count(own.partitions.length)],
-          ["Generation", count(own.generation)]),
+        own.partitions.some((one) => one.high_watermark === null) &&
+          notice("warn", "The lag leaves out unavailable partitions."),
+        tiles(
+          ["Lag", count(own.lag)],
+          ["Members", count(own.members.length)],
+          ["Partitions", count(own.partitions.length)],
+          ["Generation", count(own.generation)],
+        ),
         card("Partitions", partitions.draw(own.partitions)),
         card("Members", members.draw(own.members)),
       ]),

@@ -3,7 +3,7 @@
 import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { followEvents } from "../lib/events.js";
-import { byteRate, clock, compact, count, duration, plural, sentence, sum, time } from "../lib/format.js";
+import { byteRate, clock, compact, count, duration, isInternal, plural, sentence, sum, time } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { pollTraffic } from "../lib/traffic.js";
 import { chart } from "../ui/chart.js";
@@ -19,24 +19,42 @@ const LEVELS = { error: "bad", warn: "warn" };
 
 /** @param {Api.Health} health */
 function problems({ problems }) {
-  if (problems.length === 0) return empty("Nothing needs attention", "All nodes are live, and all partitions are in sync.");
-  return h("ul.feed", { tabindex: 0 }, problems.map(({ severity, message, node, topic }) =>
-    h("li", { key: message },
-      badge(severity, STATUS[severity]?.[1]),
-      h("span.text", sentence(message)),
-      topic?.includes("/") ? h("a", { href: href("topics", topic, { tab: "partitions" }) }, "Topic")
-        : h("a", { href: href("cluster") }, node ? `Node ${node}` : "Cluster"))));
+  if (problems.length === 0)
+    return empty("Nothing needs attention", "All nodes are live, and all partitions are in sync.");
+  return h(
+    "ul.feed",
+    { tabindex: 0 },
+    problems.map(({ severity, message, node, topic }) =>
+      h(
+        "li",
+        { key: message },
+        badge(severity, STATUS[severity]?.[1]),
+        h("span.text", sentence(message)),
+        topic && !isInternal(topic)
+          ? h("a", { href: href("topics", topic, { tab: "partitions" }) }, "Topic")
+          : h("a", { href: href("cluster") }, node ? `Node ${node}` : "Cluster"),
+      ),
+    ),
+  );
 }
 
 /** @param {ReturnType<typeof followEvents>} feed */
 function recentEvents({ events, isRefused }) {
   if (isRefused) return empty("Events are unavailable", "This node does not serve them to your credentials.");
   if (events.length === 0) return empty("No events yet");
-  return h("ul.feed", { tabindex: 0 }, events.map(({ id, level, time_ms, message }) =>
-    h("li", { key: id },
-      h("span.dot", { class: LEVELS[level] ?? "info", role: "img", "aria-label": level }),
-      h("span.text", sentence(message)),
-      h("time.muted", { title: time(time_ms) }, clock(time_ms)))));
+  return h(
+    "ul.feed",
+    { tabindex: 0 },
+    events.map(({ id, level, time_ms, message }) =>
+      h(
+        "li",
+        { key: id },
+        h("span.dot", { class: LEVELS[level] ?? "info", role: "img", "aria-label": level }),
+        h("span.text", sentence(message)),
+        h("time.muted", { title: time(time_ms) }, clock(time_ms)),
+      ),
+    ),
+  );
 }
 
 /** @param {Api.Cluster | undefined} cluster @param {import("../lib/traffic.js").Traffic | undefined} traffic */
@@ -46,14 +64,21 @@ function summary(cluster, traffic) {
   const { leaderless = 0, under_replicated: lagging = 0 } = cluster ?? {};
   const partitions = leaderless ? `${count(leaderless)} without a leader` : `${count(lagging)} under-replicated`;
   return tiles(
-    ["Nodes", `${count(traffic?.counters.length)} / ${count(cluster?.nodes)}`,
-      silent > 0 ? `${silent} not responding` : "responding", silent > 0 && "warn"],
+    [
+      "Nodes",
+      `${count(traffic?.counters.length)} / ${count(cluster?.nodes)}`,
+      silent > 0 ? `${silent} not responding` : "responding",
+      silent > 0 && "warn",
+    ],
     ["Partitions", count(cluster?.partitions), partitions, leaderless ? "bad" : lagging > 0 && "warn"],
     ["Published", compact(now?.published_records), "records/s"],
     ["Delivered", compact(now?.delivered_records), "records/s"],
     ["Forwarded", compact(now?.forwarded_requests), "requests/s"],
-    ["Connections", count(traffic && sum(traffic.counters, (node) => node.connections)),
-      now?.rejected_requests ? `${compact(now.rejected_requests)} rejections/s` : "on all nodes"],
+    [
+      "Connections",
+      count(traffic && sum(traffic.counters, (node) => node.connections)),
+      now?.rejected_requests ? `${compact(now.rejected_requests)} rejections/s` : "on all nodes",
+    ],
   );
 }
 
@@ -66,27 +91,56 @@ export function overviewPage(scope) {
   const cluster = scope.poll(5000, (signal) => get("cluster", signal));
   const feed = followEvents(scope);
   const charts = [
-    chart("Records per second", [
-      ["Published", ({ total }) => total.published_records],
-      ["Delivered", ({ total }) => total.delivered_records],
-    ], compact),
-    chart("Throughput", [
-      ["In", ({ total }) => total.published_bytes],
-      ["Out", ({ total }) => total.delivered_bytes],
-    ], byteRate, 1024),
-    chart("Publish latency", [["p50", (sample) => sample.p50], ["p99", (sample) => sample.p99]], duration),
+    chart(
+      "Records per second",
+      [
+        ["Published", ({ total }) => total.published_records],
+        ["Delivered", ({ total }) => total.delivered_records],
+      ],
+      compact,
+    ),
+    chart(
+      "Throughput",
+      [
+        ["In", ({ total }) => total.published_bytes],
+        ["Out", ({ total }) => total.delivered_bytes],
+      ],
+      byteRate,
+      1024,
+    ),
+    chart(
+      "Publish latency",
+      [
+        ["p50", (sample) => sample.p50],
+        ["p99", (sample) => sample.p99],
+      ],
+      duration,
+    ),
   ];
   return () => {
     const status = health.data && !health.error && STATUS[health.data.status];
     const moves = cluster.data?.moves_in_flight;
     return [
-      pageHeader(["Overview", status && badge(...status)], "Live traffic of the whole cluster.",
-        Boolean(moves) && h("a", { href: href("cluster") }, `${plural(moves ?? 0, "replica move")} in flight`)),
+      pageHeader(
+        ["Overview", status && badge(...status)],
+        "Live traffic of the whole cluster.",
+        Boolean(moves) && h("a", { href: href("cluster") }, `${plural(moves ?? 0, "replica move")} in flight`),
+      ),
       summary(cluster.data, traffic.data),
-      h("div.stack", loaded(traffic, ({ samples }) => h("div.columns.three", charts.map((draw) => draw(samples))))),
-      h("div.columns",
+      h(
+        "div.stack",
+        loaded(traffic, ({ samples }) =>
+          h(
+            "div.columns.three",
+            charts.map((draw) => draw(samples)),
+          ),
+        ),
+      ),
+      h(
+        "div.columns",
         card("Needs attention", loaded(health, problems)),
-        card("Recent events", recentEvents(feed), h("span.muted", "on this node"))),
+        card("Recent events", recentEvents(feed), h("span.muted", "on this node")),
+      ),
     ];
   };
 }

@@ -20,86 +20,112 @@ function parseMapping(line) {
   return { claim: found[1] ?? "", value: found[2] ?? "", role: found[3] };
 }
 
-/** @param {string} path @param {Api.Provider | undefined} old @param {() => Promise<unknown>} refresh @param {string[]} [taken] */
-const editProvider = (path, old, refresh, taken = []) => openDialog({
-  title: old ? `Edit ${old.name}` : "Add identity provider",
-  submit: "Save",
-  content: () => [
-    !old && field("name", "Name", { required: true }),
-    field("issuer", "Issuer", { required: true, value: old?.issuer, placeholder: "https://login.example.org" }),
-    fieldRow(
-      field("audience", "Audience", { required: true, value: old?.audience }),
-      field("lifetime", "Token lifetime (s)", {
-        type: "number", min: 1, max: 86_400, step: "any", required: true, value: (old?.token_lifetime_ms ?? 900_000) / 1000,
-      })),
-    field("keys", "Keys", {
-      rows: 2,
-      value: old?.jwks ? JSON.stringify(old.jwks) : old?.jwks_url ?? "",
-      hint: "A JWKS URL or the key set itself. If empty, the URL is discovered from the issuer.",
-    }),
-    field("mappings", "Role mappings", {
-      rows: 3,
-      value: old?.mappings.map(formatMapping).join("\n"),
-      hint: "One per line: CLAIM=VALUE -> ROLE, or * -> ROLE for every subject.",
-    }),
-  ],
-  action: async (values) => {
-    const [name, keys] = [old?.name ?? values.name.trim(), values.keys.trim()];
-    if (taken.includes(name)) throw new Error(`the provider ${name} already exists`);
-    await send("PUT", `${path}/${segment(name)}`, {
-      issuer: values.issuer.trim(),
-      audience: values.audience.trim(),
-      ...(keys.startsWith("{") ? { jwks: JSON.parse(keys) } : { jwks_url: keys || undefined }),
-      mappings: lines(values.mappings).map(parseMapping),
-      token_lifetime_ms: Math.round(Number(values.lifetime) * 1000),
-    });
-    await refresh();
-    return `Saved ${name}`;
-  },
-});
+/**
+ * @param {string} path
+ * @param {Api.Provider | undefined} old
+ * @param {() => Promise<unknown>} refresh
+ * @param {string[]} [taken]
+ */
+const editProvider = (path, old, refresh, taken = []) =>
+  openDialog({
+    title: old ? `Edit ${old.name}` : "Add identity provider",
+    submit: "Save",
+    content: () => [
+      !old && field("name", "Name", { required: true }),
+      field("issuer", "Issuer", { required: true, value: old?.issuer, placeholder: "https://login.example.org" }),
+      fieldRow(
+        field("audience", "Audience", { required: true, value: old?.audience }),
+        field("lifetime", "Token lifetime (s)", {
+          type: "number",
+          min: 1,
+          max: 86_400,
+          step: "any",
+          required: true,
+          value: (old?.token_lifetime_ms ?? 900_000) / 1000,
+        }),
+      ),
+      field("keys", "Keys", {
+        rows: 2,
+        value: old?.jwks ? JSON.stringify(old.jwks) : (old?.jwks_url ?? ""),
+        hint: "A JWKS URL or the key set itself. If empty, the URL is discovered from the issuer.",
+      }),
+      field("mappings", "Role mappings", {
+        rows: 3,
+        value: old?.mappings.map(formatMapping).join("\n"),
+        hint: "One per line: CLAIM=VALUE -> ROLE, or * -> ROLE for every subject.",
+      }),
+    ],
+    action: async (values) => {
+      const [name, keys] = [old?.name ?? values.name.trim(), values.keys.trim()];
+      if (taken.includes(name)) throw new Error(`the provider ${name} already exists`);
+      await send("PUT", `${path}/${segment(name)}`, {
+        issuer: values.issuer.trim(),
+        audience: values.audience.trim(),
+        ...(keys.startsWith("{") ? { jwks: JSON.parse(keys) } : { jwks_url: keys || undefined }),
+        mappings: lines(values.mappings).map(parseMapping),
+        token_lifetime_ms: Math.round(Number(values.lifetime) * 1000),
+      });
+      await refresh();
+      return `Saved ${name}`;
+    },
+  });
 
 /** @param {string} path @param {() => Promise<unknown>} refresh */
-const rotateKey = (path, refresh) => openDialog({
-  title: "Rotate the signing key",
-  submit: "Rotate",
-  content: () => [
-    h("p", "New tokens are signed with a new key. Earlier ones stay valid unless you revoke them."),
-    field("revoke", "Revoke every token issued so far", { type: "checkbox" }),
-  ],
-  action: ({ revoke }) =>
-    send("POST", `${path}/rotate`, { revoke_previous: Boolean(revoke) }).then(refresh).then(() => "Rotated the signing key"),
-});
+const rotateKey = (path, refresh) =>
+  openDialog({
+    title: "Rotate the signing key",
+    submit: "Rotate",
+    content: () => [
+      h("p", "New tokens are signed with a new key. Earlier ones stay valid unless you revoke them."),
+      field("revoke", "Revoke every token issued so far", { type: "checkbox" }),
+    ],
+    action: ({ revoke }) =>
+      send("POST", `${path}/rotate`, { revoke_previous: Boolean(revoke) })
+        .then(refresh)
+        .then(() => "Rotated the signing key"),
+  });
 
-/** @param {string} path @param {boolean} mayEdit @param {() => Promise<unknown>} refresh @returns {Table<Api.Provider>} */
+/**
+ * @param {string} path
+ * @param {boolean} mayEdit
+ * @param {() => Promise<unknown>} refresh
+ * @returns {Table<Api.Provider>}
+ */
 function providerTable(path, mayEdit, refresh) {
   /** @param {string} name */
-  const remove = (name) => confirm({
-    title: `Delete identity provider ${name}?`,
-    text: "This also revokes the tokens that were issued through it.",
-    submit: "Delete",
-    action: () => send("DELETE", `${path}/${segment(name)}`).then(refresh).then(() => `Deleted ${name}`),
-  });
+  const remove = (name) =>
+    confirm({
+      title: `Delete identity provider ${name}?`,
+      text: "This also revokes the tokens that were issued through it.",
+      submit: "Delete",
+      action: () =>
+        send("DELETE", `${path}/${segment(name)}`)
+          .then(refresh)
+          .then(() => `Deleted ${name}`),
+    });
   return new Table({
     noun: "identity providers",
     hint: "Add an OpenID Connect provider to exchange its tokens for Lockgate tokens.",
     key: (one) => one.name,
-    expand: (one) => facts([
-      ["Issuer", one.issuer],
-      ["Audience", one.audience],
-      ["Keys", one.jwks ? "a fixed key set" : one.jwks_url ?? "discovered from the issuer"],
-      ["Token lifetime", duration(one.token_lifetime_ms)],
-      ["Role mappings", chips(one.mappings.map(formatMapping))],
-    ]),
+    expand: (one) =>
+      facts([
+        ["Issuer", one.issuer],
+        ["Audience", one.audience],
+        ["Keys", one.jwks ? "a fixed key set" : (one.jwks_url ?? "discovered from the issuer")],
+        ["Token lifetime", duration(one.token_lifetime_ms)],
+        ["Role mappings", chips(one.mappings.map(formatMapping))],
+      ]),
     columns: [
       { title: "Name", cell: (one) => h("strong", one.name) },
       { title: "Issuer", class: "wide", cell: (one) => one.issuer },
       { title: "Audience", class: "wide", cell: (one) => one.audience },
       {
         title: "",
-        cell: (one) => mayEdit && [
-          rowButton("Edit", one.name, () => editProvider(path, one, refresh)),
-          rowButton("Delete", one.name, () => remove(one.name)),
-        ],
+        cell: (one) =>
+          mayEdit && [
+            rowButton("Edit", one.name, () => editProvider(path, one, refresh)),
+            rowButton("Delete", one.name, () => remove(one.name)),
+          ],
       },
     ],
   });
@@ -126,11 +152,23 @@ export function tokenSettings(scope, tenant) {
       { title: "Use", cell: (key) => (key === keys.data?.items.at(-1) ? badge("signs", "good") : badge("verifies")) },
     ],
   });
-  const add = () => editProvider(providersPath, undefined, refresh, providers.data?.items.map((one) => one.name));
+  const add = () =>
+    editProvider(
+      providersPath,
+      undefined,
+      refresh,
+      providers.data?.items.map((one) => one.name),
+    );
   return () => [
-    card("Identity providers", loaded(providers, ({ items }) => providerRows.draw(items)),
-      mayEdit && button("Add provider", add, { class: "small" })),
-    card("Signing keys", loaded(keys, ({ items }) => keyRows.draw(items)),
-      mayEdit && button("Rotate", () => rotateKey(keysPath, refresh), { class: "small" })),
+    card(
+      "Identity providers",
+      loaded(providers, ({ items }) => providerRows.draw(items)),
+      mayEdit && button("Add provider", add, { class: "small" }),
+    ),
+    card(
+      "Signing keys",
+      loaded(keys, ({ items }) => keyRows.draw(items)),
+      mayEdit && button("Rotate", () => rotateKey(keysPath, refresh), { class: "small" }),
+    ),
   ];
 }

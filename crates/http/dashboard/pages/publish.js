@@ -21,9 +21,16 @@ export function publishRecord({ name, kind, partitions }, onPublished) {
       field("key", "Key", { placeholder: "none" }),
       field("value", "Value", { rows: 6, autofocus: true }),
       fieldRow(
-        field("encoding", "Format", { choices: [["text", "Text"], ["json", "JSON"], ["base64", "Base64"]] }),
+        field("encoding", "Format", {
+          choices: [
+            ["text", "Text"],
+            ["json", "JSON"],
+            ["base64", "Base64"],
+          ],
+        }),
         field("partition", "Partition", { type: "number", min: 0, max: partitions.length - 1, placeholder: "auto" }),
-        kind === "queue" && field("delay", "Delay (s)", { type: "number", min: 0, placeholder: "none" })),
+        kind === "queue" && field("delay", "Delay (s)", { type: "number", min: 0, placeholder: "none" }),
+      ),
       field("headers", "Headers", { rows: 2, hint: "Optional; one NAME=VALUE per line." }),
     ],
     action: async (values) => {
@@ -35,7 +42,9 @@ export function publishRecord({ name, kind, partitions }, onPublished) {
         delay_ms: Number(values.delay) * 1000 || undefined,
       };
       /** @type {Api.List<{ partition: number, offset: number }>} */
-      const { items: [at] } = await send("POST", `${pathOf("topics", name)}/records`, { records: [record] });
+      const {
+        items: [at],
+      } = await send("POST", `${pathOf("topics", name)}/records`, { records: [record] });
       onPublished();
       return `Published to partition ${at.partition} at offset ${at.offset}`;
     },

@@ -8,7 +8,19 @@ import { currentRoute, href, hrefWith } from "../lib/route.js";
 import { confirm, field, fieldRow, openDialog, perform } from "../ui/dialog.js";
 import { MAX_VALUE_BYTES, recordTable } from "../ui/record.js";
 import { settingsTable } from "../ui/settings.js";
-import { backLink, badge, button, empty, loaded, notice, pageHeader, select, switcher, tabs, tiles } from "../ui/widgets.js";
+import {
+  backLink,
+  badge,
+  button,
+  empty,
+  loaded,
+  notice,
+  pageHeader,
+  select,
+  switcher,
+  tabs,
+  tiles,
+} from "../ui/widgets.js";
 import { publishRecord } from "./publish.js";
 import { chooseGroup, queueBadge } from "./queues.js";
 import { fullName } from "./topic.js";
@@ -49,7 +61,11 @@ function messagesTab(scope, queue) {
   const table = recordTable("unsettled messages", "The group has settled every message.", [
     { title: "State", cell: ({ state = "" }) => badge(state, STATES[state]) },
   ]);
-  return () => h("div.card", loaded(messages, (all) => table.draw(all.items, button("Refresh", messages.refresh), peekNote(all))));
+  return () =>
+    h(
+      "div.card",
+      loaded(messages, (all) => table.draw(all.items, button("Refresh", messages.refresh), peekNote(all))),
+    );
 }
 
 /** @param {Queue} queue */
@@ -60,9 +76,12 @@ function redrive({ name, changes }) {
     content: () => [
       h("p", `Each returns to the work group of ${shortName(name)} in which it died, with a fresh attempt count.`),
       fieldRow(
-        field("reason", "Reason", { choices: [["", "Any"], ...DEAD_REASONS.map((one) => /** @type {[string, string]} */ ([one, one]))] }),
+        field("reason", "Reason", {
+          choices: [["", "Any"], ...DEAD_REASONS.map((one) => /** @type {[string, string]} */ ([one, one]))],
+        }),
         field("group", "Work group", { placeholder: "any" }),
-        field("max", "At most", { type: "number", min: 1, max: 100_000, placeholder: "100000" })),
+        field("max", "At most", { type: "number", min: 1, max: 100_000, placeholder: "100000" }),
+      ),
     ],
     action: async ({ reason, group, max }) => {
       const only = { reason: reason || undefined, group: group.trim() || undefined, max: Number(max) || undefined };
@@ -77,18 +96,36 @@ function redrive({ name, changes }) {
 function deadLettersTab(scope, queue) {
   const letters = peek(scope, queue, `${pathOf("topics", queue.name)}/dead-letters`);
   /** @param {Api.Message} message @param {string} name */
-  const header = (message, name) => message.headers.find((one) => one.name === `lockgate-dead-${name}`)?.value?.slice(0, 30) ?? NONE;
-  const table = recordTable("dead letters", "Messages arrive here when they are rejected, expire or run out of attempts.", [
-    { title: "Reason", cell: (message) => badge(header(message, "reason"), "bad") },
-    { title: "Group", class: "wide nowrap", cell: (message) => header(message, "group") },
-  ]);
+  const header = (message, name) =>
+    message.headers.find((one) => one.name === `lockgate-dead-${name}`)?.value?.slice(0, 30) ?? NONE;
+  const table = recordTable(
+    "dead letters",
+    "Messages arrive here when they are rejected, expire or run out of attempts.",
+    [
+      { title: "Reason", cell: (message) => badge(header(message, "reason"), "bad") },
+      { title: "Group", class: "wide nowrap", cell: (message) => header(message, "group") },
+    ],
+  );
   return () => [
     queue.group.data?.settings.dead_letter === "none" &&
-      notice("warn", "This group has no dead-letter topic, so its dead messages are dropped. Set dead_letter to keep them."),
-    h("div.card", loaded(letters, (all) => table.draw(all.items, [
-      button("Refresh", letters.refresh),
-      may.topic("publish", queue.name) && button("Redrive", () => redrive(queue), { class: "primary", disabled: !all.items.length }),
-    ], peekNote(all)))),
+      notice(
+        "warn",
+        "This group has no dead-letter topic, so its dead messages are dropped. Set dead_letter to keep them.",
+      ),
+    h(
+      "div.card",
+      loaded(letters, (all) =>
+        table.draw(
+          all.items,
+          [
+            button("Refresh", letters.refresh),
+            may.topic("publish", queue.name) &&
+              button("Redrive", () => redrive(queue), { class: "primary", disabled: !all.items.length }),
+          ],
+          peekNote(all),
+        ),
+      ),
+    ),
   ];
 }
 
@@ -100,10 +137,24 @@ function settingsTab({ name, path, topic, group }) {
     save: (set) => send("PATCH", path, { set }),
     refresh: group.refresh,
   });
-  return () => h("div.card", table.draw(Object.entries(group.data?.settings ?? {}).map(([setting, value]) => {
-    const { allowed = "", description = "" } = topic.data?.settings.find((one) => one.name === setting) ?? {};
-    return { name: setting, value, allowed, description, source: group.data?.overridden.includes(setting) ? "set" : undefined };
-  }), undefined, "These override the topic's settings for this work group."));
+  return () =>
+    h(
+      "div.card",
+      table.draw(
+        Object.entries(group.data?.settings ?? {}).map(([setting, value]) => {
+          const { allowed = "", description = "" } = topic.data?.settings.find((one) => one.name === setting) ?? {};
+          return {
+            name: setting,
+            value,
+            allowed,
+            description,
+            source: group.data?.overridden.includes(setting) ? "set" : undefined,
+          };
+        }),
+        undefined,
+        "These override the topic's settings for this work group.",
+      ),
+    );
 }
 
 /** @param {Queue} queue @param {Api.WorkGroup} group */
@@ -113,28 +164,34 @@ function groupActions({ name, path, changes }, { name: group, paused }) {
     announce(changes);
     return paused ? "Resumed deliveries" : "Paused deliveries";
   };
-  const purge = () => confirm({
-    title: `Purge ${shortName(name)}?`,
-    text: `This removes all unsettled messages of the work group ${group}, including leased ones. It cannot be undone.`,
-    submit: "Purge",
-    action: async () => {
-      const { discarded } = await send("POST", `${path}/purge`);
-      announce(changes);
-      return `Purged ${plural(discarded, "message")}`;
-    },
-  });
+  const purge = () =>
+    confirm({
+      title: `Purge ${shortName(name)}?`,
+      text: `This removes all unsettled messages of the work group ${group}, including leased ones. It cannot be undone.`,
+      submit: "Purge",
+      action: async () => {
+        const { discarded } = await send("POST", `${path}/purge`);
+        announce(changes);
+        return `Purged ${plural(discarded, "message")}`;
+      },
+    });
   return [button(paused ? "Resume" : "Pause", () => perform(pause)), button("Purge", purge, { class: "danger" })];
 }
 
 /** @param {Api.WorkCounts} counts */
-const countTiles = (counts) => tiles(
-  ["Ready", count(counts.ready), counts.blocked ? `${count(counts.blocked)} more blocked by key` : "waiting for a worker"],
-  ["Leased", count(counts.leased), plural(counts.members, "worker")],
-  ["Delayed", count(counts.delayed), "delay or backoff"],
-  ["Acked", count(counts.acked), "in total"],
-  ["Dead-lettered", count(counts.dead_lettered), counts.dead ? `${count(counts.dead)} more pending` : "in total"],
-  ["Dropped", count(counts.dropped), "in total"],
-);
+const countTiles = (counts) =>
+  tiles(
+    [
+      "Ready",
+      count(counts.ready),
+      counts.blocked ? `${count(counts.blocked)} more blocked by key` : "waiting for a worker",
+    ],
+    ["Leased", count(counts.leased), plural(counts.members, "worker")],
+    ["Delayed", count(counts.delayed), "delay or backoff"],
+    ["Acked", count(counts.acked), "in total"],
+    ["Dead-lettered", count(counts.dead_lettered), counts.dead ? `${count(counts.dead)} more pending` : "in total"],
+    ["Dropped", count(counts.dropped), "in total"],
+  );
 
 /** @param {Scope} scope @param {Omit<Queue, "group">} shared @param {() => import("../lib/dom.js").Child} picker */
 function groupView(scope, shared, picker) {
@@ -147,18 +204,22 @@ function groupView(scope, shared, picker) {
     mayRead && ["dead-letters", "Dead letters", (tab) => deadLettersTab(tab, queue)],
     ["settings", "Settings", () => settingsTab(queue)],
   ]);
-  return () => loaded(queue.group, (group) => {
-    const { dead_letter_error: error, unavailable_partitions: unavailable } = group.counts;
-    return [
-      h("div.toolbar.bare",
-        h("div.actions", picker(), queueBadge(group)),
-        h("div.actions", may.topic("manage", queue.name) && groupActions(queue, group))),
-      error && notice("bad", `Dead messages cannot be published: ${error}`),
-      unavailable.length > 0 && notice("warn", `The counts leave out ${plural(unavailable.length, "unavailable partition")}.`),
-      countTiles(group.counts),
-      views(),
-    ];
-  });
+  return () =>
+    loaded(queue.group, (group) => {
+      const { dead_letter_error: error, unavailable_partitions: unavailable } = group.counts;
+      return [
+        h(
+          "div.toolbar.bare",
+          h("div.actions", picker(), queueBadge(group)),
+          h("div.actions", may.topic("manage", queue.name) && groupActions(queue, group)),
+        ),
+        error && notice("bad", `Dead messages cannot be published: ${error}`),
+        unavailable.length > 0 &&
+          notice("warn", `The counts leave out ${plural(unavailable.length, "unavailable partition")}.`),
+        countTiles(group.counts),
+        views(),
+      ];
+    });
 }
 
 /** @param {Scope} scope @param {string} given */
@@ -172,16 +233,26 @@ export function queuePage(scope, given) {
   /** @param {string} chosen */
   const start = (chosen) => (/** @type {Scope} */ inner) =>
     groupView(inner, { name, topic, changes, path: `${pathOf("topics", name)}/groups/${segment(chosen)}` }, () =>
-      select("Work group", (groups.data?.items ?? []).map((one) => [one.name, one.name]), chosen,
-        (group) => (location.hash = hrefWith({ group }))));
+      select(
+        "Work group",
+        (groups.data?.items ?? []).map((one) => [one.name, one.name]),
+        chosen,
+        (group) => (location.hash = hrefWith({ group })),
+      ),
+    );
   return () => {
     const { data } = topic;
     return [
       backLink("queues", "Queues"),
-      pageHeader(shortName(name), "Each work group receives every message, and its workers share them.", data && [
-        h("a.button", { href: href("topics", name, { tab: "partitions" }) }, "Topic"),
-        may.topic("publish", name) && button("Publish", () => publishRecord(data, () => announce(changes)), { class: "primary" }),
-      ]),
+      pageHeader(
+        shortName(name),
+        "Each work group receives every message, and its workers share them.",
+        data && [
+          h("a.button", { href: href("topics", name, { tab: "partitions" }) }, "Topic"),
+          may.topic("publish", name) &&
+            button("Publish", () => publishRecord(data, () => announce(changes)), { class: "primary" }),
+        ],
+      ),
       loaded(groups, ({ items }) => {
         const chosen = chooseGroup(items, currentRoute().parameters.get("group"))?.name;
         if (chosen) return show(`group ${chosen}`, start(chosen));

@@ -10,7 +10,11 @@ import { createTopic, listingNote } from "./topics.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
-/** The named work group, or else `default`, or else the first. @param {Api.WorkGroup[]} groups @param {string | null} [name] */
+/**
+ * The named work group, or else `default`, or else the first.
+ * @param {Api.WorkGroup[]} groups
+ * @param {string | null} [name]
+ */
 export const chooseGroup = (groups, name) =>
   groups.find((group) => group.name === name) ?? groups.find((group) => group.name === "default") ?? groups.at(0);
 
@@ -28,7 +32,7 @@ async function describe(name, signal) {
   const { items } = await get(path, signal);
   const chosen = chooseGroup(items);
   /** @type {Api.WorkGroupDescription | undefined} */
-  const group = chosen && await get(`${path}/${segment(chosen.name)}`, signal);
+  const group = chosen && (await get(`${path}/${segment(chosen.name)}`, signal));
   return { group, others: items.length - 1 };
 }
 
@@ -38,8 +42,11 @@ export function queuesPage(scope) {
   const topics = scope.list(15_000, "topics");
   const details = scope.rows(5000, describe);
   /** @type {(title: string, value: (counts: Api.WorkCounts) => number, kind?: string) => import("../ui/table.js").Column<Api.TopicSummary>} */
-  const number = (title, value, kind = "num wide") =>
-    ({ title, class: kind, cell: ({ name }) => lazyCell(details.get(name), ({ group }) => count(group && value(group.counts))) });
+  const number = (title, value, kind = "num wide") => ({
+    title,
+    class: kind,
+    cell: ({ name }) => lazyCell(details.get(name), ({ group }) => count(group && value(group.counts))),
+  });
   /** @type {Table<Api.TopicSummary>} */
   const table = new Table({
     noun: "queues",
@@ -52,7 +59,8 @@ export function queuesPage(scope) {
       {
         title: "Work group",
         class: "wide",
-        cell: ({ name }) => lazyCell(details.get(name), ({ group, others }) => [group?.name, others > 0 && muted(` +${others}`)]),
+        cell: ({ name }) =>
+          lazyCell(details.get(name), ({ group, others }) => [group?.name, others > 0 && muted(` +${others}`)]),
       },
       number("Ready", (counts) => counts.ready, "num"),
       number("Leased", (counts) => counts.leased),
@@ -60,12 +68,28 @@ export function queuesPage(scope) {
       number("Acked", (counts) => counts.acked),
       number("Dead-lettered", (counts) => counts.dead_lettered),
       number("Workers", (counts) => counts.members),
-      { title: "State", cell: ({ name }) => lazyCell(details.get(name), ({ group }) => (group ? queueBadge(group) : badge("no groups"))) },
+      {
+        title: "State",
+        cell: ({ name }) =>
+          lazyCell(details.get(name), ({ group }) => (group ? queueBadge(group) : badge("no groups"))),
+      },
     ],
   });
   return () => [
-    pageHeader("Queues", "Acked and dead-lettered are totals since a group's creation.",
-      may.topic("manage") && button("Create queue", () => createTopic("queue"), { class: "primary" })),
-    h("div.card", loaded(topics, (all) => table.draw(all.filter((topic) => topic.kind === "queue"), undefined, listingNote(topics)))),
+    pageHeader(
+      "Queues",
+      "Acked and dead-lettered are totals since a group's creation.",
+      may.topic("manage") && button("Create queue", () => createTopic("queue"), { class: "primary" }),
+    ),
+    h(
+      "div.card",
+      loaded(topics, (all) =>
+        table.draw(
+          all.filter((topic) => topic.kind === "queue"),
+          undefined,
+          listingNote(topics),
+        ),
+      ),
+    ),
   ];
 }

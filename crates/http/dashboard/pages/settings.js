@@ -22,7 +22,13 @@ export function settingsPage(scope) {
     refresh: settings.refresh,
   });
   return () => [
-    pageHeader("Settings", "Changes apply to every node at once. Settings that need a restart are in each node's configuration."),
-    h("div.card", loaded(settings, ({ items }) => table.draw(items.map((one) => ({ ...one, source: source(one.from) }))))),
+    pageHeader(
+      "Settings",
+      "Changes apply to every node at once. Settings that need a restart are in each node's configuration.",
+    ),
+    h(
+      "div.card",
+      loaded(settings, ({ items }) => table.draw(items.map((one) => ({ ...one, source: source(one.from) })))),
+    ),
   ];
 }

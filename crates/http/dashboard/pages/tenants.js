@@ -14,16 +14,17 @@ import { tokenSettings } from "./providers.js";
 /** @typedef {() => Promise<void>} Refresh */
 
 /** @param {string} name @param {Refresh} refresh */
-const createTenant = (name, refresh) => openDialog({
-  title: name ? `Register ${name}` : "Create tenant",
-  submit: name ? "Register" : "Create",
-  content: () => [field("name", "Name", { required: true, value: name }), field("description", "Description")],
-  action: async (values) => {
-    await send("POST", "tenants", { name: values.name.trim(), description: values.description });
-    await refresh();
-    return `Created tenant ${values.name}`;
-  },
-});
+const createTenant = (name, refresh) =>
+  openDialog({
+    title: name ? `Register ${name}` : "Create tenant",
+    submit: name ? "Register" : "Create",
+    content: () => [field("name", "Name", { required: true, value: name }), field("description", "Description")],
+    action: async (values) => {
+      await send("POST", "tenants", { name: values.name.trim(), description: values.description });
+      await refresh();
+      return `Created tenant ${values.name}`;
+    },
+  });
 
 /** @param {Scope} scope */
 export function tenantsTab(scope) {
@@ -42,50 +43,75 @@ export function tenantsTab(scope) {
       { title: "Topics", class: "num", cell: (tenant) => count(sum(tenant.namespaces, (one) => one.topics)) },
     ],
   });
-  return () => h("div.card", loaded(tenants, (all) =>
-    table.draw(all, may.manageCluster() && button("Create tenant", () => createTenant("", tenants.refresh), { class: "primary" }))));
+  return () =>
+    h(
+      "div.card",
+      loaded(tenants, (all) =>
+        table.draw(
+          all,
+          may.manageCluster() && button("Create tenant", () => createTenant("", tenants.refresh), { class: "primary" }),
+        ),
+      ),
+    );
 }
 
 /** @param {Api.Tenant} tenant @param {Refresh} refresh */
 function tenantActions({ name, description, is_registered }, refresh) {
   const path = `tenants/${segment(name)}`;
-  if (!is_registered) return may.manageCluster() && button("Register", () => createTenant(name, refresh), { class: "primary" });
-  const edit = () => openDialog({
-    title: `Edit ${name}`,
-    submit: "Save",
-    content: () => field("description", "Description", { value: description }),
-    action: (values) => send("PATCH", path, values).then(refresh).then(() => "Saved the description"),
-  });
-  const remove = () => confirm({
-    title: `Delete tenant ${name}?`,
-    text: "This deletes its users, API keys, roles and every grant within it. It must have no topics.",
-    submit: "Delete tenant",
-    name,
-    action: async () => {
-      await send("DELETE", path);
-      location.hash = href("access", "", { tab: "tenants" });
-      return `Deleted ${name}`;
-    },
-  });
-  return [may.manageTenant(name) && button("Edit", edit), may.manageCluster() && button("Delete", remove, { class: "danger" })];
+  if (!is_registered)
+    return may.manageCluster() && button("Register", () => createTenant(name, refresh), { class: "primary" });
+  const edit = () =>
+    openDialog({
+      title: `Edit ${name}`,
+      submit: "Save",
+      content: () => field("description", "Description", { value: description }),
+      action: (values) =>
+        send("PATCH", path, values)
+          .then(refresh)
+          .then(() => "Saved the description"),
+    });
+  const remove = () =>
+    confirm({
+      title: `Delete tenant ${name}?`,
+      text: "This deletes its users, API keys, roles and every grant within it. It must have no topics.",
+      submit: "Delete tenant",
+      name,
+      action: async () => {
+        await send("DELETE", path);
+        location.hash = href("access", "", { tab: "tenants" });
+        return `Deleted ${name}`;
+      },
+    });
+  return [
+    may.manageTenant(name) && button("Edit", edit),
+    may.manageCluster() && button("Delete", remove, { class: "danger" }),
+  ];
 }
 
 /** @param {string} tenant @param {Refresh} refresh */
 function namespaces(tenant, refresh) {
   const path = () => `tenants/${segment(tenant)}/namespaces`;
-  const create = () => openDialog({
-    title: "Create namespace",
-    submit: "Create",
-    content: () => field("name", "Name", { required: true }),
-    action: ({ name }) => send("POST", path(), { name: name.trim() }).then(refresh).then(() => `Created ${tenant}/${name}`),
-  });
+  const create = () =>
+    openDialog({
+      title: "Create namespace",
+      submit: "Create",
+      content: () => field("name", "Name", { required: true }),
+      action: ({ name }) =>
+        send("POST", path(), { name: name.trim() })
+          .then(refresh)
+          .then(() => `Created ${tenant}/${name}`),
+    });
   /** @param {string} name */
-  const remove = (name) => confirm({
-    title: `Delete namespace ${tenant}/${name}?`,
-    text: "It has no topics.",
-    submit: "Delete",
-    action: () => send("DELETE", `${path()}/${segment(name)}`).then(refresh).then(() => `Deleted ${tenant}/${name}`),
-  });
+  const remove = (name) =>
+    confirm({
+      title: `Delete namespace ${tenant}/${name}?`,
+      text: "It has no topics.",
+      submit: "Delete",
+      action: () =>
+        send("DELETE", `${path()}/${segment(name)}`)
+          .then(refresh)
+          .then(() => `Deleted ${tenant}/${name}`),
+    });
   /** @type {Table<Api.Namespace>} */
   const table = new Table({
     noun: "namespaces",
@@ -94,11 +120,19 @@ function namespaces(tenant, refresh) {
     columns: [
       { title: "Name", cell: (one) => h("strong", one.name) },
       { title: "Topics", class: "num", cell: (one) => count(one.topics) },
-      { title: "", cell: ({ name, topics }) => may.manageTenant(tenant) && !topics && rowButton("Delete", name, () => remove(name)) },
+      {
+        title: "",
+        cell: ({ name, topics }) =>
+          may.manageTenant(tenant) && !topics && rowButton("Delete", name, () => remove(name)),
+      },
     ],
   });
-  return (/** @type {Api.Tenant} */ own) => card("Namespaces", table.draw(own.namespaces),
-    own.is_registered && may.manageTenant(tenant) && button("Create namespace", create, { class: "small" }));
+  return (/** @type {Api.Tenant} */ own) =>
+    card(
+      "Namespaces",
+      table.draw(own.namespaces),
+      own.is_registered && may.manageTenant(tenant) && button("Create namespace", create, { class: "small" }),
+    );
 }
 
 /** @param {Scope} scope @param {string} name */
@@ -115,7 +149,10 @@ export function tenantPage(scope, name) {
       drawNamespaces(own),
       own.is_registered
         ? (tokens ??= tokenSettings(scope, name))()
-        : notice("info", "This tenant exists only in topic names. Register it to give it principals and identity providers."),
+        : notice(
+            "info",
+            "This tenant exists only in topic names. Register it to give it principals and identity providers.",
+          ),
     ]),
   ];
 }

@@ -17,18 +17,27 @@ import { healthBadge, totals } from "./topics.js";
 
 /** @param {Api.Partition} partition */
 function partitionState({ error, in_sync, replicas, last_possible_loss: loss }) {
-  const lost = loss && h("small.description", `Possible loss from offset ${loss.from_offset}, found ${time(loss.found_ms)}`);
+  const lost =
+    loss && h("small.description", `Possible loss from offset ${loss.from_offset}, found ${time(loss.found_ms)}`);
   if (error) return [badge("unavailable", "bad"), h("small.muted.description", error)];
   return [in_sync.length < replicas.length ? badge("under-replicated", "warn") : badge("in sync", "good"), lost];
 }
 
 /** @param {Api.Partition} partition */
-const replicaList = ({ replicas, in_sync, leader }) => h("span.chips.nowrap", replicas.map((node) => {
-  const isBehind = !in_sync.includes(node);
-  const role = node === leader ? "leader" : isBehind ? "out of sync" : "in sync";
-  return h("span.replica", { class: node === leader ? "leader" : isBehind && "behind", title: `Node ${node}: ${role}` },
-    node, h("span.unseen", ` ${role}`));
-}));
+const replicaList = ({ replicas, in_sync, leader }) =>
+  h(
+    "span.chips.nowrap",
+    replicas.map((node) => {
+      const isBehind = !in_sync.includes(node);
+      const role = node === leader ? "leader" : isBehind ? "out of sync" : "in sync";
+      return h(
+        "span.replica",
+        { class: node === leader ? "leader" : isBehind && "behind", title: `Node ${node}: ${role}` },
+        node,
+        h("span.unseen", ` ${role}`),
+      );
+    }),
+  );
 
 /** @param {Api.Topic} topic @param {() => Promise<void>} refresh */
 function addPartitions({ name, partitions }, refresh) {
@@ -51,26 +60,47 @@ function addPartitions({ name, partitions }, refresh) {
 /** @param {Resource<Api.Topic>} topic */
 function partitionsTab(topic) {
   /** @type {(title: string, value: (one: Api.Partition) => number, format?: typeof count) => import("../ui/table.js").Column<Api.Partition>} */
-  const number = (title, value, format = count) =>
-    ({ title, class: "num wide", sort: value, cell: (one) => (one.error ? NONE : format(value(one))) });
+  const number = (title, value, format = count) => ({
+    title,
+    class: "num wide",
+    sort: value,
+    cell: (one) => (one.error ? NONE : format(value(one))),
+  });
   /** @type {Table<Api.Partition>} */
   const table = new Table({
     noun: "partitions",
     key: (one) => String(one.partition),
     columns: [
       { title: "Partition", cell: (one) => h("strong", one.partition), sort: (one) => one.partition },
-      { title: "Leader", class: "wide nowrap", cell: (one) => (one.leader ? `Node ${one.leader}` : NONE), sort: (one) => one.leader ?? 0 },
+      {
+        title: "Leader",
+        class: "wide nowrap",
+        cell: (one) => (one.leader ? `Node ${one.leader}` : NONE),
+        sort: (one) => one.leader ?? 0,
+      },
       { title: "Replicas", cell: replicaList },
       number("Earliest offset", (one) => one.earliest_offset),
       number("High watermark", (one) => one.high_watermark),
       number("Size", (one) => one.size_bytes, bytes),
-      { title: "State", cell: partitionState, sort: (one) => (one.error ? -Infinity : one.in_sync.length - one.replicas.length) },
+      {
+        title: "State",
+        cell: partitionState,
+        sort: (one) => (one.error ? -Infinity : one.in_sync.length - one.replicas.length),
+      },
     ],
   });
   return () => {
     const { data } = topic;
-    return data && h("div.card", table.draw(data.partitions,
-      may.topic("manage", data.name) && button("Add partitions", () => addPartitions(data, topic.refresh))));
+    return (
+      data &&
+      h(
+        "div.card",
+        table.draw(
+          data.partitions,
+          may.topic("manage", data.name) && button("Add partitions", () => addPartitions(data, topic.refresh)),
+        ),
+      )
+    );
   };
 }
 
@@ -82,23 +112,31 @@ function settingsTab(name, topic) {
     save: (set, version) => send("PATCH", pathOf("topics", name), { set, if_version: version }),
     refresh: topic.refresh,
   });
-  return () => topic.data && h("div.card", table.draw(
-    topic.data.settings.map((one) => ({ ...one, source: one.origin === "topic" ? "set" : undefined })),
-    undefined, `Durability: ${topic.data.durability}`));
+  return () =>
+    topic.data &&
+    h(
+      "div.card",
+      table.draw(
+        topic.data.settings.map((one) => ({ ...one, source: one.origin === "topic" ? "set" : undefined })),
+        undefined,
+        `Durability: ${topic.data.durability}`,
+      ),
+    );
 }
 
 /** @param {string} name */
-const deleteTopic = (name) => confirm({
-  title: `Delete ${shortName(name)}?`,
-  text: "This deletes all its records, cursors and work groups. It cannot be undone.",
-  submit: "Delete topic",
-  name: shortName(name),
-  action: async () => {
-    await send("DELETE", pathOf("topics", name));
-    location.hash = href("topics");
-    return `Deleted ${shortName(name)}`;
-  },
-});
+const deleteTopic = (name) =>
+  confirm({
+    title: `Delete ${shortName(name)}?`,
+    text: "This deletes all its records, cursors and work groups. It cannot be undone.",
+    submit: "Delete topic",
+    name: shortName(name),
+    action: async () => {
+      await send("DELETE", pathOf("topics", name));
+      location.hash = href("topics");
+      return `Deleted ${shortName(name)}`;
+    },
+  });
 
 /** The full name, if the URL has a short one. @param {string} name */
 export const fullName = (name) => (name.split("/").length < 3 ? nameParts(name).join("/") : name);
@@ -123,15 +161,22 @@ export function topicPage(scope, given) {
     const all = data && totals(data.partitions);
     return [
       backLink("topics", "Topics"),
-      pageHeader([shortName(name), all && healthBadge(all)], data && `${sentence(data.kind)}, created ${time(data.created_ms)}.`,
+      pageHeader(
+        [shortName(name), all && healthBadge(all)],
+        data && `${sentence(data.kind)}, created ${time(data.created_ms)}.`,
         data && [
           h("a.button", { href: href("queues", name) }, "Work groups"),
           may.topic("manage", name) && button("Delete", () => deleteTopic(name), { class: "danger" }),
           may.topic("publish", name) && button("Publish", () => publishRecord(data, onPublished), { class: "primary" }),
-        ]),
+        ],
+      ),
       loaded(topic, ({ partitions, replication_factor }) => [
-        tiles(["Records", count(all?.records)], ["Size", bytes(all?.bytes)], ["Partitions", count(partitions.length)],
-          ["Replicas", replication_factor]),
+        tiles(
+          ["Records", count(all?.records)],
+          ["Size", bytes(all?.bytes)],
+          ["Partitions", count(partitions.length)],
+          ["Replicas", replication_factor],
+        ),
         views(),
       ]),
     ];

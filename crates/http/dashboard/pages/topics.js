@@ -48,9 +48,16 @@ export function createTopic(kind) {
         hint: "NAME in the default namespace, or TENANT/NAMESPACE/NAME.",
       }),
       fieldRow(
-        field("kind", "Kind", { value: kind, choices: [["stream", "Stream"], ["queue", "Queue"]] }),
+        field("kind", "Kind", {
+          value: kind,
+          choices: [
+            ["stream", "Stream"],
+            ["queue", "Queue"],
+          ],
+        }),
         field("partitions", "Partitions", { type: "number", min: 1, max: 1024, value: 1, required: true }),
-        field("replicas", "Replicas", { type: "number", min: 1, placeholder: "auto" })),
+        field("replicas", "Replicas", { type: "number", min: 1, placeholder: "auto" }),
+      ),
       field("settings", "Settings", {
         rows: 3,
         placeholder: (values.kind ?? kind) === "queue" ? "dead_letter=failed\nmax_attempts=5" : "retention_ms=7d",
@@ -77,7 +84,9 @@ export function createTopic(kind) {
 export function topicsPage(scope) {
   /** @type {Resource<Api.TopicSummary[]>} */
   const topics = scope.list(15_000, "topics");
-  const details = scope.rows(15_000, async (name, signal) => totals((await get(pathOf("topics", name), signal)).partitions));
+  const details = scope.rows(15_000, async (name, signal) =>
+    totals((await get(pathOf("topics", name), signal)).partitions),
+  );
   /** @type {Table<Api.TopicSummary>} */
   const table = new Table({
     noun: "topics",
@@ -88,17 +97,35 @@ export function topicsPage(scope) {
     columns: [
       { title: "Name", cell: (topic) => nameLink("topics", topic.name), sort: (topic) => shortName(topic.name) },
       { title: "Kind", class: "wide", cell: (topic) => badge(topic.kind), sort: (topic) => topic.kind },
-      { title: "Partitions", class: "num wide", cell: (topic) => count(topic.partitions), sort: (topic) => topic.partitions },
+      {
+        title: "Partitions",
+        class: "num wide",
+        cell: (topic) => count(topic.partitions),
+        sort: (topic) => topic.partitions,
+      },
       { title: "Replicas", class: "num wide", cell: (topic) => topic.replication_factor },
-      { title: "Records", class: "num wide", cell: ({ name }) => lazyCell(details.get(name), (all) => count(all.records)) },
+      {
+        title: "Records",
+        class: "num wide",
+        cell: ({ name }) => lazyCell(details.get(name), (all) => count(all.records)),
+      },
       { title: "Size", class: "num wide", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
       { title: "Health", cell: ({ name }) => lazyCell(details.get(name), healthBadge) },
     ],
   });
   return () => [
-    pageHeader("Topics",
-      topics.data && `${plural(topics.data.length, "topic")} with ${plural(sum(topics.data, (one) => one.partitions), "partition")}.`,
-      may.topic("manage") && button("Create topic", () => createTopic("stream"), { class: "primary" })),
-    h("div.card", loaded(topics, (all) => table.draw(all, undefined, listingNote(topics)))),
+    pageHeader(
+      "Topics",
+      topics.data &&
+        `${plural(topics.data.length, "topic")} with ${plural(
+          sum(topics.data, (one) => one.partitions),
+          "partition",
+        )}.`,
+      may.topic("manage") && button("Create topic", () => createTopic("stream"), { class: "primary" }),
+    ),
+    h(
+      "div.card",
+      loaded(topics, (all) => table.draw(all, undefined, listingNote(topics))),
+    ),
   ];
 }

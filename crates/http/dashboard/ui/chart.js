@@ -44,20 +44,37 @@ export function chart(title, series, format, base = 1000) {
     const [chosen] = samples.toSorted((a, b) => distance(a) - distance(b));
     const isPointing = pointer !== undefined && chosen !== undefined;
 
-    return h("section.card.chart", { "aria-label": title },
+    return h(
+      "section.card.chart",
+      { "aria-label": title },
       h("header", h("h2", title), h("span.muted", isPointing && clock(chosen.time))),
-      h("div.legend", series.map(([label, value], at) =>
-        h("span", { class: `series-${at}` }, `${label} `, h("strong", format(chosen && value(chosen)))))),
-      h("div.plot",
-        h("div.y-axis", [top, top / 2, 0].map((value) => h("span", format(value)))),
-        h("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true", onpointermove, onpointerleave },
+      h(
+        "div.legend",
+        series.map(([label, value], at) =>
+          h("span", { class: `series-${at}` }, `${label} `, h("strong", format(chosen && value(chosen)))),
+        ),
+      ),
+      h(
+        "div.plot",
+        h(
+          "div.y-axis",
+          [top, top / 2, 0].map((value) => h("span", format(value))),
+        ),
+        h(
+          "svg",
+          { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true", onpointermove, onpointerleave },
           h("path.grid", { d: "M0 0H100M0 50H100M0 100H100" }),
-          series.map(([, value], at) => curves(samples, value, x, top).map(({ line, area }) => [
-            h("path.area", { class: `series-${at}`, d: area }),
-            h("path.curve", { class: `series-${at}`, d: line }),
-          ])),
-          isPointing && h("line.cursor", { x1: x(chosen), x2: x(chosen), y1: 0, y2: 100 })),
-        h("div.x-axis", h("span", clock(end - span)), h("span", clock(end)))));
+          series.map(([, value], at) =>
+            curves(samples, value, x, top).map(({ line, area }) => [
+              h("path.area", { class: `series-${at}`, d: area }),
+              h("path.curve", { class: `series-${at}`, d: line }),
+            ]),
+          ),
+          isPointing && h("line.cursor", { x1: x(chosen), x2: x(chosen), y1: 0, y2: 100 }),
+        ),
+        h("div.x-axis", h("span", clock(end - span)), h("span", clock(end))),
+      ),
+    );
   };
 }
 
@@ -75,7 +92,9 @@ function curves(samples, value, x, top) {
     runs.at(-1)?.push(sample);
   });
   return runs.map((run) => {
-    const points = run.map((sample) => `${x(sample).toFixed(2)} ${(100 - ((value(sample) ?? 0) / top) * 100).toFixed(2)}`);
+    const points = run.map(
+      (sample) => `${x(sample).toFixed(2)} ${(100 - ((value(sample) ?? 0) / top) * 100).toFixed(2)}`,
+    );
     // The empty last segment makes a single sample a dot.
     const line = `M${points.join("L")}h0`;
     return { line, area: `${line}V100H${x(run[0]).toFixed(2)}Z` };

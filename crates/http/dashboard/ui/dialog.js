@@ -32,12 +32,24 @@ export const perform = (action) => action().then(toast, (thrown) => toast(senten
  */
 export function field(name, label, { hint, choices, value, ...rest } = {}) {
   const id = `field-${name}`;
-  const props = { id, name, autocomplete: "off", spellcheck: "false", "aria-describedby": hint && `${id}-hint`, ...rest };
+  const props = {
+    id,
+    name,
+    autocomplete: "off",
+    spellcheck: "false",
+    "aria-describedby": hint && `${id}-hint`,
+    ...rest,
+  };
   let control = h("input", { ...props, value });
   if (choices) control = h("select", props, options(choices, String(value)));
   else if (rest.rows) control = h("textarea", props, value);
-  return h("div.field", { key: name, class: rest.type === "checkbox" && "check" },
-    h("label", { for: id }, label), control, hint && h("small.muted", { id: `${id}-hint` }, hint));
+  return h(
+    "div.field",
+    { key: name, class: rest.type === "checkbox" && "check" },
+    h("label", { for: id }, label),
+    control,
+    hint && h("small.muted", { id: `${id}-hint` }, hint),
+  );
 }
 
 /** @param {Child[]} fields */
@@ -84,13 +96,19 @@ export function openDialog({ title, content, submit, action, isDestructive }) {
   dialog.classList.toggle("transient", Boolean(action));
   dialog.addEventListener("close", () => unmount(dialog));
   mount(dialog, () =>
-    h("form", { onsubmit, oninput: (/** @type {Event} */ event) => (values = valuesOf(event)) },
+    h(
+      "form",
+      { onsubmit, oninput: (/** @type {Event} */ event) => (values = valuesOf(event)) },
       h("h2", { id: titleId }, title),
       h("div.fields", content(values)),
       error && notice("bad", error),
-      h("div.actions",
+      h(
+        "div.actions",
         action && button("Cancel", () => dialog.close()),
-        h("button.primary", { class: isDestructive && "danger", "aria-busy": String(isBusy) }, submit))));
+        h("button.primary", { class: isDestructive && "danger", "aria-busy": String(isBusy) }, submit),
+      ),
+    ),
+  );
   dialog.showModal();
 }
 

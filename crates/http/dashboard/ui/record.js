@@ -24,7 +24,10 @@ const hex = (binary) => [...binary].map((byte) => byte.charCodeAt(0).toString(16
 
 /** @param {string} base64 */
 function hexDump(base64) {
-  const rows = atob(base64).slice(0, HEX_BYTES).match(/[^]{1,16}/g) ?? [];
+  const rows =
+    atob(base64)
+      .slice(0, HEX_BYTES)
+      .match(/[^]{1,16}/g) ?? [];
   const line = (/** @type {string} */ row, /** @type {number} */ at) =>
     `${(at * 16).toString(16).padStart(4, "0")}  ${hex(row).padEnd(47)}  ${row.replace(/[^ -~]/g, ".")}`;
   return rows.map(line).join("\n");
@@ -51,8 +54,8 @@ function prettyJson(text) {
   let depth = 0;
   const newline = () => `\n${"  ".repeat(Math.min(depth, MAX_INDENT))}`;
   return (text.match(JSON_TOKEN) ?? []).map((token, at, all) => {
-    if (token === "{" || token === "[") return depth++, token + newline();
-    if (token === "}" || token === "]") return depth--, newline() + token;
+    if (token === "{" || token === "[") return (depth++, token + newline());
+    if (token === "}" || token === "]") return (depth--, newline() + token);
     if (token === "," || token === ":") return token + (token === "," ? newline() : " ");
     if (all[at + 1] === ":") return h("span.json-key", token);
     return h(token.startsWith('"') ? "span.json-string" : "span.json-literal", token);
@@ -65,15 +68,21 @@ function details(record) {
   const json = value !== null && prettyJson(value);
   const shown = Math.min(base64 === undefined ? MAX_VALUE_BYTES : HEX_BYTES, record.value_bytes);
   const whole = base64 ?? value;
-  return h("div.record",
-    h("div",
-      h("div.actions",
+  return h(
+    "div.record",
+    h(
+      "div",
+      h(
+        "div.actions",
         h("h3", "Value"),
         badge(base64 === undefined ? (json ? "JSON" : "text") : "binary"),
         shown < record.value_bytes && badge(`first ${bytes(shown)} of ${bytes(record.value_bytes)}`, "warn"),
-        whole && !record.is_truncated && copyButton(base64 === undefined ? "Copy" : "Copy as Base64", whole)),
-      base64 === undefined ? h("pre", json || value || inline(value, undefined)) : h("pre.hex", hexDump(base64))),
-    h("div",
+        whole && !record.is_truncated && copyButton(base64 === undefined ? "Copy" : "Copy as Base64", whole),
+      ),
+      base64 === undefined ? h("pre", json || value || inline(value, undefined)) : h("pre.hex", hexDump(base64)),
+    ),
+    h(
+      "div",
       h("h3", "Record"),
       facts([
         ["Key", h("span.mono", inline(record.key, record.key_base64, HEX_BYTES))],
@@ -83,8 +92,15 @@ function details(record) {
         ...(record.state ? /** @type {[string, Child][]} */ ([["Failures", record.failures]]) : []),
       ]),
       h("h3", headers.length > MAX_HEADERS ? `Headers (first ${MAX_HEADERS} of ${count(headers.length)})` : "Headers"),
-      headers.length === 0 ? muted(NONE) : facts(headers.slice(0, MAX_HEADERS).map((header) =>
-        [header.name, h("span.mono", inline(header.value, header.value_base64, HEX_BYTES))]))));
+      headers.length === 0
+        ? muted(NONE)
+        : facts(
+            headers
+              .slice(0, MAX_HEADERS)
+              .map((header) => [header.name, h("span.mono", inline(header.value, header.value_base64, HEX_BYTES))]),
+          ),
+    ),
+  );
 }
 
 /**
@@ -99,7 +115,8 @@ export function recordTable(noun, hint, columns = []) {
     key: recordKey,
     expand: details,
     searchLabel: "Filter loaded messages",
-    search: (record) => [record.key, record.value, ...record.headers.map((one) => `${one.name}=${one.value}`)].join("\n"),
+    search: (record) =>
+      [record.key, record.value, ...record.headers.map((one) => `${one.name}=${one.value}`)].join("\n"),
     columns: [
       { title: "Partition", class: "num wide", cell: (record) => record.partition },
       { title: "Offset", class: "num", cell: (record) => record.offset },

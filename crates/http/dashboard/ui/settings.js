@@ -10,7 +10,8 @@ import { badge, rowButton } from "./widgets.js";
 /** @typedef {Api.Setting & { source?: string }} Row `source` says where a value other than the default is set. */
 
 /** A whole sentence stays as it is, because it may start with a value. @param {string} description */
-const explain = (description) => (!description || description.endsWith(".") ? description : `${sentence(description)}.`);
+const explain = (description) =>
+  !description || description.endsWith(".") ? description : `${sentence(description)}.`;
 
 /**
  * @param {object} subject
@@ -30,7 +31,10 @@ export function settingsTable({ mayEdit, version, save, refresh }) {
       submit: "Save",
       content: () => [
         h("p.muted", explain(description)),
-        field("value", "Value", { value, hint: `${allowed && `Allowed: ${allowed}. `}Leave it empty for the default.` }),
+        field("value", "Value", {
+          value,
+          hint: `${allowed && `Allowed: ${allowed}. `}Leave it empty for the default.`,
+        }),
       ],
       action: async (values) => {
         try {

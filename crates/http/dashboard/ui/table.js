@@ -55,18 +55,29 @@ export class Table {
     onShow?.(shown);
     const oninput = withValue((text) => ([this.#search, this.page] = [text.trim().toLowerCase(), 0]));
     const label = this.#options.searchLabel ?? `Search ${noun}`;
-    return h("div.table",
-      (search || tools) && h("div.toolbar",
-        search && h("input", { type: "search", placeholder: label, "aria-label": label, oninput }),
-        h("div.actions", tools)),
+    return h(
+      "div.table",
+      (search || tools) &&
+        h(
+          "div.toolbar",
+          search && h("input", { type: "search", placeholder: label, "aria-label": label, oninput }),
+          h("div.actions", tools),
+        ),
       shown.length > 0 && this.#grid(shown),
       shown.length === 0 && (all.length ? empty(`No ${noun} match the search`) : empty(`No ${noun}`, hint)),
-      (rows.length > pageSize || note) && h("footer",
-        h("span.muted", note),
-        rows.length > pageSize && h("div.actions",
-          h("span.muted", `${count(start + 1)}–${count(start + shown.length)} of ${count(rows.length)}`),
-          button("Previous", () => this.page--, { class: "small", disabled: start === 0 }),
-          button("Next", () => this.page++, { class: "small", disabled: start + pageSize >= rows.length }))));
+      (rows.length > pageSize || note) &&
+        h(
+          "footer",
+          h("span.muted", note),
+          rows.length > pageSize &&
+            h(
+              "div.actions",
+              h("span.muted", `${count(start + 1)}–${count(start + shown.length)} of ${count(rows.length)}`),
+              button("Previous", () => this.page--, { class: "small", disabled: start === 0 }),
+              button("Next", () => this.page++, { class: "small", disabled: start + pageSize >= rows.length }),
+            ),
+        ),
+    );
   }
 
   /** @param {T[]} all */
@@ -79,11 +90,25 @@ export class Table {
   /** @param {T[]} rows */
   #grid(rows) {
     const { noun, columns, expand } = this.#options;
-    return h("div.scroll", h("table", { "aria-label": noun },
-      h("thead", h("tr",
-        expand && h("th.toggle", h("span.unseen", "Details")),
-        columns.map((column) => this.#heading(column)))),
-      h("tbody", rows.map((row) => this.#row(row)))));
+    return h(
+      "div.scroll",
+      h(
+        "table",
+        { "aria-label": noun },
+        h(
+          "thead",
+          h(
+            "tr",
+            expand && h("th.toggle", h("span.unseen", "Details")),
+            columns.map((column) => this.#heading(column)),
+          ),
+        ),
+        h(
+          "tbody",
+          rows.map((row) => this.#row(row)),
+        ),
+      ),
+    );
   }
 
   /** @param {Column<T>} column */
@@ -91,8 +116,11 @@ export class Table {
     const isSorted = column === this.#sorted;
     const order = isSorted && (this.#direction > 0 ? "ascending" : "descending");
     const sort = () => ([this.#sorted, this.#direction] = [column, isSorted ? -this.#direction : 1]);
-    return h("th", { class: column.class, scope: "col", "aria-sort": order },
-      column.sort ? button(column.title, sort, { class: "sort" }) : column.title || h("span.unseen", "Actions"));
+    return h(
+      "th",
+      { class: column.class, scope: "col", "aria-sort": order },
+      column.sort ? button(column.title, sort, { class: "sort" }) : column.title || h("span.unseen", "Actions"),
+    );
   }
 
   /** @param {T} row */
@@ -108,11 +136,17 @@ export class Table {
     };
     const toggle = { type: "button", "aria-expanded": String(isOpen), "aria-label": `Details of ${key}` };
     return [
-      h("tr", { key: `row ${key}`, class: expand && "expandable", ...(expand && { onclick }) },
+      h(
+        "tr",
+        { key: `row ${key}`, class: expand && "expandable", ...(expand && { onclick }) },
         expand && h("td.toggle", h("button.chevron", toggle)),
         columns.map(({ title, cell, class: kind }) =>
-          (title ? h("td", { class: kind }, cell(row)) : h("td.buttons", h("div.actions", cell(row)))))),
-      isOpen ? h("tr.expansion", { key: `details ${key}` }, h("td", { colspan: columns.length + 1 }, expand?.(row))) : [],
+          title ? h("td", { class: kind }, cell(row)) : h("td.buttons", h("div.actions", cell(row))),
+        ),
+      ),
+      isOpen
+        ? h("tr.expansion", { key: `details ${key}` }, h("td", { colspan: columns.length + 1 }, expand?.(row)))
+        : [],
     ];
   }
 }

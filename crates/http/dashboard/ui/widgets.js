@@ -23,7 +23,13 @@ export const badge = (text, tone = "plain") => h("span.badge", { class: tone }, 
 export const muted = (text) => h("span.muted", text);
 
 /** @param {string[]} texts */
-export const chips = (texts) => (texts.length ? h("span.chips", texts.map((text) => h("code", text))) : muted(NONE));
+export const chips = (texts) =>
+  texts.length
+    ? h(
+        "span.chips",
+        texts.map((text) => h("code", text)),
+      )
+    : muted(NONE);
 
 /** @param {number} fraction @param {Tone} [tone] */
 export const meter = (fraction, tone = "info") =>
@@ -33,8 +39,7 @@ export const meter = (fraction, tone = "info") =>
 export const nameLink = (section, name) => h("a.name", { href: href(section, name) }, shortName(name));
 
 /** @param {Tone} tone @param {Child[]} content */
-export const notice = (tone, ...content) =>
-  h("div.notice", { class: tone, role: tone === "bad" && "alert" }, content);
+export const notice = (tone, ...content) => h("div.notice", { class: tone, role: tone === "bad" && "alert" }, content);
 
 /** @param {string} title @param {Child} [hint] */
 export const empty = (title, hint) => h("div.empty", h("strong", title), hint && h("p", hint));
@@ -52,21 +57,36 @@ export const card = (title, content, aside) =>
 
 /** @param {[label: string, value: Child, detail?: Child, tone?: Tone | false][]} items */
 export const tiles = (...items) =>
-  h("dl.tiles", items.map(([label, value, detail, tone]) =>
-    h("div.tile", { class: tone }, h("dt", label), h("dd.value", value), h("dd.muted", detail))));
+  h(
+    "dl.tiles",
+    items.map(([label, value, detail, tone]) =>
+      h("div.tile", { class: tone }, h("dt", label), h("dd.value", value), h("dd.muted", detail)),
+    ),
+  );
 
 /** @param {[label: string, value: Child][]} items */
 export const facts = (items) =>
-  h("dl.facts", items.map(([label, value]) => [h("dt", label), h("dd", value || value === 0 ? value : NONE)]));
+  h(
+    "dl.facts",
+    items.map(([label, value]) => [h("dt", label), h("dd", value || value === 0 ? value : NONE)]),
+  );
 
 /** @param {[value: string, label: string][]} choices @param {string} [selected] */
 export const options = (choices, selected) =>
   choices.map(([value, label]) => h("option", { key: value, value, selected: value === selected }, label));
 
-/** @param {string} label @param {[string, string][]} choices @param {string} value @param {(value: string) => void} use */
+/**
+ * @param {string} label
+ * @param {[string, string][]} choices
+ * @param {string} value
+ * @param {(value: string) => void} use
+ */
 export const select = (label, choices, value, use) =>
-  h("label.inline", h("span", label),
-    h("select", { "aria-label": label, onchange: withValue(use) }, options(choices, value)));
+  h(
+    "label.inline",
+    h("span", label),
+    h("select", { "aria-label": label, onchange: withValue(use) }, options(choices, value)),
+  );
 
 /**
  * Draws a resource's data, or that it is loading or has failed.
@@ -75,7 +95,8 @@ export const select = (label, choices, value, use) =>
 export function loaded({ data, error, refresh }, draw) {
   const stale = data === undefined ? "" : " The data shown may be out of date.";
   return [
-    error && notice("bad", h("span", `${sentence(error.message)}.${stale}`), button("Retry", refresh, { class: "small" })),
+    error &&
+      notice("bad", h("span", `${sentence(error.message)}.${stale}`), button("Retry", refresh, { class: "small" })),
     data === undefined ? !error && h("div.loading", { role: "status" }, "Loading…") : draw(data),
   ];
 }
