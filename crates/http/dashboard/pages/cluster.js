@@ -87,8 +87,8 @@ const moveTable = () =>
     key: (move) => `${move.topic} ${move.partition} ${direction(move)}`,
     columns: [
       { title: "Partition", cell: (move) => [topicName(move.topic), ` / ${move.partition}`] },
-      { title: "Move", class: "subject", cell: direction },
-      { title: "Reason", class: "wide", cell: (move) => sentence(move.reason.replaceAll("_", " ")) },
+      { title: "Move", class: "nowrap", cell: direction },
+      { title: "Reason", class: "wide nowrap", cell: (move) => sentence(move.reason.replaceAll("_", " ")) },
       { title: "Phase", class: "wide", cell: (move) => badge(move.is_copying ? "copying" : "switching", "info") },
       { title: "Running for", class: "num wide", cell: (move) => since(move.started_ms) },
     ],
