@@ -1,0 +1,1 @@
+"""The access matrix: principals, the operations with their expected outcomes, and the test."""

@@ -1,0 +1,24 @@
+"""Bounded waits and concurrency."""
+
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+# Seconds. It is below the longest long poll, so a poll that is never woken fails a test.
+PATIENCE = 25 * float(os.environ.get("LOCKGATE_TEST_PATIENCE", "1"))
+MAX_THREADS = 128
+
+
+def until(condition):
+    """Polls until the condition returns a true value, and returns that."""
+    deadline = time.monotonic() + PATIENCE
+    while not (value := condition()):
+        assert time.monotonic() < deadline, f"the condition did not hold within {PATIENCE} s"
+        time.sleep(0.02)
+    return value
+
+
+def concurrently(function, items):
+    """Maps the items in parallel. A rejected credential takes a second, so tests send those together."""
+    with ThreadPoolExecutor(MAX_THREADS) as pool:
+        return list(pool.map(function, items))
