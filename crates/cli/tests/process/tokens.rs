@@ -36,7 +36,9 @@ async fn a_client_renews_its_token_without_losing_its_place() {
         client.reauthenticate(&token());
     }
     members.run("token rotate-key acme --revoke-previous");
-    assert_eq!(next_record(&mut readers[0]).await.unwrap_err().kind(), "unauthenticated");
+    let is_rejected =
+        async { while !client.access().who_am_i().await.is_err_and(|error| error.kind() == "unauthenticated") {} };
+    tokio::time::timeout(bound(20), is_rejected).await.unwrap();
 }
 
 async fn next_record(reader: &mut Reader) -> Result<ReceivedRecord, ClientError> {

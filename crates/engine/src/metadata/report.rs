@@ -80,13 +80,16 @@ pub(super) fn describe(
     let observations = planner.map(|planner| planner.liveness.observations(core, view)).unwrap_or_default();
     for ((node, known), counts) in view.nodes.iter().zip(nodes.into_values()) {
         let last = planner.and_then(|planner| planner.liveness.last(core.now.mono, *node, known));
+        // A standalone broker places replicas without the planner's conditions.
+        let ineligible =
+            cx.peers.as_ref().map(|_| planner::ineligibility(view, &observations, *node, counts.holds as usize));
         all.nodes.push(proto::NodeStatus {
             node_id: node.0,
             state: known.membership.state,
             intent: known.membership.intent,
             is_voter: view.is_voter(*node) && !known.is_joining,
             heartbeat_age_ms: last.map(|(age_ms, _)| age_ms),
-            ineligible: planner::ineligibility(view, &observations, *node, counts.holds as usize),
+            ineligible: ineligible.unwrap_or_default(),
             cannot_reach: last.map(|(_, last)| last.cannot_reach.clone()).unwrap_or_default(),
             catalog_version: if *node == own { view.version } else { last.map_or(0, |(_, last)| last.catalog_version) },
             ..counts

@@ -46,6 +46,7 @@ response! {
         /// The finalized cluster features.
         features: Vec<String>,
         nodes: usize = cluster.nodes.len(),
+        /// Includes the partitions of internal topics, such as those that store consumer groups.
         partitions: u32,
         leaderless: u32,
         under_replicated: u32,

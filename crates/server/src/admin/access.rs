@@ -6,11 +6,14 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use futures_util::{StreamExt, stream};
 use lockgate_http::{Api, Peer, is_local_host};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -19,6 +22,8 @@ use super::{EVENTS_PATH, LIVE_PATH, METRICS_PATH, READY_PATH, STARTING_PATH};
 use crate::config::Config;
 use crate::run::ServerError;
 
+/// The most events that one check of a stream's credential covers.
+const EVENTS_PER_CHECK: usize = 256;
 /// Failed attempts are not rate-limited, so a token must be too long to guess.
 const MIN_TOKEN_BYTES: usize = 16;
 const MAX_TOKEN_FILE_BYTES: u64 = 4096;
@@ -85,7 +90,10 @@ pub(super) async fn enforce(
     // A principal that may view the cluster needs no admin token for events.
     if request.uri().path() == EVENTS_PATH && !has_own_access && headers.contains_key(header::AUTHORIZATION) {
         match api.check_viewer(headers, &peer).await {
-            Ok(()) => return next.run(request).await,
+            Ok(()) => {
+                let headers = headers.clone();
+                return next.run(request).await.map(|events| while_authorized(events, api, headers, peer));
+            }
             Err(rejection) if rejection.status() != StatusCode::UNAUTHORIZED => return rejection,
             Err(_) => {}
         }
@@ -111,6 +119,19 @@ pub(super) async fn enforce(
     }
     request.extensions_mut().insert(ShowDetails(has_own_access));
     next.run(request).await
+}
+
+/// Ends an event stream when its credential has expired or lost its permission. Keep-alives are checked too.
+fn while_authorized(events: Body, api: Api, headers: HeaderMap, peer: Peer) -> Body {
+    let viewer = Arc::new((api, headers, peer));
+    let checked = events.into_data_stream().ready_chunks(EVENTS_PER_CHECK).take_while(move |_| {
+        let viewer = viewer.clone();
+        async move {
+            let status = viewer.0.check_viewer(&viewer.1, &viewer.2).await.err().map(|rejection| rejection.status());
+            !matches!(status, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
+        }
+    });
+    Body::from_stream(checked.flat_map(stream::iter))
 }
 
 /// Whether the request carries the bearer token with this digest.

@@ -34,8 +34,8 @@ mod only_the_purged_goes;
 mod order_per_producer;
 mod readers_neither_skip_nor_go_back;
 mod refused_never_appears;
-pub mod revoked_keys_never_return;
-mod scrubs_find_damage_only;
+mod revoked_keys_never_return;
+pub mod scrubs_find_damage_only;
 mod settings_change_one_at_a_time;
 mod settles_are_final;
 #[cfg(test)]
