@@ -19,9 +19,11 @@ pub const TENANTS: u64 = 1 << 4;
 pub const TOKENS: u64 = 1 << 5;
 /// Relaying InspectNode to another node.
 pub const INSPECTION: u64 = 1 << 6;
+/// Classic consumer groups, deleting offsets, adopting producers, and SCRAM-SHA-512 verifiers.
+pub const KAFKA: u64 = 1 << 7;
 
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS | TOKENS | INSPECTION;
+pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS | TOKENS | INSPECTION | KAFKA;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -33,6 +35,7 @@ pub fn names(features: u64) -> String {
         (TENANTS, "tenants"),
         (TOKENS, "tokens"),
         (INSPECTION, "inspection"),
+        (KAFKA, "kafka"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -48,6 +48,9 @@ pub const LOCAL_PRODUCER_IDS_PER_SECOND: u64 = PRODUCER_IDS_PER_SECOND / 2 / (MA
 pub const MAX_PRODUCER_IDS_PER_BLOCK: u32 = 65_536;
 /// Users and API keys together.
 pub const MAX_PRINCIPALS: usize = 100_000;
+/// The PBKDF2 rounds of a new SCRAM verifier, which can be guessed at like the hash beside it. Clients do as many at
+/// every login.
+pub const SCRAM_ITERATIONS: u32 = 60_000;
 /// Grants of one user or API key.
 pub const MAX_GRANTS: usize = 100;
 /// Roles of one user or API key. Authorization checks the grants of each.

@@ -92,7 +92,11 @@ fn credential(kind: PrincipalKind) -> Credential {
 }
 
 fn verifiers() -> Verifiers {
-    Verifiers { hash: PasswordHash { hash: vec![7], ..Default::default() }, scram: ScramVerifier::default() }
+    Verifiers {
+        hash: PasswordHash { hash: vec![7], ..Default::default() },
+        scram: ScramVerifier::default(),
+        scram_sha512: None,
+    }
 }
 
 fn grants() -> impl Strategy<Value = BTreeSet<Grant>> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lockgate_catalog::access::Principal;
 use lockgate_catalog::view::ClusterView;
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
@@ -33,6 +34,13 @@ pub enum Input {
         connection: ConnectionId,
         /// Its subject alternative names and then its common name, as `dns:`, `uri:`, `email:` or `cn:` and the value.
         names: Arc<[String]>,
+    },
+    /// The client has proved with SCRAM that it knows a user's password.
+    PasswordProved {
+        /// The connection.
+        connection: ConnectionId,
+        /// The user whose verifier was used.
+        user: Arc<Principal>,
     },
     /// A connection between this node and another one was given to this shard; nothing but its preamble was read or sent. What
     /// is said on it comes and goes as with clients.
@@ -135,6 +143,7 @@ impl Input {
         match self {
             Self::FrameReceived { connection, .. }
             | Self::ClientCertificate { connection, .. }
+            | Self::PasswordProved { connection, .. }
             | Self::BytesReceived { connection }
             | Self::FrameStalled { connection }
             | Self::PeerEnded { connection }

@@ -39,6 +39,7 @@ bodies! {
     TopologyUpdate, PartitionsAdded, AddPartitions, AddPartitionsOk, Purge, PurgeOk,
     ChangeIdentityProvider, ChangeIdentityProviderOk, ListIdentityProviders, ListIdentityProvidersOk,
     RotateSigningKey, RotateSigningKeyOk, InspectNode, InspectNodeOk,
+    AdoptProducer, AdoptProducerOk, ClassicGroup, ClassicGroupOk, DeleteOffsets, DeleteOffsetsOk,
     ListNodes, ListNodesOk, ListReplicas, ListReplicasOk, ReplaceNode, ReplaceNodeOk,
     WhoAmI, WhoAmIOk, ChangeTenant, ChangeTenantOk, ChangeNamespace, ChangeNamespaceOk,
     ListTenants, ListTenantsOk, ChangeRole, ChangeRoleOk, ListRoles, ListRolesOk,

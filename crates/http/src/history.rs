@@ -69,7 +69,8 @@ impl History {
         });
     }
 
-    pub(crate) fn latest(&self) -> Option<Arc<ClusterView>> {
+    /// The newest view, once there is one.
+    pub fn latest(&self) -> Option<Arc<ClusterView>> {
         self.0.borrow().view.clone()
     }
 

@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token};
 use rustls::pki_types::ServerName;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Socket, Type};
 
+use crate::config::Protocol;
 use crate::paired_stream::PairedStream;
 use crate::shard_loop::inbox::{InboxSender, Message};
 use crate::shard_loop::peer_connections_max;
@@ -44,6 +45,9 @@ pub(crate) struct Listener {
     pub(crate) tls: Option<Arc<Certificate>>,
     /// Origins whose pages may open WebSockets.
     pub(crate) origins: Vec<String>,
+    /// The protocols that it does not serve.
+    pub(crate) excluded: Vec<Protocol>,
+    pub(crate) kafka: lockgate_kafka::Settings,
     /// Its connections are streams of QUIC, which has seen to TLS.
     pub(crate) over_quic: bool,
     /// For the streams of one QUIC connection: the names in its client certificate.
@@ -64,7 +68,7 @@ pub(crate) struct Bound {
 
 impl Bound {
     pub(crate) fn new(address: SocketAddr) -> io::Result<Self> {
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(socket2::Protocol::TCP))?;
         // A restart must not wait for the old connections' last packets.
         socket.set_reuse_address(true)?;
         socket.bind(&address.into())?;

@@ -27,7 +27,9 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, who: Who, input: &Input) 
         Input::ConnectionClosed { connection } => {
             trace.step(at, who, "< closed", &[connection.0], format_args!("c{connection}"));
         }
-        Input::ClientCertificate { .. } => unreachable!("the simulator has no TLS"),
+        Input::ClientCertificate { .. } | Input::PasswordProved { .. } => {
+            unreachable!("the simulator has neither TLS nor SASL")
+        }
         Input::BytesReceived { connection } => {
             trace.step(
                 at,

@@ -100,6 +100,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ListSettings ListSettingsOk, ChangeSettings ChangeSettingsOk,
         ChangeIdentityProvider ChangeIdentityProviderOk, ListIdentityProviders ListIdentityProvidersOk,
         RotateSigningKey RotateSigningKeyOk, InspectNode InspectNodeOk,
+        AdoptProducer AdoptProducerOk, ClassicGroup ClassicGroupOk, DeleteOffsets DeleteOffsetsOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         WhoAmI WhoAmIOk, ChangeTenant ChangeTenantOk, ChangeNamespace ChangeNamespaceOk,
         ListTenants ListTenantsOk, ChangeRole ChangeRoleOk, ListRoles ListRolesOk,

@@ -11,6 +11,8 @@ pub const GROUPS_TOPIC: &str = "default/default/__groups";
 pub const GROUPS_PARTITIONS: u32 = 8;
 /// The most topics that one member reads.
 pub const MAX_TOPICS: usize = 64;
+/// The most topics that a member of a classic group reads. It may subscribe by a pattern.
+pub const MAX_CLASSIC_TOPICS: usize = 10_000;
 /// The longest metadata string of a committed offset.
 pub const MAX_METADATA_BYTES: usize = 4_096;
 /// The allowed session and release timeouts.

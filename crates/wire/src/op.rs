@@ -51,6 +51,8 @@ ops! {
     Publish = 32,
     /// Allocates a producer id and epoch.
     InitProducer = 33,
+    /// Lets a partition accept an unknown producer at one sequence.
+    AdoptProducer = 34,
     /// Subscribes to a partition.
     Subscribe = 48,
     /// Push: batches of a subscription.
@@ -105,6 +107,10 @@ ops! {
     ListGroups = 85,
     /// Deletes an empty consumer group.
     DeleteGroup = 86,
+    /// Joins, syncs, stays in or leaves a group of Kafka's classic protocol.
+    ClassicGroup = 87,
+    /// Deletes some of a consumer group's offsets.
+    DeleteOffsets = 88,
     /// Creates a topic.
     CreateTopic = 128,
     /// Deletes a topic and its data.
@@ -270,6 +276,9 @@ bodies! {
     DescribeGroup: DescribeGroup @ leader, DescribeGroupOk;
     ListGroups: ListGroups @ leader, ListGroupsOk;
     DeleteGroup: DeleteGroup @ leader, DeleteGroupOk;
+    ClassicGroup: ClassicGroup @ leader, ClassicGroupOk;
+    DeleteOffsets: DeleteOffsets @ leader, DeleteOffsetsOk;
+    AdoptProducer: AdoptProducer @ leader, AdoptProducerOk;
     CreateTopic: CreateTopic, CreateTopicOk;
     DeleteTopic: DeleteTopic, DeleteTopicOk;
     DescribeTopic: DescribeTopic, DescribeTopicOk;

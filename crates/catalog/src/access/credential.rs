@@ -98,6 +98,9 @@ pub struct Verifiers {
     /// For whoever proves that he knows it.
     #[prost(message, required, tag = "2")]
     pub scram: ScramVerifier,
+    /// The same for SCRAM-SHA-512. Absent if the password was set before the cluster feature "kafka".
+    #[prost(message, optional, tag = "3")]
+    pub scram_sha512: Option<ScramVerifier>,
 }
 
 impl fmt::Debug for Verifiers {

@@ -131,6 +131,11 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         Subscribe: GroupHeartbeat -> GroupHeartbeatOk {
             topic_id: groups_id, partition: at, group: group(), member: name(), instance: 1, epoch: 9, topics: vec![stream_id],
         };
+        Publish: AdoptProducer -> AdoptProducerOk { topic_id, partition, };
+        Subscribe: ClassicGroup -> ClassicGroupOk {
+            topic_id: groups_id, partition: at, group: group(), step: Some(p::classic_group::Step::Leave(true)),
+        };
+        Subscribe: DeleteOffsets -> DeleteOffsetsOk { topic_id: groups_id, partition: at, group: group(), };
         Subscribe: CommitOffsets -> CommitOffsetsOk {
             topic_id: groups_id, partition: at, group: group(), offsets: offsets.clone(),
         };

@@ -11,7 +11,7 @@ use lockgate_consensus::Base;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, Ack};
-use lockgate_wire::{LogIndex, NodeId, Offset, PartitionId, ReplicaId, SubscriptionId, WallMs};
+use lockgate_wire::{LogIndex, NodeId, Offset, PartitionId, ProducerId, ReplicaId, SubscriptionId, WallMs};
 
 use super::{GroupRequest, WorkRequest};
 use crate::secrets::Password;
@@ -72,6 +72,10 @@ pub(crate) enum PartitionRequest {
     },
     DeleteCursor {
         name: String,
+    },
+    AdoptProducer {
+        producer: ProducerId,
+        sequence: i32,
     },
     /// A replica on another node requests a chunk of a snapshot transfer.
     Copy(CopyRequest),

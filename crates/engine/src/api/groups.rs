@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
-use lockgate_wire::proto::{GroupOffset, SettleAction};
+use lockgate_wire::proto::{ClassicGroup, GroupOffset, SettleAction, TopicPartitions};
 use lockgate_wire::{PartitionId, SubscriptionId};
 
 /// A request for one work group in one partition.
@@ -61,11 +61,24 @@ pub(crate) struct GroupRequest {
 #[derive(Debug)]
 pub(crate) enum GroupOp {
     Heartbeat(Heartbeat),
-    Leave { member: String, instance: u64 },
-    Commit { member: String, instance: u64, epoch: u64, offsets: Vec<GroupOffset> },
+    Leave {
+        member: String,
+        instance: u64,
+    },
+    Commit {
+        member: String,
+        instance: u64,
+        epoch: u64,
+        offsets: Vec<GroupOffset>,
+    },
     Describe,
-    List { limit: usize },
+    List {
+        limit: usize,
+    },
     Delete,
+    DeleteOffsets(Vec<TopicPartitions>),
+    /// It has a step. A join has a profile, and its topics are sorted.
+    Classic(ClassicGroup),
 }
 
 #[derive(Debug)]

@@ -16,7 +16,8 @@ macro_rules! with_requests {
             DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition, RecoverCatalog,
             WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles,
             ChangeCertificateRule, ListCertificateRules,
-            ChangeIdentityProvider, ListIdentityProviders, RotateSigningKey, InspectNode
+            ChangeIdentityProvider, ListIdentityProviders, RotateSigningKey, InspectNode,
+            AdoptProducer, ClassicGroup, DeleteOffsets
         }
     };
 }
@@ -49,6 +50,8 @@ impl Request {
                 | Self::DescribeWork(_)
                 | Self::ListMessages(_)
                 | Self::GroupHeartbeat(_)
+                | Self::ClassicGroup(_)
+                | Self::AdoptProducer(_)
                 | Self::DescribeGroup(_)
                 | Self::ListGroups(_)
         )
@@ -60,6 +63,7 @@ impl Request {
             Self::Fetch(fetch) => fetch.max_wait_ms,
             Self::Lease(lease) => lease.max_wait_ms,
             Self::GroupHeartbeat(beat) => beat.max_wait_ms.min(lockgate_wire::group::MAX_HEARTBEAT_WAIT_MS),
+            Self::ClassicGroup(_) => lockgate_wire::group::MAX_HEARTBEAT_WAIT_MS,
             _ => 0,
         }
     }

@@ -32,7 +32,8 @@ macro_rules! with_responses {
             ChangeCertificateRule(ChangeCertificateRuleOk),
             ListCertificateRules(ListCertificateRulesOk), ChangeIdentityProvider(ChangeIdentityProviderOk),
             ListIdentityProviders(ListIdentityProvidersOk), RotateSigningKey(RotateSigningKeyOk),
-            InspectNode(InspectNodeOk);
+            InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk), ClassicGroup(ClassicGroupOk),
+            DeleteOffsets(DeleteOffsetsOk);
             Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk)
         }
     };

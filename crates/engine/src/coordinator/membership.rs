@@ -14,7 +14,7 @@ use crate::machine::entry::Change;
 use crate::machine::groups::{Action, GroupChange, Member, Membership, check_instance, unknown_member};
 
 /// Members per group.
-const MAX_MEMBERS: usize = 2_048;
+pub(super) const MAX_MEMBERS: usize = 2_048;
 
 /// The group as the leader has decided it, which may be ahead of the replicated state.
 pub(super) struct Roster {
@@ -30,7 +30,6 @@ pub(super) struct Roster {
     retry_at: Option<MonoTime>,
     /// LeaveGroup requests, each with its entry once that is proposed.
     leaving: Vec<(Option<LogIndex>, Origin)>,
-    pub(super) visit_at: Option<MonoTime>,
     /// Subscribed partitions that no member may read at the moment.
     pub(super) unowned: usize,
 }
@@ -84,7 +83,6 @@ impl Roster {
             in_flight: None,
             retry_at: None,
             leaving: Vec::new(),
-            visit_at: None,
             unowned: 0,
         }
     }
@@ -169,6 +167,7 @@ impl Roster {
             release_timeout_ms: beat.release_timeout_ms,
             epoch: self.generation,
             owned: self.members.remove(&beat.member).map(|previous| previous.owned).unwrap_or_default(),
+            classic: None,
         };
         if let Some(mut previous) = self.presences.insert(beat.member.clone(), Presence::new(cx.now(), &member))
             && let Err(fenced) = check_instance(&self.name, &beat.member, Some(&member), 0)

@@ -5,20 +5,24 @@
 //! the last heartbeat that the previous leader can have accepted.
 
 mod assignor;
+mod classic;
+mod live;
 mod membership;
 mod queries;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use lockgate_wire::proto::classic_group::Step;
+use lockgate_wire::proto::{self, ClassicOutcome, GroupState};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
-use self::membership::Roster;
+use self::live::{LiveGroup, Protocol};
 use self::queries::Access;
 use crate::api::{GroupOp, GroupRequest, Origin, Response};
 use crate::core::Core;
 use crate::leader::Leader;
 use crate::machine::entry::Change;
-use crate::machine::groups::{Action, Commit, GroupChange, MAX_GROUPS, too_many_groups};
+use crate::machine::groups::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
 use crate::metrics::ShardMetrics;
 
 /// Groups that one round visits.
@@ -28,7 +32,7 @@ const STEP_GROUPS: usize = 256;
 #[derive(Default)]
 pub(crate) struct Coordinator {
     /// The groups that have members, or a change in flight.
-    rosters: BTreeMap<String, Roster>,
+    rosters: BTreeMap<String, LiveGroup>,
     /// Groups by the time of their next visit.
     visits: BTreeSet<(MonoTime, String)>,
     /// The view version for which all groups were last scheduled.
@@ -45,7 +49,7 @@ impl Coordinator {
     }
 
     pub(crate) fn has_requests(&self) -> bool {
-        !self.proposed.is_empty() || self.rosters.values().any(Roster::has_requests)
+        !self.proposed.is_empty() || self.rosters.values().any(LiveGroup::has_requests)
     }
 
     pub(crate) fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: GroupRequest) {
@@ -60,28 +64,52 @@ impl Coordinator {
         // Otherwise a stranger could add a topic to the group, and so lock its owners out.
         let needs_all_topics = match &request.op {
             GroupOp::Heartbeat(heartbeat) => heartbeat.epoch == 0,
-            GroupOp::Commit { member, .. } => member.is_empty(),
-            op => matches!(op, GroupOp::Delete),
+            // A classic member's id is no secret.
+            GroupOp::Commit { member, instance, .. } => member.is_empty() || *instance == 0,
+            GroupOp::Classic(request) => !matches!(request.step, Some(Step::Heartbeat(_))),
+            op => matches!(op, GroupOp::Delete | GroupOp::DeleteOffsets(_)),
         };
         if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
             access.check_subscribe(&name, queries::topics_of(group))?;
         }
         let action = match request.op {
             GroupOp::Describe => {
-                return queries::describe(&access, groups, &name).map(|body| cx.core.answer(origin, body));
+                let mut body = queries::describe(&access, groups, &name)?;
+                if self.rosters.get(&name).is_some_and(LiveGroup::is_rebalancing) {
+                    body.summary.get_or_insert_default().set_state(GroupState::Rebalancing);
+                }
+                cx.core.answer(origin, body);
+                return Ok(());
             }
             GroupOp::List { limit } => {
                 cx.core.answer(origin, queries::list(&access, groups, &name, limit));
                 return Ok(());
             }
             GroupOp::Heartbeat(heartbeat) => {
-                if groups.get(&name).is_none() && groups.by_name.len().max(self.rosters.len()) >= MAX_GROUPS {
-                    return Err(too_many_groups());
-                }
-                return self.visit(cx, &name).heartbeat(cx, &access, origin, heartbeat);
+                self.check_capacity(cx, &name)?;
+                return self.visit(cx, &name, false).native(&name)?.heartbeat(cx, &access, origin, heartbeat);
             }
-            GroupOp::Leave { member, instance } => return self.visit(cx, &name).leave(cx, origin, &member, instance),
+            GroupOp::Leave { member, instance } => {
+                return self.visit(cx, &name, false).native(&name)?.leave(cx, origin, &member, instance);
+            }
+            GroupOp::Classic(request) => {
+                self.check_capacity(cx, &name)?;
+                let group = self.visit(cx, &name, true);
+                return match (group.members(), &mut group.protocol) {
+                    (_, Protocol::Classic(roster)) => roster.handle(cx, origin, request),
+                    (0, Protocol::Native(_)) => Err(live::changing_protocol(&name)),
+                    (_, Protocol::Native(_)) => {
+                        let outcome = ClassicOutcome::InconsistentProtocol as i32;
+                        cx.core.answer(origin, proto::ClassicGroupOk { outcome, ..Default::default() });
+                        Ok(())
+                    }
+                };
+            }
+            GroupOp::DeleteOffsets(topics) => Action::DeleteOffsets(Partitions { topics }),
             GroupOp::Commit { member, instance, epoch, mut offsets } => {
+                if let Some(Protocol::Classic(roster)) = self.rosters.get(&name).map(|group| &group.protocol) {
+                    roster.check_commit(cx, &member, epoch)?;
+                }
                 offsets.iter_mut().for_each(|offset| offset.committed_ms = cx.time);
                 Action::Commit(Commit { member, instance, epoch, offsets })
             }
@@ -92,9 +120,15 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The group's roster, which is visited in this round.
-    fn visit(&mut self, cx: &Leader<'_>, name: &str) -> &mut Roster {
-        let roster = self.rosters.entry(name.to_owned()).or_insert_with(|| Roster::new(cx, name));
+    fn check_capacity(&self, cx: &Leader<'_>, name: &str) -> Result<(), Error> {
+        let groups = &cx.state.groups;
+        let is_full = groups.by_name.len().max(self.rosters.len()) >= MAX_GROUPS;
+        if is_full && groups.get(name).is_none() { Err(too_many_groups()) } else { Ok(()) }
+    }
+
+    /// The group's roster, which is visited in this round. A group without members takes the requester's protocol.
+    fn visit(&mut self, cx: &Leader<'_>, name: &str, is_classic: bool) -> &mut LiveGroup {
+        let roster = self.rosters.entry(name.to_owned()).or_insert_with(|| LiveGroup::new(cx, name, is_classic));
         if let Some(at) = roster.visit_at.replace(cx.now()) {
             self.visits.remove(&(at, name.to_owned()));
         }
@@ -118,7 +152,7 @@ impl Coordinator {
             _ => {}
         }
         if self.rosters.contains_key(name) {
-            self.visit(cx, name).applied(cx.core, index);
+            self.visit(cx, name, false).applied(cx.core, index);
         }
     }
 
@@ -130,7 +164,7 @@ impl Coordinator {
             let view = &cx.core.view;
             for (name, group) in cx.state.groups.by_name.iter() {
                 if !group.members.is_empty() || group.committed_topics().any(|id| view.deleted_topics().contains(id)) {
-                    self.visit(cx, name).needs_plan = true;
+                    self.visit(cx, name, false).view_changed();
                 }
             }
         }
@@ -171,7 +205,7 @@ impl Coordinator {
         for roster in self.rosters.values() {
             metrics.groups.active += u64::from(roster.members() > 0);
             metrics.groups.members += roster.members() as u64;
-            metrics.groups.unowned_partitions += roster.unowned as u64;
+            metrics.groups.unowned_partitions += roster.unowned() as u64;
         }
     }
 }

@@ -49,15 +49,28 @@ pub(super) fn topics_of(group: &Group) -> BTreeSet<u64> {
     group.members.values().flat_map(|member| member.topics.iter().copied()).chain(group.committed_topics()).collect()
 }
 
+/// Whether a classic group's stored assignment is complete: no member has left since.
+pub(super) fn is_assigned(group: &Group) -> bool {
+    group.members.values().all(|member| member.epoch == group.generation)
+}
+
+pub(super) fn with_selected_protocol(member: &proto::ClassicMember) -> proto::ClassicMember {
+    let selected = member.protocols.iter().zip(&member.metadata).filter(|(name, _)| **name == member.protocol).take(1);
+    let (protocols, metadata) = selected.map(|(name, metadata)| (name.clone(), metadata.clone())).unzip();
+    proto::ClassicMember { protocols, metadata, ..member.clone() }
+}
+
 fn summary(name: &str, group: &Group) -> proto::GroupSummary {
     let is_revoking = group.members.values().any(|member| member.owned.iter().any(|owned| owned.is_revoked));
     let state = match group.members.len() {
         0 => GroupState::Empty,
-        _ if is_revoking => GroupState::Rebalancing,
+        _ if is_revoking || (group.is_classic() && !is_assigned(group)) => GroupState::Rebalancing,
         _ => GroupState::Stable,
     };
     let (generation, members) = (group.generation, group.members.len() as u32);
-    proto::GroupSummary { name: name.to_owned(), generation, members, state: state as i32 }
+    let classic = group.members.values().next().and_then(|member| member.classic.as_ref());
+    let protocol_type = classic.map(|member| member.protocol_type.clone()).unwrap_or_default();
+    proto::GroupSummary { name: name.to_owned(), generation, members, state: state as i32, protocol_type }
 }
 
 pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usize) -> proto::ListGroupsOk {
@@ -79,6 +92,7 @@ pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Resu
         topics: member.topics.clone(),
         assigned: by_topic(member, false),
         revoking: by_topic(member, true),
+        classic: member.classic.as_ref().map(with_selected_protocol),
     };
     let mut metadata_bytes = 0;
     let offsets = group.offsets.iter().filter(|(id, _)| topic_names.contains_key(&id.topic.0)).map(|(_, offset)| {

@@ -35,6 +35,9 @@ pub(crate) struct Member {
     /// Sorted by partition.
     #[prost(message, repeated, tag = "6")]
     pub(crate) owned: Vec<Ownership>,
+    /// Set in a classic group, where `instance` is 0, `epoch` is the generation, and `owned` only describes.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) classic: Option<proto::ClassicMember>,
 }
 
 /// A partition that no other member may get until its owner has released it or left.
@@ -62,7 +65,7 @@ impl Ownership {
 pub(crate) struct GroupChange {
     #[prost(string, tag = "1")]
     pub(crate) name: String,
-    #[prost(oneof = "Action", tags = "2, 3, 4")]
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5")]
     pub(crate) action: Option<Action>,
 }
 
@@ -74,6 +77,14 @@ pub(crate) enum Action {
     Commit(Commit),
     #[prost(message, tag = "4")]
     Delete(()),
+    #[prost(message, tag = "5")]
+    DeleteOffsets(Partitions),
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Partitions {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) topics: Vec<proto::TopicPartitions>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -144,6 +155,10 @@ pub(crate) fn too_many_groups() -> Error {
 }
 
 impl Group {
+    pub(crate) fn is_classic(&self) -> bool {
+        self.members.values().next().is_some_and(|member| member.classic.is_some())
+    }
+
     /// The topics that have a committed offset.
     pub(crate) fn committed_topics(&self) -> impl Iterator<Item = u64> {
         let next = |topic: &TopicId| self.offsets.after(&PartitionId { topic: *topic, partition: u32::MAX }).next();
@@ -165,6 +180,16 @@ impl Group {
         }
         let member = self.members.get(&commit.member).map(Arc::as_ref);
         check_instance(name, &commit.member, member, commit.instance)?;
+        if let Some(member) = member.filter(|member| member.classic.is_some()) {
+            let (id, generation) = (&commit.member, commit.epoch);
+            let message =
+                format!("member {id} of group {name} is not in generation {generation}; nothing was committed");
+            return if member.epoch == generation {
+                Ok(())
+            } else {
+                Err(Error::new(ErrorKind::PartitionNotOwned, message))
+            };
+        }
         let owned = member.map_or(&[][..], |member| &member.owned);
         // A commit from an earlier ownership of the same partition must not overwrite a later member's.
         let owns = |id: &PartitionId| {
@@ -232,6 +257,32 @@ impl Groups {
         Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_OFFSET_BYTES as u64))
     }
 
+    fn delete_offsets(&mut self, name: &str, topics: &[proto::TopicPartitions]) -> Result<Response, Error> {
+        let members = &self.get(name).ok_or_else(|| not_found(name))?.members;
+        let is_read = |topic: &&proto::TopicPartitions| {
+            members.values().any(|one| one.topics.binary_search(&topic.topic_id).is_ok())
+        };
+        if let Some(topic) = topics.iter().find(is_read) {
+            let message = format!("a member of group {name} reads topic {}; stop it first", topic.topic_id);
+            return Err(Error::new(ErrorKind::GroupNotEmpty, message));
+        }
+        let (group, mut released) = (self.entry(name), 0);
+        for proto::TopicPartitions { topic_id, partitions } in topics {
+            for &partition in partitions {
+                released += group
+                    .offsets
+                    .remove(&PartitionId { topic: TopicId(*topic_id), partition })
+                    .as_ref()
+                    .map_or(0, charge);
+            }
+        }
+        if group.members.is_empty() && group.offsets.is_empty() {
+            self.by_name.remove(name);
+        }
+        self.offset_bytes -= released;
+        Ok(proto::DeleteOffsetsOk {}.into())
+    }
+
     pub(super) fn apply(&mut self, GroupChange { name, action }: &GroupChange) -> Result<Option<Response>, Error> {
         match action {
             Some(Action::Membership(change)) => {
@@ -259,6 +310,7 @@ impl Groups {
                 self.by_name.remove(name);
                 Ok(Some(proto::DeleteGroupOk {}.into()))
             }
+            Some(Action::DeleteOffsets(partitions)) => self.delete_offsets(name, &partitions.topics).map(Some),
             None => Ok(None),
         }
     }

@@ -49,6 +49,8 @@ pub(crate) struct Producers {
     /// A new one of which everything was refused stays with nothing under way: what it sent behind that is ahead, not of
     /// somebody unknown.
     overlay: BTreeMap<ProducerId, VecDeque<Taken>>,
+    /// Unknown producers, each with the sequence at which this leader accepts it.
+    adopted: BTreeMap<ProducerId, i32>,
     /// The highest evicted id. The first batch of an unknown producer up to it may be a resend. Ids are issued in
     /// ascending order, so a new id is above it.
     pub(crate) evicted_up_to: Option<ProducerId>,
@@ -112,6 +114,9 @@ impl Producers {
     }
 
     fn check_unknown(&self, producer: &Producer, max: u32) -> Check {
+        if self.adopted.get(&producer.id) == Some(&producer.base_sequence) {
+            return self.check_capacity(max);
+        }
         if self.evicted_up_to.is_some_and(|evicted| producer.id <= evicted) {
             let message = format!(
                 "producer {} may have been evicted at limits.producers_per_partition = {max}, so its batch cannot be \
@@ -131,6 +136,10 @@ impl Producers {
             );
             return Check::Refused(Error::new(ErrorKind::ProducerUnknown, message));
         }
+        self.check_capacity(max)
+    }
+
+    fn check_capacity(&self, max: u32) -> Check {
         let under_way = self.overlay.iter().filter(|(_, taken)| !taken.is_empty());
         let new = under_way.filter(|(id, _)| self.applied.get(*id).is_none()).count();
         if self.applied.len() + new >= max as usize {
@@ -141,6 +150,16 @@ impl Producers {
             return Check::Refused(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
         }
         Check::Append
+    }
+
+    /// Accepts an unknown producer at this sequence, and at no other but 0. Its later batches cannot overtake that one.
+    pub(crate) fn adopt(&mut self, id: ProducerId, sequence: i32) {
+        if self.adopted.len() >= REFUSED_PRODUCERS {
+            self.adopted.pop_first();
+        }
+        if self.applied.get(&id).is_none() {
+            self.adopted.insert(id, sequence);
+        }
     }
 
     /// The batch was taken under this serial.
@@ -176,6 +195,7 @@ impl Producers {
     /// Leadership ended: nothing is under way any more.
     pub(crate) fn forget_overlay(&mut self) {
         self.overlay.clear();
+        self.adopted.clear();
     }
 
     /// An entry with this batch was applied.
@@ -188,6 +208,7 @@ impl Producers {
                 self.overlay.remove(&producer.id);
             }
         }
+        self.adopted.remove(&producer.id);
         let seen = batch.append_time;
         let state = self.applied.get_or_insert_with(producer.id, || Applied {
             epoch: producer.epoch,

@@ -50,6 +50,10 @@ impl Partition {
             PartitionRequest::Subscribe { subscription, start, credit, filter, .. } => {
                 self.subscribe(core, Subscribe { origin, subscription, credit, filter }, start);
             }
+            PartitionRequest::AdoptProducer { producer, sequence } => {
+                self.state.stream.producers.adopt(producer, sequence);
+                core.answer(origin, lockgate_wire::proto::AdoptProducerOk {});
+            }
             PartitionRequest::Credit { subscription, bytes } => {
                 self.readers.credit(reader(subscription), bytes);
                 core.done(origin);

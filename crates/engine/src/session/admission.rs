@@ -11,14 +11,14 @@ use bytes::Bytes;
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::tenant::{TenancyChange, Tenant};
 use lockgate_catalog::access::{Action, PrincipalKind};
-use lockgate_catalog::features::GROUPS;
+use lockgate_catalog::features::{GROUPS, KAFKA};
 use lockgate_catalog::settings::Timestamps;
 use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::batch::{BatchHeader, Codec, MAX_DECOMPRESSED_BYTES, RecordRef, find_record, validate};
 use lockgate_wire::filter::Filter;
 use lockgate_wire::name::{TopicName, check_cursor_name};
 use lockgate_wire::proto::{self, Ack, start_position::At};
-use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, SubscriptionId, TopicId, WallMs};
+use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, ProducerId, SubscriptionId, TopicId, WallMs};
 use std::sync::Arc;
 
 use super::identity::{Identity, find_partition};
@@ -197,6 +197,12 @@ impl Admission<'_> {
                 let proto::ChangeSettings { set, if_version } = body.clone();
                 self.manage_cluster(ControllerRequest::ChangeSettings { set, if_version })?
             }
+            Request::AdoptProducer(body) => {
+                let partition = self.locate(body.topic_id, body.partition, Action::Publish)?;
+                tenancy::check_feature(self, KAFKA)?;
+                let (producer, sequence) = (ProducerId(body.producer_id), body.sequence);
+                Admitted::Partition(partition, PartitionRequest::AdoptProducer { producer, sequence })
+            }
             Request::InitProducer(_) => {
                 self.identity.check_any_topic(Action::Publish)?;
                 Admitted::Controller(ControllerRequest::InitProducer)
@@ -249,6 +255,8 @@ impl Admission<'_> {
             Request::DescribeGroup(body) => groups::describe(self, body)?,
             Request::ListGroups(body) => groups::list(self, body)?,
             Request::DeleteGroup(body) => groups::delete(self, body)?,
+            Request::DeleteOffsets(body) => groups::delete_offsets(self, body)?,
+            Request::ClassicGroup(body) => groups::classic(self, body)?,
             Request::WhoAmI(_) => Admitted::Query(Query::OwnIdentity),
             Request::ListTenants(body) => {
                 Admitted::Query(Query::Tenants { after: &body.after, limit: page(body.limit) })
@@ -389,6 +397,7 @@ fn is_forwardable(request: &Request) -> bool {
             Publish(..) | Credit(_) | Unsubscribe(_) | CommitCursor(_) | DeleteCursor(_) | Purge(_) | Reconcile(_)
         )
         || matches!(request, Lease(_) | Settle(_) | Discard(_) | LeaveGroup(_) | CommitOffsets(_) | DeleteGroup(_))
+        || matches!(request, Request::DeleteOffsets(_))
 }
 
 fn invalid(message: impl Into<String>) -> Error {

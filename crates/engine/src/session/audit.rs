@@ -103,6 +103,7 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         Request::CommitOffsets(body) if body.member.is_empty() => {
             format!("reset consumer group {}", shown(&body.group))
         }
+        Request::DeleteOffsets(body) => format!("delete offsets of consumer group {}", shown(&body.group)),
         Request::DeleteGroup(body) => format!("delete consumer group {}", shown(&body.group)),
         Request::CreateUser(body) => format!("create user {} with {}", shown(&body.name), list(&body.grants)),
         Request::CreateApiKey(body) => format!("create API key {} with {}", shown(&body.name), list(&body.grants)),

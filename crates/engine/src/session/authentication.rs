@@ -6,6 +6,7 @@ use std::sync::Arc;
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::{TenancyChange, tenant_of};
 use lockgate_catalog::access::{Access, ApiKey, Credential, Grant, Principal, PrincipalKind};
+use lockgate_catalog::features::KAFKA;
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::proto::{self, auth};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
@@ -123,7 +124,7 @@ impl Authenticator {
         core: &mut Core,
         (sessions, access): (&mut Sessions, &Access),
         token: SecretToken,
-        result: SecretResult,
+        mut result: SecretResult,
     ) -> Option<(Origin, ControllerRequest)> {
         let Some((origin, purpose)) = self.jobs.remove(&token) else {
             core.bug("a credential job finished that was never started");
@@ -132,6 +133,10 @@ impl Authenticator {
         if let Err(error) = reauthorize(sessions, origin, &purpose) {
             core.refuse(origin, &error);
             return None;
+        }
+        // An older build would drop the field from its snapshots.
+        if let SecretResult::Protected(verifiers) = &mut result {
+            verifiers.scram_sha512.take_if(|_| !core.node.uses_all_features() && !core.view.has_features(KAFKA));
         }
         let time = core.now.wall;
         let (command, made) = match (purpose, result) {

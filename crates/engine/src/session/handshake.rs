@@ -3,17 +3,17 @@
 //! Every message about a session passes through the registry of the shard that created it, in order. A transport
 //! waits for only one of them, so two shards never wait for each other.
 
-use lockgate_catalog::access::PrincipalKind;
+use lockgate_catalog::access::{Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES};
 use lockgate_wire::name::{check_client_id, shown};
 use lockgate_wire::proto::{self, HelloOutcome};
 use lockgate_wire::{Error, ErrorKind, ShardId};
 
-use super::identity::Identity;
+use super::identity::{Identity, current};
 use super::registry::Claimed;
 use super::token::Claim;
-use super::{Phase, Sessions, is_authentication_required};
+use super::{Phase, Session, Sessions, is_authentication_required};
 use crate::api::mesh::{Message, Resume};
 use crate::api::{Origin, Serial, SessionKey, SessionRef, Subscriptions};
 use crate::core::Core;
@@ -69,6 +69,15 @@ impl Sessions {
         session.max_frame_bytes = HARD_MAX_FRAME_BYTES;
         session.client.id = shown(&open.client_id);
         self.find(core, origin, open.resume.as_ref());
+    }
+
+    /// Authenticates a session that has no principal but a certificate's, unless the password has changed since.
+    pub(crate) fn password_proved(&mut self, key: SessionKey, view: &ClusterView, user: &Principal) {
+        let is_free =
+            |session: &&mut Session| session.identity.principal().is_none() || session.identity.is_from_certificate();
+        if let Some((session, user)) = self.attached.get_mut(&key).filter(is_free).zip(current(&view.access, user)) {
+            session.authenticate(Identity::known(user.clone()));
+        }
     }
 
     fn reject_handshake(&mut self, core: &mut Core, origin: Origin, error: &Error) {

@@ -129,6 +129,9 @@ impl Shard {
                     session.client.certificate = Some(names);
                 }
             }
+            Input::PasswordProved { connection, user } => {
+                sessions.password_proved(SessionKey::direct(connection), &self.view, &user);
+            }
             Input::FrameReceived { connection, frame } => {
                 connections.received(connection, core.now.mono);
                 self.frame(SessionKey::direct(connection), frame);

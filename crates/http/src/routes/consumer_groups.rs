@@ -10,7 +10,7 @@ use super::Routes;
 use super::reading::parse_start;
 use crate::error::Result;
 use crate::extract::{Body, Path};
-use crate::json::all;
+use crate::json::{all, text};
 use crate::session::Session;
 
 pub(super) fn routes() -> Routes {
@@ -36,6 +36,8 @@ response! {
         state: GroupState,
         generation: u64,
         members: u32,
+        /// Such as `consumer` while its members are Kafka clients.
+        protocol_type: Option<String> = text(group.protocol_type),
     }
 }
 response! { ConsumerGroups { items: Vec<ConsumerGroupSummary>, } }
@@ -66,6 +68,8 @@ response! {
         name: String = group.summary.name,
         state: GroupState = group.summary.state.into(),
         generation: u64 = group.summary.generation,
+        /// Such as `consumer` while its members are Kafka clients.
+        protocol_type: Option<String> = text(group.summary.protocol_type),
         /// The sum over the available partitions.
         lag: u64 = group.partitions.iter().filter_map(|one| one.lag).sum(),
         members: Vec<GroupMember> = all(group.members),

@@ -1,4 +1,4 @@
-//! Listeners beside the one that `listen` describes: `listener.<name>.{bind,advertise,scope,tls,quic}`.
+//! Listeners beside the one that `listen` describes: `listener.<name>.{bind,advertise,scope,tls,quic,protocols}`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,6 +28,38 @@ pub struct ListenerConfig {
     pub quic: bool,
     /// Whether its clients may learn the addresses of private brokers.
     pub is_internal: bool,
+    /// The protocols that it does not serve.
+    pub excluded: Vec<Protocol>,
+}
+
+/// A protocol that a listener tells from a connection's first bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Protocol {
+    /// Native frames over TCP, TLS or QUIC.
+    Native,
+    /// Native frames over a WebSocket.
+    WebSocket,
+    /// Kafka's protocol.
+    Kafka,
+}
+
+impl Protocol {
+    const ALL: [Self; 3] = [Self::Native, Self::WebSocket, Self::Kafka];
+
+    /// Its name in settings.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Native => "native",
+            Self::WebSocket => "websocket",
+            Self::Kafka => "kafka",
+        }
+    }
+
+    /// Those that a list of names leaves out. `None`: it is empty, or has an unknown name.
+    fn except(names: &[String]) -> Option<Vec<Self>> {
+        let is_valid = !names.is_empty() && names.iter().all(|name| Self::ALL.iter().any(|one| one.name() == name));
+        is_valid.then(|| Self::ALL.into_iter().filter(|one| names.iter().all(|name| name != one.name())).collect())
+    }
 }
 
 impl ListenerConfig {
@@ -64,7 +96,7 @@ impl Listeners {
         let is_name = (1..=MAX_NAME_BYTES).contains(&name.len())
             && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
         let problem = match setting {
-            None => Some("a listener has bind, advertise, scope, tls and quic".to_owned()),
+            None => Some("a listener has bind, advertise, scope, tls, quic and protocols".to_owned()),
             Some(_) if !is_name => Some(format!(
                 "a listener name must be 1 to {MAX_NAME_BYTES} lowercase letters and digits, not {name:?}"
             )),
@@ -77,6 +109,9 @@ impl Listeners {
                 Some(format!("the limit of {MAX_LISTENERS} listeners per node is reached"))
             }
             Some(setting) => match setting.kind.parse(text) {
+                Some(Value::Hosts(names)) if key == "protocols" && Protocol::except(&names).is_none() => {
+                    Some(format!("{text:?} is not allowed: one or more of native, websocket and kafka"))
+                }
                 Some(value) => {
                     self.0.entry(name.to_owned()).or_default().insert(key_of(setting), (value, place.clone()));
                     None
@@ -135,6 +170,10 @@ impl Listeners {
                 tls,
                 quic: quic.is_some(),
                 is_internal,
+                excluded: match values.get("protocols") {
+                    Some((Value::Hosts(names), _)) => Protocol::except(names).unwrap_or_default(),
+                    _ => Vec::new(),
+                },
             });
         }
         finished

@@ -37,7 +37,7 @@ use crate::tls::TlsFiles;
 
 pub use cluster::ClusterConfig;
 pub(crate) use cluster::is_loopback;
-pub use listeners::{DEFAULT_LISTENER, ListenerConfig, MAX_LISTENERS};
+pub use listeners::{DEFAULT_LISTENER, ListenerConfig, MAX_LISTENERS, Protocol};
 pub use table::{Applies, LISTENER_SETTINGS, Preset, SETTINGS, Setting};
 pub use value::{Kind, Value};
 pub(crate) use values::Values;
@@ -134,6 +134,8 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     /// Origins whose web pages may open WebSockets.
     pub websocket_origins: Vec<String>,
+    /// How Kafka clients are served.
+    pub kafka: lockgate_kafka::Settings,
     /// Connections by QUIC.
     pub quic_connections: usize,
     /// Shard threads.
@@ -245,6 +247,7 @@ impl Config {
         let has_certificate = values.file("tls.cert_file").is_some();
         let mut listeners = vec![ListenerConfig {
             is_internal: false,
+            excluded: Vec::new(),
             name: DEFAULT_LISTENER.into(),
             bind: values.address("listen"),
             advertise: values.list("broker.advertise"),
@@ -328,6 +331,10 @@ impl Config {
             warnings: Vec::new(),
             tls: values.tls(["tls.cert_file", "tls.key_file", "tls.client_ca_file"]),
             websocket_origins: values.list("websocket.origins"),
+            kafka: lockgate_kafka::Settings {
+                auto_create_topics: values.word("kafka.auto_create_topics") == "on",
+                default_partitions: values.number("kafka.default_partitions") as u32,
+            },
             quic_connections: values.number("limits.quic_connections") as usize,
             shards: shards as u16,
             skip_zero_for_clients: values.word("shards.skip_zero_for_clients") == "on",

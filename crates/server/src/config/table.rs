@@ -159,6 +159,12 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
         "off",
         "Whether this listener also accepts QUIC, on the same port number over UDP; requires a certificate.",
     ),
+    setting(
+        "listener.<name>.protocols",
+        Kind::Names { max: 3 },
+        "native,websocket,kafka",
+        "The protocols that it serves.",
+    ),
 ];
 
 /// Every setting of a node, but those of [further listeners](LISTENER_SETTINGS).
@@ -208,6 +214,18 @@ pub const SETTINGS: &[Setting] = &[
         "4096",
         "Connections to the admin port, at most an eighth of the open file limit. One more closes the oldest, \
          preferably one that has not authenticated.",
+    ),
+    setting(
+        "kafka.auto_create_topics",
+        Kind::Plain(Plain::Choice(&["off", "on"])),
+        "off",
+        "Whether a Kafka client that may manage a topic creates it by asking for its metadata.",
+    ),
+    setting(
+        "kafka.default_partitions",
+        count(1, 1_024),
+        "1",
+        "Partitions of a topic that a Kafka client creates without a count.",
     ),
     setting(
         "oidc.trusted_hosts",

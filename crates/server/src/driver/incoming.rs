@@ -7,6 +7,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use lockgate_kafka::framing;
 use lockgate_wire::Frame;
 use lockgate_wire::frame::FrameError;
 
@@ -29,15 +30,26 @@ pub(super) struct Incoming {
     large: Vec<u8>,
     /// How long `large` must become to be whole.
     large_bytes: usize,
+    /// The bytes are Kafka requests, not frames.
+    pub(super) is_kafka: bool,
+}
+
+/// What a connection has sent.
+pub(super) enum Received {
+    Frame(Frame),
+    Kafka(Bytes),
 }
 
 impl Incoming {
     /// The next whole frame, if it is there.
-    pub(super) fn next(&mut self, limit: u32) -> Result<Option<Frame>, FrameError> {
+    pub(super) fn next(&mut self, limit: u32) -> Result<Option<Received>, FrameError> {
         if self.bytes.is_empty() {
             return Ok(None);
         }
-        let frame = Frame::decode(&mut self.bytes, limit)?;
+        let frame = match self.is_kafka {
+            false => Frame::decode(&mut self.bytes, limit)?.map(Received::Frame),
+            true => framing::next_request(&mut self.bytes, limit)?.map(Received::Kafka),
+        };
         if self.bytes.is_empty() {
             // The frames keep the allocation alive as long as they need it; the connection does not.
             self.bytes = BytesMut::new();
@@ -97,7 +109,8 @@ impl Incoming {
             return;
         }
         // What is no frame was refused by `next` already.
-        let missing = Frame::missing(&self.bytes, limit).unwrap_or(0);
+        let missing = if self.is_kafka { framing::missing } else { Frame::missing };
+        let missing = missing(&self.bytes, limit).unwrap_or(0);
         if missing > OWN_ALLOCATION_BYTES {
             self.large_bytes = self.bytes.len() + missing;
             self.large = self.bytes.to_vec();

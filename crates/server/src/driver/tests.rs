@@ -105,6 +105,9 @@ struct Toy {
 }
 
 impl Handler for Toy {
+    fn received_kafka(&mut self, _connection: ConnectionId, _request: bytes::Bytes) {
+        panic!("these tests send no Kafka requests");
+    }
     fn may_read(&mut self, connection: ConnectionId) -> bool {
         self.asked.insert(connection);
         !self.paused.contains(&connection)

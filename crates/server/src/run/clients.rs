@@ -85,7 +85,13 @@ impl Node {
             let (name, endpoints): (Arc<str>, Arc<[String]>) = (one.name.as_str().into(), one.advertise.clone().into());
             if let Some((socket, certificate)) = bound.udp.take().zip(door.tls.clone()) {
                 let (name, endpoints) = (name.clone(), endpoints.clone());
-                let listener = Listener { name, endpoints, over_quic: true, ..Listener::default() };
+                let listener = Listener {
+                    name,
+                    endpoints,
+                    excluded: one.excluded.clone(),
+                    over_quic: true,
+                    ..Listener::default()
+                };
                 by_quic.push(Served { socket, certificate, listener: Arc::new(listener) });
             }
             let listener = Listener {
@@ -93,6 +99,8 @@ impl Node {
                 endpoints,
                 tls: door.tls.clone().filter(|_| one.tls),
                 origins: config.websocket_origins.clone(),
+                excluded: one.excluded.clone(),
+                kafka: config.kafka,
                 ..Listener::default()
             };
             let socket = bound.listen().map_err(|error| Failure::of("listener", format!("{address}: {error}")))?;

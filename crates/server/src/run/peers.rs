@@ -169,6 +169,7 @@ mod tests {
                 tls: false,
                 quic: false,
                 is_internal: false,
+                excluded: Vec::new(),
             };
             reached_at(&listener, bound, &HostPort::parse(own).unwrap())
         };

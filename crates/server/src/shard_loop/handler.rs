@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use lockgate_engine::{Input, Output, Shard};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, Now, ShardId};
 
+use super::kafka::Kafka;
 use super::peers::Peers;
 use crate::clock::Clock;
 use crate::driver::Handler;
@@ -21,22 +23,26 @@ pub(super) struct EngineHandler<'a> {
     pub(super) out: &'a mut Vec<Output>,
     pub(super) status: &'a NodeStatus,
     pub(super) peers: &'a mut Peers,
+    pub(super) kafka: &'a mut Kafka,
     pub(super) id: ShardId,
     pub(super) events: usize,
 }
 
 impl EngineHandler<'_> {
+    fn now(&self) -> Now {
+        // Whether nobody else leads by now is a question of milliseconds: the clock is read after what is asked.
+        if self.has_peers { self.clock.now() } else { self.now }
+    }
+
     fn handle(&mut self, input: Input) {
         self.events += 1;
-        // Whether nobody else leads by now is a question of milliseconds: the clock is read after what is asked.
-        let now = if self.has_peers { self.clock.now() } else { self.now };
-        self.shard.handle(now, input, self.out);
+        self.shard.handle(self.now(), input, self.out);
     }
 }
 
 impl Handler for EngineHandler<'_> {
     fn may_read(&mut self, connection: ConnectionId) -> bool {
-        self.shard.may_read(connection)
+        self.kafka.may_read(connection).unwrap_or_else(|| self.shard.may_read(connection))
     }
     fn frame_limit(&self, connection: ConnectionId) -> u32 {
         self.shard.frame_limit(connection)
@@ -46,6 +52,11 @@ impl Handler for EngineHandler<'_> {
     }
     fn received(&mut self, connection: ConnectionId, frame: Frame) {
         self.handle(Input::FrameReceived { connection, frame });
+    }
+    fn received_kafka(&mut self, connection: ConnectionId, request: Bytes) {
+        self.events += 1;
+        let now = self.now();
+        self.kafka.received(connection, request, now, (self.shard, self.out));
     }
     fn progressed(&mut self, connection: ConnectionId) {
         self.handle(Input::BytesReceived { connection });
@@ -61,9 +72,12 @@ impl Handler for EngineHandler<'_> {
         self.handle(Input::BadBytes { connection, error });
     }
     fn written(&mut self, connection: ConnectionId, bytes: usize) {
-        self.handle(Input::Written { connection, bytes });
+        if !self.kafka.written(connection, bytes, self.now.mono) {
+            self.handle(Input::Written { connection, bytes });
+        }
     }
     fn closed(&mut self, connection: ConnectionId) {
+        self.kafka.closed(connection);
         if !self.peers.closed(connection) {
             self.status.shard(self.id).connections.fetch_sub(1, Ordering::Relaxed);
         }
@@ -83,6 +97,7 @@ impl Handler for Deaf {
     }
     fn certified(&mut self, _connection: ConnectionId, _names: Arc<[String]>) {}
     fn received(&mut self, _connection: ConnectionId, _frame: Frame) {}
+    fn received_kafka(&mut self, _connection: ConnectionId, _request: Bytes) {}
     fn progressed(&mut self, _connection: ConnectionId) {}
     fn stalled(&mut self, _connection: ConnectionId) {}
     fn ended(&mut self, _connection: ConnectionId) {}

@@ -8,6 +8,7 @@ mod aligned;
 mod handler;
 pub(crate) mod inbox;
 pub(crate) mod journal_thread;
+mod kafka;
 #[cfg(test)]
 mod mesh_model;
 mod outbox;
@@ -42,6 +43,7 @@ use crate::status::{LoopMetrics, NodeStatus, Published};
 use handler::{Deaf, EngineHandler};
 use inbox::{InboxSender, Message};
 use journal_thread::WriteMode;
+use kafka::{Candidate, Kafka};
 use outbox::Outbox;
 use peers::Peers;
 pub(crate) use peers::peer_connections_max;
@@ -153,6 +155,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         inboxes: setup.inboxes,
         told: BTreeSet::new(),
         peers,
+        kafka: Kafka::new(setup.status.clone()),
         may_stay_awake: context.placement.leaves_room(),
         has_worked: false,
         read_lane: context.lane("read").map_err(ShardError::Spawn)?,
@@ -191,6 +194,7 @@ struct ShardLoop<D> {
     /// Shards that were given something, until they are woken.
     told: BTreeSet<ShardId>,
     peers: Peers,
+    kafka: Kafka,
     /// It has a processor that nobody else needs.
     may_stay_awake: bool,
     /// The last round had messages or something of connections.
@@ -273,6 +277,7 @@ impl<D: Driver> ShardLoop<D> {
             out: &mut self.out,
             status: &self.status,
             peers: &mut self.peers,
+            kafka: &mut self.kafka,
             id: self.id,
             events: 0,
         };
@@ -285,6 +290,7 @@ impl<D: Driver> ShardLoop<D> {
         }
         // The other shards are at work while this one writes…
         self.carry_out(now.mono);
+        self.kafka.has_fed = false;
         self.shard.write(now, &mut self.out);
         self.carry_out(now.mono);
         // …the journal's thread while it answers…
@@ -293,7 +299,9 @@ impl<D: Driver> ShardLoop<D> {
         self.driver.flush(now.mono);
         // …and the clients while it does the rest. What they were sent makes room for more: told later, it would take a round of its own.
         for (connection, bytes) in self.driver.take_written() {
-            self.handle(now, Input::Written { connection, bytes });
+            if !self.kafka.written(connection, bytes, now.mono) {
+                self.handle(now, Input::Written { connection, bytes });
+            }
         }
         self.shard.look_after(&mut self.out);
         self.carry_out(now.mono);
@@ -309,12 +317,12 @@ impl<D: Driver> ShardLoop<D> {
 
     /// How long to wait: until the engine, a closing connection, a retry or the published numbers want attention.
     fn timeout(&self) -> Option<Duration> {
-        if !self.inbox.is_empty() {
+        if !self.inbox.is_empty() || self.kafka.has_work() {
             return Some(Duration::ZERO);
         }
         let now = self.clock.mono();
         let publish_at = self.unpublished.then_some(self.publish_at);
-        let deadlines = [self.shard.next_deadline(), self.driver.next_deadline(), publish_at];
+        let deadlines = [self.shard.next_deadline(), self.driver.next_deadline(), self.kafka.deadline(), publish_at];
         let next = deadlines.into_iter().flatten().min().map(|deadline| until(now, deadline));
         let waiting = self.metrics.mesh_frames_waiting + self.metrics.file_ops_waiting > 0 || self.unstopped.is_none();
         next.into_iter().chain(waiting.then_some(RETRY)).min()
@@ -326,8 +334,11 @@ impl<D: Driver> ShardLoop<D> {
             match message {
                 Message::Accepted { connection, stream, peer, listener } => {
                     let (endpoints, name) = (listener.endpoints.clone(), listener.name.clone());
+                    let candidate =
+                        Candidate { local: stream.local_addr().ok(), peer: peer.clone(), settings: listener.kafka };
                     match self.driver.open(connection, stream, listener) {
                         Ok(()) => {
+                            self.kafka.opened(connection, candidate);
                             let opened = Input::ConnectionOpened { connection, peer, endpoints, listener: name };
                             self.handle(now, opened);
                         }
@@ -355,13 +366,30 @@ impl<D: Driver> ShardLoop<D> {
         }
     }
 
+    /// Carries out the engine's outputs, and what the Kafka connections make of them.
     fn carry_out(&mut self, now: MonoTime) {
+        self.carry_out_once(now);
+        if self.kafka.is_due(now) {
+            self.kafka.run(self.clock.now(), &mut self.shard, &mut self.out, &mut self.driver);
+            self.unpublished = true;
+            self.carry_out_once(now);
+        }
+    }
+
+    fn carry_out_once(&mut self, now: MonoTime) {
         let mut outputs = std::mem::take(&mut self.out);
         for output in outputs.drain(..) {
             match output {
-                Output::Send { connection, frame } => self.driver.send(connection, frame),
+                Output::Send { connection, frame } => {
+                    self.kafka
+                        .intercept(connection, frame)
+                        .into_iter()
+                        .for_each(|frame| self.driver.send(connection, frame));
+                }
+                Output::ResumeReading { connection } if self.kafka.resume(connection) => {}
                 Output::ResumeReading { connection } => self.driver.resume(connection),
                 Output::Close { connection, flush_ms } => {
+                    self.kafka.flush(connection, now, &mut self.driver);
                     self.driver.close(connection, now, now.plus_ms(flush_ms.into()));
                 }
                 Output::Dial { link, address, shard } => self.dial(link, address, shard),

@@ -3,11 +3,12 @@
 use std::sync::LazyLock;
 
 use argon2::{Algorithm, Argon2, Params, Version};
-use hmac::{Hmac, KeyInit, Mac};
+use hmac::{EagerHash, Hmac, KeyInit, Mac};
 use lockgate_engine::access::{PasswordHash, ScramVerifier, Verifiers};
+use lockgate_engine::catalog_limits::SCRAM_ITERATIONS;
 use lockgate_engine::{SecretJob, SecretResult};
-use pbkdf2::pbkdf2_hmac_array;
-use sha2::{Digest, Sha256};
+use pbkdf2::pbkdf2_hmac;
+use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
 use crate::data_dir::random;
@@ -15,8 +16,6 @@ use crate::data_dir::random;
 /// What a new password is hashed with: some ten milliseconds, and memory that makes guessing in parallel expensive.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
-/// A SCRAM verifier can be guessed at like the hash beside it. Clients do as many rounds at every login.
-const SCRAM_ITERATIONS: u32 = 60_000;
 const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
@@ -53,7 +52,12 @@ fn protect(password: &str) -> Result<Verifiers, String> {
     let salt = drawn::<SALT_BYTES>()?.to_vec();
     let mut hash = PasswordHash { memory_kib: MEMORY_KIB, passes: PASSES, salt, hash: Vec::new() };
     hash.hash = argon2id(password, &hash)?.to_vec();
-    Ok(Verifiers { hash, scram: scram(password, drawn::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS) })
+    let scram_sha512 = Some(scram::<Sha512>(password, drawn::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS));
+    Ok(Verifiers {
+        hash,
+        scram: scram::<Sha256>(password, drawn::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS),
+        scram_sha512,
+    })
 }
 
 /// The password's hash, made as this one was.
@@ -74,18 +78,17 @@ fn same(one: &[u8], other: &[u8]) -> bool {
     one.ct_eq(other).into()
 }
 
-/// What a server keeps of a password for SCRAM-SHA-256 (RFC 5802, section 3; RFC 7677).
-fn scram(password: &str, salt: Vec<u8>, iterations: u32) -> ScramVerifier {
-    let salted = pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), &salt, iterations);
-    let stored_key = Sha256::digest(hmac(&salted, &[b"Client Key"])).to_vec();
-    let server_key = hmac(&salted, &[b"Server Key"]).to_vec();
-    ScramVerifier { iterations, salt, stored_key, server_key }
+/// What a server keeps of a password for SCRAM (RFC 5802, section 3).
+fn scram<D: EagerHash + Digest>(password: &str, salt: Vec<u8>, iterations: u32) -> ScramVerifier {
+    let mut salted = vec![0; <D as Digest>::output_size()];
+    pbkdf2_hmac::<D>(password.as_bytes(), &salt, iterations, &mut salted);
+    let stored_key = D::digest(hmac::<D>(&salted, b"Client Key")).to_vec();
+    ScramVerifier { iterations, salt, stored_key, server_key: hmac::<D>(&salted, b"Server Key") }
 }
 
-fn hmac(key: &[u8], text: &[&[u8]]) -> [u8; 32] {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key of any length will do");
-    text.iter().for_each(|part| mac.update(part));
-    mac.finalize().into_bytes().into()
+fn hmac<D: EagerHash>(key: &[u8], text: &[u8]) -> Vec<u8> {
+    let mac = Hmac::<D>::new_from_slice(key).expect("a key of any length will do");
+    mac.chain_update(text).finalize().into_bytes().to_vec()
 }
 
 #[cfg(test)]
@@ -105,10 +108,10 @@ mod tests {
     #[test]
     fn a_scram_verifier_is_that_of_the_standards_example() {
         let salt = vec![0x5b, 0x6d, 0x99, 0x68, 0x9d, 0x12, 0x35, 0x8e, 0xec, 0xa0, 0x4b, 0x14, 0x12, 0x36, 0xfa, 0x81];
-        let verifier = scram("pencil", salt, 4096);
+        let verifier = scram::<Sha256>("pencil", salt, 4096);
         let said = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                     s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let signature = hmac(&verifier.server_key, &[said.as_bytes()]);
+        let signature = hmac::<Sha256>(&verifier.server_key, said.as_bytes());
         // v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=
         let expected = "eabae24d1062db75a9451ff0b6ea7e98c8546549ff741e672d3251b2397de46e";
         assert_eq!(signature.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), expected);

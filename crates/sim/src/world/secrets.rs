@@ -37,7 +37,7 @@ pub(crate) fn work_on_secret(job: SecretJob, rng: &mut Rng) -> SecretResult {
         }
         SecretJob::Protect(password) => {
             let hash = PasswordHash { hash: password.reveal().into(), ..PasswordHash::default() };
-            SecretResult::Protected(Verifiers { hash, scram: ScramVerifier::default() })
+            SecretResult::Protected(Verifiers { hash, scram: ScramVerifier::default(), scram_sha512: None })
         }
         SecretJob::Check { password, hash } => {
             SecretResult::Checked(hash.is_some_and(|hash| hash.hash == password.reveal().as_bytes()))

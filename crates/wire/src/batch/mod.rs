@@ -25,7 +25,7 @@ pub use codec::{Codec, MAX_DECOMPRESSED_BYTES, MAX_ZSTD_WINDOW_LOG};
 pub use error::BatchError;
 pub use header::{BatchHeader, Producer, delivery_prefix, sequence_after};
 pub use record::{DecodedBatch, MIN_RECORD_BYTES, Record, RecordHeader, RecordRef, decode, find_record};
-pub use rewrite::{restamp, rewrite_append_time};
+pub use rewrite::{repair_max_timestamp, restamp, rewrite_append_time};
 pub use validate::{check_whole, split, validate};
 
 /// Bytes before the records.

@@ -3,7 +3,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::header::{APPEND_TIME_BIT, CRC_AT, CRC_FROM, MAX_TIMESTAMP_AT, PRODUCER_AT, Producer};
-use super::{HEADER_BYTES, TIMESTAMP_MS_RANGE};
+use super::record::Reader;
+use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, TIMESTAMP_MS_RANGE, check_whole};
 
 /// The batch of a topic with `timestamps = append`: every record's time becomes `now_ms`. For a validated batch.
 ///
@@ -17,6 +18,32 @@ pub fn rewrite_append_time(batch: Bytes, now_ms: i64) -> Bytes {
     batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&now_ms.to_be_bytes());
     seal(&mut batch);
     batch.freeze()
+}
+
+/// Reads all records, and corrects the header's max timestamp, which some Kafka clients get wrong. Decompressed bytes
+/// are taken from `budget`. An uncompressed batch that needs no change still has to be [validated](super::validate).
+pub fn repair_max_timestamp(batch: Bytes, budget: &mut usize) -> Result<Bytes, BatchError> {
+    let header = BatchHeader::parse(&batch)?;
+    let mut records = batch.slice(HEADER_BYTES..);
+    if header.codec()? != Codec::None {
+        let limit = std::mem::take(budget);
+        records = header.codec()?.decompress(records, limit)?;
+        *budget = limit.saturating_sub(records.len());
+    }
+    let (mut reader, mut max) = (Reader::new(&records), header.base_timestamp);
+    for index in 0..header.count.max(0) as u32 {
+        max = max.max(header.base_timestamp.saturating_add(reader.record(index)?.timestamp_delta));
+    }
+    reader.finish()?;
+    if max == header.max_timestamp {
+        return Ok(batch);
+    }
+    // A new checksum must not hide damage.
+    check_whole(&batch)?;
+    let mut batch = own(batch);
+    batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&max.to_be_bytes());
+    seal(&mut batch);
+    Ok(batch.freeze())
 }
 
 /// The batch numbered anew: for a producer whose id or epoch changed while the batch waited.

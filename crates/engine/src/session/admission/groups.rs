@@ -3,17 +3,23 @@
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
+use lockgate_catalog::features::KAFKA;
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::group::{
-    DEFAULT_RELEASE_TIMEOUT_MS, DEFAULT_SESSION_TIMEOUT_MS, GROUPS_TOPIC, MAX_HEARTBEAT_WAIT_MS, MAX_METADATA_BYTES,
-    MAX_TOPICS, TIMEOUT_MS, coordinator_of,
+    DEFAULT_RELEASE_TIMEOUT_MS, DEFAULT_SESSION_TIMEOUT_MS, GROUPS_TOPIC, MAX_CLASSIC_TOPICS, MAX_HEARTBEAT_WAIT_MS,
+    MAX_METADATA_BYTES, MAX_TOPICS, TIMEOUT_MS, coordinator_of,
 };
 use lockgate_wire::name::{TopicName, check_member_id};
+use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId, proto};
 
+use super::tenancy::check_feature;
 use super::{Admission, Admitted, at_most, invalid, page};
 use crate::api::{GroupOp, GroupRequest, Heartbeat, PartitionRequest};
 use crate::session::identity::find_partition;
+
+/// The protocols that a member of a classic group offers.
+const MAX_PROTOCOLS: u64 = 32;
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
@@ -140,4 +146,36 @@ pub(super) fn delete(admission: &Admission<'_>, body: &proto::DeleteGroup) -> Re
 
 pub(super) fn list(admission: &Admission<'_>, body: &proto::ListGroups) -> Result {
     admit(admission, (body.topic_id, body.partition), body.after.clone(), GroupOp::List { limit: page(body.limit) })
+}
+
+pub(super) fn delete_offsets(admission: &mut Admission<'_>, body: &proto::DeleteOffsets) -> Result {
+    let group = group_name(&body.group)?;
+    admission.identity.check_any_topic(Action::Subscribe)?;
+    body.offsets.iter().try_for_each(|offsets| topic(admission, &group, offsets.topic_id).map(drop))?;
+    check_feature(admission, KAFKA)?;
+    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::DeleteOffsets(body.offsets.clone()))
+}
+
+pub(super) fn classic(admission: &mut Admission<'_>, body: &proto::ClassicGroup) -> Result {
+    let (group, mut request) = (group_name(&body.group)?, body.clone());
+    admission.identity.check_any_topic(Action::Subscribe)?;
+    check_feature(admission, KAFKA)?;
+    match request.step.as_mut().ok_or_else(|| invalid("the request has no step"))? {
+        Step::Join(join) => {
+            check_member_id(&body.member)?;
+            at_most("topics of one member", join.topics.len() as u64, MAX_CLASSIC_TOPICS as u64)?;
+            join.topics.iter().try_for_each(|id| topic(admission, &group, *id).map(drop))?;
+            join.topics.sort_unstable();
+            join.topics.dedup();
+            join.session_timeout_ms = timeout("session", join.session_timeout_ms, DEFAULT_SESSION_TIMEOUT_MS)?;
+            let profile = join.profile.get_or_insert_default();
+            at_most("protocols", profile.protocols.len() as u64, MAX_PROTOCOLS)?;
+            if profile.protocols.len() != profile.metadata.len() {
+                return Err(invalid("a member needs metadata for each of its protocols"));
+            }
+            profile.instance_id.clone_from(&body.instance_id);
+        }
+        Step::Sync(_) | Step::Heartbeat(_) | Step::Leave(_) => {}
+    }
+    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::Classic(request))
 }

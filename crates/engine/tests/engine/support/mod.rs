@@ -437,7 +437,7 @@ pub fn work_on_secret(job: SecretJob) -> SecretResult {
         SecretJob::Draw => SecretResult::Drawn([7; 32]),
         SecretJob::Protect(password) => {
             let hash = PasswordHash { hash: password.reveal().into(), ..PasswordHash::default() };
-            SecretResult::Protected(Verifiers { hash, scram: ScramVerifier::default() })
+            SecretResult::Protected(Verifiers { hash, scram: ScramVerifier::default(), scram_sha512: None })
         }
         SecretJob::Check { password, hash } => {
             SecretResult::Checked(hash.is_some_and(|hash| hash.hash == password.reveal().as_bytes()))

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use lockgate_kafka::framing::is_kafka;
 use lockgate_wire::frame::FrameError;
-use lockgate_wire::{ConnectionId, Frame, MonoTime, OutFrame};
+use lockgate_wire::{ConnectionId, MonoTime, OutFrame};
 
 use super::turns::Turns;
+use crate::config::Protocol;
 use crate::driver::http::{self, Request};
-use crate::driver::incoming::Incoming;
+use crate::driver::incoming::{Incoming, Received};
 use crate::driver::outgoing::Outgoing;
 use crate::driver::socket::Socket;
 use crate::driver::tls::{self, Other, Tls};
@@ -84,7 +86,7 @@ impl<S: Socket> Connection<S> {
     }
 
     /// Finds out how the connection talks; from then on, gives its first frame when that is there.
-    pub(super) fn begin(&mut self, limit: u32) -> Result<Option<Frame>, Refused> {
+    pub(super) fn begin(&mut self, limit: u32) -> Result<Option<Received>, Refused> {
         let beginning = Beginning::of(self.incoming.first_bytes());
         let other = if self.listener.is_for_nodes { Other::Node } else { Other::Client };
         match (beginning, &self.listener.tls) {
@@ -108,14 +110,32 @@ impl<S: Socket> Connection<S> {
             }
             _ => {}
         }
+        if self.transport.web.is_none() && other == Other::Client {
+            let Some(is_kafka) = is_kafka(self.incoming.first_bytes()) else { return Ok(None) };
+            self.incoming.is_kafka = is_kafka && !self.listener.over_quic;
+            self.takes_no_frames = self.incoming.is_kafka;
+            self.check_protocol(if self.incoming.is_kafka { Protocol::Kafka } else { Protocol::Native })?;
+        }
         let refusal = if beginning == Beginning::Tls { Refusal::NotServed } else { Refusal::Protocol };
         let first = self.incoming.next(limit).map_err(|error| Refused::new(refusal, error))?;
-        self.is_new = false;
+        // Until its first request is complete, the engine takes a Kafka connection for a native one.
+        self.is_new = self.incoming.is_kafka && first.is_none();
+        self.takes_no_frames = self.is_new;
         Ok(first)
     }
 
+    fn check_protocol(&self, protocol: Protocol) -> Result<(), Refused> {
+        if !self.listener.excluded.contains(&protocol) {
+            return Ok(());
+        }
+        let (listener, protocol) = (&self.listener.name, protocol.name());
+        let why =
+            format!("listener {listener} does not serve the protocol {protocol}; see listener.{listener}.protocols");
+        Err(Refused::new(Refusal::Protocol, FrameError::Handshake(why)))
+    }
+
     /// The next frame of a connection that has begun, if it is there.
-    pub(super) fn next(&mut self, limit: u32) -> Result<Option<Frame>, FrameError> {
+    pub(super) fn next(&mut self, limit: u32) -> Result<Option<Received>, FrameError> {
         let next = self.incoming.next(limit);
         let is_plain_node = self.listener.is_for_nodes && !self.transport.is_tls();
         match next {
@@ -131,6 +151,9 @@ impl<S: Socket> Connection<S> {
     /// Opens a WebSocket if the request, once it is whole, is one for that; all others get an answer, and no frame after it.
     fn begin_web(&mut self) -> Result<(), Refused> {
         let request = match self.listener.tls.is_some() && !self.transport.is_tls() {
+            _ if self.check_protocol(Protocol::WebSocket).is_err() => {
+                http::refused("400 Bad Request", "", "this port does not serve WebSockets")
+            }
             false => Request::read(self.incoming.first_bytes(), &self.listener.origins),
             true => http::refused("400 Bad Request", "", "this port requires TLS: use https, or wss for a WebSocket"),
         };

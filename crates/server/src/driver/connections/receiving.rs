@@ -8,7 +8,7 @@ use lockgate_wire::{ConnectionId, MonoTime};
 use super::Connections;
 use super::connection::State;
 use crate::driver::Handler;
-use crate::driver::incoming::Incoming;
+use crate::driver::incoming::{Incoming, Received};
 use crate::driver::socket::{Read, Socket};
 use crate::driver::way_in::Refused;
 
@@ -115,9 +115,12 @@ impl<S: Socket> Connections<S> {
                 false => connection.next(limit),
             };
             match next {
-                Ok(Some(frame)) => {
+                Ok(Some(received)) => {
                     *frames += 1;
-                    handler.received(id, frame);
+                    match received {
+                        Received::Frame(frame) => handler.received(id, frame),
+                        Received::Kafka(request) => handler.received_kafka(id, request),
+                    }
                     continue;
                 }
                 Ok(None) => {}

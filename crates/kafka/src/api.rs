@@ -1,0 +1,148 @@
+//! The supported APIs and versions, request headers, and dispatch.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
+use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
+use lockgate_wire::name::MAX_CLIENT_ID_BYTES;
+use lockgate_wire::{OutFrame, proto};
+
+use crate::context::Cx;
+use crate::errors::{Code, Fatal, Result};
+use crate::handlers::{
+    configs, fetch, group_admin, group_offsets, membership, metadata, offsets, produce, sasl, topic_admin,
+};
+use crate::reader::Reader;
+use crate::response::{Body, encode};
+
+/// An API, its lowest and highest version, and its first version with the flexible encoding.
+pub(crate) const APIS: &[(ApiKey, i16, i16, i16)] = &[
+    (ApiKey::Produce, 3, 9, 9),
+    (ApiKey::Fetch, 4, 12, 12),
+    (ApiKey::ListOffsets, 1, 6, 6),
+    (ApiKey::Metadata, 0, 12, 9),
+    (ApiKey::OffsetCommit, 2, 8, 8),
+    (ApiKey::OffsetFetch, 1, 7, 6),
+    (ApiKey::FindCoordinator, 0, 4, 3),
+    (ApiKey::JoinGroup, 0, 7, 6),
+    (ApiKey::Heartbeat, 0, 4, 4),
+    (ApiKey::LeaveGroup, 0, 4, 4),
+    (ApiKey::SyncGroup, 0, 5, 4),
+    (ApiKey::DescribeGroups, 0, 5, 5),
+    (ApiKey::ListGroups, 0, 4, 3),
+    (ApiKey::SaslHandshake, 0, 1, i16::MAX),
+    (ApiKey::ApiVersions, 0, 4, 3),
+    (ApiKey::CreateTopics, 2, 7, 5),
+    (ApiKey::DeleteTopics, 1, 5, 4),
+    (ApiKey::DeleteRecords, 0, 2, 2),
+    (ApiKey::InitProducerId, 0, 4, 2),
+    (ApiKey::DescribeConfigs, 1, 4, 4),
+    (ApiKey::AlterConfigs, 0, 2, 2),
+    (ApiKey::SaslAuthenticate, 0, 2, 2),
+    (ApiKey::CreatePartitions, 0, 3, 2),
+    (ApiKey::DeleteGroups, 0, 2, 2),
+    (ApiKey::IncrementalAlterConfigs, 0, 1, 1),
+    (ApiKey::OffsetDelete, 0, 0, i16::MAX),
+    (ApiKey::DescribeCluster, 0, 1, 0),
+];
+
+pub(crate) fn is_produce(request: &[u8]) -> bool {
+    request.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
+}
+
+/// Serves one request, and returns its response with the length, if it gets one.
+pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
+    if cx.login.borrow().expects_raw_token() {
+        return Ok(frame(BytesMut::new(), vec![sasl::raw_token(&cx, request).await?]));
+    }
+    let mut reader = Reader::new(request);
+    let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
+    let mut header = BytesMut::from(&correlation_id.to_be_bytes()[..]);
+    let supported = APIS.iter().find(|(api, min, max, _)| *api as i16 == key && (*min..=*max).contains(&version));
+    let Some(&(api, .., flexible_from)) = supported else {
+        return match ApiKey::try_from(key) {
+            // In the layout of version 0, which every client can read.
+            Ok(ApiKey::ApiVersions) => Ok(frame(header, api_versions(0, Code::UnsupportedVersion.code())?)),
+            Ok(api) => Err(Fatal(format!("Kafka's {api:?} version {version} is not supported"))),
+            Err(()) => Err(Fatal(format!("Kafka's API {key} is not supported"))),
+        };
+    };
+    let in_request = |Fatal(why)| Fatal(format!("invalid Kafka request {api:?} version {version}: {why}"));
+    let client_id = reader.string().map_err(in_request)?;
+    (reader.version, reader.is_flexible) = (version, version >= flexible_from);
+    reader.tagged_fields().map_err(in_request)?;
+    if reader.is_flexible && api != ApiKey::ApiVersions {
+        header.put_u8(0);
+    }
+    cx.pipelines.borrow_mut().is_submitting = api == ApiKey::Produce;
+    open_session(&cx, &client_id).await?;
+    let body = match api {
+        // The frequent ones avoid the allocation for the largest state of all the others.
+        ApiKey::Produce => produce::produce(&cx, &mut reader).await,
+        ApiKey::Fetch => fetch::fetch(&cx, &mut reader).await,
+        _ => Box::pin(dispatch(&cx, api, &mut reader, &client_id)).await,
+    };
+    Ok(frame(header, body.map_err(in_request)?))
+}
+
+async fn open_session(cx: &Cx, client_id: &str) -> Result<()> {
+    if cx.hello.borrow().is_some() {
+        return Ok(());
+    }
+    let client_id = client_id[..client_id.floor_char_boundary(MAX_CLIENT_ID_BYTES)].to_owned();
+    let hello = proto::Hello {
+        client_id,
+        client_name: "kafka".into(),
+        max_frame_bytes: HARD_MAX_FRAME_BYTES,
+        ..Default::default()
+    };
+    let response = cx.call(hello).await.map_err(|error| Fatal(error.message))?;
+    cx.hello.replace(Some(response));
+    Ok(())
+}
+
+async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -> Result<Body> {
+    match api {
+        ApiKey::ApiVersions => api_versions(request.version, 0),
+        ApiKey::SaslHandshake => sasl::handshake(cx, request),
+        ApiKey::SaslAuthenticate => sasl::authenticate(cx, request).await,
+        ApiKey::Metadata => metadata::metadata(cx, request).await,
+        ApiKey::DescribeCluster => metadata::describe_cluster(cx, request).await,
+        ApiKey::FindCoordinator => metadata::find_coordinator(cx, request).await,
+        ApiKey::InitProducerId => produce::init_producer_id(cx, request).await,
+        ApiKey::ListOffsets => offsets::list_offsets(cx, request).await,
+        ApiKey::DeleteRecords => offsets::delete_records(cx, request).await,
+        ApiKey::JoinGroup => membership::join(cx, request, client_id).await,
+        ApiKey::SyncGroup => membership::sync(cx, request).await,
+        ApiKey::Heartbeat => membership::heartbeat(cx, request).await,
+        ApiKey::LeaveGroup => membership::leave(cx, request).await,
+        ApiKey::OffsetCommit => group_offsets::commit(cx, request).await,
+        ApiKey::OffsetFetch => group_offsets::fetch(cx, request).await,
+        ApiKey::OffsetDelete => group_offsets::delete(cx, request).await,
+        ApiKey::ListGroups => group_admin::list(cx, request).await,
+        ApiKey::DescribeGroups => group_admin::describe(cx, request).await,
+        ApiKey::DeleteGroups => group_admin::delete(cx, request).await,
+        ApiKey::CreateTopics => topic_admin::create(cx, request).await,
+        ApiKey::DeleteTopics => topic_admin::delete(cx, request).await,
+        ApiKey::CreatePartitions => topic_admin::create_partitions(cx, request).await,
+        ApiKey::DescribeConfigs => configs::describe(cx, request).await,
+        ApiKey::AlterConfigs => configs::alter(cx, request).await,
+        ApiKey::IncrementalAlterConfigs => configs::alter_incrementally(cx, request).await,
+        _ => Err(Fatal("it has no handler".into())),
+    }
+}
+
+fn api_versions(version: i16, error_code: i16) -> Result<Body> {
+    let apis = APIS.iter().map(|&(api, min, max, _)| {
+        // Some librdkafka versions silently send uncompressed batches unless Produce is advertised from version 0.
+        let min = if api == ApiKey::Produce { 0 } else { min };
+        ApiVersion::default().with_api_key(api as i16).with_min_version(min).with_max_version(max)
+    });
+    encode(&ApiVersionsResponse::default().with_error_code(error_code).with_api_keys(apis.collect()), version)
+}
+
+fn frame(header: BytesMut, body: Body) -> Option<OutFrame> {
+    let length = header.len() + body.iter().map(Bytes::len).sum::<usize>();
+    let head = [&(length as u32).to_be_bytes()[..], &header].concat().into();
+    (!body.is_empty()).then_some(OutFrame { head, payload: body })
+}

@@ -1,0 +1,183 @@
+//! What a connection's handlers share: native calls, time, and the state that outlives a request.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::task::Poll;
+
+use bytes::Bytes;
+use lockgate_wire::op::Body;
+use lockgate_wire::{Error, Frame, FrameKind, MonoTime, OutFrame, proto};
+use rustc_hash::FxHashMap;
+
+use crate::errors::NativeResult;
+use crate::handlers::{Login, Parked, Pipelines};
+use crate::topics::Topics;
+use crate::{Environment, ToEngine};
+
+pub(crate) type Cx = Rc<Context>;
+
+/// A native response's body and the pieces of its payload.
+type Response = NativeResult<(Bytes, Vec<Bytes>)>;
+
+#[derive(Default)]
+struct Calls {
+    last_id: u64,
+    /// The calls that are still wanted, with their responses once those have arrived.
+    wanted: FxHashMap<u64, Option<Response>>,
+    /// Calls without a response, wanted or not.
+    in_flight: usize,
+}
+
+pub(crate) struct Context {
+    pub(crate) environment: Environment,
+    pub(crate) now: Cell<MonoTime>,
+    /// The earliest time that a handler waits for.
+    pub(crate) wake_at: Cell<Option<MonoTime>>,
+    /// Set by a handler once the next request may start beside it.
+    pub(crate) is_released: Cell<bool>,
+    pub(crate) to_engine: RefCell<VecDeque<ToEngine>>,
+    pub(crate) hello: RefCell<Option<proto::HelloOk>>,
+    pub(crate) login: RefCell<Login>,
+    pub(crate) topics: RefCell<Topics>,
+    pub(crate) pipelines: RefCell<Pipelines>,
+    pub(crate) parked: RefCell<Parked>,
+    /// The member id that was last given out and has not joined yet.
+    pub(crate) new_member: RefCell<Option<String>>,
+    calls: RefCell<Calls>,
+    draws: Cell<u64>,
+}
+
+impl Context {
+    pub(crate) fn new(environment: Environment, now: MonoTime) -> Cx {
+        Rc::new(Self {
+            environment,
+            now: now.into(),
+            wake_at: Cell::default(),
+            is_released: Cell::default(),
+            to_engine: RefCell::default(),
+            hello: RefCell::default(),
+            login: RefCell::default(),
+            topics: RefCell::default(),
+            pipelines: RefCell::default(),
+            parked: RefCell::default(),
+            new_member: RefCell::default(),
+            calls: RefCell::default(),
+            draws: Cell::default(),
+        })
+    }
+
+    /// Queues a native request at once. Requests reach the engine in the order of these calls.
+    pub(crate) fn call<B: Body, A: Body>(self: &Rc<Self>, request: B) -> Call<A> {
+        self.call_with(&request, Bytes::new())
+    }
+
+    pub(crate) fn call_with<B: Body, A: Body>(self: &Rc<Self>, request: &B, payload: Bytes) -> Call<A> {
+        let mut calls = self.calls.borrow_mut();
+        (calls.last_id, calls.in_flight) = (calls.last_id + 1, calls.in_flight + 1);
+        let id = calls.last_id;
+        calls.wanted.insert(id, None);
+        self.send(id, request, payload);
+        Call { cx: Rc::downgrade(self), id, response: PhantomData }
+    }
+
+    /// With the id 0, there is no response.
+    pub(crate) fn send<B: Body>(&self, request_id: u64, request: &B, payload: Bytes) {
+        let (op, body) = (B::OP.number(), request.encode_to_vec().into());
+        let frame = Frame { kind: FrameKind::Request, flags: 0, op, request_id, body, payload };
+        self.to_engine.borrow_mut().push_back(ToEngine::Request(frame));
+    }
+
+    /// Stores a native response for its call.
+    pub(crate) fn complete(&self, id: u64, response: Response) {
+        let mut calls = self.calls.borrow_mut();
+        calls.in_flight = calls.in_flight.saturating_sub(1);
+        calls.wanted.entry(id).and_modify(|slot| *slot = Some(response));
+    }
+
+    pub(crate) fn calls_in_flight(&self) -> usize {
+        self.calls.borrow().in_flight
+    }
+
+    /// The payload bytes of responses that no handler has taken yet.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let calls = self.calls.borrow();
+        calls.wanted.values().flatten().flatten().flat_map(|(_, payload)| payload).map(Bytes::len).sum()
+    }
+
+    /// Waits until the condition holds or the deadline has passed. Only native responses change conditions.
+    pub(crate) async fn until(&self, deadline: MonoTime, holds: impl Fn() -> bool) {
+        poll_fn(|_| {
+            if holds() || self.now.get() >= deadline {
+                return Poll::Ready(());
+            }
+            self.wake_at.set(Some(self.wake_at.get().map_or(deadline, |at| at.min(deadline))));
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Unpredictable bytes, derived from the connection's seed.
+    pub(crate) fn random(&self) -> [u8; 16] {
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &self.environment.seed);
+        let tag = ring::hmac::sign(&key, &self.draws.replace(self.draws.get() + 1).to_le_bytes());
+        std::array::from_fn(|at| tag.as_ref()[at])
+    }
+}
+
+/// A native request in flight. Dropping it discards the response.
+pub(crate) struct Call<A> {
+    cx: Weak<Context>,
+    id: u64,
+    response: PhantomData<fn() -> A>,
+}
+
+impl<A: Body> Call<A> {
+    pub(crate) fn is_done(&self) -> bool {
+        self.cx.upgrade().is_some_and(|cx| matches!(cx.calls.borrow().wanted.get(&self.id), Some(Some(_))))
+    }
+
+    /// The response and its payload, once, if it has arrived.
+    pub(crate) fn take(&self) -> Option<NativeResult<(A, Vec<Bytes>)>> {
+        let response = self.cx.upgrade()?.calls.borrow_mut().wanted.get_mut(&self.id)?.take()?;
+        Some(response.and_then(|(body, payload)| Ok((decode(body)?, payload))))
+    }
+}
+
+impl<A: Body> Future for Call<A> {
+    type Output = NativeResult<A>;
+
+    fn poll(self: Pin<&mut Self>, _: &mut std::task::Context<'_>) -> Poll<Self::Output> {
+        self.take().map_or(Poll::Pending, |response| Poll::Ready(response.map(|(body, _)| body)))
+    }
+}
+
+impl<A> Drop for Call<A> {
+    fn drop(&mut self) {
+        if let Some(cx) = self.cx.upgrade() {
+            cx.calls.borrow_mut().wanted.remove(&self.id);
+        }
+    }
+}
+
+fn decode<A: Body>(body: Bytes) -> NativeResult<A> {
+    A::decode(body).map_err(|error| Error::new(lockgate_wire::ErrorKind::Internal, error.to_string()))
+}
+
+/// A frame from the engine, taken apart.
+pub(crate) fn parts(frame: OutFrame) -> (FrameKind, u16, u64, Response) {
+    let (kind, mut header) = (frame.kind(), &frame.head[6..]);
+    let (op, request_id) = (bytes::Buf::get_u16_le(&mut header), bytes::Buf::get_u64_le(&mut header));
+    let body = frame.head.slice(lockgate_wire::frame::HEADER_BYTES..);
+    let response = match kind {
+        FrameKind::Error => {
+            let error = Frame { kind, flags: 0, op, request_id, body, payload: Bytes::new() }.message();
+            Err(error.map_or_else(|error| error, Error::from_proto))
+        }
+        _ => Ok((body, frame.payload)),
+    };
+    (kind, op, request_id, response)
+}

@@ -1,0 +1,185 @@
+//! OffsetCommit, OffsetFetch and OffsetDelete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
+use kafka_protocol::messages::offset_fetch_response::{OffsetFetchResponsePartition, OffsetFetchResponseTopic};
+use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
+use lockgate_wire::error::Advice;
+use lockgate_wire::group::MAX_METADATA_BYTES;
+use lockgate_wire::{ErrorKind, proto};
+
+use super::group_admin::description;
+use crate::context::Cx;
+use crate::errors::{Code, Failure, NativeResult, Outcome, Result, code};
+use crate::reader::Reader;
+use crate::response::{Body, encode, text, topic_name};
+use crate::topics::{self, Group, Topic};
+
+/// A topic that has at least this partition, which may be newer than the cache.
+async fn topic_with(cx: &Cx, name: &str, last_partition: Option<i32>) -> Outcome<Topic> {
+    let topic = match topics::find(cx, name).await {
+        Ok(topic) if last_partition.is_some_and(|last| last as u32 >= topic.partitions) => {
+            topics::look_up(cx, name).await.map(|topic| Topic::from(&topic))
+        }
+        found => found,
+    };
+    topic.map_err(|error| {
+        if error.advice() == Advice::Terminal { Failure::of_partition(error) } else { Failure::of_group(error) }
+    })
+}
+
+fn check_partition(topic: &Outcome<Topic>, index: i32) -> Outcome<u64> {
+    match topic.clone()? {
+        topic if topic.is_stream && (index as u32) < topic.partitions => Ok(topic.id),
+        _ => Err(Failure::new(Code::UnknownTopicOrPartition, "")),
+    }
+}
+
+pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let (group, generation, member) = (request.string()?, request.i32()?, request.string()?);
+    let _instance_id = request.since(7, Reader::string)?;
+    if request.version < 5 {
+        let _retention_time_ms = request.i64()?;
+    }
+    let requested =
+        request.topics(|one| Ok((one.i64()?, one.since(6, Reader::i32).and_then(|_leader_epoch| one.string())?)))?;
+    let (mut offsets, mut checked) = (Vec::new(), Vec::new());
+    for (name, partitions) in requested {
+        let topic = topic_with(cx, &name, partitions.iter().map(|(index, _)| *index).max()).await;
+        let partitions = partitions.into_iter().map(|(index, (offset, metadata))| {
+            let outcome = check_partition(&topic, index).and_then(|topic_id| match u64::try_from(offset) {
+                _ if metadata.len() > MAX_METADATA_BYTES => Err(Failure::new(Code::OffsetMetadataTooLarge, "")),
+                Ok(offset) => Ok(Some(proto::GroupOffset {
+                    topic_id,
+                    partition: index as u32,
+                    offset,
+                    metadata,
+                    committed_ms: 0,
+                })),
+                // Some clients commit -1 for a partition that they have not read.
+                Err(_) => Ok(None),
+            });
+            (index, outcome.map(|offset| offsets.extend(offset)))
+        });
+        checked.push((name, partitions.collect::<Vec<_>>()));
+    }
+    let committed = async {
+        if offsets.is_empty() {
+            return Ok(proto::CommitOffsetsOk {});
+        }
+        let Group { name: group, topic_id, partition } = topics::group(cx, &group).await?;
+        let member = if generation < 0 { String::new() } else { member };
+        cx.call(proto::CommitOffsets {
+            topic_id,
+            partition,
+            group,
+            member,
+            instance: 0,
+            epoch: generation as u64,
+            offsets,
+        })
+        .await
+    };
+    let committed = committed.await.map_err(|error: lockgate_wire::Error| match error.kind {
+        // A commit from outside a group that has members.
+        ErrorKind::GroupNotEmpty | ErrorKind::MemberFenced => Failure::new(Code::UnknownMemberId, error.message),
+        ErrorKind::RequestTooLarge => Failure::new(Code::InvalidCommitOffsetSize, error.message),
+        _ => {
+            cx.topics.borrow_mut().clear();
+            Failure::of_group(error)
+        }
+    });
+    let partition = |(index, outcome): (i32, Outcome<()>)| {
+        let error_code = if outcome.is_err() { code(&outcome) } else { code(&committed) };
+        OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error_code)
+    };
+    let topics = checked.into_iter().map(|(name, partitions)| {
+        OffsetCommitResponseTopic::default()
+            .with_name(topic_name(name))
+            .with_partitions(partitions.into_iter().map(partition).collect())
+    });
+    encode(&OffsetCommitResponse::default().with_topics(topics.collect()), request.version)
+}
+
+/// A group's offsets by Kafka's topic name and partition.
+async fn committed(cx: &Cx, group: &str) -> NativeResult<BTreeMap<String, BTreeMap<i32, proto::GroupOffset>>> {
+    let (namespace, mut by_topic) = (topics::namespace(cx).await?, BTreeMap::<String, BTreeMap<_, _>>::new());
+    let group = description(cx, group).await?.unwrap_or_default();
+    for offset in group.offsets {
+        if let Some(full) = group.topic_names.get(&offset.topic_id) {
+            by_topic
+                .entry(namespace.own(full).unwrap_or(full).to_owned())
+                .or_default()
+                .insert(offset.partition as i32, offset);
+        }
+    }
+    Ok(by_topic)
+}
+
+pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let group = request.string()?;
+    let requested = request.nullable_structs(|topic| Ok((topic.string()?, topic.array(Reader::i32)?)))?;
+    let outcome = committed(cx, &group).await.map_err(Failure::of_group);
+    let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+    match requested {
+        Some(topics) => {
+            topics.into_iter().for_each(|(name, partitions)| wanted.entry(name).or_default().extend(partitions))
+        }
+        None => wanted
+            .extend(outcome.iter().flatten().map(|(name, offsets)| (name.clone(), offsets.keys().copied().collect()))),
+    }
+    let namespace = topics::namespace(cx).await;
+    let topics = wanted.into_iter().map(|(name, partitions)| {
+        let short = namespace.as_ref().ok().and_then(|namespace| namespace.own(&name)).unwrap_or(&name);
+        let offsets = outcome.as_ref().ok().and_then(|by_topic| by_topic.get(short));
+        let partitions = partitions.into_iter().map(|index| {
+            let offset = offsets.and_then(|offsets| offsets.get(&index));
+            OffsetFetchResponsePartition::default()
+                .with_partition_index(index)
+                .with_error_code(code(&outcome))
+                .with_committed_offset(offset.map_or(-1, |offset| offset.offset as i64))
+                .with_metadata(Some(text(offset.map_or("", |offset| &offset.metadata))))
+        });
+        OffsetFetchResponseTopic::default().with_partitions(partitions.collect()).with_name(topic_name(name))
+    });
+    let error_code = if request.version >= 2 { code(&outcome) } else { 0 };
+    encode(&OffsetFetchResponse::default().with_topics(topics.collect()).with_error_code(error_code), request.version)
+}
+
+pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let (group, requested) = (request.string()?, request.topics(|_| Ok(()))?);
+    let mut response = OffsetDeleteResponse::default();
+    for (name, partitions) in requested {
+        let topic = topic_with(cx, &name, Some(i32::MAX)).await;
+        let valid = partitions.iter().map(|(index, ())| *index).filter(|index| check_partition(&topic, *index).is_ok());
+        let offsets = topic.iter().filter(|topic| topic.is_stream).map(|topic| proto::TopicPartitions {
+            topic_id: topic.id,
+            partitions: valid.clone().map(|index| index as u32).collect(),
+        });
+        let deleted = async {
+            let Group { name: group, topic_id, partition } = topics::group(cx, &group).await?;
+            cx.call(proto::DeleteOffsets { topic_id, partition, group, offsets: offsets.collect() }).await
+        };
+        let deleted = match deleted.await.map_err(Failure::of_group) {
+            Ok(proto::DeleteOffsetsOk {}) => Ok(()),
+            Err(failure) if failure.code == Code::NonEmptyGroup => {
+                Err(Failure::new(Code::GroupSubscribedToTopic, failure.message))
+            }
+            // The previous topic had the group's last offsets.
+            Err(failure) if failure.code == Code::GroupIdNotFound && !response.topics.is_empty() => Ok(()),
+            Err(failure) => {
+                return encode(&OffsetDeleteResponse::default().with_error_code(failure.code.code()), request.version);
+            }
+        };
+        let partitions = partitions.iter().map(|&(index, ())| {
+            let error_code = code(&check_partition(&topic, index).and(deleted.clone()));
+            OffsetDeleteResponsePartition::default().with_partition_index(index).with_error_code(error_code)
+        });
+        response.topics.push(
+            OffsetDeleteResponseTopic::default().with_name(topic_name(name)).with_partitions(partitions.collect()),
+        );
+    }
+    encode(&response, request.version)
+}

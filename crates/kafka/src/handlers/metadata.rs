@@ -1,0 +1,225 @@
+//! Metadata, DescribeCluster and FindCoordinator: where clients send their other requests.
+
+use std::collections::BTreeSet;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{BrokerId, DescribeClusterResponse, FindCoordinatorResponse, MetadataResponse};
+use kafka_protocol::protocol::StrBytes;
+use lockgate_wire::error::Advice;
+use lockgate_wire::group::coordinator_of;
+use lockgate_wire::{ErrorKind, TopicName, proto};
+use uuid::Uuid;
+
+use super::brokers::{Broker, Brokers};
+use super::produce::no_transactions;
+use crate::context::Cx;
+use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
+use crate::reader::Reader;
+use crate::response::{Body, encode, text, topic_name};
+use crate::topics::{self, Namespace};
+
+/// Topics per native request. With 1024 partitions each, they still fit its response.
+const TOPICS_AT_ONCE: usize = 16;
+
+fn cluster_id(cx: &Cx) -> Vec<u8> {
+    cx.hello.borrow().as_ref().map(|hello| hello.cluster_id.to_vec()).unwrap_or_default()
+}
+
+fn cluster_name(cx: &Cx) -> StrBytes {
+    text(URL_SAFE_NO_PAD.encode(cluster_id(cx)))
+}
+
+/// The same on all brokers, and new when a topic is created again.
+pub(super) fn topic_uuid(cx: &Cx, topic_id: u64) -> Uuid {
+    Uuid::from_u64_pair(cluster_id(cx).first_chunk().map_or(1, |bytes| u64::from_be_bytes(*bytes)), topic_id)
+}
+
+/// The names and ids of the namespace's topics that the principal can see.
+async fn list(cx: &Cx, namespace: &Namespace) -> NativeResult<Vec<(String, u64)>> {
+    let (mut all, mut after) = (Vec::new(), namespace.0.to_string());
+    loop {
+        let page: proto::ListTopicsOk = cx.call(proto::ListTopics { after, limit: 0 }).await?;
+        all.extend(
+            page.topics.iter().filter_map(|topic| Some((namespace.own(&topic.name)?.to_owned(), topic.topic_id))),
+        );
+        match page.topics.last() {
+            Some(last) if page.more && namespace.own(&last.name).is_some() => after = last.name.clone(),
+            _ => return Ok(all),
+        }
+    }
+}
+
+pub(crate) async fn metadata(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let requested =
+        request.nullable_structs(|topic| Ok((topic.since(10, |topic| topic.fixed(16))?, topic.nullable_string()?)))?;
+    let requested = requested.filter(|topics| request.version > 0 || !topics.is_empty());
+    let may_create = request.version < 4 || request.bool()?;
+    let creates = may_create && requested.is_some() && cx.environment.settings.auto_create_topics;
+    let context = async { Ok::<_, lockgate_wire::Error>((topics::namespace(cx).await?, Brokers::load(cx).await?)) };
+    let (brokers, topics) = match context.await {
+        Ok((namespace, brokers)) => {
+            let described = describe_topics(cx, (&namespace, &brokers), requested, creates).await;
+            (brokers, described.map_err(|error| Fatal(error.message))?)
+        }
+        // Clients report this to their users, unlike a closed connection.
+        Err(error) => match requested.filter(|topics| error.kind == ErrorKind::Unauthenticated && !topics.is_empty()) {
+            Some(topics) => {
+                let names = topics.into_iter().map(|(_, name)| name.unwrap_or_default());
+                (Brokers::local(cx), names.map(|name| failed(name, Code::TopicAuthorizationFailed)).collect())
+            }
+            None if error.kind == ErrorKind::Unauthenticated => (Brokers::local(cx), Vec::new()),
+            None => return Err(Fatal(error.message)),
+        },
+    };
+    let broker = |Broker { id, address }: &Broker| {
+        MetadataResponseBroker::default()
+            .with_node_id(BrokerId(*id))
+            .with_host(text(&address.host))
+            .with_port(address.port.into())
+    };
+    let response = MetadataResponse::default()
+        .with_brokers(brokers.all().map(broker).collect())
+        .with_cluster_id(Some(cluster_name(cx)))
+        .with_controller_id(BrokerId(brokers.own.id))
+        .with_topics(topics);
+    encode(&response, request.version)
+}
+
+fn failed(name: String, code: Code) -> MetadataResponseTopic {
+    MetadataResponseTopic::default().with_name(Some(topic_name(name))).with_error_code(code.code())
+}
+
+async fn describe_topics(
+    cx: &Cx,
+    (namespace, brokers): (&Namespace, &Brokers),
+    requested: Option<Vec<(bytes::Bytes, Option<String>)>>,
+    creates: bool,
+) -> NativeResult<Vec<MetadataResponseTopic>> {
+    let (mut described, mut names, mut ids) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    for (id, name) in requested.iter().flatten() {
+        match (Uuid::from_slice(id).unwrap_or_default(), name) {
+            (id, _) if !id.is_nil() => _ = ids.insert(id),
+            (_, name) => _ = names.insert(name.clone().unwrap_or_default()),
+        }
+    }
+    if requested.is_none() || !ids.is_empty() {
+        let listed = list(cx, namespace).await?.into_iter();
+        names.extend(
+            listed.filter(|(_, id)| requested.is_none() || ids.remove(&topic_uuid(cx, *id))).map(|(name, _)| name),
+        );
+    }
+    for chunk in Vec::from_iter(names).chunks(TOPICS_AT_ONCE) {
+        let topics = chunk.iter().map(|name| namespace.full(name)).collect();
+        let response: NativeResult<proto::TopologyOk> = cx.call(proto::Topology { topics }).await;
+        for (at, name) in chunk.iter().enumerate() {
+            let topic = response.as_ref().map(|response| response.topics.get(at).cloned().unwrap_or_default());
+            let found = match topic.map_err(Clone::clone).and_then(|topic| topics::remember(cx, name, topic)) {
+                Err(error) if error.kind == ErrorKind::TopicNotFound && creates => create(cx, namespace, name).await,
+                found => found,
+            };
+            described.push(match found {
+                Ok(topic) => describe(cx, brokers, name, &topic),
+                Err(error) if error.advice() != Advice::Terminal => failed(name.clone(), Code::LeaderNotAvailable),
+                Err(error) => failed(name.clone(), Failure::of_partition(error).code),
+            });
+        }
+    }
+    described.extend(ids.into_iter().map(|id| failed(String::new(), Code::UnknownTopicId).with_topic_id(id)));
+    Ok(described)
+}
+
+async fn create(cx: &Cx, namespace: &Namespace, name: &str) -> NativeResult<proto::TopicTopology> {
+    let partitions = cx.environment.settings.default_partitions;
+    match cx.call(proto::CreateTopic { name: namespace.full(name), partitions, ..Default::default() }).await {
+        Ok(proto::CreateTopicOk { .. }) => topics::look_up(cx, name).await,
+        Err(error) if error.kind == ErrorKind::TopicExists => topics::look_up(cx, name).await,
+        Err(error) => Err(error),
+    }
+}
+
+/// A partition without a leader is reported at this broker, whose retriable errors make the client ask again. Replicas
+/// other than the leader may have no address, so they are not listed.
+fn describe(cx: &Cx, brokers: &Brokers, name: &str, topic: &proto::TopicTopology) -> MetadataResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        let leader = BrokerId(brokers.at(&partition.endpoints).id);
+        MetadataResponsePartition::default()
+            .with_partition_index(partition.partition as i32)
+            .with_leader_id(leader)
+            .with_leader_epoch(-1)
+            .with_replica_nodes(vec![leader])
+            .with_isr_nodes(vec![leader])
+    });
+    MetadataResponseTopic::default()
+        .with_name(Some(topic_name(name)))
+        .with_topic_id(topic_uuid(cx, topic.topic_id))
+        .with_partitions(partitions.collect())
+}
+
+pub(crate) async fn describe_cluster(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let broker = |Broker { id, address }: &Broker| {
+        DescribeClusterBroker::default()
+            .with_broker_id(BrokerId(*id))
+            .with_host(text(&address.host))
+            .with_port(address.port.into())
+    };
+    let brokers =
+        Brokers::load(cx).await.map_err(|error| Failure::new(Code::ClusterAuthorizationFailed, error.message));
+    let mut response =
+        DescribeClusterResponse::default().with_error_code(code(&brokers)).with_error_message(message(&brokers));
+    if let Ok(brokers) = brokers {
+        (response.cluster_id, response.controller_id) = (cluster_name(cx), BrokerId(brokers.own.id));
+        response.brokers = brokers.all().map(broker).collect();
+    }
+    encode(&response, request.version)
+}
+
+pub(crate) async fn find_coordinator(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let (key_type, keys) = match request.version {
+        4.. => (request.i8()?, request.array(Reader::string)?),
+        _ => {
+            let key = request.string()?;
+            (request.since(1, Reader::i8)?, vec![key])
+        }
+    };
+    let context =
+        async { Ok((topics::namespace(cx).await?, Brokers::load(cx).await?, topics::coordinators(cx).await?)) };
+    let context = match key_type {
+        0 => context.await.map_err(|error| match Failure::of_group(error) {
+            Failure { code: Code::NotCoordinator | Code::CoordinatorLoadInProgress, message } => {
+                Failure::new(Code::CoordinatorNotAvailable, message)
+            }
+            failure => failure,
+        }),
+        _ => Err(no_transactions()),
+    };
+    let locate = |key: &str| -> Outcome<Broker> {
+        let (namespace, brokers, coordinators) = context.as_ref().map_err(Failure::clone)?;
+        let group = TopicName::parse(&namespace.full(key)).map_err(Failure::of_group)?;
+        let partition = coordinators.partitions.get(coordinator_of(&group) as usize);
+        Ok(brokers.at(partition.map_or(&[], |partition| &partition.endpoints)).clone())
+    };
+    let coordinators = keys.into_iter().map(|key| {
+        let found = locate(&key);
+        let (id, host, port) =
+            found.as_ref().map_or((-1, "", -1), |one| (one.id, &one.address.host, one.address.port.into()));
+        Coordinator::default()
+            .with_key(text(key))
+            .with_error_code(code(&found))
+            .with_error_message(message(&found))
+            .with_node_id(BrokerId(id))
+            .with_host(text(host))
+            .with_port(port)
+    });
+    let mut response = FindCoordinatorResponse::default().with_coordinators(coordinators.collect());
+    if let Some(sole) = response.coordinators.pop_if(|_| request.version < 4) {
+        (response.error_code, response.error_message) = (sole.error_code, sole.error_message);
+        (response.node_id, response.host, response.port) = (sole.node_id, sole.host, sole.port);
+    }
+    encode(&response, request.version)
+}

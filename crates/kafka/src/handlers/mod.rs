@@ -1,0 +1,18 @@
+//! One module per family of requests. A handler reads the fields that it needs, in the order of the specification.
+
+mod brokers;
+pub(crate) mod configs;
+pub(crate) mod fetch;
+pub(crate) mod group_admin;
+pub(crate) mod group_offsets;
+pub(crate) mod membership;
+pub(crate) mod metadata;
+pub(crate) mod offsets;
+pub(crate) mod produce;
+pub(crate) mod sasl;
+mod scram;
+pub(crate) mod topic_admin;
+
+pub(crate) use self::fetch::Parked;
+pub(crate) use self::produce::Pipelines;
+pub(crate) use self::sasl::Login;

@@ -1,0 +1,176 @@
+//! SaslHandshake and SaslAuthenticate, with the mechanisms PLAIN (RFC 4616), SCRAM and OAUTHBEARER (RFC 7628).
+//!
+//! The login chooses the namespace: a user name may end in `:NAMESPACE`, and a bearer token may have the extension
+//! `namespace`.
+
+use bytes::Bytes;
+use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use lockgate_wire::error::Advice;
+use lockgate_wire::name::{DEFAULT_PART, check_tenant_name};
+use lockgate_wire::proto::{self, auth::Credential};
+
+use super::scram::{Exchange, Hash};
+use crate::ToEngine;
+use crate::context::Cx;
+use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
+use crate::reader::Reader;
+use crate::response::{Body, encode, text};
+use crate::topics::{self, Namespace};
+
+/// With this user name, PLAIN's password is an API key or a token. No user can have it.
+const KEY_USER: &str = "$key";
+
+const MECHANISMS: [(&str, Step); 4] = [
+    ("PLAIN", Step::Plain),
+    ("SCRAM-SHA-256", Step::ScramFirst(Hash::Sha256)),
+    ("SCRAM-SHA-512", Step::ScramFirst(Hash::Sha512)),
+    ("OAUTHBEARER", Step::Bearer),
+];
+
+/// The message that an exchange expects next.
+enum Step {
+    Plain,
+    Bearer,
+    ScramFirst(Hash),
+    ScramFinal(Box<Exchange>),
+}
+
+#[derive(Default)]
+pub(crate) struct Login {
+    step: Option<Step>,
+    /// After a handshake of version 0, the exchange's messages have no Kafka headers.
+    is_raw: bool,
+    has_started: bool,
+    chosen_namespace: Option<String>,
+    /// Known once the engine has accepted a request.
+    pub(crate) namespace: Option<Namespace>,
+    failure: Option<String>,
+}
+
+impl Login {
+    pub(crate) fn expects_raw_token(&self) -> bool {
+        self.is_raw && self.step.is_some()
+    }
+
+    pub(crate) fn is_established(&self) -> bool {
+        self.namespace.is_some()
+    }
+
+    pub(crate) fn establish(&mut self, tenant: &str) -> Namespace {
+        let tenant = if tenant.is_empty() { DEFAULT_PART } else { tenant };
+        let namespace =
+            Namespace(format!("{tenant}/{}/", self.chosen_namespace.as_deref().unwrap_or(DEFAULT_PART)).into());
+        self.namespace.insert(namespace).clone()
+    }
+
+    /// A connection gets one attempt.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.failure.clone()
+    }
+}
+
+pub(crate) fn handshake(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let (mechanism, mut login) = (request.string()?, cx.login.borrow_mut());
+    let error_code = match MECHANISMS.into_iter().find(|(name, _)| *name == mechanism) {
+        _ if login.has_started => Code::IllegalSaslState.code(),
+        None => Code::UnsupportedSaslMechanism.code(),
+        Some((_, step)) => {
+            *login = Login { step: Some(step), is_raw: request.version == 0, has_started: true, ..Login::default() };
+            cx.topics.borrow_mut().clear();
+            0
+        }
+    };
+    let mechanisms = MECHANISMS.map(|(name, _)| text(name)).into();
+    encode(&SaslHandshakeResponse::default().with_error_code(error_code).with_mechanisms(mechanisms), request.version)
+}
+
+pub(crate) async fn authenticate(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let outcome = advance(cx, request.bytes()?).await?;
+    cx.login.borrow_mut().failure = outcome.as_ref().err().map(|failure| format!("SASL failed: {}", failure.message));
+    let response =
+        SaslAuthenticateResponse::default().with_error_code(code(&outcome)).with_error_message(message(&outcome));
+    encode(&response.with_auth_bytes(outcome.unwrap_or_default()), request.version)
+}
+
+pub(crate) async fn raw_token(cx: &Cx, token: Bytes) -> Result<Bytes> {
+    advance(cx, token).await?.map_err(|failure| Fatal(format!("SASL failed: {}", failure.message)))
+}
+
+pub(super) fn rejected(why: impl Into<String>) -> Failure {
+    Failure::new(Code::SaslAuthenticationFailed, why)
+}
+
+/// A transient error closes the connection, because clients never retry a failed authentication.
+async fn advance(cx: &Cx, message: Bytes) -> Result<Outcome<Bytes>> {
+    let Some(step) = cx.login.borrow_mut().step.take() else {
+        return Ok(Err(Failure::new(Code::IllegalSaslState, "SaslAuthenticate needs a preceding SaslHandshake")));
+    };
+    let Ok(message) = std::str::from_utf8(&message) else { return Ok(Err(rejected("the message is not UTF-8"))) };
+    let credential = match step {
+        Step::Plain => plain(cx, message),
+        Step::Bearer => bearer(cx, message),
+        Step::ScramFirst(hash) => {
+            return Ok(Exchange::start(cx, hash, message, |name| choose_user(cx, name)).map(|(exchange, response)| {
+                cx.login.borrow_mut().step = Some(Step::ScramFinal(Box::new(exchange)));
+                response.into()
+            }));
+        }
+        Step::ScramFinal(exchange) => match exchange.finish(message) {
+            Ok((user, response)) => {
+                cx.to_engine.borrow_mut().push_back(ToEngine::PasswordProved(user));
+                return Ok(topics::namespace(cx)
+                    .await
+                    .map(|_| response.into())
+                    .map_err(|error| rejected(error.message)));
+            }
+            // No password is empty. The engine delays, counts and logs this like any failed login.
+            Err(user) => Ok(Credential::Login(proto::Login { user, password: String::new() })),
+        },
+    };
+    let credential = match credential {
+        Ok(credential) => Some(credential),
+        Err(failure) => return Ok(Err(failure)),
+    };
+    let login = async {
+        let proto::AuthOk {} = cx.call(proto::Auth { credential }).await?;
+        topics::namespace(cx).await
+    };
+    match login.await {
+        Ok(_) => Ok(Ok(Bytes::new())),
+        Err(error) if error.advice() == Advice::Terminal => Ok(Err(rejected(error.message))),
+        Err(error) => Err(Fatal(error.message)),
+    }
+}
+
+fn choose_namespace(cx: &Cx, namespace: Option<&str>) -> Outcome<()> {
+    namespace.map(check_tenant_name).transpose().map_err(|error| rejected(error.message))?;
+    cx.login.borrow_mut().chosen_namespace = namespace.map(str::to_owned);
+    Ok(())
+}
+
+/// Returns the user name without its namespace.
+fn choose_user(cx: &Cx, name: &str) -> Outcome<String> {
+    let (user, namespace) = name.split_once(':').map_or((name, None), |(user, namespace)| (user, Some(namespace)));
+    choose_namespace(cx, namespace).map(|()| user.to_owned())
+}
+
+fn plain(cx: &Cx, message: &str) -> Outcome<Credential> {
+    let [acts_as, name, password] = message.splitn(3, '\0').collect::<Vec<_>>()[..] else {
+        return Err(rejected("a PLAIN message needs a user name and a password"));
+    };
+    if !acts_as.is_empty() && acts_as != name {
+        return Err(rejected("a user cannot act as another one"));
+    }
+    Ok(match choose_user(cx, name)? {
+        user if user == KEY_USER => Credential::ApiKey(password.into()),
+        user => Credential::Login(proto::Login { user, password: password.into() }),
+    })
+}
+
+fn bearer(cx: &Cx, message: &str) -> Outcome<Credential> {
+    let value = |key: &str| message.split('\x01').skip(1).find_map(|pair| pair.strip_prefix(key)?.strip_prefix('='));
+    let token =
+        value("auth").and_then(|auth| auth.split_once(' ')).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let (_, token) = token.ok_or_else(|| rejected("an OAUTHBEARER message needs `auth=Bearer TOKEN`"))?;
+    choose_namespace(cx, value("namespace")).map(|()| Credential::ApiKey(token.trim().into()))
+}

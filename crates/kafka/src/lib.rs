@@ -1,0 +1,64 @@
+//! The Kafka frontend: translates one connection's Kafka requests to native requests, and the responses back.
+//!
+//! It does no I/O and reads no clock. The shard that owns the socket drives a [`Connection`], whose native requests
+//! enter the engine like any client's, with the same checks, limits and forwarding. Record batches pass through as they
+//! are. Handlers are `async` functions only to express their steps: there is no runtime, and the connection polls them.
+
+mod api;
+mod connection;
+mod context;
+mod errors;
+pub mod framing;
+mod handlers;
+mod reader;
+mod response;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+use std::sync::Arc;
+
+use lockgate_catalog::access::{Access, Principal};
+use lockgate_wire::{Frame, HostPort};
+
+pub use crate::connection::Connection;
+
+/// A node's configuration of the Kafka frontend.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Settings {
+    /// Whether a metadata request may create the topics that it names.
+    pub auto_create_topics: bool,
+    /// The partitions of a topic that is created without a count.
+    pub default_partitions: u32,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { auto_create_topics: false, default_partitions: 1 }
+    }
+}
+
+/// What a connection knows of its surroundings.
+pub struct Environment {
+    /// The node's configuration.
+    pub settings: Settings,
+    /// The address that the client has reached. It is reported if the listener advertises none.
+    pub local_address: HostPort,
+    /// The client's IP address.
+    pub client_host: String,
+    /// Random bytes for this connection's nonces and member ids.
+    pub seed: [u8; 32],
+    /// Random bytes that are the same for all connections, for the SCRAM salts of users that do not exist.
+    pub decoy_seed: [u8; 32],
+    /// Returns the current access rules, which have the SCRAM verifiers.
+    pub access: Box<dyn Fn() -> Arc<Access>>,
+}
+
+/// What a connection has for the engine.
+#[derive(Debug)]
+pub enum ToEngine {
+    /// A request of the connection's session.
+    Request(Frame),
+    /// The client has proved that it knows this user's password.
+    PasswordProved(Arc<Principal>),
+}

@@ -1,0 +1,127 @@
+//! Kafka's names of topics and groups as native ones, and the topics that a connection has looked up.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
+use lockgate_wire::{Error, ErrorKind, TopicName, proto};
+
+use crate::context::Cx;
+use crate::errors::NativeResult;
+
+/// Topics that a connection remembers.
+const MAX_CACHED: usize = 10_000;
+
+/// What requests need to know of a topic.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct Topic {
+    pub(crate) id: u64,
+    pub(crate) partitioning_version: u32,
+    pub(crate) partitions: u32,
+    pub(crate) is_stream: bool,
+}
+
+impl From<&proto::TopicTopology> for Topic {
+    fn from(topic: &proto::TopicTopology) -> Self {
+        let (partitions, is_stream) = (topic.partitions.len() as u32, topic.kind() == proto::TopicKind::Stream);
+        Self { id: topic.topic_id, partitioning_version: topic.partitioning_version, partitions, is_stream }
+    }
+}
+
+/// By Kafka's name.
+pub(crate) type Topics = BTreeMap<String, Topic>;
+
+/// The `TENANT/NAMESPACE/` of a login.
+#[derive(Clone)]
+pub(crate) struct Namespace(pub(crate) Rc<str>);
+
+impl Namespace {
+    /// A full name stays as it is.
+    pub(crate) fn full(&self, name: &str) -> String {
+        if name.contains('/') { name.to_owned() } else { format!("{}{name}", self.0) }
+    }
+
+    /// Kafka's name, if the full one is in this namespace.
+    pub(crate) fn own<'a>(&self, full: &'a str) -> Option<&'a str> {
+        full.strip_prefix(&*self.0)
+    }
+}
+
+pub(crate) async fn namespace(cx: &Cx) -> NativeResult<Namespace> {
+    if let Some(namespace) = &cx.login.borrow().namespace {
+        return Ok(namespace.clone());
+    }
+    let own: proto::WhoAmIOk = cx.call(proto::WhoAmI {}).await?;
+    Ok(cx.login.borrow_mut().establish(&own.tenant))
+}
+
+pub(crate) async fn full_name(cx: &Cx, name: &str) -> NativeResult<String> {
+    Ok(namespace(cx).await?.full(name))
+}
+
+/// Looks a topic up in the catalog, and remembers it.
+pub(crate) async fn look_up(cx: &Cx, name: &str) -> NativeResult<proto::TopicTopology> {
+    let response: proto::TopologyOk = cx.call(proto::Topology { topics: vec![full_name(cx, name).await?] }).await?;
+    remember(cx, name, response.topics.into_iter().next().unwrap_or_default())
+}
+
+pub(crate) fn remember(cx: &Cx, name: &str, mut topic: proto::TopicTopology) -> NativeResult<proto::TopicTopology> {
+    let mut cache = cx.topics.borrow_mut();
+    if let Some(error) = topic.error.take() {
+        cache.remove(name);
+        return Err(Error::from_proto(error));
+    }
+    if cache.len() >= MAX_CACHED {
+        cache.clear();
+    }
+    cache.insert(name.to_owned(), Topic::from(&topic));
+    Ok(topic)
+}
+
+pub(crate) async fn find(cx: &Cx, name: &str) -> NativeResult<Topic> {
+    if let Some(topic) = cx.topics.borrow().get(name) {
+        return Ok(*topic);
+    }
+    Ok(Topic::from(&look_up(cx, name).await?))
+}
+
+/// Forgets a topic if an error suggests that it has changed. A deleted topic is forbidden to most principals, which
+/// clients would take as final, so the error is replaced if the name now means something else.
+pub(crate) async fn revise(cx: &Cx, name: &str, used: Topic, error: Error) -> Error {
+    if !matches!(error.kind, ErrorKind::TopicNotFound | ErrorKind::Forbidden | ErrorKind::StalePartitioning) {
+        return error;
+    }
+    match look_up(cx, name).await {
+        Ok(topic) if topic.topic_id == used.id => error,
+        Ok(_) => Error::new(ErrorKind::LeaderUnknown, "the topic was created again; retry"),
+        Err(error) => error,
+    }
+}
+
+/// A group's full name, and the partition of its coordinator.
+pub(crate) struct Group {
+    pub(crate) name: String,
+    pub(crate) topic_id: u64,
+    pub(crate) partition: u32,
+}
+
+pub(crate) async fn group(cx: &Cx, name: &str) -> NativeResult<Group> {
+    let name = TopicName::parse(&full_name(cx, name).await?)?;
+    let cached = cx.topics.borrow().get(GROUPS_TOPIC).map(|topic| topic.id);
+    let topic_id = match cached {
+        Some(id) => id,
+        None => coordinators(cx).await?.topic_id,
+    };
+    Ok(Group { partition: coordinator_of(&name), name: name.to_string(), topic_id })
+}
+
+/// The system topic of groups, which is created when it is first needed.
+pub(crate) async fn coordinators(cx: &Cx) -> NativeResult<proto::TopicTopology> {
+    match look_up(cx, GROUPS_TOPIC).await {
+        Err(error) if error.kind == ErrorKind::TopicNotFound => {
+            let proto::OpenGroupsOk {} = cx.call(proto::OpenGroups {}).await?;
+            look_up(cx, GROUPS_TOPIC).await
+        }
+        found => found,
+    }
+}

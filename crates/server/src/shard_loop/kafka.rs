@@ -1,0 +1,216 @@
+//! A shard's Kafka connections. Each has a translator between its socket and its session in the engine.
+//!
+//! The engine sees a native client that reads everything at once. The translator applies the backpressure and the
+//! timeouts that concern the socket.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use lockgate_engine::{Input, Output, Shard};
+use lockgate_kafka::{Connection, Environment, Settings, ToEngine};
+use lockgate_wire::frame::FrameError;
+use lockgate_wire::{ConnectionId, FrameKind, HostPort, MonoTime, Now, OutFrame};
+use rustc_hash::FxHashMap;
+
+use crate::data_dir::random;
+use crate::driver::Driver;
+use crate::status::NodeStatus;
+
+static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
+
+/// What is kept of a connection until its first bytes tell its protocol.
+pub(super) struct Candidate {
+    pub(super) local: Option<SocketAddr>,
+    pub(super) peer: Arc<str>,
+    pub(super) settings: Settings,
+}
+
+struct Translated {
+    connection: Connection,
+    /// Bytes of the engine's frames that it has taken and not reported yet.
+    taken_bytes: usize,
+    /// The engine has sent a push, such as a heartbeat, and gets a sign of life for it.
+    owes_heartbeat: bool,
+    is_paused: bool,
+    is_closing: bool,
+    /// Its entry in the deadlines, which may be earlier than necessary.
+    deadline: Option<MonoTime>,
+}
+
+pub(super) struct Kafka {
+    status: Arc<NodeStatus>,
+    candidates: FxHashMap<ConnectionId, Candidate>,
+    connections: FxHashMap<ConnectionId, Translated>,
+    /// The connections that something has happened to.
+    due: BTreeSet<ConnectionId>,
+    deadlines: BTreeSet<(MonoTime, ConnectionId)>,
+    /// The engine has been given a request since it last wrote.
+    pub(super) has_fed: bool,
+}
+
+impl Kafka {
+    pub(super) fn new(status: Arc<NodeStatus>) -> Self {
+        let (candidates, connections, due, deadlines) = Default::default();
+        Self { status, candidates, connections, due, deadlines, has_fed: false }
+    }
+
+    pub(super) fn opened(&mut self, id: ConnectionId, candidate: Candidate) {
+        self.candidates.insert(id, candidate);
+    }
+
+    pub(super) fn closed(&mut self, id: ConnectionId) {
+        self.candidates.remove(&id);
+        if let Some(at) = self.connections.remove(&id).and_then(|one| one.deadline) {
+            self.deadlines.remove(&(at, id));
+        }
+    }
+
+    /// `None`: it is no Kafka connection.
+    pub(super) fn may_read(&mut self, id: ConnectionId) -> Option<bool> {
+        let one = self.connections.get_mut(&id)?;
+        one.is_paused = !one.connection.may_read();
+        Some(!one.is_paused)
+    }
+
+    pub(super) fn received(
+        &mut self,
+        id: ConnectionId,
+        request: Bytes,
+        now: Now,
+        engine: (&mut Shard, &mut Vec<Output>),
+    ) {
+        if let Some(candidate) = self.candidates.remove(&id) {
+            let Some(environment) = self.environment(candidate) else {
+                let error = FrameError::Handshake("cannot get random bytes or the socket's address".into());
+                return engine.0.handle(now, Input::BadBytes { connection: id, error }, engine.1);
+            };
+            let connection = Connection::new(environment, now.mono);
+            let one = Translated {
+                connection,
+                taken_bytes: 0,
+                owes_heartbeat: false,
+                is_paused: false,
+                is_closing: false,
+                deadline: None,
+            };
+            self.connections.insert(id, one);
+        }
+        if let Some(one) = self.connections.get_mut(&id) {
+            one.connection.received(request, now.mono);
+            // At once, so that the next request of a pipeline can be read in the same round.
+            one.advance(id, now, engine);
+            self.due.insert(id);
+        }
+    }
+
+    fn environment(&self, Candidate { local, peer, settings }: Candidate) -> Option<Environment> {
+        let (local, status) = (local?, self.status.clone());
+        Some(Environment {
+            settings,
+            local_address: HostPort { host: local.ip().to_canonical().to_string(), port: local.port() },
+            client_host: peer.rsplit_once(':').map_or(&*peer, |(host, _)| host).to_owned(),
+            seed: random().ok()?,
+            decoy_seed: (*DECOY_SEED).ok()?,
+            access: Box::new(move || status.history.latest().map(|view| view.access.clone()).unwrap_or_default()),
+        })
+    }
+
+    /// Takes the engine's frame if it is for a Kafka connection, and otherwise returns it.
+    pub(super) fn intercept(&mut self, id: ConnectionId, frame: OutFrame) -> Option<OutFrame> {
+        let Some(one) = self.connections.get_mut(&id) else { return Some(frame) };
+        one.taken_bytes += frame.size();
+        one.owes_heartbeat |= frame.kind() == FrameKind::Push;
+        one.connection.responded(frame);
+        self.due.insert(id);
+        None
+    }
+
+    /// The engine admits a connection's requests again. Returns whether it is a Kafka connection.
+    pub(super) fn resume(&mut self, id: ConnectionId) -> bool {
+        let is_kafka = self.connections.contains_key(&id);
+        self.due.extend(is_kafka.then_some(id));
+        is_kafka
+    }
+
+    /// Returns whether it is a Kafka connection, whose written bytes are not the engine's.
+    pub(super) fn written(&mut self, id: ConnectionId, bytes: usize, now: MonoTime) -> bool {
+        self.connections.get_mut(&id).into_iter().for_each(|one| one.connection.written(bytes, now));
+        self.resume(id)
+    }
+
+    /// Sends the responses that the engine has completed before it closes the connection.
+    pub(super) fn flush(&mut self, id: ConnectionId, now: MonoTime, driver: &mut impl Driver) {
+        if let Some(one) = self.connections.get_mut(&id) {
+            one.connection.poll(now);
+            one.is_closing = true;
+            one.send(id, driver);
+        }
+    }
+
+    /// Advances the connections that are due. The engine may have new outputs afterwards.
+    pub(super) fn run(&mut self, now: Now, shard: &mut Shard, out: &mut Vec<Output>, driver: &mut impl Driver) {
+        while let Some(&(at, id)) = self.deadlines.first().filter(|(at, _)| *at <= now.mono) {
+            self.deadlines.remove(&(at, id));
+            self.connections.entry(id).and_modify(|one| one.deadline = None);
+            self.due.insert(id);
+        }
+        while let Some(id) = self.due.pop_first() {
+            let Some(one) = self.connections.get_mut(&id).filter(|one| !one.is_closing) else { continue };
+            self.has_fed |= one.advance(id, now, (shard, out));
+            one.send(id, driver);
+            if let Some(why) = one.connection.end() {
+                shard.handle(now, Input::BadBytes { connection: id, error: FrameError::Handshake(why.into()) }, out);
+                (one.is_closing, self.has_fed) = (true, true);
+            } else if one.is_paused && one.connection.may_read() {
+                one.is_paused = false;
+                driver.resume(id);
+            }
+            if let Some(at) = one.connection.deadline().filter(|at| one.deadline.is_none_or(|listed| *at < listed)) {
+                one.deadline.replace(at).into_iter().for_each(|listed| _ = self.deadlines.remove(&(listed, id)));
+                self.deadlines.insert((at, id));
+            }
+        }
+    }
+
+    pub(super) fn is_due(&self, now: MonoTime) -> bool {
+        !self.due.is_empty() || self.deadline().is_some_and(|at| at <= now)
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.has_fed || !self.due.is_empty()
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+}
+
+impl Translated {
+    /// Returns whether the engine was given anything.
+    fn advance(&mut self, connection: ConnectionId, now: Now, (shard, out): (&mut Shard, &mut Vec<Output>)) -> bool {
+        let mut has_fed = self.taken_bytes > 0 && self.connection.has_requests();
+        if self.taken_bytes > 0 {
+            shard.handle(now, Input::Written { connection, bytes: std::mem::take(&mut self.taken_bytes) }, out);
+        }
+        if std::mem::take(&mut self.owes_heartbeat) {
+            shard.handle(now, Input::BytesReceived { connection }, out);
+        }
+        self.connection.poll(now.mono);
+        while self.connection.has_requests() && shard.may_read(connection) {
+            let input = match self.connection.next_request() {
+                Some(ToEngine::Request(frame)) => Input::FrameReceived { connection, frame },
+                Some(ToEngine::PasswordProved(user)) => Input::PasswordProved { connection, user },
+                None => break,
+            };
+            shard.handle(now, input, out);
+            has_fed = true;
+        }
+        has_fed
+    }
+
+    fn send(&mut self, id: ConnectionId, driver: &mut impl Driver) {
+        std::iter::from_fn(|| self.connection.next_response()).for_each(|response| driver.send(id, response));
+    }
+}
