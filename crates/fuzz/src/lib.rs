@@ -17,6 +17,7 @@ mod http;
 mod identity;
 mod indexes;
 mod journal;
+mod kafka;
 pub mod mutate;
 mod operations;
 mod replication;
@@ -50,6 +51,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "configuration", run: configuration::run, seeds: configuration::seeds },
     Target { name: "identity", run: identity::run, seeds: identity::seeds },
     Target { name: "replication", run: replication::run, seeds: replication::seeds },
+    Target { name: "kafka", run: kafka::run, seeds: kafka::seeds },
 ];
 
 /// The target with this name.

@@ -132,3 +132,8 @@ fn identities_hold() {
 fn replication_holds() {
     hold("replication");
 }
+
+#[test]
+fn kafka_requests_hold() {
+    hold("kafka");
+}

@@ -139,7 +139,7 @@ declare namespace Api {
   };
   type WorkGroupDescription = WorkGroup & { counts: WorkCounts };
 
-  type GroupSummary = { name: string; state: string; generation: number; members: number };
+  type GroupSummary = { name: string; state: string; generation: number; members: number; protocol_type: string | null };
   type PartitionName = { topic: string; partition: number };
   type Progress = PartitionName & {
     owner: string | null;

@@ -46,6 +46,11 @@ pub(crate) const APIS: &[(ApiKey, i16, i16, i16)] = &[
     (ApiKey::DescribeCluster, 0, 1, 0),
 ];
 
+/// The supported API keys, each with its lowest and highest version.
+pub fn versions() -> Vec<(i16, i16, i16)> {
+    APIS.iter().map(|&(api, min, max, _)| (api as i16, min, max)).collect()
+}
+
 pub(crate) fn is_produce(request: &[u8]) -> bool {
     request.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
 }

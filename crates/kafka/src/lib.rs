@@ -12,8 +12,6 @@ pub mod framing;
 mod handlers;
 mod reader;
 mod response;
-#[cfg(test)]
-mod tests;
 mod topics;
 
 use std::sync::Arc;
@@ -21,6 +19,7 @@ use std::sync::Arc;
 use lockgate_catalog::access::{Access, Principal};
 use lockgate_wire::{Frame, HostPort};
 
+pub use crate::api::versions;
 pub use crate::connection::Connection;
 
 /// A node's configuration of the Kafka frontend.

@@ -11,12 +11,17 @@ pub(super) fn list_text(groups: &[GroupSummary]) -> String {
     if groups.is_empty() {
         return "there are no consumer groups".into();
     }
-    let rows = groups.iter().map(|group| [short(&group.name), state(group).into(), group.members.to_string()]);
+    let rows = groups.iter().map(|group| [short(&group.name), state_text(group), group.members.to_string()]);
     output::table(["GROUP", "STATE", "MEMBERS"], rows)
 }
 
 pub(super) fn list_json(groups: &[GroupSummary]) -> Value {
-    let summary = |group: &GroupSummary| json!({ "group": group.name, "state": state(group), "generation": group.generation, "members": group.members });
+    let summary = |group: &GroupSummary| {
+        json!({
+            "group": group.name, "state": state(group), "generation": group.generation, "members": group.members,
+            "protocol_type": protocol_type(group),
+        })
+    };
     groups.iter().map(summary).collect()
 }
 
@@ -25,7 +30,7 @@ pub(super) fn description_text(group: &GroupDescription) -> String {
     let mut sections = vec![format!(
         "group {}: {}, generation {}, {}, lag {}, {}",
         short(&summary.name),
-        state(summary),
+        state_text(summary),
         summary.generation,
         output::count(members.len() as u64, "member"),
         total_lag(group).map_or_else(|| "unknown".into(), |lag| lag.to_string()),
@@ -76,7 +81,7 @@ pub(super) fn description_json(group: &GroupDescription) -> Value {
     });
     json!({
         "group": group.summary.name, "state": state(&group.summary), "generation": group.summary.generation,
-        "lag": total_lag(group), "unowned_partitions": unowned(group),
+        "lag": total_lag(group), "unowned_partitions": unowned(group), "protocol_type": protocol_type(&group.summary),
         "members": members.collect::<Value>(), "partitions": partitions.collect::<Value>(),
     })
 }
@@ -109,6 +114,15 @@ fn state(group: &GroupSummary) -> &'static str {
         GroupState::Stable => "stable",
         GroupState::Rebalancing => "rebalancing",
     }
+}
+
+fn state_text(group: &GroupSummary) -> String {
+    format!("{}{}", state(group), protocol_type(group).map_or("", |_| " (Kafka)"))
+}
+
+/// Set while the members are Kafka clients.
+fn protocol_type(group: &GroupSummary) -> Option<&str> {
+    Some(&*group.protocol_type).filter(|name| !name.is_empty())
 }
 
 /// Such as `orders:0,1 refunds:2`.

@@ -11,9 +11,12 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
+/// A stream that is being opened.
+type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + 'a>>;
+
 /// Opens connections in place of TCP and TLS, for example through a tunnel. See
 /// [`Client::connect_with`](crate::Client::connect_with).
 pub trait Connector: Send + Sync {
     /// Opens a stream to the broker at this address.
-    fn connect(&self, address: &HostPort) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + '_>>;
+    fn connect(&self, address: &HostPort) -> Connecting<'_>;
 }

@@ -66,6 +66,7 @@ export function groupsPage(scope) {
       { title: "State", cell: stateBadge, sort: (group) => group.state },
       { title: "Topics", class: "wide", cell: ({ name }) => lazyCell(details.get(name), ({ topics }) => some(topics)) },
       { title: "Members", class: "num wide", cell: (group) => count(group.members), sort: (group) => group.members },
+      { title: "Clients", class: "wide", cell: (group) => (group.protocol_type ? "Kafka" : group.members ? "Native" : "") },
       { title: "Lag", class: "num", cell: ({ name }) => lazyCell(details.get(name), ({ lag }) => count(lag)) },
     ],
   });

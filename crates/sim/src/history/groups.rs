@@ -206,3 +206,24 @@ pub enum GroupEvent {
         sent_at: Time,
     },
 }
+
+/// What a member of the classic group was told.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ClassicEvent {
+    /// A sync succeeded.
+    Assigned {
+        /// The member's generation.
+        generation: u64,
+        /// The number that the group's leader chose, unless it left this member out.
+        assignment: Option<u64>,
+        /// When the request was sent.
+        sent_at: Time,
+    },
+    /// A commit was acknowledged.
+    Committed {
+        /// The generation that it named.
+        generation: u64,
+        /// When the request was sent.
+        sent_at: Time,
+    },
+}

@@ -12,7 +12,9 @@ use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, 
 use crate::time::Time;
 
 pub use facts::{Facts, TopicFacts};
-pub use groups::{Action, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup};
+pub use groups::{
+    Action, ClassicEvent, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup,
+};
 pub use losses::Losses;
 
 /// An oracle client of the run.
@@ -265,6 +267,8 @@ pub enum What {
     Settings(SettingsEvent),
     /// An event of a tenant's signing keys.
     Keys(KeyEvent),
+    /// An event of the group with Kafka's classic protocol.
+    Classic(ClassicEvent),
     /// An event of the queue and its work groups.
     Work(WorkEvent),
     /// An event of the consumer group.

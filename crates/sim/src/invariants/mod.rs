@@ -16,6 +16,7 @@ mod fences_keep_versions_apart;
 mod filters_leave_out_nothing_that_fits;
 pub mod follower_views_never_go_back;
 pub mod forwarding_is_faithful;
+mod generations_fence_commits;
 mod high_watermark_never_falls;
 pub mod journals_keep_their_bound;
 mod keys_keep_their_order;
@@ -140,6 +141,7 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<keys_keep_their_order::KeysKeepTheirOrder>::default(),
         Box::<fences_keep_versions_apart::FencesKeepVersionsApart>::default(),
         Box::<topic_operations_persist::TopicOperationsPersist>::default(),
+        Box::<generations_fence_commits::GenerationsFenceCommits>::default(),
         Box::<revoked_keys_never_return::RevokedKeysNeverReturn>::default(),
         Box::<settings_change_one_at_a_time::SettingsChangeOneAtATime>::default(),
         Box::<nobody_votes_twice::NobodyVotesTwice>::default(),

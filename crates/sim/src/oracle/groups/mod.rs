@@ -1,6 +1,7 @@
 //! The workload of work groups and consumer groups. It draws from a random stream of its own.
 
 mod auditor;
+mod classic;
 mod member;
 mod operator;
 mod producer;
@@ -84,6 +85,10 @@ pub fn group_oracles(rng: &mut Rng, first: ClientNo, now: Time) -> Vec<Box<dyn A
     }
     for number in 0..rng.within(2..=3) {
         roles.push(Box::new(member::Member::new(format!("member-{number}"))));
+    }
+    // In half of the workloads, two dynamic members and a static one form a classic group.
+    for instance_id in if rng.coin() { &["", "", "static"][..] } else { &[] } {
+        roles.push(Box::new(classic::ClassicMember::new((*instance_id).to_owned())));
     }
     let client = |(number, role)| Box::new(Client::new(number, role, rng.fork(), now).self_contained()) as _;
     (first..).zip(roles).map(client).collect()
