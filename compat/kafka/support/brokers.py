@@ -1,0 +1,203 @@
+"""Broker processes on loopback, in the layouts that Kafka clients must work with."""
+
+import contextlib
+import json
+import os
+import re
+import socket
+import subprocess
+
+from .records import Record
+from .waiting import PATIENCE, unique, until
+
+BINARY = os.environ["LOCKGATE_BINARY"]
+# No other process binds this loopback address or connects from it, so a port that is found free stays free.
+HOST = f"127.{128 + (os.getpid() >> 16)}.{os.getpid() >> 8 & 255}.{os.getpid() & 255}"
+ENVIRONMENT = {"PATH": os.environ["PATH"]}
+SETTINGS = {"shards_count": 1, "journal_file_bytes": "8MiB"}
+HAPROXY = """\
+defaults
+    mode tcp
+    timeout connect 5s
+    timeout client 10m
+    timeout server 10m
+    retries 3
+    option redispatch 1
+listen lockgate
+    bind {address}
+    balance roundrobin
+"""
+_addresses = set()
+
+
+def free_address():
+    while True:
+        with socket.create_server((HOST, 0)) as probe:
+            address = f"{HOST}:{probe.getsockname()[1]}"
+        if address not in _addresses:
+            _addresses.add(address)
+            return address
+
+
+def connect(address):
+    host, port = address.split(":")
+    return socket.create_connection((host, int(port)), timeout=PATIENCE)
+
+
+class Broker:
+    """Settings are named like their environment variables, in lower case and without the prefix."""
+
+    def __init__(self, directory, **settings):
+        directory.mkdir(exist_ok=True)
+        self.directory, self.address, self.process = directory, free_address(), None
+        self.settings = {**SETTINGS, "listen": self.address, "admin_listen": "127.0.0.1:0", **settings}
+
+    def launch(self):
+        env = ENVIRONMENT | {f"LOCKGATE_{name.upper()}": str(value) for name, value in self.settings.items()}
+        with (self.directory / "out").open("w") as out, (self.directory / "log").open("a") as log:
+            command = [BINARY, "server", "--data-dir", "data"]
+            self.process = subprocess.Popen(command, cwd=self.directory, env=env, stdout=out, stderr=log)
+
+    def wait_ready(self):
+        def ready():
+            assert self.process.poll() is None, self.log()
+            return re.search(r"is ready: .*admin (\S+),", (self.directory / "out").read_text())
+
+        self.url = until(ready, self.log)[1]
+        self.key = (self.directory / "data/admin-key").read_text().strip()
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait(PATIENCE)
+
+    def close(self):
+        self.kill()
+        assert "panicked" not in self.log(), self.log()
+
+    def log(self):
+        return (self.directory / "log").read_text()
+
+    def peak_memory(self):
+        with open(f"/proc/{self.process.pid}/status") as status:
+            return int(re.search(r"VmHWM:\s*(\d+)", status.read())[1]) << 10
+
+
+class Cluster:
+    """Brokers by node id, the address that clients are given, and the command line as the native client."""
+
+    def __init__(self, nodes, address):
+        self.nodes, self.address = nodes, address
+
+    def cli(self, *arguments, stdin=""):
+        first = self.nodes[1]
+        tls = ["--tls-ca", first.settings["tls_cert_file"]] if "tls_cert_file" in first.settings else []
+        command = [BINARY, "--server", self.address, "--api-key", first.key, *tls, *map(str, arguments)]
+        result = subprocess.run(command, input=stdin, text=True, capture_output=True, env=ENVIRONMENT, timeout=PATIENCE)
+        assert result.returncode == 0, f"{arguments}: {result.stderr}"
+        return result.stdout
+
+    def json(self, *arguments):
+        return json.loads(self.cli(*arguments, "--json"))
+
+    def topic(self, partitions=1, name=None, **settings):
+        name = name or unique("topic")
+        self.cli(
+            "topic", "create", name, "-p", partitions, *(f"--set={key}={value}" for key, value in settings.items())
+        )
+        return name
+
+    def topics(self):
+        return [topic["topic"].removeprefix("default/default/") for topic in self.json("topic", "list")]
+
+    def partitions(self, topic):
+        return self.json("topic", "describe", topic)["partitions"]
+
+    def topic_settings(self, topic):
+        return {setting["name"]: setting["value"] for setting in self.json("topic", "describe", topic)["settings"]}
+
+    def write(self, topic, records, *options):
+        lines = "".join(json.dumps(record.to_json()) + "\n" for record in records)
+        self.cli("produce", topic, "--format", "json", *options, stdin=lines)
+
+    def read(self, topic, *options):
+        lines = self.cli("consume", topic, "--format", "json", *options).split("\n")[:-1]
+        return [Record.from_json(json.loads(line)) for line in lines]
+
+    def group(self, name):
+        return self.json("group", "describe", name)
+
+
+@contextlib.contextmanager
+def running(nodes, address):
+    with contextlib.ExitStack() as stack:
+        for broker in nodes.values():
+            broker.launch()
+            stack.callback(broker.close)
+        for broker in nodes.values():
+            broker.wait_ready()
+        yield Cluster(nodes, address)
+
+
+def single(directory, **settings):
+    broker = Broker(directory / "node-1", **settings)
+    return running({1: broker}, broker.address)
+
+
+def founders(directory, own_settings, settings):
+    """Each node also has an internal listener, which shows the tests the real leaders and coordinators."""
+    secret, peers = directory / "secret", [free_address() for _ in own_settings]
+    subprocess.run([BINARY, "cluster", "secret", "--file", secret], check=True, capture_output=True, timeout=PATIENCE)
+    shared = {"cluster_nodes": ",".join(peers), "cluster_secret_file": secret, "listener_inside_scope": "internal"}
+    return {
+        node: Broker(
+            directory / f"node-{node}",
+            node_id=node,
+            peer_listen=peer,
+            listener_inside_bind=free_address(),
+            **shared | own | settings,
+        )
+        for node, (peer, own) in enumerate(zip(peers, own_settings, strict=True), 1)
+    }
+
+
+def wait_formed(cluster):
+    def formed():
+        status = cluster.json("cluster", "status")
+        return status["features"] and all(node["eligible"] for node in status["nodes"])
+
+    until(formed)
+
+
+@contextlib.contextmanager
+def direct(directory, **settings):
+    """Three brokers with addresses of their own."""
+    nodes = founders(directory, [{}] * 3, settings)
+    with running(nodes, ",".join(broker.address for broker in nodes.values())) as cluster:
+        wait_formed(cluster)
+        yield cluster
+
+
+@contextlib.contextmanager
+def proxied(directory, **settings):
+    """Round-robin HAProxy in front of the public brokers 1 and 2. Brokers 3 and 4 are private."""
+    address, config = free_address(), directory / "haproxy.cfg"
+    nodes = founders(directory, [{"broker_advertise": address}] * 2 + [{"broker_visibility": "private"}] * 2, settings)
+    servers = "".join(f"    server node-{node} {nodes[node].address} check inter 1s\n" for node in (1, 2))
+    config.write_text(HAPROXY.format(address=address) + servers)
+
+    def listening():
+        with contextlib.suppress(ConnectionRefusedError), connect(address):
+            return True
+
+    with running(nodes, address) as cluster, (directory / "haproxy.log").open("w") as log:
+        proxy = subprocess.Popen(["haproxy", "-db", "-n", "400", "-f", config], stdout=log, stderr=log)
+        try:
+            until(listening)
+            wait_formed(cluster)
+            yield cluster
+        finally:
+            proxy.kill()
+            proxy.wait(PATIENCE)
+
+
+LAYOUTS = {"single": single, "direct": direct, "proxied": proxied}

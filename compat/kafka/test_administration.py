@@ -1,0 +1,237 @@
+"""Topics, configuration and groups through the libraries' admin clients."""
+
+import asyncio
+
+import aiokafka.admin
+import kafka
+import pytest
+from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, KafkaError, KafkaException, TopicPartition
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewPartitions,
+    NewTopic,
+    OffsetSpec,
+)
+
+from support import brokers
+from support.clients import CLIENTS, ClientError, wait_received
+from support.records import numbered, values
+from support.waiting import PATIENCE, concurrently, unique, until
+from support.wire import Wire
+
+full = pytest.mark.full
+layouts = pytest.mark.parametrize("layout", ["proxied", pytest.param("direct", marks=full)])
+CONFIGS = {
+    "retention.ms": "3600000",
+    "retention.bytes": "10485760",
+    "segment.bytes": "2097152",
+    "max.message.bytes": "65536",
+    "message.timestamp.type": "LogAppendTime",
+}
+WITHOUT_EFFECT = {"cleanup.policy": "delete", "compression.type": "producer", "min.insync.replicas": "2"}
+
+
+def result(futures):
+    [future] = futures.values()
+    return future.result(PATIENCE)
+
+
+def error(futures):
+    with pytest.raises(KafkaException) as raised:
+        result(futures)
+    return raised.value.args[0].code()
+
+
+def admin_of(cluster):
+    return AdminClient({"bootstrap.servers": cluster.address})
+
+
+def configs(admin, topic):
+    described = result(admin.describe_configs([ConfigResource("topic", topic)]))
+    return {name: entry.value for name, entry in described.items()}
+
+
+def change(admin, topic, name, value, operation=AlterConfigOpType.SET):
+    entry = ConfigEntry(name, value, incremental_operation=operation)
+    return admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])])
+
+
+@layouts
+def test_topics_are_created_expanded_trimmed_and_deleted(cluster):
+    admin, topic = admin_of(cluster), unique("eu.orders")
+    result(admin.create_topics([NewTopic(topic, 2, 3)], validate_only=True))
+    assert topic not in cluster.topics()
+    result(admin.create_topics([NewTopic(topic, 2, 3)]))
+    assert error(admin.create_topics([NewTopic(topic, 2, 3)])) == KafkaError.TOPIC_ALREADY_EXISTS
+    result(admin.create_partitions([NewPartitions(topic, 4)]))
+    assert error(admin.create_partitions([NewPartitions(topic, 3)])) == KafkaError.INVALID_PARTITIONS
+    until(lambda: len(admin.list_topics(topic, PATIENCE).topics[topic].partitions) == 4)
+    assert [len(partition["replicas"]) for partition in cluster.partitions(topic)] == [3] * 4
+
+    cluster.write(topic, numbered(0, 10), "--partition", 3)
+    assert result(admin.delete_records([TopicPartition(topic, 3, 4)])).low_watermark == 4
+    assert error(admin.delete_records([TopicPartition(topic, 3, 11)])) == KafkaError.OFFSET_OUT_OF_RANGE
+    ends = [admin.list_offsets({TopicPartition(topic, 3): end}) for end in (OffsetSpec.earliest(), OffsetSpec.latest())]
+    assert [result(end).offset for end in ends] == [4, 10]
+    assert values(cluster.read(topic)) == values(numbered(4, 10))
+
+    result(admin.delete_topics([topic]))
+    until(lambda: topic not in cluster.topics())
+    assert error(admin.delete_topics([topic])) == KafkaError.UNKNOWN_TOPIC_OR_PART
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "code"),
+    [
+        ("no spaces", {}, KafkaError.TOPIC_EXCEPTION),
+        ("wide", {"num_partitions": 5000}, KafkaError.INVALID_PARTITIONS),
+        ("replicated", {"replication_factor": 3}, KafkaError.INVALID_REPLICATION_FACTOR),
+        ("compacted", {"config": {"cleanup.policy": "compact"}}, KafkaError.INVALID_CONFIG),
+        ("both", {"config": {"cleanup.policy": "compact,delete"}}, KafkaError.INVALID_CONFIG),
+        ("unknown", {"config": {"flush.messages": "1"}}, KafkaError.INVALID_CONFIG),
+        ("unparsable", {"config": {"retention.ms": "soon"}}, KafkaError.INVALID_CONFIG),
+        ("tiny", {"config": {"segment.bytes": "100"}}, KafkaError.INVALID_CONFIG),
+    ],
+)
+def test_an_invalid_topic_is_rejected_with_the_matching_error(single, name, options, code):
+    admin, topic = admin_of(single), NewTopic(name, **{"num_partitions": 1, **options})
+    assert [error(admin.create_topics([topic], validate_only=only)) for only in (True, False)] == [code, code]
+    assert name not in single.topics()
+
+
+def test_topic_configs_are_the_native_settings(single):
+    admin, topic = admin_of(single), unique("topic")
+    result(admin.create_topics([NewTopic(topic, 1, config=CONFIGS | WITHOUT_EFFECT)]))
+    assert configs(admin, topic).items() >= (CONFIGS | {"cleanup.policy": "delete"}).items()
+    native = {"retention_bytes": "10MiB", "segment_bytes": "2MiB", "timestamps": "append", "retention_ms": "1h"}
+    assert single.topic_settings(topic).items() >= native.items()
+
+    result(change(admin, topic, "retention.ms", "-1"))
+    result(change(admin, topic, "segment.bytes", None, AlterConfigOpType.DELETE))
+    assert error(change(admin, topic, "cleanup.policy", "compact")) == KafkaError.INVALID_CONFIG
+    assert configs(admin, topic).items() >= (CONFIGS | {"retention.ms": "-1", "segment.bytes": "67108864"}).items()
+    assert single.topic_settings(topic)["retention_ms"] == "none"
+
+
+@layouts
+def test_groups_are_listed_described_reset_and_deleted(cluster, clients):
+    admin, topic, group, records = admin_of(cluster), cluster.topic(), unique("group"), numbered(0, 10)
+
+    def move(offset):
+        request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, offset)])
+        [partition] = result(admin.alter_consumer_group_offsets([request])).topic_partitions
+        return partition.error
+
+    def listed():
+        return {one.group_id: one.state for one in admin.list_consumer_groups().result(PATIENCE).valid}
+
+    cluster.write(topic, records)
+    member = clients.member("confluent-kafka", cluster, topic, group)
+    wait_received([member], records)
+    assert listed()[group] == ConsumerGroupState.STABLE
+    described = result(admin.describe_consumer_groups([group]))
+    [owner] = described.members
+    assert (described.partition_assignor, owner.client_id) == ("range", "rdkafka")
+    assert [(one.topic, one.partition) for one in owner.assignment.topic_partitions] == [(topic, 0)]
+    assert error(admin.delete_consumer_groups([group])) == KafkaError.NON_EMPTY_GROUP
+    assert move(0).code() == KafkaError.UNKNOWN_MEMBER_ID
+
+    member.stop()
+    offsets = result(admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])).topic_partitions
+    assert [(one.topic, one.offset) for one in offsets] == [(topic, 10)]
+    assert move(3) is None
+    assert cluster.group(group)["lag"] == 7
+    result(admin.delete_consumer_groups([group]))
+    assert group not in listed()
+    assert error(admin.delete_consumer_groups([group])) == KafkaError.GROUP_ID_NOT_FOUND
+
+
+@layouts
+def test_kafka_python_administers_topics_and_offsets(cluster):
+    topic, group = unique("topic"), unique("group")
+    first, second = kafka.TopicPartition(topic, 0), kafka.TopicPartition(topic, 1)
+    admin = kafka.KafkaAdminClient(bootstrap_servers=cluster.address)
+    try:
+        admin.create_topics({topic: {"configs": {"retention.ms": "60000"}}}, wait_for_metadata=True)
+        admin.create_partitions({topic: 2})
+        until(lambda: len(admin.describe_topics([topic])[0]["partitions"]) == 2)
+        assert cluster.topic_settings(topic)["retention_ms"] == "1m"
+        cluster.write(topic, numbered(0, 5), "--partition", 0)
+        assert admin.delete_records({first: 2})[first]["low_watermark"] == 2
+        admin.alter_group_offsets(group, dict.fromkeys([first, second], kafka.OffsetAndMetadata(3, "note", -1)))
+        admin.delete_group_offsets(group, [second])
+        assert admin.list_group_offsets(group)[group] == {first: kafka.OffsetAndMetadata(3, "note", -1)}
+        assert group in [one["group_id"] for one in admin.list_groups()]
+        admin.delete_groups([group])
+        admin.delete_topics([topic])
+        until(lambda: topic not in admin.list_topics())
+    finally:
+        admin.close()
+
+
+@full
+@layouts
+def test_aiokafka_administers_topics(cluster):
+    topic = unique("topic")
+
+    async def administer():
+        admin = aiokafka.admin.AIOKafkaAdminClient(bootstrap_servers=cluster.address)
+        await admin.start()
+        try:
+            await admin.create_topics([aiokafka.admin.NewTopic(topic, 1, 3, topic_configs={"retention.ms": "60000"})])
+            await admin.create_partitions({topic: aiokafka.admin.NewPartitions(3)})
+            until(lambda: len(cluster.partitions(topic)) == 3)
+            assert cluster.topic_settings(topic)["retention_ms"] == "1m"
+            assert topic in await admin.list_topics()
+            await admin.delete_topics([topic])
+        finally:
+            await admin.close()
+
+    asyncio.run(administer())
+    until(lambda: topic not in cluster.topics())
+
+
+@layouts
+def test_kafkajs_administers_topics_and_groups(cluster, clients):
+    topic, group = unique("topic"), unique("group")
+    resource = {"type": 2, "name": topic}
+    calls = {
+        "createTopics": {"topics": [{"topic": topic, "numPartitions": 2}]},
+        "alterConfigs": {"resources": [{**resource, "configEntries": [{"name": "retention.ms", "value": "60000"}]}]},
+        "setOffsets": {"groupId": group, "topic": topic, "partitions": [{"partition": 1, "offset": "0"}]},
+        "describeConfigs": {"resources": [{**resource, "configNames": ["retention.ms"]}]},
+        "fetchOffsets": {"groupId": group, "topics": [topic]},
+        "listGroups": None,
+        "deleteGroups": [group],
+        "createPartitions": {"topicPartitions": [{"topic": topic, "count": 3}]},
+        "deleteTopics": {"topics": [topic]},
+    }
+    results = dict(zip(calls, clients.call("kafkajs", cluster, "admin", topic, calls=[*calls.items()]), strict=True))
+    assert [entry["configValue"] for entry in results["describeConfigs"]["resources"][0]["configEntries"]] == ["60000"]
+    assert {one["partition"]: one["offset"] for one in results["fetchOffsets"][0]["partitions"]}[1] == "0"
+    assert group in [one["groupId"] for one in results["listGroups"]["groups"]]
+    until(lambda: topic not in cluster.topics())
+
+
+def test_topics_are_not_created_automatically_by_default(single, clients, wire):
+    topic = unique("missing")
+    assert wire.topic(topic, create=True).error_code == KafkaError.UNKNOWN_TOPIC_OR_PART
+    # The other clients wait for the topic for half a minute or longer.
+    with pytest.raises(ClientError, match="UNKNOWN_TOPIC_OR_PARTITION"):
+        clients.write("kafkajs", single, topic, numbered(0, 1))
+    assert topic not in single.topics()
+
+
+@pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])
+def test_producers_create_topics_if_the_setting_is_on(tmp_path, clients, layout):
+    records = numbered(0, 10)
+    with brokers.LAYOUTS[layout](tmp_path, kafka_auto_create_topics="on", kafka_default_partitions=3) as cluster:
+        concurrently(lambda client: clients.write(client, cluster, client, records), CLIENTS)
+        for topic in CLIENTS:
+            assert (len(cluster.partitions(topic)), sorted(values(cluster.read(topic)))) == (3, values(records))
+        with Wire(cluster.address) as wire:
+            assert wire.topic("unwanted", create=False).error_code == KafkaError.UNKNOWN_TOPIC_OR_PART
+        assert sorted(cluster.topics()) == sorted(CLIENTS)

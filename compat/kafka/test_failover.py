@@ -1,0 +1,115 @@
+"""Brokers are killed while all five clients produce and consume."""
+
+import threading
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from support.brokers import LAYOUTS
+from support.clients import CLIENTS, wait_received
+from support.records import numbered, values
+from support.waiting import concurrently, unique, until
+from support.wire import Wire
+
+full = pytest.mark.full
+PARTITIONS = 4
+MAX_RECORDS = 20_000
+
+
+class Load:
+    """An idempotent producer that is fed continuously, and a member that reads its records."""
+
+    def __init__(self, clients, client, cluster, group):
+        self.client, self.cluster, self.group, self.topic = client, cluster, group, cluster.topic(PARTITIONS)
+        self.sent, self.done = [], threading.Event()
+        self.producer = clients.start(client, cluster, "produce", self.topic, idempotent=True, outage=True)
+        self.member = clients.member(client, cluster, self.topic, group, outage=True)
+
+    def __repr__(self):
+        return self.client
+
+    def feed(self):
+        while len(self.sent) < MAX_RECORDS and not self.done.wait(0.05):
+            records = numbered(len(self.sent), len(self.sent) + 4, padding=100)
+            self.producer.send(records)
+            self.sent += records
+
+    def wait_for_progress(self):
+        """Waits until the member has read, from every partition, a record that is yet to be sent."""
+        mark = b"%06d" % len(self.sent)
+
+        def progressed():
+            self.producer.check()
+            self.member.check()
+            return len({record.partition for record in self.member.records() if record.value > mark}) == PARTITIONS
+
+        until(progressed, lambda: f"{self.producer.report()}\n{self.member.report()}")
+
+    def verify(self):
+        self.producer.finish()
+        stored = self.cluster.read(self.topic)
+        assert sorted(values(stored)) == values(self.sent)
+        logs = defaultdict(list)
+        for record in stored:
+            logs[record.partition].append(record.value)
+        assert all(log == sorted(log) for log in logs.values())
+        if acked := self.producer.events("acked"):
+            assert sorted(acked) == sorted([record.partition, record.offset] for record in stored)
+        wait_received([self.member], self.sent)
+        self.member.until(lambda: self.cluster.group(self.group)["lag"] == 0)
+
+
+def run(clients, cluster, groups, fault):
+    loads = [Load(clients, client, cluster, group) for client, group in zip(CLIENTS, groups, strict=True)]
+    with ThreadPoolExecutor(len(loads)) as pool:
+        feeders = [pool.submit(load.feed) for load in loads]
+        try:
+            concurrently(Load.wait_for_progress, loads)
+            fault(loads)
+            concurrently(Load.wait_for_progress, loads)
+        except BaseException:
+            clients.close()  # Unblocks the feeders.
+            raise
+        finally:
+            for load in loads:
+                load.done.set()
+    for feeder in feeders:
+        feeder.result()
+    concurrently(Load.verify, loads)
+
+
+@pytest.mark.parametrize(
+    ("layout", "node", "coordinates"),
+    [
+        pytest.param("proxied", 1, True, id="gateway-and-coordinator", marks=full),
+        pytest.param("proxied", 2, False, id="gateway", marks=full),
+        pytest.param("proxied", 3, True, id="private-leader-and-coordinator"),
+        pytest.param("direct", 1, False, id="leader", marks=full),
+        pytest.param("direct", 2, True, id="leader-and-coordinator", marks=full),
+    ],
+)
+def test_killing_a_broker_neither_loses_nor_duplicates_records(tmp_path, clients, layout, node, coordinates):
+    with LAYOUTS[layout](tmp_path) as cluster, Wire(cluster.nodes[node].settings["listener_inside_bind"]) as wire:
+
+        def suitable_group():
+            group = unique("group")
+            return (wire.coordinator(group) == node) == coordinates and group
+
+        def kill(loads):
+            assert any(one["leader"] == node for load in loads for one in cluster.partitions(load.topic))
+            cluster.nodes[node].kill()
+
+        run(clients, cluster, [until(suitable_group) for _ in CLIENTS], kill)
+
+
+@full
+def test_clients_continue_after_the_only_broker_is_killed_and_restarted(tmp_path, clients):
+    with LAYOUTS["single"](tmp_path) as cluster:
+
+        def restart(_):
+            cluster.nodes[1].kill()
+            cluster.nodes[1].launch()
+            cluster.nodes[1].wait_ready()
+
+        run(clients, cluster, [unique("group") for _ in CLIENTS], restart)

@@ -1,0 +1,161 @@
+"""Protocol rules that real clients depend on but rarely exercise."""
+
+import pytest
+from kafka import errors
+
+from support.records import Record, numbered, values
+from support.waiting import until
+from support.wire import Wire, batch, batches, values_in
+
+OUT_OF_ORDER_SEQUENCE_NUMBER, REBALANCE_IN_PROGRESS = 45, 27
+
+
+@pytest.fixture(params=["single", "proxied"])
+def layout(request):
+    return request.param
+
+
+@pytest.fixture
+def wire(cluster):
+    with Wire(cluster.address) as wire:
+        yield wire
+
+
+def create(cluster, wire, partitions=1):
+    """Creates a topic, and waits until the connection's broker can reach its leaders."""
+    topic = cluster.topic(partitions)
+
+    def served():
+        response = wire.receive(*wire.send_fetch(topic, [0] * partitions, max_wait_ms=100))
+        return not any(partition.error_code for partition in response.responses[0].partitions)
+
+    until(served)
+    return topic
+
+
+def test_brokers_with_their_own_addresses_report_the_real_leaders(direct):
+    topic, identities = direct.topic(6), set()
+    for node in direct.nodes.values():
+        with Wire(node.address) as wire:
+
+            def leaders_agree():
+                reported = [one.leader_id for one in wire.topic(topic).partitions]
+                return reported == [one["leader"] for one in direct.partitions(topic)]
+
+            until(leaders_agree)
+            response = wire.call("Metadata", topics=[{"name": topic}])
+        addresses = {broker.node_id: f"{broker.host}:{broker.port}" for broker in response.brokers}
+        assert addresses == {number: broker.address for number, broker in direct.nodes.items()}
+        identities.add((response.cluster_id, response.topics[0].topic_id))
+    assert len(identities) == 1
+
+
+def test_brokers_behind_one_address_appear_as_one(proxied):
+    topic, ids = proxied.topic(8), set()
+    for node in (1, 2):
+        with Wire(proxied.nodes[node].address) as wire:
+            until(lambda: wire.topic(topic).error_code == 0)
+            response = wire.call("Metadata", topics=[{"name": topic}])
+            [broker] = response.brokers
+            assert f"{broker.host}:{broker.port}" == proxied.address
+            ids |= {broker.node_id, response.controller_id, wire.coordinator("group")}
+            ids |= {partition.leader_id for partition in response.topics[0].partitions}
+    assert len(ids) == 1
+
+
+def test_pipelined_requests_are_applied_and_answered_in_order(cluster, wire):
+    topic, sent = create(cluster, wire, 4), values(numbered(0, 100))
+    pending = [wire.send_produce(topic, batch([value]), partition=n % 4) for n, value in enumerate(sent)]
+    results = [wire.receive(*request).responses[0].partition_responses[0] for request in pending]
+    assert [(result.error_code, result.base_offset) for result in results] == [(0, n // 4) for n in range(100)]
+    assert values(cluster.read(topic, "--partition", 1)) == sent[1::4]
+
+
+def test_acks_0_has_no_response_and_acks_1_has_one(cluster, wire):
+    topic = create(cluster, wire)
+    wire.send_produce(topic, batch([b"none"]), acks=0)
+    assert wire.produce(topic, batch([b"leader"]), acks=1).base_offset == 1
+    assert wire.produce(topic, batch([b"invalid"]), acks=2).error_code == 21
+    until(lambda: values(cluster.read(topic)) == [b"none", b"leader"])
+
+
+def test_a_resent_batch_gets_its_first_offset_and_a_gap_is_an_error(cluster, wire):
+    topic, producer = create(cluster, wire), wire.producer_id()
+    sent = [batch([b"%d" % sequence], producer=producer, sequence=sequence) for sequence in range(5)]
+    results = [wire.produce(topic, one) for one in sent * 2]
+    assert [(result.error_code, result.base_offset) for result in results] == [(0, n) for n in range(5)] * 2
+    assert (
+        wire.produce(topic, batch([b"gap"], producer=producer, sequence=6)).error_code == OUT_OF_ORDER_SEQUENCE_NUMBER
+    )
+    assert wire.produce(topic, batch([b"5"], producer=(producer[0], producer[1] + 1), sequence=0)).error_code == 0
+    assert wire.produce(topic, batch([b"old epoch"], producer=producer, sequence=5)).error_code == 47
+    assert values(cluster.read(topic)) == [b"%d" % n for n in range(6)]
+
+
+def test_an_unknown_producer_is_accepted_in_order_after_a_retriable_error(cluster, wire):
+    topic, producer = create(cluster, wire), wire.producer_id()
+    sent = [batch([b"%d" % sequence], producer=producer, sequence=sequence) for sequence in (7, 8, 9)]
+    for request in [wire.send_produce(topic, one) for one in sent]:
+        [result] = wire.receive(*request).responses[0].partition_responses
+        assert errors.for_code(result.error_code)().retriable
+    assert [wire.produce(topic, one).base_offset for one in sent] == [0, 1, 2]
+
+
+def test_a_transactional_batch_is_rejected(cluster, wire):
+    topic = create(cluster, wire)
+    records = batch([b"v"], producer=wire.producer_id(), sequence=0, transactional=True)
+    assert wire.produce(topic, records, transactional_id="payments").error_code == 53
+    assert cluster.read(topic) == []
+
+
+def test_a_waiting_fetch_returns_when_any_partition_has_min_bytes(cluster, wire):
+    topic = create(cluster, wire, 4)
+    # The wait exceeds the socket's timeout, so a fetch that is not woken fails the test.
+    request = wire.send_fetch(topic, [0] * 4, max_wait_ms=600_000, min_bytes=1000)
+    cluster.write(topic, [Record(value=b"small", partition=2)])
+    cluster.write(topic, [Record(value=b"x" * 1000, partition=3)])
+    found = {one.partition_index: values_in(one) for one in wire.receive(*request).responses[0].partitions}
+    assert found == {0: [], 1: [], 2: [b"small"], 3: [b"x" * 1000]}
+
+
+def test_a_fetch_shares_its_byte_limit_and_always_makes_progress(cluster, wire):
+    topic, offsets = create(cluster, wire, 4), [0] * 4
+    for partition in [0, 1, 2, 3] * 2:
+        assert wire.produce(topic, batch([b"x" * 10_000]), partition=partition).error_code == 0
+    for _ in range(8):
+        partitions = wire.receive(*wire.send_fetch(topic, offsets, max_bytes=100)).responses[0].partitions
+        [(partition, only)] = [(one.partition_index, item) for one in partitions for item in batches(one.records)]
+        assert (only.base_offset, only.leader_epoch, only.validate_crc()) == (offsets[partition], -1, True)
+        offsets[partition] += 1
+    assert offsets == [2] * 4
+
+
+def test_offsets_may_move_backwards_and_past_the_end(cluster, wire):
+    topic, group = create(cluster, wire), wire.group()
+    for offset, metadata in [(1000, "past the end"), (0, "größe")]:
+        until(lambda: wire.commit(group, topic, offset, metadata=metadata) == 0)  # noqa: B023
+        assert wire.committed(group, topic) == (offset, metadata)
+    assert wire.commit(group, topic, 0, metadata="x" * 30_000) == 12
+
+
+def test_a_rebalance_spans_connections_and_fences_the_old_generation(cluster, wire):
+    topic = create(cluster, wire)
+    group, first = wire.stable_group()
+    member, generation = first.member_id, first.generation_id
+    with Wire(cluster.address) as other, Wire(cluster.address) as reconnected:
+        assert other.join(group, protocols=[{"name": "different", "metadata": b""}]).error_code == 23
+        joining = other.send_join(group, version=3)
+        until(lambda: wire.heartbeat(group, member, generation) == REBALANCE_IN_PROGRESS)
+        assert wire.commit(group, topic, 1, member=member, generation=generation) == 0
+        leader = reconnected.receive(*reconnected.send_join(group, member))
+        follower = other.receive(*joining)
+        assert (leader.leader, len(leader.members), follower.members) == (member, 2, [])
+        assert leader.generation_id == follower.generation_id > generation
+        assert [wire.sync(group, leader).assignment, other.sync(group, follower).assignment] == [b"assignment"] * 2
+    assert wire.commit(group, topic, 2, member=member, generation=generation) == 22
+    assert wire.committed(group, topic)[0] == 1
+
+
+def test_invalid_joins_are_rejected(wire):
+    assert wire.join("no spaces").error_code == 24
+    assert wire.join(wire.group(), session_timeout_ms=1).error_code == 26

@@ -1,0 +1,323 @@
+"""Every advertised version of every API. This stands in for clients that the tests do not run, such as Java's."""
+
+import struct
+import time
+
+import pytest
+from kafka.protocol.api_key import ApiKey
+
+from support.waiting import unique
+from support.wire import SCHEMAS, batch, values_in
+
+CHECKS = {}
+# test_security.py covers these.
+SASL = {"SaslHandshake", "SaslAuthenticate"}
+# Kafka 4.0 removed older versions, so its clients need at least these.
+JAVA_4_MINIMUM = {"Produce": 3, "Fetch": 4, "ListOffsets": 1, "OffsetCommit": 2, "OffsetFetch": 1, "CreateTopics": 2}
+JAVA_4_MINIMUM |= {"DeleteTopics": 1, "DescribeConfigs": 1}
+TOPIC = 2
+
+
+def check(api):
+    return lambda function: CHECKS.setdefault(api, function)
+
+
+def new_topic(wire, records=(), **configs):
+    name = unique("topic")
+    configs = [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
+    topic = {"name": name, "num_partitions": 1, "replication_factor": 1, "configs": configs}
+    assert wire.call("CreateTopics", topics=[topic], timeout_ms=30_000).topics[0].error_code == 0
+    if records:
+        assert wire.produce(name, batch(records)).error_code == 0
+    return name
+
+
+def described_configs(wire, topic, version=None):
+    resource = {"resource_type": TOPIC, "resource_name": topic, "configuration_keys": None}
+    options = {"include_synonyms": True, "include_documentation": True}
+    [result] = wire.call("DescribeConfigs", version, resources=[resource], **options).results
+    assert (result.error_code, result.resource_type, result.resource_name) == (0, TOPIC, topic)
+    return {config.name: config for config in result.configs}
+
+
+def address(wire):
+    return wire.socket.getpeername()
+
+
+@check("ApiVersions")
+def api_versions(wire, version):
+    response = wire.call("ApiVersions", version, client_software_name="wire", client_software_version="1")
+    assert (response.error_code, response.api_keys) == (0, list(wire.advertised.values()))
+
+
+@check("Metadata")
+def metadata(wire, version):
+    name = new_topic(wire)
+    response = wire.call("Metadata", version, topics=[{"name": name}, {"name": "missing"}])
+    [broker], topics = response.brokers, {topic.name: topic for topic in response.topics}
+    assert (broker.host, broker.port) == address(wire)
+    assert (topics[name].error_code, topics["missing"].error_code) == (0, 3)
+    [partition] = topics[name].partitions
+    assert [partition.leader_id] == partition.replica_nodes == partition.isr_nodes == [broker.node_id]
+    assert (partition.error_code, partition.leader_epoch) == (0, -1)
+    assert version < 1 or response.controller_id == broker.node_id
+    assert version < 2 or response.cluster_id
+    assert version < 10 or topics[name].topic_id
+    assert name in [topic.name for topic in wire.call("Metadata", version, topics=None if version else []).topics]
+    assert version < 1 or wire.call("Metadata", version, topics=[]).topics == []
+    if version >= 12:
+        by_id = wire.call("Metadata", version, topics=[{"name": None, "topic_id": topics[name].topic_id}])
+        assert by_id.topics == [topics[name]]
+
+
+@check("Produce")
+def produce(wire, version):
+    topic = new_topic(wire, [b"first"])
+    result = wire.produce(topic, batch([b"second"]), version)
+    if version < 3:
+        # Advertised only because librdkafka 2.0 otherwise disables compression.
+        assert result.error_code in (35, 43)
+        return
+    assert (result.error_code, result.base_offset, result.log_append_time_ms) == (0, 1, -1)
+    assert version < 5 or result.log_start_offset in (-1, 0)
+    assert values_in(wire.fetch(topic)) == [b"first", b"second"]
+    assert wire.produce(topic, batch([b"v"]), version, partition=1).error_code == 3
+
+
+@check("Fetch")
+def fetch(wire, version):
+    topic = new_topic(wire, [b"a", b"b"])
+    result = wire.fetch(topic, 0, version, isolation_level=1)
+    assert (result.error_code, result.high_watermark, result.last_stable_offset) == (0, 2, 2)
+    assert values_in(result) == [b"a", b"b"]
+    assert version < 5 or result.log_start_offset == 0
+    assert result.preferred_read_replica == -1
+    assert wire.fetch(topic, 2, version, max_wait_ms=0).records == b""
+    assert [wire.fetch(topic, 3, version).error_code, wire.fetch("missing", 0, version).error_code] == [1, 3]
+
+
+@check("ListOffsets")
+def list_offsets(wire, version):
+    topic, now = new_topic(wire), int(time.time() * 1000)
+    for timestamp in (now, now + 10):
+        wire.produce(topic, batch([b"v"], timestamp=timestamp))
+    found = [wire.list_offset(topic, timestamp, version) for timestamp in (-2, -1, now + 5, now + 11)]
+    assert [one.error_code for one in found] == [0] * 4
+    assert [(one.offset, one.timestamp) for one in found] == [(0, -1), (2, -1), (1, now + 10), (-1, -1)]
+
+
+@check("InitProducerId")
+def init_producer_id(wire, version):
+    first, second = wire.producer_id(version), wire.producer_id(version)
+    assert min(*first, *second) >= 0
+    assert first[0] != second[0]
+    assert wire.call("InitProducerId", version, transactional_id="t", transaction_timeout_ms=1000).error_code == 53
+
+
+@check("FindCoordinator")
+def find_coordinator(wire, version):
+    group = wire.group()
+    response = wire.call("FindCoordinator", version, key=group, coordinator_keys=[group])
+    [found] = response.coordinators or [response]
+    assert (found.error_code, (found.host, found.port)) == (0, address(wire))
+    assert version < 4 or found.key == group
+
+
+@check("JoinGroup")
+def join_group(wire, version):
+    joined = wire.join(wire.group(), version)
+    assert (joined.error_code, joined.protocol_name, joined.leader) == (0, "custom", joined.member_id)
+    assert joined.generation_id > 0
+    assert [(one.member_id, one.metadata) for one in joined.members] == [(joined.member_id, b"subscription")]
+    assert version < 7 or joined.protocol_type == "custom"
+    assert wire.receive(*wire.send_join(wire.group(), "stranger", version)).error_code == 25
+    if version >= 5:
+        assert wire.join(wire.group(), version, group_instance_id="one").members[0].group_instance_id == "one"
+
+
+@check("SyncGroup")
+def sync_group(wire, version):
+    group = wire.group()
+    joined = wire.join(group)
+    synced = wire.sync(group, joined, version)
+    assert (synced.error_code, synced.assignment) == (0, b"assignment")
+    assert version < 5 or (synced.protocol_type, synced.protocol_name) == ("custom", "custom")
+    joined.generation_id += 1
+    assert wire.sync(group, joined, version).error_code == 22
+
+
+@check("Heartbeat")
+def heartbeat(wire, version):
+    group, joined = wire.stable_group()
+    member, generation = joined.member_id, joined.generation_id
+    cases = [(member, generation), (member, generation + 1), ("stranger", generation)]
+    assert [wire.heartbeat(group, *case, version) for case in cases] == [0, 22, 25]
+
+
+@check("LeaveGroup")
+def leave_group(wire, version):
+    group, joined = wire.stable_group()
+    member = {"member_id": joined.member_id}
+    left = wire.call("LeaveGroup", version, group_id=group, members=[member], **member)
+    assert left.error_code == 0
+    assert version < 3 or [(one.member_id, one.error_code) for one in left.members] == [(joined.member_id, 0)]
+    assert wire.heartbeat(group, joined.member_id, joined.generation_id) == 25
+
+
+@check("OffsetCommit")
+def offset_commit(wire, version):
+    topic, group = new_topic(wire, [b"v"]), wire.group()
+    assert [wire.commit(group, topic, 1, version, "note"), wire.commit(group, "missing", 1, version)] == [0, 3]
+    assert wire.committed(group, topic) == (1, "note")
+
+
+@check("OffsetFetch")
+def offset_fetch(wire, version):
+    topic, group = new_topic(wire, [b"v"]), wire.group()
+    assert wire.committed(group, topic, version) == (-1, "")
+    wire.commit(group, topic, 1, metadata="note")
+    assert wire.committed(group, topic, version) == (1, "note")
+    if 2 <= version <= 7:
+        assert [one.name for one in wire.call("OffsetFetch", version, group_id=group, topics=None).topics] == [topic]
+
+
+@check("OffsetDelete")
+def offset_delete(wire, version):
+    kept, deleted, group = new_topic(wire), new_topic(wire), wire.group()
+    assert [wire.commit(group, topic, 0) for topic in (kept, deleted)] == [0, 0]
+    topics = [{"name": deleted, "partitions": [{"partition_index": 0}]}]
+    response = wire.call("OffsetDelete", version, group_id=group, topics=topics)
+    assert (response.error_code, response.topics[0].partitions[0].error_code) == (0, 0)
+    assert [wire.committed(group, topic)[0] for topic in (kept, deleted)] == [0, -1]
+    assert wire.call("OffsetDelete", version, group_id=wire.group(), topics=topics).error_code == 69
+
+
+@check("CreateTopics")
+def create_topics(wire, version):
+    topic = {"name": unique("topic"), "num_partitions": 2, "replication_factor": 1}
+    [created], [again] = (wire.call("CreateTopics", version, topics=[topic]).topics for _ in range(2))
+    assert (created.name, created.error_code, again.error_code) == (topic["name"], 0, 36)
+    assert len(wire.topic(created.name).partitions) == 2
+    assert version < 5 or (created.num_partitions, created.replication_factor) == (2, 1)
+    assert version < 7 or created.topic_id == wire.topic(created.name).topic_id
+
+
+@check("DeleteTopics")
+def delete_topics(wire, version):
+    topic = new_topic(wire)
+    [result] = wire.call("DeleteTopics", version, topic_names=[topic], topics=[{"name": topic}]).responses
+    assert (result.name, result.error_code, wire.topic(topic).error_code) == (topic, 0, 3)
+    if version >= 6:
+        topic = wire.topic(new_topic(wire))
+        [result] = wire.call("DeleteTopics", version, topics=[{"name": None, "topic_id": topic.topic_id}]).responses
+        assert (result.topic_id, result.error_code, wire.topic(topic.name).error_code) == (topic.topic_id, 0, 3)
+
+
+@check("CreatePartitions")
+def create_partitions(wire, version):
+    topic = new_topic(wire)
+    for validate_only, count in [(True, 1), (False, 3)]:
+        topics = [{"name": topic, "count": 3, "assignments": None}]
+        [result] = wire.call("CreatePartitions", version, topics=topics, validate_only=validate_only).results
+        assert (result.name, result.error_code, len(wire.topic(topic).partitions)) == (topic, 0, count)
+
+
+@check("DeleteRecords")
+def delete_records(wire, version):
+    topic = new_topic(wire, [b"a", b"b", b"c"])
+    for offset, start in [(1, 1), (-1, 3)]:
+        topics = [{"name": topic, "partitions": [{"partition_index": 0, "offset": offset}]}]
+        [result] = wire.call("DeleteRecords", version, topics=topics, timeout_ms=30_000).topics[0].partitions
+        assert (result.error_code, result.low_watermark, wire.list_offset(topic, -2).offset) == (0, start, start)
+    assert wire.fetch(topic, 0).error_code == 1
+
+
+@check("DescribeConfigs")
+def describe_configs(wire, version):
+    configs = described_configs(wire, new_topic(wire, retention_ms="60000"), version)
+    changed, default = configs["retention.ms"], configs["retention.bytes"]
+    assert (changed.value, default.value) == ("60000", "-1")
+    if version == 0:
+        assert (changed.is_default, default.is_default) == (False, True)
+    else:
+        assert (changed.config_source, default.config_source) == (1, 5)
+
+
+def alter(wire, api, version, topic, **config):
+    resource = {"resource_type": TOPIC, "resource_name": topic, "configs": [config]}
+    [result] = wire.call(api, version, resources=[resource]).responses
+    assert (result.error_code, result.resource_name) == (0, topic)
+    configs = described_configs(wire, topic)
+    return configs["retention.ms"].value, configs["retention.bytes"].value
+
+
+@check("AlterConfigs")
+def alter_configs(wire, version):
+    topic = new_topic(wire, retention_bytes="2097152")
+    assert alter(wire, "AlterConfigs", version, topic, name="retention.ms", value="60000") == ("60000", "-1")
+
+
+@check("IncrementalAlterConfigs")
+def incremental_alter_configs(wire, version):
+    topic, config = new_topic(wire, retention_bytes="2097152"), {"name": "retention.ms", "value": "60000"}
+    assert alter(wire, "IncrementalAlterConfigs", version, topic, config_operation=0, **config) == ("60000", "2097152")
+
+
+@check("ListGroups")
+def list_groups(wire, version):
+    group, _ = wire.stable_group()
+    response = wire.call("ListGroups", version)
+    [listed] = [one for one in response.groups if one.group_id == group]
+    assert (response.error_code, listed.protocol_type) == (0, "custom")
+    if version >= 4:
+        assert listed.group_state == "Stable"
+        assert listed not in wire.call("ListGroups", version, states_filter=["Empty"]).groups
+
+
+@check("DescribeGroups")
+def describe_groups(wire, version):
+    group, joined = wire.stable_group()
+    found = wire.describe_group(group, version)
+    assert (found.error_code, found.group_state) == (0, "Stable")
+    assert (found.protocol_type, found.protocol_data) == ("custom", "custom")
+    [member] = found.members
+    assert (member.member_id, member.client_id) == (joined.member_id, "wire")
+    assert (member.member_metadata, member.member_assignment) == (b"subscription", b"assignment")
+    assert wire.describe_group(wire.group(), version).group_state == "Dead"
+
+
+@check("DeleteGroups")
+def delete_groups(wire, version):
+    empty, (live, _), missing = wire.group(), wire.stable_group(), wire.group()
+    wire.commit(empty, new_topic(wire), 0)
+    results = wire.call("DeleteGroups", version, groups_names=[empty, live, missing]).results
+    assert {one.group_id: one.error_code for one in results} == {empty: 0, live: 68, missing: 69}
+
+
+@check("DescribeCluster")
+def describe_cluster(wire, version):
+    response = wire.call("DescribeCluster", version)
+    [broker] = response.brokers
+    assert (response.error_code, response.controller_id) == (0, broker.broker_id)
+    assert (response.cluster_id, (broker.host, broker.port)) == (wire.call("Metadata").cluster_id, address(wire))
+
+
+@pytest.mark.parametrize("api", CHECKS)
+def test_every_advertised_version_works(wire, subtests, api):
+    assert wire.versions(api)[-1] >= JAVA_4_MINIMUM.get(api, 0)
+    for version in wire.versions(api):
+        with subtests.test(version=version):
+            CHECKS[api](wire, version)
+
+
+def test_every_advertised_api_has_a_check(wire):
+    assert {ApiKey(key).name for key in wire.advertised} == {*CHECKS, *SASL}
+
+
+def test_a_future_api_versions_request_gets_the_version_0_layout(wire):
+    request = struct.pack(">hhih", 18, 99, 7, -1) + b"\0 unknown fields"
+    wire.socket.sendall(len(request).to_bytes(4) + request)
+    response = wire.receive("ApiVersions", 0, 7)
+    assert response.error_code == 35
+    assert wire.advertised[SCHEMAS["ApiVersionsRequest"].API_KEY] in response.api_keys
+    assert wire.call("ApiVersions").error_code == 0
