@@ -27,7 +27,7 @@ def create(cluster, wire, partitions=1):
 
     def served():
         response = wire.receive(*wire.send_fetch(topic, [0] * partitions, max_wait_ms=100))
-        return not any(partition.error_code for partition in response.responses[0].partitions)
+        return [one.high_watermark for one in response.responses[0].partitions] == [0] * partitions
 
     until(served)
     return topic
@@ -79,6 +79,15 @@ def test_acks_0_has_no_response_and_acks_1_has_one(cluster, wire):
     until(lambda: values(cluster.read(topic)) == [b"none", b"leader"])
 
 
+def test_a_failed_produce_without_acks_closes_the_connection(direct):
+    # Nothing else makes the client look for the leader.
+    topic = direct.topic()
+    leader = until(lambda: direct.partitions(topic)[0]["leader"])
+    with Wire(direct.nodes[leader % 3 + 1].address) as wire:
+        wire.send_produce(topic, batch([b"v"]), acks=0)
+        assert wire.frame() is None
+
+
 def test_a_resent_batch_gets_its_first_offset_and_a_gap_is_an_error(cluster, wire):
     topic, producer = create(cluster, wire), wire.producer_id()
     sent = [batch([b"%d" % sequence], producer=producer, sequence=sequence) for sequence in range(5)]
@@ -92,8 +101,10 @@ def test_a_resent_batch_gets_its_first_offset_and_a_gap_is_an_error(cluster, wir
     assert values(cluster.read(topic)) == [b"%d" % n for n in range(6)]
 
 
-def test_an_unknown_producer_is_accepted_in_order_after_a_retriable_error(cluster, wire):
-    topic, producer = create(cluster, wire), wire.producer_id()
+@pytest.mark.parametrize("epoch", [0, 3])
+def test_an_unknown_producer_is_accepted_in_order_after_a_retriable_error(cluster, wire, epoch):
+    # Java and librdkafka raise their epoch by themselves.
+    topic, producer = create(cluster, wire), (wire.producer_id()[0], epoch)
     sent = [batch([b"%d" % sequence], producer=producer, sequence=sequence) for sequence in (7, 8, 9)]
     for request in [wire.send_produce(topic, one) for one in sent]:
         [result] = wire.receive(*request).responses[0].partition_responses
@@ -110,8 +121,9 @@ def test_a_transactional_batch_is_rejected(cluster, wire):
 
 def test_a_waiting_fetch_returns_when_any_partition_has_min_bytes(cluster, wire):
     topic = create(cluster, wire, 4)
-    # The wait exceeds the socket's timeout, so a fetch that is not woken fails the test.
-    request = wire.send_fetch(topic, [0] * 4, max_wait_ms=600_000, min_bytes=1000)
+    # The broker waits for up to 30 s, so a fetch that is not woken fails the test.
+    wire.socket.settimeout(25)
+    request = wire.send_fetch(topic, [0] * 4, max_wait_ms=30_000, min_bytes=1000)
     cluster.write(topic, [Record(value=b"small", partition=2)])
     cluster.write(topic, [Record(value=b"x" * 1000, partition=3)])
     found = {one.partition_index: values_in(one) for one in wire.receive(*request).responses[0].partitions}
@@ -124,6 +136,8 @@ def test_a_fetch_shares_its_byte_limit_and_always_makes_progress(cluster, wire):
         assert wire.produce(topic, batch([b"x" * 10_000]), partition=partition).error_code == 0
     for _ in range(8):
         partitions = wire.receive(*wire.send_fetch(topic, offsets, max_bytes=100)).responses[0].partitions
+        # Java and kafka-python discard a response that omits a partition.
+        assert [one.partition_index for one in partitions] == [0, 1, 2, 3]
         [(partition, only)] = [(one.partition_index, item) for one in partitions for item in batches(one.records)]
         assert (only.base_offset, only.leader_epoch, only.validate_crc()) == (offsets[partition], -1, True)
         offsets[partition] += 1

@@ -129,6 +129,19 @@ def test_a_record_near_the_clients_default_limit_fits_a_default_topic(proxied, c
 
 
 @full
+@pytest.mark.parametrize("layout", ["single", "proxied"])
+def test_a_backlog_larger_than_a_fetch_response_is_read(cluster, clients):
+    topic = cluster.topic(40)
+    records = [replace(record, partition=n % 40) for n, record in enumerate(numbered(0, 120, padding=100_000))]
+    cluster.write(topic, records)
+
+    def check(client):
+        assert sorted(values(clients.read(client, cluster, topic, len(records)))) == values(records)
+
+    concurrently(check, CLIENTS)
+
+
+@full
 def test_a_record_above_the_topics_limit_is_an_error(single, clients):
     topic = single.topic(max_batch_bytes="4KiB")
 

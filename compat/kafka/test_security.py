@@ -182,8 +182,12 @@ def test_names_belong_to_the_namespace_of_the_login(secured, tenant):
 
 
 def test_nothing_is_served_before_a_successful_login(secured):
-    with Wire(secured.address) as wire, pytest.raises(ConnectionError):
-        wire.call("Metadata", topics=None)
+    topic = secured.topic()
+    with Wire(secured.address) as wire:
+        assert wire.call("Metadata", topics=None).topics == []
+        denied = [wire.topic(topic), wire.produce(topic, batch([b"v"])), wire.fetch(topic)]
+        assert [result.error_code for result in denied] == [TOPIC_AUTHORIZATION_FAILED] * 3
+        assert wire.join("group").error_code == GROUP_AUTHORIZATION_FAILED
     with Wire(secured.address) as wire:
         assert wire.login("acme/ann", "wrong").error_code == SASL_AUTHENTICATION_FAILED
         with pytest.raises(ConnectionError):

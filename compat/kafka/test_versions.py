@@ -7,7 +7,7 @@ import pytest
 from kafka.protocol.api_key import ApiKey
 
 from support.waiting import unique
-from support.wire import SCHEMAS, batch, values_in
+from support.wire import SCHEMAS, Wire, batch, values_in
 
 CHECKS = {}
 # test_security.py covers these.
@@ -73,11 +73,12 @@ def metadata(wire, version):
 @check("Produce")
 def produce(wire, version):
     topic = new_topic(wire, [b"first"])
-    result = wire.produce(topic, batch([b"second"]), version)
     if version < 3:
-        # Advertised only because librdkafka 2.0 otherwise disables compression.
-        assert result.error_code in (35, 43)
+        # As in Kafka 4, these are advertised only because librdkafka 2.0 otherwise disables compression.
+        with Wire("{}:{}".format(*address(wire))) as other, pytest.raises(ConnectionError):
+            other.produce(topic, batch([b"second"]), version)
         return
+    result = wire.produce(topic, batch([b"second"]), version)
     assert (result.error_code, result.base_offset, result.log_append_time_ms) == (0, 1, -1)
     assert version < 5 or result.log_start_offset in (-1, 0)
     assert values_in(wire.fetch(topic)) == [b"first", b"second"]

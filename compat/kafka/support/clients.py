@@ -33,6 +33,7 @@ class Process:
     def __init__(self, directory, client, options):
         self.name, self.options = unique(f"{client}-{options['role']}"), options
         self.out, self.err = directory / f"{self.name}.out", directory / f"{self.name}.err"
+        self.parsed, self.parsed_bytes = [], 0
         with self.out.open("w") as out, self.err.open("w") as err:
             command = self.command(client)
             self.process = subprocess.Popen(command, cwd=PROGRAMS.parent, stdin=subprocess.PIPE, stdout=out, stderr=err)
@@ -44,7 +45,13 @@ class Process:
         return json.dumps(record.to_json()).encode() + b"\n"
 
     def lines(self):
-        return [json.loads(line.decode(errors="surrogateescape")) for line in self.out.read_bytes().split(b"\n")[:-1]]
+        """Parses the complete lines that are new, and returns all."""
+        with self.out.open("rb") as out:
+            out.seek(self.parsed_bytes)
+            for line in out.read().split(b"\n")[:-1]:
+                self.parsed.append(json.loads(line.decode(errors="surrogateescape")))
+                self.parsed_bytes += len(line) + 1
+        return self.parsed
 
     def events(self, kind):
         return [line[kind] for line in self.lines() if kind in line]

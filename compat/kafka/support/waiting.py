@@ -19,7 +19,7 @@ def until(condition, state=lambda: ""):
     deadline = time.monotonic() + PATIENCE
     while not (value := condition()):
         assert time.monotonic() < deadline, f"the condition did not hold within {PATIENCE} s\n{state()}"
-        time.sleep(0.05)
+        time.sleep(0.1)
     return value
 
 
