@@ -132,9 +132,7 @@ def main() -> int:
     if options.json:
         print(json.dumps({**vars(options), "rounds": len(rounds), "budget": BUDGET, **report}))
     else:
-        print(
-            f"Broker CPU per MB: {options.batch_records} records of {options.size} bytes per batch, {len(rounds)} rounds"
-        )
+        print(f"Broker CPU per MB: batches of {options.batch_records} x {options.size} bytes, {len(rounds)} rounds")
         line = "{:8} native {native_ms_per_mb:.3f} ms, librdkafka {kafka_ms_per_mb:.3f} ms: ratio {ratio:.2f}"
         for action, row in report.items():
             print(line.format(action, **row), f"({row['min']:.2f} to {row['max']:.2f}), budget {BUDGET}")
