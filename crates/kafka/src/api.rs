@@ -12,8 +12,9 @@ use crate::errors::{Code, Fatal, Result};
 use crate::handlers::{
     configs, fetch, group_admin, group_offsets, membership, metadata, offsets, produce, sasl, topic_admin,
 };
-use crate::reader::Reader;
+use crate::reader::{MAX_ANONYMOUS_ITEMS, Reader};
 use crate::response::{Body, encode};
+use crate::topics;
 
 /// An API, its lowest and highest version, and its first version with the flexible encoding.
 pub(crate) const APIS: &[(ApiKey, i16, i16, i16)] = &[
@@ -81,6 +82,10 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
     }
     cx.pipelines.borrow_mut().is_submitting = api == ApiKey::Produce;
     open_session(&cx, &client_id).await?;
+    let is_login = matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
+    if !is_login && topics::namespace(&cx).await.is_err() {
+        reader.max_items = MAX_ANONYMOUS_ITEMS;
+    }
     let body = match api {
         // The frequent ones avoid the allocation for the largest state of all the others.
         ApiKey::Produce => produce::produce(&cx, &mut reader).await,

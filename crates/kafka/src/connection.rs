@@ -23,6 +23,8 @@ const MAX_HELD_BYTES: usize = 16 << 20;
 const IDLE_TIMEOUT_MS: u64 = 600_000;
 /// How long a client may leave a response unread.
 const STALL_TIMEOUT_MS: u64 = 60_000;
+/// How long a connection stays open after a failed login. Some clients discard a response that arrives with the close.
+const LINGER_MS: u64 = 1_000;
 
 enum Task {
     Running(Pin<Box<dyn Future<Output = Result<Option<OutFrame>>>>>),
@@ -106,10 +108,13 @@ impl Connection {
             } else {
                 "it was idle for ten minutes"
             };
-            self.end = Some(why.into());
+            self.end = self.cx.login.borrow().failure().or(Some(why.into()));
         }
         (0..self.tasks.len()).for_each(|at| self.advance(at));
         self.collect(now);
+        if self.tasks.is_empty() && self.waiting.is_some() && self.end.is_none() {
+            self.end = self.cx.login.borrow().failure();
+        }
         if self.may_start()
             && let Some(request) = self.waiting.take()
         {
@@ -147,9 +152,6 @@ impl Connection {
             self.unsent_bytes += response.as_ref().map_or(0, OutFrame::size);
             self.responses.extend(response);
         }
-        if self.end.is_none() && self.tasks.is_empty() {
-            self.end = self.cx.login.borrow().failure();
-        }
     }
 
     /// Whether it has something for the engine.
@@ -175,6 +177,7 @@ impl Connection {
     fn timeout(&self) -> Option<MonoTime> {
         match self.unsent_bytes {
             _ if self.end.is_some() => None,
+            0 if self.cx.login.borrow().failure().is_some() => Some(self.active_at.plus_ms(LINGER_MS)),
             0 => self.tasks.is_empty().then(|| self.active_at.plus_ms(IDLE_TIMEOUT_MS)),
             _ => Some(self.written_at.plus_ms(STALL_TIMEOUT_MS)),
         }

@@ -6,6 +6,8 @@ use crate::errors::{Fatal, Result};
 
 /// The items of all arrays in one request. Each takes far more memory than its few bytes.
 const MAX_ITEMS: usize = 100_000;
+/// The same before a login. Each item can get an error message of its own.
+pub(crate) const MAX_ANONYMOUS_ITEMS: usize = 200;
 /// The limit of the protocol's fixed-size length, which responses that repeat a string must keep.
 const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
@@ -15,6 +17,7 @@ pub(crate) struct Reader {
     /// Lengths are varints, and structures end with tagged fields.
     pub(crate) is_flexible: bool,
     items: usize,
+    pub(crate) max_items: usize,
 }
 
 macro_rules! numbers {
@@ -31,7 +34,7 @@ fn truncated() -> Fatal {
 
 impl Reader {
     pub(crate) fn new(bytes: Bytes) -> Self {
-        Self { bytes, version: 0, is_flexible: false, items: 0 }
+        Self { bytes, version: 0, is_flexible: false, items: 0, max_items: MAX_ITEMS }
     }
 
     numbers!(i8: try_get_i8, i16: try_get_i16, i32: try_get_i32, i64: try_get_i64);
@@ -98,8 +101,8 @@ impl Reader {
     pub(crate) fn nullable_array<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Option<Vec<T>>> {
         let Some(count) = self.length(false)? else { return Ok(None) };
         self.items += count;
-        if self.items > MAX_ITEMS {
-            return Err(Fatal(format!("it has {} array items; at most {MAX_ITEMS} are allowed", self.items)));
+        if self.items > self.max_items {
+            return Err(Fatal(format!("it has {} array items; at most {} are allowed", self.items, self.max_items)));
         }
         (0..count).map(|_| item(self)).collect::<Result<_>>().map(Some)
     }

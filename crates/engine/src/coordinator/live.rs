@@ -60,6 +60,11 @@ impl LiveGroup {
         matches!(&self.protocol, Protocol::Classic(roster) if roster.is_rebalancing())
     }
 
+    /// The size of a classic group's members, whose metadata and assignments are opaque.
+    pub(super) fn classic_bytes(&self) -> usize {
+        if let Protocol::Classic(roster) = &self.protocol { roster.bytes } else { 0 }
+    }
+
     /// Subscribed partitions that no member may read. Unknown for a classic group.
     pub(super) fn unowned(&self) -> usize {
         if let Protocol::Native(roster) = &self.protocol { roster.unowned } else { 0 }

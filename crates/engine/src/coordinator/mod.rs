@@ -25,6 +25,9 @@ use crate::machine::entry::Change;
 use crate::machine::groups::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
 use crate::metrics::ShardMetrics;
 
+/// The metadata and assignments of all classic groups of one coordinator.
+const MAX_CLASSIC_BYTES: usize = 128 << 20;
+
 /// Groups that one round visits.
 const STEP_GROUPS: usize = 256;
 
@@ -94,6 +97,9 @@ impl Coordinator {
             }
             GroupOp::Classic(request) => {
                 self.check_capacity(cx, &name)?;
+                if matches!(request.step, Some(Step::Join(_) | Step::Sync(_))) {
+                    self.check_classic_bytes(prost::Message::encoded_len(&request))?;
+                }
                 let group = self.visit(cx, &name, true);
                 return match (group.members(), &mut group.protocol) {
                     (_, Protocol::Classic(roster)) => roster.handle(cx, origin, request),
@@ -124,6 +130,18 @@ impl Coordinator {
         let groups = &cx.state.groups;
         let is_full = groups.by_name.len().max(self.rosters.len()) >= MAX_GROUPS;
         if is_full && groups.get(name).is_none() { Err(too_many_groups()) } else { Ok(()) }
+    }
+
+    fn check_classic_bytes(&self, added: usize) -> Result<(), Error> {
+        let bytes = self.rosters.values().map(LiveGroup::classic_bytes).sum::<usize>() + added;
+        if bytes <= MAX_CLASSIC_BYTES {
+            return Ok(());
+        }
+        let message = format!(
+            "this coordinator would hold {bytes} bytes of member metadata; at most {MAX_CLASSIC_BYTES} are allowed; \
+             stop unused consumers"
+        );
+        Err(Error::new(ErrorKind::Overloaded, message).with_limit(MAX_CLASSIC_BYTES as u64))
     }
 
     /// The group's roster, which is visited in this round. A group without members takes the requester's protocol.

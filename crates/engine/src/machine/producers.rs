@@ -152,6 +152,14 @@ impl Producers {
         Check::Append
     }
 
+    /// A batch was rejected. If it precedes the adopted one, that one must not overtake it.
+    pub(crate) fn withdraw_later_adoption(&mut self, rejected: &Producer) {
+        let is_later = |adopted: &i32| *adopted != rejected.base_sequence && is_ahead(*adopted, rejected.base_sequence);
+        if self.adopted.get(&rejected.id).is_some_and(is_later) {
+            self.adopted.remove(&rejected.id);
+        }
+    }
+
     /// Accepts an unknown producer at this sequence, and at no other but 0. Its later batches cannot overtake that one.
     pub(crate) fn adopt(&mut self, id: ProducerId, sequence: i32) {
         if self.adopted.len() >= REFUSED_PRODUCERS {

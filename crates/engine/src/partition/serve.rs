@@ -108,7 +108,10 @@ impl Partition {
                     let at = (batch.base_offset, batch.append_time);
                     return answer_remembered(core, origin, self.id.partition, at, term, true);
                 }
-                Check::Refused(error) => return self.refuse_by_log(core, origin, &error),
+                Check::Refused(error) => {
+                    self.state.stream.producers.withdraw_later_adoption(&producer);
+                    return self.refuse_by_log(core, origin, &error);
+                }
             }
         }
         // The duplicate check comes before the fence: what was appended under an older version stays answered.

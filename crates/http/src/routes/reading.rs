@@ -191,7 +191,7 @@ impl Scan {
                 let fetch =
                     async { Ok(session.fetch(&self.topic, partition, position, FETCH_BYTES, Duration::ZERO).await?) };
                 match if_available(self.partitions.len(), fetch).await? {
-                    Some(fetched) if fetched.next_offset > position => self.take(partition, fetched)?,
+                    Some(fetched) if fetched.next_offset > position => self.take(partition, fetched).await?,
                     Some(_) => break,
                     None => {
                         self.unavailable.push(partition);
@@ -223,7 +223,7 @@ impl Scan {
             };
             left -= 1;
             match fetched.map_err(ApiError::from) {
-                Ok(fetched) => self.take(partition, fetched)?,
+                Ok(fetched) => self.take(partition, fetched).await?,
                 Err(error) if error.is_transient() => {}
                 Err(error) => return Err(error),
             }
@@ -231,7 +231,7 @@ impl Scan {
         Ok(left == 0)
     }
 
-    fn take(&mut self, partition: u32, fetched: Fetched) -> Result<()> {
+    async fn take(&mut self, partition: u32, fetched: Fetched) -> Result<()> {
         let (mut position, end) = self.ranges[&partition];
         let mut time = self
             .records
@@ -255,6 +255,8 @@ impl Scan {
                 }
             }
             self.drop_oldest();
+            // A small compressed batch can take long to decode, and this thread also serves the probes.
+            tokio::task::yield_now().await;
         }
         self.ranges.insert(partition, (if self.is_full() { position } else { fetched.next_offset.max(position) }, end));
         Ok(())

@@ -51,8 +51,13 @@ impl Brokers {
         Ok(brokers)
     }
 
-    /// The broker with a partition's addresses. Without any, this one serves or forwards the requests.
-    pub(super) fn at(&self, endpoints: &[String]) -> &Broker {
+    /// Where clients send a partition's requests. With a single address, that does not depend on who the leader is.
+    pub(super) fn leader_of(&self, partition: &proto::PartitionTopology) -> Option<&Broker> {
+        (partition.leader_node != 0 || self.advertised.len() <= 1).then(|| self.at(&partition.endpoints))
+    }
+
+    /// The broker with these addresses. Without any, this one serves or forwards the requests.
+    fn at(&self, endpoints: &[String]) -> &Broker {
         endpoints.first().and_then(|address| self.advertised.get(address)).unwrap_or(&self.own)
     }
 

@@ -39,13 +39,21 @@ impl Member {
 
     /// Takes a step, and repeats it for as long as it is pending.
     async fn step(&self, cx: &Cx, step: Step) -> Outcome<ClassicGroupOk> {
+        let is_join = matches!(step, Step::Join(_));
+        let failure = |error| match Failure::of_group(error) {
+            // Clients retry this code only for a join.
+            Failure { code: Code::CoordinatorLoadInProgress, message } if !is_join => {
+                Failure::new(Code::CoordinatorNotAvailable, message)
+            }
+            failure => failure,
+        };
         let topics::Group { name: group, topic_id, partition } =
-            topics::group(cx, &self.group).await.map_err(Failure::of_group)?;
+            topics::group(cx, &self.group).await.map_err(failure)?;
         let (member, instance_id, generation) = (self.id.clone(), self.instance_id.clone(), self.generation as u64);
         let request =
             proto::ClassicGroup { topic_id, partition, group, member, instance_id, generation, step: Some(step) };
         loop {
-            let response: ClassicGroupOk = cx.call_with(&request, Bytes::new()).await.map_err(Failure::of_group)?;
+            let response: ClassicGroupOk = cx.call_with(&request, Bytes::new()).await.map_err(failure)?;
             let code = match response.outcome() {
                 ClassicOutcome::Done => return Ok(response),
                 ClassicOutcome::Pending => continue,

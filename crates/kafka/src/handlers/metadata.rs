@@ -143,17 +143,17 @@ async fn create(cx: &Cx, namespace: &Namespace, name: &str) -> NativeResult<prot
     }
 }
 
-/// A partition without a leader is reported at this broker, whose retriable errors make the client ask again. Replicas
-/// other than the leader may have no address, so they are not listed.
+/// Replicas other than the leader may have no address, so they are not listed.
 fn describe(cx: &Cx, brokers: &Brokers, name: &str, topic: &proto::TopicTopology) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|partition| {
-        let leader = BrokerId(brokers.at(&partition.endpoints).id);
+        let leader = brokers.leader_of(partition).map(|broker| BrokerId(broker.id));
         MetadataResponsePartition::default()
             .with_partition_index(partition.partition as i32)
-            .with_leader_id(leader)
+            .with_error_code(leader.map_or(Code::LeaderNotAvailable.code(), |_| 0))
+            .with_leader_id(leader.unwrap_or(BrokerId(-1)))
             .with_leader_epoch(-1)
-            .with_replica_nodes(vec![leader])
-            .with_isr_nodes(vec![leader])
+            .with_replica_nodes(vec![leader.unwrap_or(BrokerId(brokers.own.id))])
+            .with_isr_nodes(Vec::from_iter(leader))
     });
     MetadataResponseTopic::default()
         .with_name(Some(topic_name(name)))
@@ -202,7 +202,8 @@ pub(crate) async fn find_coordinator(cx: &Cx, request: &mut Reader) -> Result<Bo
         let (namespace, brokers, coordinators) = context.as_ref().map_err(Failure::clone)?;
         let group = TopicName::parse(&namespace.full(key)).map_err(Failure::of_group)?;
         let partition = coordinators.partitions.get(coordinator_of(&group) as usize);
-        Ok(brokers.at(partition.map_or(&[], |partition| &partition.endpoints)).clone())
+        let coordinator = partition.and_then(|partition| brokers.leader_of(partition)).cloned();
+        coordinator.ok_or_else(|| Failure::new(Code::CoordinatorNotAvailable, "the coordinator is being elected"))
     };
     let coordinators = keys.into_iter().map(|key| {
         let found = locate(&key);

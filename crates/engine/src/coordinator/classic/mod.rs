@@ -49,6 +49,8 @@ pub(super) struct ClassicRoster {
     seats: BTreeMap<String, Seat>,
     /// Members with assignments that are not proposed yet.
     assigned: BTreeMap<String, Member>,
+    /// The size of the seats, as of the last run.
+    pub(super) bytes: usize,
     /// An entry may be due.
     pub(super) needs_plan: bool,
     /// One entry is in flight at a time.
@@ -70,6 +72,7 @@ impl ClassicRoster {
             phase: Phase::Stable,
             seats: group.members.iter().map(|(id, member)| (id.clone(), Seat::restore(member, cx.now()))).collect(),
             assigned: BTreeMap::new(),
+            bytes: 0,
             needs_plan: true,
             in_flight: None,
             retry_at: None,
@@ -290,6 +293,7 @@ impl ClassicRoster {
         self.retry_at.take_if(|at| *at <= now);
         let has_proposed = self.needs_plan && self.in_flight.is_none() && self.retry_at.is_none() && self.propose(cx);
         self.respond(cx);
+        self.bytes = self.seats.values().map(Seat::size).sum();
         has_proposed
     }
 
@@ -363,12 +367,15 @@ impl ClassicRoster {
                 ..ClassicGroupOk::default()
             };
             let response = match (poll.is_join, self.phase, seat.profile.is_leader) {
-                (true, Phase::Syncing { .. }, true) => {
+                // Another coordinator would fence a static member's new id until that is stored.
+                (true, Phase::Stable, _) if !self.is_stored(cx, id) && poll.until > cx.now() => continue,
+                (true, Phase::Stable, _) if !self.is_stored(cx, id) => outcome(ClassicOutcome::Pending),
+                // A restarted static leader must watch the topics again. The assignment that it sends is ignored.
+                (true, Phase::Syncing { .. } | Phase::Stable, true) => {
                     let members =
                         self.seats.iter().map(|(id, seat)| (id.clone(), with_selected_protocol(&seat.profile)));
                     ClassicGroupOk { leader: id.clone(), members: members.collect(), ..done() }
                 }
-                (true, Phase::Stable, true) => done(),
                 (true, Phase::Syncing { .. } | Phase::Stable, false) => {
                     ClassicGroupOk { leader: leader.cloned().unwrap_or_default(), ..done() }
                 }

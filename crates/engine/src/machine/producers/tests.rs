@@ -164,3 +164,14 @@ proptest! {
         prop_assert!(log.iter().enumerate().all(|(at, n)| at as i32 == *n));
     }
 }
+
+#[test]
+fn an_adopted_batch_does_not_overtake_an_earlier_one() {
+    let mut producers = Producers::default();
+    producers.adopt(ProducerId(7), 11);
+    assert_eq!(kind(producers.check(&producer(12), 12, 10)).0, ErrorKind::ProducerUnknown);
+    producers.withdraw_later_adoption(&producer(12));
+    assert_eq!(producers.check(&producer(11), 11, 10), Check::Append);
+    producers.withdraw_later_adoption(&producer(10));
+    assert_eq!(kind(producers.check(&producer(11), 11, 10)).0, ErrorKind::ProducerUnknown);
+}
