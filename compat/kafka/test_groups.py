@@ -117,7 +117,7 @@ def test_a_second_process_with_the_same_instance_id_fences_the_first(single, cli
     second = clients.member("confluent-kafka", single, topic, group, instance="one", quick=True)
     wait_balanced([second], 1)
     until(first.process.poll, first.report)
-    assert "fenced" in first.report().lower()
+    assert "fenced" in first.errors().lower()
 
 
 @full

@@ -9,6 +9,7 @@ import lz4.frame
 import pytest
 import zstandard
 from crc32c import crc32c
+from kafka.protocol.api_key import ApiKey
 
 from support import brokers
 from support.wire import CODECS, SCHEMAS, Wire, batch, values_in
@@ -108,7 +109,7 @@ def test_an_impossible_frame_size_closes_the_connection(target, size):
 
 @pytest.mark.usefixtures("topic")
 def test_a_huge_count_anywhere_in_a_request_affects_only_its_connection(target):
-    schemas = {schema.API_KEY: schema for name, schema in SCHEMAS.items() if name.endswith("Request")}
+    schemas = {key.value: SCHEMAS.get(f"{key.name}Request") for key in ApiKey}
     with Wire(target.address) as wire:
         advertised = wire.advertised
     closed = 0

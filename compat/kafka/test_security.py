@@ -104,8 +104,11 @@ def test_wrong_credentials_are_reported_as_such(secured, clients, mechanism):
     topic = secured.topic(name=f"acme/default/{name}")
 
     def check(client):
-        with pytest.raises(ClientError, match=r"(?i)authenticat"):
-            clients.write(client, secured, name, RECORDS, **login)
+        # kafka-python logs the error and keeps trying.
+        producer = clients.start(client, secured, "produce", name, **login)
+        producer.send(RECORDS)
+        producer.process.stdin.close()
+        until(lambda: "invalid API key, user name or password" in producer.errors(), producer.report)
 
     concurrently(check, able(mechanism))
     assert secured.read(topic) == []
@@ -125,7 +128,7 @@ def test_clients_report_missing_permissions(secured, clients):
         clients.write(client, secured, topic, RECORDS, **writer)
         assert set(values(clients.read(client, secured, topic, len(RECORDS), **reader))) == set(values(RECORDS))
         member = clients.member(client, secured, topic, unique("group"), **writer)
-        until(lambda: "authoriz" in member.report().lower().partition("\n")[2], member.report)
+        until(lambda: "authoriz" in member.errors().lower(), member.report)
         assert member.records() == []
 
     concurrently(check, CLIENTS)

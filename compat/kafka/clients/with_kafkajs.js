@@ -42,6 +42,7 @@ async function produce() {
   const producer = kafka.producer({ idempotent: options.idempotent, transactionalId: options.transactional_id });
   const compression = options.codec === "gzip" ? CompressionTypes.GZIP : CompressionTypes.None;
   await producer.connect();
+  if (options.transactional_id) await producer.transaction();
   let rest = "";
   // KafkaJS does no batching of its own, so each chunk of input is one request.
   for await (const chunk of process.stdin.setEncoding("utf8")) {

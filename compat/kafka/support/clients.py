@@ -71,8 +71,11 @@ class Process:
         self.check()
         return (self.assignments() or [set()])[-1]
 
+    def errors(self):
+        return self.err.read_text(errors="replace")
+
     def report(self):
-        return f"{self.name} ({self.err}):\n{self.err.read_text(errors='replace')[-3000:]}"
+        return f"{self.name} ({self.err}):\n{self.errors()[-2000:]}"
 
     def check(self):
         if self.process.poll():
@@ -130,7 +133,7 @@ class Kcat(Process):
         if kind == "result":
             return [int(self.out.read_text().split()[-1])]
         if kind == "rebalance":
-            changes = re.findall(r"^% Group \S+ rebalanced(.*)\n", self.err.read_text(), re.MULTILINE)
+            changes = re.findall(r"^% Group \S+ rebalanced(.*)\n", self.errors(), re.MULTILINE)
             return [
                 ("assigned" if "assign" in change else "revoked", [int(p) for p in re.findall(r"\[(\d+)\]", change)])
                 for change in changes

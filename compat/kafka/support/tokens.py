@@ -22,7 +22,7 @@ def http(broker, method, path, body):
     headers = {"Authorization": f"Bearer {broker.key}", "Content-Type": "application/json"}
     request = urllib.request.Request(broker.url + path, json.dumps(body).encode(), headers, method=method)
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE) as response:
-        return json.load(response)
+        return json.loads(response.read() or "null")
 
 
 class Documents(BaseHTTPRequestHandler):

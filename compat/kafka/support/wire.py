@@ -31,8 +31,9 @@ def check_nulls(message, version):
     for name, field in message.fields.items():
         if field.for_version_q(version) and field._tag is None:
             value = getattr(message, name)
-            # kafka-python decodes the zero UUID as None.
-            assert value is not None or field.nullable_for_version_q(version) or name == "topic_id", (name, message)
+            # kafka-python decodes the zero UUID and an absent bit field as None.
+            if value is None and name not in ("topic_id", "authorized_operations"):
+                assert field.nullable_for_version_q(version), (name, message)
             for item in value or [] if field.is_struct_array() else []:
                 check_nulls(item, version)
 
