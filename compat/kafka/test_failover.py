@@ -3,6 +3,7 @@
 import threading
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 import pytest
 
@@ -23,7 +24,10 @@ class Load:
     def __init__(self, clients, client, cluster, group):
         self.client, self.cluster, self.group, self.topic = client, cluster, group, cluster.topic(PARTITIONS)
         self.sent, self.done = [], threading.Event()
-        self.producer = clients.start(client, cluster, "produce", self.topic, idempotent=True, outage=True)
+        # When KafkaJS retries a send, it skips the brokers that have responded, and so drops the records of a partition
+        # that has moved to one of them. That needs several addresses, and several partitions in one send.
+        split = "," in cluster.address
+        self.producer = clients.start(client, cluster, "produce", self.topic, idempotent=True, outage=True, split=split)
         self.member = clients.member(client, cluster, self.topic, group, outage=True)
 
     def __repr__(self):
@@ -31,7 +35,8 @@ class Load:
 
     def feed(self):
         while len(self.sent) < MAX_RECORDS and not self.done.wait(0.05):
-            records = numbered(len(self.sent), len(self.sent) + 4, padding=100)
+            records = numbered(len(self.sent), len(self.sent) + PARTITIONS, padding=100)
+            records = [replace(record, partition=partition) for partition, record in enumerate(records)]
             self.producer.send(records)
             self.sent += records
 

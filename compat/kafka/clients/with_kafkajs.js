@@ -48,7 +48,9 @@ async function produce() {
   for await (const chunk of process.stdin.setEncoding("utf8")) {
     const lines = (rest + chunk).split("\n");
     rest = lines.pop();
-    if (lines.length) await producer.send({ topic, compression, messages: lines.map(parseRecord) });
+    const sends = {};
+    for (const record of lines.map(parseRecord)) (sends[options.split ? record.partition : "all"] ??= []).push(record);
+    for (const messages of Object.values(sends)) await producer.send({ topic, compression, messages });
   }
   await producer.disconnect();
 }
