@@ -10,7 +10,7 @@ import pytest
 from support.brokers import LAYOUTS
 from support.clients import CLIENTS, wait_received
 from support.records import numbered, values
-from support.waiting import concurrently, unique, until
+from support.waiting import PATIENCE, concurrently, unique, until
 from support.wire import Wire
 
 full = pytest.mark.full
@@ -106,6 +106,20 @@ def test_killing_a_broker_neither_loses_nor_duplicates_records(tmp_path, clients
             cluster.nodes[node].kill()
 
         run(clients, cluster, [until(suitable_group) for _ in CLIENTS], kill)
+
+
+@full
+def test_clients_continue_through_a_rolling_restart(tmp_path, clients):
+    with LAYOUTS["proxied"](tmp_path, shutdown_pre_drain="0ms") as cluster:
+
+        def restart(_):
+            for broker in cluster.nodes.values():
+                broker.process.terminate()
+                assert broker.process.wait(PATIENCE) == 0
+                broker.launch()
+                broker.wait_ready()
+
+        run(clients, cluster, [unique("group") for _ in CLIENTS], restart)
 
 
 @full

@@ -129,6 +129,20 @@ def test_the_partitions_of_a_crashed_member_move_after_its_session_timeout(proxi
     wait_balanced(members[1:], PARTITIONS)
 
 
+@full
+def test_a_pattern_subscription_follows_new_topics_and_partitions(proxied, clients):
+    prefix, group, records = unique("pattern"), unique("group"), numbered(0, 40)
+    first = proxied.topic(name=f"{prefix}.a")
+    member = clients.member("confluent-kafka", proxied, f"^{prefix}[.].*", group, quick=True)
+    wait_balanced([member], 1)
+    proxied.cli("topic", "alter", first, "--partitions", 3)
+    proxied.write(first, records[:20], "--partition", 2)
+    proxied.write(proxied.topic(name=f"{prefix}.b"), records[20:])
+    wait_received([member], records)
+    member.stop()
+    assert proxied.group(group)["lag"] == 0
+
+
 def test_the_command_line_describes_a_kafka_group(single, clients):
     topic, group = single.topic(4), unique("group")
     members = [clients.member("kcat", single, topic, group, quick=True) for _ in range(2)]

@@ -147,7 +147,7 @@ def test_a_fetch_shares_its_byte_limit_and_always_makes_progress(cluster, wire):
 def test_offsets_may_move_backwards_and_past_the_end(cluster, wire):
     topic, group = create(cluster, wire), wire.group()
     for offset, metadata in [(1000, "past the end"), (0, "größe")]:
-        until(lambda: wire.commit(group, topic, offset, metadata=metadata) == 0)  # noqa: B023
+        assert wire.commit(group, topic, offset, metadata=metadata) == 0
         assert wire.committed(group, topic) == (offset, metadata)
     assert wire.commit(group, topic, 0, metadata="x" * 30_000) == 12
 
@@ -168,6 +168,13 @@ def test_a_rebalance_spans_connections_and_fences_the_old_generation(cluster, wi
         assert [wire.sync(group, leader).assignment, other.sync(group, follower).assignment] == [b"assignment"] * 2
     assert wire.commit(group, topic, 2, member=member, generation=generation) == 22
     assert wire.committed(group, topic)[0] == 1
+
+
+def test_an_operator_removes_a_static_member_by_its_instance_id(wire):
+    group, joined = wire.stable_group(group_instance_id="one")
+    members = [{"member_id": "", "group_instance_id": instance} for instance in ("one", "unknown")]
+    assert [one.error_code for one in wire.call("LeaveGroup", group_id=group, members=members).members] == [0, 25]
+    assert wire.heartbeat(group, joined.member_id, joined.generation_id) == 25
 
 
 def test_invalid_joins_are_rejected(wire):

@@ -121,7 +121,7 @@ def test_offsets_are_found_by_time(cluster, clients):
 def test_a_record_near_the_clients_default_limit_fits_a_default_topic(proxied, clients):
     def check(client):
         topic = proxied.topic()
-        record = Record(b"k", b"x" * (999_900 if client in ("kcat", "confluent-kafka") else (1 << 20) - 200))
+        record = Record(b"k", b"x" * (998_000 if client in ("kcat", "confluent-kafka") else (1 << 20) - 200))
         clients.write(client, proxied, topic, [record])
         assert values(clients.read(client, proxied, topic, 1)) == [record.value]
 

@@ -24,7 +24,7 @@ def properties(options):
     if options.get("cooperative"):
         result["partition.assignment.strategy"] = "cooperative-sticky"
     if options.get("quick"):
-        result |= {"heartbeat.interval.ms": 200, "fetch.wait.max.ms": 200}
+        result |= {"heartbeat.interval.ms": 200, "fetch.wait.max.ms": 200, "topic.metadata.refresh.interval.ms": 2000}
     if options.get("debug"):
         result["debug"] = "broker,protocol,cgrp,eos,security,topic,msg"
     return result

@@ -154,7 +154,7 @@ class Wire:
     def group(self):
         """A new group id whose coordinator is ready."""
         name = unique("group")
-        self.coordinator(name)
+        until(lambda: self.describe_group(name).error_code == 0)
         return name
 
     def send_join(self, group, member="", version=None, **options):
