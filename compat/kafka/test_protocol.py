@@ -170,6 +170,23 @@ def test_a_rebalance_spans_connections_and_fences_the_old_generation(cluster, wi
     assert wire.committed(group, topic)[0] == 1
 
 
+def test_a_restarted_static_leader_still_leads_and_causes_no_rebalance(cluster, wire):
+    group, before = wire.stable_group(group_instance_id="one")
+    with Wire(cluster.address) as restarted:
+        after = restarted.join(group, group_instance_id="one")
+        # Only a leader watches the other members' topics for new partitions.
+        assert (after.error_code, after.leader, after.generation_id) == (0, after.member_id, before.generation_id)
+        assert [(one.member_id, one.metadata) for one in after.members] == [(after.member_id, b"subscription")]
+        assert restarted.sync(group, after).assignment == b"assignment"
+        assert restarted.heartbeat(group, after.member_id, after.generation_id) == 0
+    assert wire.heartbeat(group, before.member_id, before.generation_id) == 25
+
+
+def test_a_member_with_too_much_metadata_is_rejected(wire):
+    protocols = [{"name": "custom", "metadata": bytes(2 << 20)}]
+    assert wire.join(wire.group(), protocols=protocols).error_code == 81
+
+
 def test_an_operator_removes_a_static_member_by_its_instance_id(wire):
     group, joined = wire.stable_group(group_instance_id="one")
     members = [{"member_id": "", "group_instance_id": instance} for instance in ("one", "unknown")]

@@ -197,6 +197,17 @@ def test_nothing_is_served_before_a_successful_login(secured):
             wire.call("Metadata", topics=None)
 
 
+def test_a_request_may_have_only_200_items_before_a_login(secured):
+    keys = [f"group-{number}" for number in range(201)]
+    with Wire(secured.address) as wire:
+        assert len(wire.call("FindCoordinator", 4, coordinator_keys=keys[:200]).coordinators) == 200
+        with pytest.raises(ConnectionError):
+            wire.call("FindCoordinator", 4, coordinator_keys=keys)
+    with Wire(secured.address) as wire:
+        assert wire.login("acme/ann", PASSWORD).error_code == 0
+        assert len(wire.call("FindCoordinator", 4, coordinator_keys=keys).coordinators) == 201
+
+
 def test_revoking_a_key_closes_its_connections(secured):
     name, topic = unique("key"), secured.topic()
     with Wire(secured.address) as wire:
