@@ -281,7 +281,9 @@ fn thousands_of_requests_are_answered_in_one_go(world: &World) {
 }
 
 fn what_is_no_frame_or_too_large_is_answered_with_the_reason(world: &World) {
-    for (bytes, expected) in [(&b"SSH-2.0-x\r\n"[..], ErrorKind::BadFrame), (&[0, 0, 1, 0], ErrorKind::FrameTooLarge)] {
+    // A length that starts with two zeros could be a Kafka request's, until the next bytes arrive.
+    let oversized = [&[1, 0, 1, 0][..], &[0, 0, 1, 0, 1, 0, 1, 0]].map(|bytes| (bytes, ErrorKind::FrameTooLarge));
+    for (bytes, expected) in oversized.into_iter().chain([(&b"SSH-2.0-x\r\n"[..], ErrorKind::BadFrame)]) {
         let mut client = world.connect();
         client.way.send(bytes).unwrap();
         assert_eq!(client.closed_with(), expected);

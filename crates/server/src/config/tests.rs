@@ -160,11 +160,13 @@ fn a_listener_is_for_clients_unless_it_is_said_to_be_internal() {
             "listener.a.scope = client (default)",
             "listener.a.tls = auto (default)",
             "listener.a.quic = off (default)",
+            "listener.a.protocols = native,websocket,kafka (default)",
             "listener.b.bind = 127.0.0.1:2 (lockgate.toml:4)",
             "listener.b.advertise =  (default)",
             "listener.b.scope = internal (lockgate.toml:5)",
             "listener.b.tls = auto (default)",
             "listener.b.quic = off (default)",
+            "listener.b.protocols = native,websocket,kafka (default)",
         ]
     );
     let errors = refusals(file, &[("LOCKGATE_LISTENER_A_SCOPE", "public")], &[]);
@@ -207,7 +209,7 @@ fn what_is_wrong_with_a_listener_is_told_with_its_name() {
         "lockgate.toml:2: listener.a.bind: a bind address is required",
         "lockgate.toml:4: listener.b.bind: \"here\" is not allowed: an IP address and a port",
         "lockgate.toml:6: listener.C.bind: a listener name must be 1 to 32 lowercase letters and digits, not \"C\"",
-        "lockgate.toml:8: listener.d.port: a listener has bind, advertise, scope, tls and quic",
+        "lockgate.toml:8: listener.d.port: a listener has bind, advertise, scope, tls, quic and protocols",
         "lockgate.toml:10: listener.default.bind: this name is reserved for the listener configured by listen",
     ]) {
         assert!(error.starts_with(expected), "{error}");
