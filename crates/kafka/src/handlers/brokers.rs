@@ -57,7 +57,7 @@ impl Brokers {
     }
 
     /// The broker with these addresses. Without any, this one serves or forwards the requests.
-    fn at(&self, endpoints: &[String]) -> &Broker {
+    pub(super) fn at(&self, endpoints: &[String]) -> &Broker {
         endpoints.first().and_then(|address| self.advertised.get(address)).unwrap_or(&self.own)
     }
 
