@@ -99,7 +99,8 @@ def test_api_keys_and_tokens_log_in(secured, provider, tenant, clients, mechanis
 @full
 @pytest.mark.parametrize("mechanism", [*PASSWORD_MECHANISMS, "OAUTHBEARER"])
 def test_wrong_credentials_are_reported_as_such(secured, clients, mechanism):
-    login = {"mechanism": mechanism, "password": "wrong"} | ({} if mechanism == "OAUTHBEARER" else {"user": "acme/ann"})
+    login = {"mechanism": mechanism, "password": "lg_admin_" + "0" * 64}
+    login |= {} if mechanism == "OAUTHBEARER" else {"user": "acme/ann"}
     name = unique("topic")
     topic = secured.topic(name=f"acme/default/{name}")
 
