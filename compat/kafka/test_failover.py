@@ -49,7 +49,9 @@ class Load:
             self.member.check()
             return len({record.partition for record in self.member.records() if record.value > mark}) == PARTITIONS
 
-        until(progressed, lambda: f"{self.producer.report()}\n{self.member.report()}")
+        # KafkaJS retries a dead coordinator's address for about 40 s before it restarts its consumer.
+        patience = PATIENCE * (3 if self.client == "kafkajs" else 1)
+        until(progressed, lambda: f"{self.producer.report()}\n{self.member.report()}", patience)
 
     def verify(self):
         self.producer.finish()
@@ -60,7 +62,11 @@ class Load:
             logs[record.partition].append(record.value)
         assert all(log == sorted(log) for log in logs.values())
         if acked := self.producer.events("acked"):
-            assert sorted(acked) == sorted([record.partition, record.offset] for record in stored)
+            # librdkafka reports no offset for a batch with an unknown outcome that a later batch's success implies.
+            known = {(partition, offset) for partition, offset in acked if offset is not None}
+            assert len(acked) == len(stored)
+            assert len(known) == sum(offset is not None for _, offset in acked)
+            assert known <= {(record.partition, record.offset) for record in stored}
         wait_received([self.member], self.sent)
         self.member.until(lambda: self.cluster.group(self.group)["lag"] == 0)
 

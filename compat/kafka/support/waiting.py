@@ -14,11 +14,11 @@ def unique(prefix):
     return f"{prefix}-{next(_numbers)}"
 
 
-def until(condition, state=lambda: ""):
+def until(condition, state=lambda: "", patience=PATIENCE):
     """Polls until the condition returns a true value, and returns that. `state` explains a timeout."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + patience
     while not (value := condition()):
-        assert time.monotonic() < deadline, f"the condition did not hold within {PATIENCE} s\n{state()}"
+        assert time.monotonic() < deadline, f"the condition did not hold within {patience} s\n{state()}"
         time.sleep(0.1)
     return value
 

@@ -47,6 +47,8 @@ pub(crate) struct Context {
     pub(crate) parked: RefCell<Parked>,
     /// The member id that was last given out and has not joined yet.
     pub(crate) new_member: RefCell<Option<String>>,
+    /// From when a metadata request may wait for elections.
+    pub(crate) awaits_leaders_from: Cell<MonoTime>,
     calls: RefCell<Calls>,
     draws: Cell<u64>,
 }
@@ -65,6 +67,7 @@ impl Context {
             pipelines: RefCell::default(),
             parked: RefCell::default(),
             new_member: RefCell::default(),
+            awaits_leaders_from: now.into(),
             calls: RefCell::default(),
             draws: Cell::default(),
         })

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterResponse, FindCoordinato
 use kafka_protocol::protocol::StrBytes;
 use lockgate_wire::error::Advice;
 use lockgate_wire::group::coordinator_of;
-use lockgate_wire::{ErrorKind, TopicName, proto};
+use lockgate_wire::{ErrorKind, MonoTime, TopicName, proto};
 use uuid::Uuid;
 
 use super::brokers::{Broker, Brokers};
@@ -26,6 +26,11 @@ use crate::topics::{self, Namespace};
 
 /// Topics per native request. With 1024 partitions each, they still fit its response.
 const TOPICS_AT_ONCE: usize = 16;
+/// How long a request waits for elections. Kafka's new partitions have leaders at once, and some clients rely on that.
+const LEADER_WAIT_MS: u64 = 500;
+const LEADER_POLL_MS: u64 = 25;
+/// After a wait in vain, the connection does not wait for this long, because its other requests wait too.
+const LEADER_WAIT_PAUSE_MS: u64 = 10_000;
 
 fn cluster_id(cx: &Cx) -> Vec<u8> {
     cx.hello.borrow().as_ref().map(|hello| hello.cluster_id.to_vec()).unwrap_or_default()
@@ -114,9 +119,10 @@ async fn describe_topics(
             listed.filter(|(_, id)| requested.is_none() || ids.remove(&topic_uuid(cx, *id))).map(|(name, _)| name),
         );
     }
+    let deadline = cx.now.get().plus_ms(LEADER_WAIT_MS);
     for chunk in Vec::from_iter(names).chunks(TOPICS_AT_ONCE) {
         let topics = chunk.iter().map(|name| namespace.full(name)).collect();
-        let response: NativeResult<proto::TopologyOk> = cx.call(proto::Topology { topics }).await;
+        let response = with_leaders(cx, brokers, proto::Topology { topics }, deadline).await;
         for (at, name) in chunk.iter().enumerate() {
             let topic = response.as_ref().map(|response| response.topics.get(at).cloned().unwrap_or_default());
             let found = match topic.map_err(Clone::clone).and_then(|topic| topics::remember(cx, name, topic)) {
@@ -126,12 +132,37 @@ async fn describe_topics(
             described.push(match found {
                 Ok(topic) => describe(cx, brokers, name, &topic),
                 Err(error) if error.advice() != Advice::Terminal => failed(name.clone(), Code::LeaderNotAvailable),
+                // It was deleted after it was listed.
+                Err(_) if requested.is_none() => continue,
                 Err(error) => failed(name.clone(), Failure::of_partition(error).code),
             });
         }
     }
     described.extend(ids.into_iter().map(|id| failed(String::new(), Code::UnknownTopicId).with_topic_id(id)));
     Ok(described)
+}
+
+/// Repeats the request until every partition has a leader, or until the deadline.
+async fn with_leaders(
+    cx: &Cx,
+    brokers: &Brokers,
+    request: proto::Topology,
+    deadline: MonoTime,
+) -> NativeResult<proto::TopologyOk> {
+    loop {
+        let response: proto::TopologyOk = cx.call(request.clone()).await?;
+        let now = cx.now.get();
+        let has_leaders =
+            response.topics.iter().flat_map(|topic| &topic.partitions).all(|one| brokers.leader_of(one).is_some());
+        if has_leaders || now < cx.awaits_leaders_from.get() {
+            return Ok(response);
+        }
+        if now >= deadline {
+            cx.awaits_leaders_from.set(now.plus_ms(LEADER_WAIT_PAUSE_MS));
+            return Ok(response);
+        }
+        cx.until(now.plus_ms(LEADER_POLL_MS), || false).await;
+    }
 }
 
 async fn create(cx: &Cx, namespace: &Namespace, name: &str) -> NativeResult<proto::TopicTopology> {
