@@ -24,6 +24,8 @@ class Load:
     def __init__(self, clients, client, cluster, group):
         self.client, self.cluster, self.group, self.topic = client, cluster, group, cluster.topic(PARTITIONS)
         self.sent, self.done = [], threading.Event()
+        # KafkaJS retries a dead coordinator's address for about 40 s before it restarts its consumer.
+        self.patience = PATIENCE * (3 if client == "kafkajs" else 1)
         # When KafkaJS retries a send, it skips the brokers that have responded, and so drops the records of a partition
         # that has moved to one of them. That needs several addresses, and several partitions in one send.
         split = "," in cluster.address
@@ -49,9 +51,7 @@ class Load:
             self.member.check()
             return len({record.partition for record in self.member.records() if record.value > mark}) == PARTITIONS
 
-        # KafkaJS retries a dead coordinator's address for about 40 s before it restarts its consumer.
-        patience = PATIENCE * (3 if self.client == "kafkajs" else 1)
-        until(progressed, lambda: f"{self.producer.report()}\n{self.member.report()}", patience)
+        until(progressed, lambda: f"{self.producer.report()}\n{self.member.report()}", self.patience)
 
     def verify(self):
         self.producer.finish()
@@ -67,8 +67,8 @@ class Load:
             assert len(acked) == len(stored)
             assert len(known) == sum(offset is not None for _, offset in acked)
             assert known <= {(record.partition, record.offset) for record in stored}
+        until(lambda: self.cluster.group(self.group)["lag"] == 0, self.member.report, self.patience)
         wait_received([self.member], self.sent)
-        self.member.until(lambda: self.cluster.group(self.group)["lag"] == 0)
 
 
 def run(clients, cluster, groups, fault):
