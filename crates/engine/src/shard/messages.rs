@@ -261,7 +261,9 @@ impl Shard {
             self.with_metadata(|metadata, cx| metadata.observe(cx, from, &envelope));
         }
         self.store.reclaimer.truncate_to_space(&mut self.core, &self.replicas, &mut envelope);
-        match self.metadata.as_mut().filter(|_| is_catalog && is_snapshot) {
+        // A late snapshot for a deleted replica would leave a checkpoint, which the next start takes for a lost log.
+        let is_staged = is_catalog && is_snapshot && self.core.host.replica(METADATA_GROUP).is_some();
+        match self.metadata.as_mut().filter(|_| is_staged) {
             Some(metadata) => metadata.controller.stage(&mut self.core, from, envelope),
             None => self.core.host.step(from, envelope),
         }
