@@ -21,7 +21,7 @@ pub fn rewrite_append_time(batch: Bytes, now_ms: i64) -> Bytes {
 }
 
 /// Reads all records, and corrects the header's max timestamp, which some Kafka clients get wrong. Decompressed bytes
-/// are taken from `budget`. An uncompressed batch that needs no change still has to be [validated](super::validate).
+/// are taken from `budget`. An uncompressed batch that needs no change still has to be validated.
 pub fn repair_max_timestamp(batch: Bytes, budget: &mut usize) -> Result<Bytes, BatchError> {
     let header = BatchHeader::parse(&batch)?;
     let mut records = batch.slice(HEADER_BYTES..);
