@@ -21,9 +21,12 @@ pub const TOKENS: u64 = 1 << 5;
 pub const INSPECTION: u64 = 1 << 6;
 /// Classic consumer groups, deleting offsets, adopting producers, and SCRAM-SHA-512 verifiers.
 pub const KAFKA: u64 = 1 << 7;
+/// Cache topics.
+pub const CACHES: u64 = 1 << 8;
 
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 = FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS | TOKENS | INSPECTION | KAFKA;
+pub const SUPPORTED: u64 =
+    FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS | TOKENS | INSPECTION | KAFKA | CACHES;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -36,6 +39,7 @@ pub fn names(features: u64) -> String {
         (TOKENS, "tokens"),
         (INSPECTION, "inspection"),
         (KAFKA, "kafka"),
+        (CACHES, "caches"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -14,18 +14,15 @@ use lockgate_wire::{Error, ErrorKind, NodeId};
 
 use crate::features::MEMBERSHIP;
 use crate::limits::{MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR};
-use crate::settings::kind_word;
-use crate::{Assignment, ClusterView, TopicKind};
+use crate::{Assignment, ClusterView};
 
 /// The nodes of each partition of a new topic, the preferred leader first. `name` is the full name: it spreads topics.
 pub fn place(
     view: &ClusterView,
     name: &str,
-    kind: TopicKind,
     partitions: u32,
     replication_factor: u32,
 ) -> Result<Vec<Vec<NodeId>>, Error> {
-    check_served(kind)?;
     extend(view, name, &[], partitions, replication_factor)
 }
 
@@ -76,16 +73,6 @@ pub(crate) fn extend(
 fn share_zone(view: &ClusterView, one: &NodeId, other: &NodeId) -> bool {
     let [one, other] = [one, other].map(|node| view.nodes.get(node).map_or("", |known| &*known.zone));
     !one.is_empty() && one == other
-}
-
-/// The kinds that this build serves.
-fn check_served(kind: TopicKind) -> Result<(), Error> {
-    if kind == TopicKind::Cache {
-        let message =
-            format!("{} topics are not supported yet; this build supports streams and queues", kind_word(kind));
-        return Err(Error::new(ErrorKind::NotSupported, message));
-    }
-    Ok(())
 }
 
 /// Partitions and replicas are within the bounds that hold in every cluster.

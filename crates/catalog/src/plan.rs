@@ -42,7 +42,7 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
     let partitions = if partitions == 0 { 1 } else { partitions };
     let replication_factor =
         if replication_factor == 0 { default_replication_factor(view) } else { replication_factor };
-    let placement = place(view, name.as_str(), kind, partitions, replication_factor)?;
+    let placement = place(view, name.as_str(), partitions, replication_factor)?;
     let settings = settings::parse(kind, &settings, limits)?.canonical(settings);
     let name = name.to_string();
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
@@ -52,7 +52,7 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
 pub fn create_groups_topic(view: &ClusterView, time: WallMs) -> Result<Command, Error> {
     let (kind, partitions, replication_factor) =
         (TopicKind::Stream, GROUPS_PARTITIONS, default_replication_factor(view));
-    let placement = place(view, GROUPS_TOPIC, kind, partitions, replication_factor)?;
+    let placement = place(view, GROUPS_TOPIC, partitions, replication_factor)?;
     let (name, settings) = (GROUPS_TOPIC.to_owned(), BTreeMap::new());
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
 }

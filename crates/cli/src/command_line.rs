@@ -10,6 +10,7 @@ use crate::access::token::TokenCommand;
 use crate::access::{KeyCommand, UserCommand};
 use crate::args::Global;
 use crate::bench::BenchCommand;
+use crate::cache::CacheCommand;
 use crate::cluster::ClusterCommand;
 use crate::completions::Completions;
 use crate::config::ConfigCommand;
@@ -25,7 +26,7 @@ use crate::settings::SettingsCommand;
 use crate::storage::StorageCommand;
 use crate::topic::TopicCommand;
 
-/// A message broker: durable streams and work queues, in one binary.
+/// A message broker: durable streams, work queues and caches, in one binary.
 #[derive(Parser)]
 #[command(name = "lockgate", version, propagate_version = true)]
 pub(crate) struct Cli {
@@ -58,6 +59,9 @@ pub(crate) enum Command {
     /// Publish, process and manage the messages of work queues
     #[command(subcommand)]
     Queue(QueueCommand),
+    /// Read, write and watch the keys of a cache
+    #[command(subcommand)]
+    Cache(CacheCommand),
     /// List, get, set and delete cursors (named read positions)
     #[command(subcommand)]
     Cursor(CursorCommand),

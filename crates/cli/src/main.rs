@@ -6,6 +6,7 @@
 mod access;
 mod args;
 mod bench;
+mod cache;
 mod cluster;
 mod command_line;
 mod completions;
@@ -100,6 +101,7 @@ fn run(command: Command, global: &Global) -> Result<(), Failure> {
         Command::Consume(args) => connect::run(global, consume::run(&args, global)),
         Command::Group(command) => connect::run(global, group::run(command, global)),
         Command::Queue(command) => connect::run(global, queue::run(command, global)),
+        Command::Cache(command) => connect::run(global, cache::run(command, global)),
         Command::Cursor(command) => connect::run(global, cursor::run(command, global)),
     }
 }

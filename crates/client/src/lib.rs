@@ -1,5 +1,5 @@
 //! The Rust client for Lockgate. A [`Client`] discovers the cluster from any of its addresses and reconnects
-//! automatically. It creates [`Producer`]s, [`Reader`]s, [`Worker`]s, [`Cursors`] and [`Admin`] handles.
+//! automatically. It creates [`Producer`]s, [`Reader`]s, [`Worker`]s, [`Cache`]s, [`Cursors`] and [`Admin`] handles.
 //!
 //! Connection management, retries, batching, sequence numbers, positions and flow control are implemented by the
 //! sans-I/O state machine in [`core`]; the rest of the crate is a thin layer of tokio tasks around it.
@@ -26,6 +26,9 @@ pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 pub use crate::shell::{
     Access, Admin, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
     TopicSpec,
+};
+pub use crate::shell::{
+    Cache, CacheChange, CacheEntry, CacheStats, CacheWatcher, Condition, KeyCursor, KeyPage, PutOptions,
 };
 pub use crate::shell::{Connector, Transport};
 pub use crate::shell::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};

@@ -1,5 +1,5 @@
-//! What a partition's leader lends to the services that run on it: [work groups](crate::work) and the
-//! [coordinator](crate::coordinator). They read the state, and change it only by proposing entries.
+//! What a partition's leader lends to the services that run on it: [work groups](crate::work), the
+//! [coordinator](crate::coordinator) and the [cache](crate::cache). They read the state, and change it only by proposing entries.
 
 use lockgate_catalog::view::TopicView;
 use lockgate_consensus::ProposeError;

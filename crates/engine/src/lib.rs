@@ -6,6 +6,7 @@
 
 mod api;
 mod background;
+mod cache;
 mod cluster;
 mod config;
 mod controller;
@@ -68,8 +69,8 @@ pub use lockgate_catalog::view::ClusterView;
 /// How far a replica is.
 pub use lockgate_consensus::GroupStatus;
 pub use metrics::{
-    ClusterMetrics, ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, GroupMetrics, ShardMetrics, TopicMetrics,
-    WorkGauges, WorkMetrics,
+    CacheMetrics, ClusterMetrics, ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, GroupMetrics, ShardMetrics,
+    TopicMetrics, WorkGauges, WorkMetrics,
 };
 pub use moving::{FollowError, MoveError, Moved, follow_shard_count};
 pub use output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};

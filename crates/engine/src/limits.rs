@@ -392,6 +392,8 @@ pub const VIEW_WAIT_MS: u64 = 5_000;
 pub const GROWTH_WAIT_MS: u64 = 20_000;
 /// As many answers and refusals wait so at most; a refusal beyond is told to try again. Changes are bounded by the log.
 pub const VIEW_WAITERS: usize = 64;
+/// What a cache partition without `max_bytes` holds.
+pub const DEFAULT_CACHE_BYTES: u64 = 4 << 30;
 /// Jobs on secrets that a shard has under way. One more is refused with `overloaded`.
 pub const SECRET_JOBS: usize = 64;
 /// How long the refusal of a wrong credential waits, while the connection is not read: guessing shall take time.

@@ -1,5 +1,6 @@
 //! A shard's counters and gauges: plain numbers, copied out whole. The server gives them names and merges shards.
 
+mod cache;
 mod cluster;
 
 use std::collections::BTreeMap;
@@ -8,6 +9,7 @@ use lockgate_storage::journal::JournalCounters;
 use lockgate_wire::proto::Ack;
 use lockgate_wire::{ErrorKind, MonoTime, Op};
 
+pub use self::cache::CacheMetrics;
 pub use self::cluster::ClusterMetrics;
 use crate::latencies::Latencies;
 
@@ -197,6 +199,8 @@ pub struct ShardMetrics {
     pub work: WorkMetrics,
     /// Consumer groups that this shard coordinates.
     pub groups: GroupMetrics,
+    /// Cache partitions that this shard leads.
+    pub cache: CacheMetrics,
     /// Membership and placement.
     pub cluster: ClusterMetrics,
 }
@@ -364,6 +368,8 @@ pub struct TopicMetrics {
     pub end_offsets: u64,
     /// The records that they retain.
     pub records: u64,
+    /// Their keys, if the topic is a cache.
+    pub cache_keys: u64,
     /// The sums over their work groups.
     pub work: WorkGauges,
 }

@@ -21,6 +21,7 @@ mod kafka;
 pub mod mutate;
 mod operations;
 mod replication;
+mod resp;
 mod segments;
 mod websocket;
 
@@ -52,6 +53,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "identity", run: identity::run, seeds: identity::seeds },
     Target { name: "replication", run: replication::run, seeds: replication::seeds },
     Target { name: "kafka", run: kafka::run, seeds: kafka::seeds },
+    Target { name: "resp", run: resp::run, seeds: resp::seeds },
 ];
 
 /// The target with this name.

@@ -40,6 +40,7 @@ bodies! {
     ChangeIdentityProvider, ChangeIdentityProviderOk, ListIdentityProviders, ListIdentityProvidersOk,
     RotateSigningKey, RotateSigningKeyOk, InspectNode, InspectNodeOk,
     AdoptProducer, AdoptProducerOk, ClassicGroup, ClassicGroupOk, DeleteOffsets, DeleteOffsetsOk,
+    Cache, CacheOk, ScanCache, ScanCacheOk, WatchCache, WatchCacheOk,
     ListNodes, ListNodesOk, ListReplicas, ListReplicasOk, ReplaceNode, ReplaceNodeOk,
     WhoAmI, WhoAmIOk, ChangeTenant, ChangeTenantOk, ChangeNamespace, ChangeNamespaceOk,
     ListTenants, ListTenantsOk, ChangeRole, ChangeRoleOk, ListRoles, ListRolesOk,

@@ -137,3 +137,8 @@ fn replication_holds() {
 fn kafka_requests_hold() {
     hold("kafka");
 }
+
+#[test]
+fn redis_commands_hold() {
+    hold("resp");
+}

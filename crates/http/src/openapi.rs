@@ -43,7 +43,7 @@ const CHANGE_ERRORS: &[(&str, &str)] = &[
     ("412", "A precondition does not hold."),
     ("415", "The body is not JSON."),
     ("504", "The change may or may not have been applied."),
-    ("507", "The disk is full; not applied."),
+    ("507", "The disk or the cache is full; not applied."),
 ];
 
 pub(crate) fn router(description: utoipa::openapi::OpenApi) -> Router<Api> {

@@ -172,15 +172,10 @@ fn decode<A: Body>(body: Bytes) -> NativeResult<A> {
 
 /// A frame from the engine, taken apart.
 pub(crate) fn parts(frame: OutFrame) -> (FrameKind, u16, u64, Response) {
-    let (kind, mut header) = (frame.kind(), &frame.head[6..]);
-    let (op, request_id) = (bytes::Buf::get_u16_le(&mut header), bytes::Buf::get_u64_le(&mut header));
-    let body = frame.head.slice(lockgate_wire::frame::HEADER_BYTES..);
-    let response = match kind {
-        FrameKind::Error => {
-            let error = Frame { kind, flags: 0, op, request_id, body, payload: Bytes::new() }.message();
-            Err(error.map_or_else(|error| error, Error::from_proto))
-        }
-        _ => Ok((body, frame.payload)),
+    let (frame, payload) = frame.into_parts();
+    let response = match frame.kind {
+        FrameKind::Error => Err(frame.message().map_or_else(|error| error, Error::from_proto)),
+        _ => Ok((frame.body, payload)),
     };
-    (kind, op, request_id, response)
+    (frame.kind, frame.op, frame.request_id, response)
 }

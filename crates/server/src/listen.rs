@@ -31,6 +31,9 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 /// Connections above the limit that a shard is given all the same, so that it can answer them before it closes them.
 const REFUSAL_ROOM: usize = 64;
 
+/// Probes start well before load balancers drop an idle connection.
+const KEEPALIVE: socket2::TcpKeepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(120));
+
 /// The waker's token; sockets have their numbers.
 const WAKER: Token = Token(usize::MAX);
 
@@ -48,6 +51,7 @@ pub(crate) struct Listener {
     /// The protocols that it does not serve.
     pub(crate) excluded: Vec<Protocol>,
     pub(crate) kafka: lockgate_kafka::Settings,
+    pub(crate) resp_topic: Arc<str>,
     /// Its connections are streams of QUIC, which has seen to TLS.
     pub(crate) over_quic: bool,
     /// For the streams of one QUIC connection: the names in its client certificate.
@@ -292,6 +296,10 @@ impl Accepting {
         if let Err(error) = stream.set_nodelay(true) {
             // The connection is gone already, or it works with more delay.
             tracing::debug!(%peer, "TCP_NODELAY could not be set: {error}");
+        }
+        // Redis clients send no heartbeats, and may be idle for any time.
+        if let Err(error) = socket2::SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE) {
+            tracing::debug!(%peer, "SO_KEEPALIVE could not be set: {error}");
         }
         self.entrance.let_in(stream, peer, &self.listening[number].1);
     }

@@ -110,6 +110,8 @@ pub(crate) struct Published {
 pub(crate) struct LoopMetrics {
     /// Rounds of the loop.
     pub(crate) rounds: u64,
+    /// How long they took.
+    pub(crate) round_times: lockgate_engine::Latencies,
     /// Times that it stayed awake for a moment before it slept.
     pub(crate) vigils: u64,
     /// Gauge: mesh frames for which the target's inbox had no room yet.

@@ -101,6 +101,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ChangeIdentityProvider ChangeIdentityProviderOk, ListIdentityProviders ListIdentityProvidersOk,
         RotateSigningKey RotateSigningKeyOk, InspectNode InspectNodeOk,
         AdoptProducer AdoptProducerOk, ClassicGroup ClassicGroupOk, DeleteOffsets DeleteOffsetsOk,
+        Cache CacheOk, ScanCache ScanCacheOk, WatchCache WatchCacheOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         WhoAmI WhoAmIOk, ChangeTenant ChangeTenantOk, ChangeNamespace ChangeNamespaceOk,
         ListTenants ListTenantsOk, ChangeRole ChangeRoleOk, ListRoles ListRolesOk,

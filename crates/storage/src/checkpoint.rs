@@ -70,35 +70,63 @@ pub fn path(directory: &str, index: LogIndex) -> Path {
 /// # Panics
 /// If a chunk is larger than [`MAX_CHUNK_BYTES`] or there are more than `u32::MAX`.
 pub fn encode(header: &CheckpointHeader, chunks: &[Bytes]) -> Vec<Bytes> {
-    let count = u32::try_from(chunks.len()).expect("a checkpoint has at most u32::MAX chunks");
-    let content: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-    let mut fixed = BytesMut::with_capacity(HEADER_BYTES + chunks.len() * CHUNK_HEADER_BYTES + END_BYTES);
-    let mut pieces = Vec::with_capacity(2 * chunks.len() + 2);
-    fixed.put_slice(&MAGIC);
-    fixed.put_u8(VERSION);
-    fixed.put_u64_le(header.group.0);
-    fixed.put_u64_le(header.replica.0);
-    fixed.put_u64_le(header.index.0);
-    fixed.put_u64_le(header.term.0);
-    fixed.put_u64_le(header.next_offset.0);
-    fixed.put_u32_le(count);
-    fixed.put_u64_le(content);
-    let mut crc = crc32c::crc32c(&fixed);
-    fixed.put_u32_le(crc);
-    pieces.push(fixed.split().freeze());
-    for chunk in chunks {
-        assert!(chunk.len() <= MAX_CHUNK_BYTES, "a chunk of {} bytes, the limit is {MAX_CHUNK_BYTES}", chunk.len());
-        fixed.put_u32_le(chunk.len() as u32);
-        crc = crc32c::crc32c_append(crc32c::crc32c_append(crc, &fixed), chunk);
+    Encoder::new(header, chunks.to_vec()).advance(usize::MAX).expect("all chunks are within the budget")
+}
+
+/// Does the work of [`encode`] in steps, since checksumming a large state takes long.
+pub struct Encoder {
+    chunks: std::vec::IntoIter<Bytes>,
+    count: u32,
+    crc: u32,
+    fixed: BytesMut,
+    pieces: Vec<Bytes>,
+}
+
+impl Encoder {
+    /// Starts with the header. Panics as [`encode`] does.
+    pub fn new(header: &CheckpointHeader, chunks: Vec<Bytes>) -> Self {
+        let count = u32::try_from(chunks.len()).expect("a checkpoint has at most u32::MAX chunks");
+        let content: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
+        let mut fixed = BytesMut::with_capacity(HEADER_BYTES + chunks.len() * CHUNK_HEADER_BYTES + END_BYTES);
+        let mut pieces = Vec::with_capacity(2 * chunks.len() + 2);
+        fixed.put_slice(&MAGIC);
+        fixed.put_u8(VERSION);
+        fixed.put_u64_le(header.group.0);
+        fixed.put_u64_le(header.replica.0);
+        fixed.put_u64_le(header.index.0);
+        fixed.put_u64_le(header.term.0);
+        fixed.put_u64_le(header.next_offset.0);
+        fixed.put_u32_le(count);
+        fixed.put_u64_le(content);
+        let crc = crc32c::crc32c(&fixed);
         fixed.put_u32_le(crc);
-        pieces.extend([fixed.split().freeze(), chunk.clone()]);
+        pieces.push(fixed.split().freeze());
+        Self { chunks: chunks.into_iter(), count, crc, fixed, pieces }
     }
-    fixed.put_slice(&END_MAGIC);
-    fixed.put_u32_le(count);
-    crc = crc32c::crc32c_append(crc, &fixed);
-    fixed.put_u32_le(crc);
-    pieces.push(fixed.freeze());
-    pieces
+
+    /// Adds chunks until they have `bytes`. Returns the file's pieces with the last chunk, and is then spent.
+    pub fn advance(&mut self, mut bytes: usize) -> Option<Vec<Bytes>> {
+        let Self { chunks, count, crc, fixed, pieces } = self;
+        while bytes > 0
+            && let Some(chunk) = chunks.next()
+        {
+            assert!(chunk.len() <= MAX_CHUNK_BYTES, "a chunk of {} bytes, the limit is {MAX_CHUNK_BYTES}", chunk.len());
+            bytes = bytes.saturating_sub(chunk.len());
+            fixed.put_u32_le(chunk.len() as u32);
+            *crc = crc32c::crc32c_append(crc32c::crc32c_append(*crc, fixed), &chunk);
+            fixed.put_u32_le(*crc);
+            pieces.extend([fixed.split().freeze(), chunk]);
+        }
+        if chunks.len() > 0 {
+            return None;
+        }
+        fixed.put_slice(&END_MAGIC);
+        fixed.put_u32_le(*count);
+        let crc = crc32c::crc32c_append(*crc, fixed);
+        fixed.put_u32_le(crc);
+        pieces.push(fixed.split().freeze());
+        Some(std::mem::take(pieces))
+    }
 }
 
 /// Reads a checkpoint's bytes; its chunks are slices of them. The error says what is wrong, for people.

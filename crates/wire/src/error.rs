@@ -128,6 +128,12 @@ kinds! {
     MemberFenced = "member_fenced", 412, Terminal;
     /// The member does not own a partition whose offset it commits.
     PartitionNotOwned = "partition_not_owned", 412, Terminal;
+    /// The cache has no such key.
+    KeyNotFound = "key_not_found", 404, Terminal;
+    /// The cache partition is at its `max_bytes`.
+    CacheFull = "cache_full", 507, Retry;
+    /// A resent cache write may have been applied, but the partition no longer has its result.
+    ResultForgotten = "result_forgotten", 504, Unknown;
 }
 
 /// An error as sent on the wire.

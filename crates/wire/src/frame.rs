@@ -298,6 +298,14 @@ impl OutFrame {
         }
     }
 
+    /// The frame with its header decoded, and its payload's pieces beside it instead of in it.
+    pub fn into_parts(self) -> (Frame, Vec<Bytes>) {
+        let (kind, mut header) = (self.kind(), &self.head[6..]);
+        let (op, request_id) = (header.get_u16_le(), header.get_u64_le());
+        let body = self.head.slice(HEADER_BYTES..);
+        (Frame { kind, flags: 0, op, request_id, body, payload: Bytes::new() }, self.payload)
+    }
+
     /// All bytes of the frame on the wire.
     pub fn size(&self) -> usize {
         self.head.len() + self.payload.iter().map(Bytes::len).sum::<usize>()

@@ -5,6 +5,7 @@
 
 pub mod address;
 pub mod batch;
+pub mod cache;
 pub mod error;
 pub mod filter;
 pub mod frame;

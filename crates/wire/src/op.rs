@@ -26,6 +26,10 @@ macro_rules! ops {
             pub fn number(self) -> u16 {
                 self as u16
             }
+            /// The largest body of a request. Only a cache request has values in its body.
+            pub fn max_request_body_bytes(self) -> usize {
+                if self == Op::Cache { crate::cache::MAX_REQUEST_BYTES } else { crate::frame::MAX_REQUEST_BODY_BYTES }
+            }
         }
     };
 }
@@ -111,6 +115,12 @@ ops! {
     ClassicGroup = 87,
     /// Deletes some of a consumer group's offsets.
     DeleteOffsets = 88,
+    /// Reads and writes keys of one cache partition.
+    Cache = 96,
+    /// Lists the keys of a cache partition.
+    ScanCache = 97,
+    /// Waits for changes in a cache partition.
+    WatchCache = 98,
     /// Creates a topic.
     CreateTopic = 128,
     /// Deletes a topic and its data.
@@ -213,6 +223,9 @@ ops! {
     WatchCatalog = 237,
 }
 
+/// A feature bit of Hello: the client follows no redirect, so the broker forwards every partition request.
+pub const ALWAYS_FORWARD: u64 = 1;
+
 /// Ties a message to its operation, so that a body can only be sent under the number it belongs to.
 pub trait Body: prost::Message + Default {
     /// The operation whose frames carry this message.
@@ -279,6 +292,9 @@ bodies! {
     ClassicGroup: ClassicGroup @ leader, ClassicGroupOk;
     DeleteOffsets: DeleteOffsets @ leader, DeleteOffsetsOk;
     AdoptProducer: AdoptProducer @ leader, AdoptProducerOk;
+    Cache: Cache @ leader, CacheOk;
+    ScanCache: ScanCache @ leader, ScanCacheOk;
+    WatchCache: WatchCache @ leader, WatchCacheOk;
     CreateTopic: CreateTopic, CreateTopicOk;
     DeleteTopic: DeleteTopic, DeleteTopicOk;
     DescribeTopic: DescribeTopic, DescribeTopicOk;

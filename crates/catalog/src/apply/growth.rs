@@ -6,7 +6,7 @@ use lockgate_wire::{Error, ErrorKind, NodeId, Offset, PartitionId, TopicId};
 
 use super::topic::{assign, check_partitions_room, check_placement, find};
 use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_PARTITIONS_PER_TOPIC};
-use crate::{Catalog, Growth, Outcome, TopicView};
+use crate::{Catalog, Growth, Outcome, TopicKind, TopicView};
 
 impl Catalog {
     pub(crate) fn add_partitions(
@@ -54,6 +54,10 @@ impl Catalog {
 /// A topic may be given so many partitions now.
 pub(crate) fn check_growth(topic: &TopicView, partitions: u32) -> Result<(), Error> {
     let (name, there) = (&topic.name, topic.partitions.len() as u32);
+    if topic.kind == TopicKind::Cache {
+        let message = format!("{name} is a cache, whose partition count is fixed; create another with more partitions");
+        return Err(Error::new(ErrorKind::NotSupported, message));
+    }
     if topic.growing().is_some() {
         let message = format!("a partition expansion of topic {name} is in progress; retry when it completes");
         return Err(Error::new(ErrorKind::Overloaded, message));

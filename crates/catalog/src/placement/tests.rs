@@ -11,7 +11,7 @@ fn brokers(nodes: impl IntoIterator<Item = u32>) -> ClusterView {
 }
 
 fn place_stream(view: &ClusterView, partitions: u32, replicas: u32) -> Result<Vec<Vec<NodeId>>, Error> {
-    place(view, "default/default/orders", TopicKind::Stream, partitions, replicas)
+    place(view, "default/default/orders", partitions, replicas)
 }
 
 #[test]
@@ -30,13 +30,6 @@ fn more_replicas_than_brokers_are_refused_with_the_number_of_brokers() {
         assert!(error.message.contains(&format!("{live} broker")), "{error}");
     }
     assert!(place_stream(&brokers(1..=3), 1, 3).is_ok());
-}
-
-#[test]
-fn kinds_that_are_not_served_yet_are_refused() {
-    let error = place(&brokers([1]), "default/default/q", TopicKind::Cache, 1, 1).unwrap_err();
-    assert_eq!(error.kind, ErrorKind::NotSupported);
-    assert!(error.message.contains("not supported yet; this build supports streams and queues"), "{error}");
 }
 
 #[test]
@@ -117,7 +110,7 @@ fn a_zone_whose_broker_is_away_for_a_moment_is_not_passed_over_for_good() {
 
 #[test]
 fn topics_do_not_all_begin_at_the_same_broker() {
-    let first = |topic: u32| place(&brokers(1..=4), &format!("t/n/{topic}"), TopicKind::Stream, 1, 1).unwrap()[0][0];
+    let first = |topic: u32| place(&brokers(1..=4), &format!("t/n/{topic}"), 1, 1).unwrap()[0][0];
     assert_eq!((0..40).map(first).collect::<BTreeSet<_>>().len(), 4);
 }
 

@@ -98,7 +98,7 @@ pub static SETTINGS: &[Setting] = &[
         ALL,
         "1MiB",
         number!(Size, MIN_MAX_BATCH_BYTES, MAX_MAX_BATCH_BYTES, max_batch_bytes),
-        "maximum batch size; must be at least 64KiB below the broker's frame and journal write limits",
+        "maximum size of a batch, or of a cache's key and value; must be at least 64KiB below the broker's frame and journal write limits",
     ),
     setting(
         "retention_ms",
@@ -191,7 +191,13 @@ pub static SETTINGS: &[Setting] = &[
         number!(Count, 1, 1_000_000, lookahead),
         "with key ordering, how many messages per partition may wait behind earlier ones before later keys wait too",
     ),
-    setting("max_bytes", BOUNDED, "none", optional!(Size, MIB, PIB, max_bytes), "maximum size per partition"),
+    setting(
+        "max_bytes",
+        BOUNDED,
+        "none",
+        optional!(Size, MIB, PIB, max_bytes),
+        "maximum size per partition; without one, a cache's partition holds 4GiB",
+    ),
     setting(
         "max_messages",
         QUEUES,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_catalog::planner::Plan;
-use lockgate_catalog::{Command, TopicKind, placement, plan};
+use lockgate_catalog::{Command, placement, plan};
 use lockgate_wire::{ErrorKind, NodeId};
 use proptest::prelude::*;
 
@@ -61,7 +61,7 @@ fn nodes_that_are_down_or_drained_are_a_last_resort_and_do_not_lead() {
     }
     let mut view = cluster.view();
     view.away.insert(NodeId(3));
-    assert_eq!(placement::place(&view, "t", TopicKind::Stream, 2, 1), Ok(vec![vec![NodeId(4)]; 2]));
+    assert_eq!(placement::place(&view, "t", 2, 1), Ok(vec![vec![NodeId(4)]; 2]));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! before it in its slot was answered, at a fixed rate when the clock says so, however late the generator is.
 
 mod baseline;
+mod cache;
 mod consume;
 mod counts;
 mod e2e;
@@ -40,6 +41,8 @@ pub(crate) enum BenchCommand {
     E2e(e2e::EndToEnd),
     /// Measure durable lease and ack throughput, the effect of a backlog, and the memory per queued message
     Queue(queue::Queue),
+    /// Measure durable puts, gets and the memory per key; or how checkpoints and a rebuild delay a shard
+    Cache(cache::Cache),
     /// Repeatedly stop the leader of three local brokers and measure the client-visible pause
     Failover(failover::Failover),
     /// Compare forwarded with direct clients on a local cluster of one public and two private brokers
@@ -63,6 +66,7 @@ pub(crate) fn run(command: BenchCommand, global: &Global) -> Result<(), Failure>
         BenchCommand::Consume(args) => consume::run(&args, global),
         BenchCommand::E2e(args) => e2e::run(&args, global),
         BenchCommand::Queue(args) => queue::run(&args, global),
+        BenchCommand::Cache(args) => cache::run(&args, global),
         BenchCommand::Failover(args) => failover::run(&args, global),
         BenchCommand::Forward(args) => forward::run(&args, global),
         BenchCommand::Rebalance(args) => rebalance::run(&args, global),

@@ -8,6 +8,7 @@ use lockgate_client::{Ack, Client, ClientConfig, ClientError, Credentials};
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
 use lockgate_wire::op::Body;
+use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::{self as p, start_position::At};
 use lockgate_wire::{Op, TopicName};
 
@@ -22,6 +23,7 @@ enum Need {
     See,
     Publish,
     Subscribe,
+    ReadAndWrite,
     ManageTopic,
     ViewTenant,
     ManageTenant,
@@ -34,13 +36,18 @@ enum Need {
 }
 use Need::*;
 
-const TENANT_ADMIN: &[Need] = &[See, Publish, Subscribe, ManageTopic, ViewTenant, ManageTenant];
+const TENANT_ADMIN: &[Need] = &[See, Publish, Subscribe, ReadAndWrite, ManageTopic, ViewTenant, ManageTenant];
 const OPERATOR: &[Need] = &[ViewTenant, ManageTenant, ViewCluster, ManageCluster, ManageNode, OverseeSomething];
 
 /// A key's name, its grant, what it has in `acme`, and what it has everywhere.
 const KEYS: &[(&str, &str, &[Need], &[Need])] = &[
     ("acme/admin", "manage:tenant:acme", TENANT_ADMIN, &[PublishSomewhere, OverseeSomething]),
-    ("acme/shop", "manage:namespace:acme/shop", &[See, Publish, Subscribe, ManageTopic], &[PublishSomewhere]),
+    (
+        "acme/shop",
+        "manage:namespace:acme/shop",
+        &[See, Publish, Subscribe, ReadAndWrite, ManageTopic],
+        &[PublishSomewhere],
+    ),
     ("acme/elsewhere", "manage:namespace:acme/other", &[], &[PublishSomewhere]),
     ("acme/writer", "publish:topic:acme/*/*", &[See, Publish], &[PublishSomewhere]),
     ("acme/reader", "subscribe:topic:acme/*/*", &[See, Subscribe], &[]),
@@ -77,6 +84,7 @@ struct Target {
     tenant: &'static str,
     queue: lockgate_client::Topic,
     stream_id: u64,
+    cache_id: u64,
     partition: u32,
     groups_id: u64,
 }
@@ -88,12 +96,14 @@ async fn send<B: Body, A: Body>(client: &Client, need: Need, request: B) -> Outc
 }
 
 async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
-    let Target { tenant, ref queue, stream_id, partition, groups_id } = *target;
+    let Target { tenant, ref queue, stream_id, cache_id, partition, groups_id } = *target;
     let (topic_id, topic, missing) = (queue.id.0, || queue.name.clone(), || format!("{tenant}/shop/missing"));
     let (principal, name) = (|| format!("{tenant}/missing"), || "name".to_owned());
     let group = || format!("{tenant}/shop/group");
     let at = coordinator_of(&TopicName::parse(&group()).unwrap());
     let offsets = vec![p::GroupOffset { topic_id: stream_id, partition, ..Default::default() }];
+    let key = (0..=u8::MAX).map(|byte| vec![byte]).find(|key| partition_of_key(key, 2) == partition).unwrap();
+    let ops = |action, return_value| vec![p::CacheOp { return_value, ..p::CacheOp::new(action, key.clone().into()) }];
     let mut outcomes = Vec::new();
     macro_rules! send {
         ($($need:ident: $request:ident -> $response:ident { $($fields:tt)* };)+) => {$(
@@ -140,6 +150,13 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
             topic_id: groups_id, partition: at, group: group(), offsets: offsets.clone(),
         };
         Subscribe: DeleteGroup -> DeleteGroupOk { topic_id: groups_id, partition: at, group: group(), };
+        See: ScanCache -> ScanCacheOk { topic_id: cache_id, partition, };
+        Subscribe: ScanCache -> ScanCacheOk { topic_id: cache_id, partition, limit: 1, };
+        Subscribe: WatchCache -> WatchCacheOk { topic_id: cache_id, partition, };
+        Subscribe: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Get, false), };
+        Publish: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Put, false), };
+        ReadAndWrite: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Delete, true), };
+        ReadAndWrite: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Incr, false), };
         ManageTopic: Discard -> DiscardOk { topic_id, partition, all: true, };
         ManageTopic: Purge -> PurgeOk { topic_id, partition, before: Some(0), };
         ManageTopic: ChangeWorkGroup -> ChangeWorkGroupOk { topic: topic(), paused: Some(false), };
@@ -244,11 +261,14 @@ async fn every_operation_needs_exactly_its_permission() {
         let leaders: BTreeSet<u32> = partitions.iter().map(|partition| partition.replica_nodes[0]).collect();
         assert_eq!(leaders, [1, 2].into(), "one partition is served directly, and one through the gateway");
         let stream_id = root.topology(&format!("{tenant}/shop/events")).await.unwrap().id.0;
+        members.run(&format!("topic create {tenant}/shop/cache --kind cache --partitions 2 --replicas 1"));
+        let cache_id = root.topology(&format!("{tenant}/shop/cache")).await.unwrap().id.0;
         let groups_id = root.topology(GROUPS_TOPIC).await.unwrap().id.0;
         targets.extend([0, 1].map(|partition| Target {
             tenant,
             queue: queue.clone(),
             stream_id,
+            cache_id,
             partition,
             groups_id,
         }));

@@ -6,6 +6,7 @@ mod access;
 mod access_matrix;
 mod admin_access;
 mod blocked;
+mod caches;
 mod copy_on_write;
 mod descriptors;
 mod ending;

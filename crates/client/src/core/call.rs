@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lockgate_wire::error::Advice;
-use lockgate_wire::frame::MAX_REQUEST_BODY_BYTES;
 use lockgate_wire::op::Body;
 use lockgate_wire::{Error, Frame, FrameKind, MonoTime, Op, OutFrame, PartitionId};
 
@@ -313,10 +312,10 @@ impl Calls {
 /// A message or payload that no broker takes comes from the caller and is refused.
 pub(super) fn check_size<B: Body>(message: &B, payload: Option<&Bytes>) -> Result<(), ClientError> {
     let (body, payload) = (message.encoded_len(), payload.map_or(0, Bytes::len));
-    let name = B::OP.name();
-    require(body <= MAX_REQUEST_BODY_BYTES && payload <= MAX_BATCH_BYTES, || {
+    let (name, max) = (B::OP.name(), B::OP.max_request_body_bytes());
+    require(body <= max && payload <= MAX_BATCH_BYTES, || {
         format!(
-            "{name} with a body of {body} bytes and a payload of {payload}; the limits are {MAX_REQUEST_BODY_BYTES} and {MAX_BATCH_BYTES}"
+            "{name} with a body of {body} bytes and a payload of {payload}; the limits are {max} and {MAX_BATCH_BYTES}"
         )
     })
 }

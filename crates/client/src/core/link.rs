@@ -30,7 +30,7 @@ pub const HEARTBEAT_MAX_MS: u64 = 60_000;
 pub const MISSED_HEARTBEATS: u64 = 3;
 /// An address gets at least this long to answer, however many share the connect timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
-/// How long credentials may be checked: hashing a password takes time, and a refusal is slow on purpose.
+/// The least time for verifying credentials: a password hash waits behind others, and a rejection is delayed on purpose.
 const AUTHENTICATION: Duration = Duration::from_secs(10);
 /// A connection that lived for so long was a good one: what follows its end is no failure of before.
 pub(super) const STEADY_MS: u64 = 1_000;
@@ -392,7 +392,7 @@ impl Link {
                     let Some(login) = &self.manners.credentials else { return self.is_let_in(up) };
                     let request = *request;
                     out.push_back(Output::Send { link: up.id, frame: OutFrame::request(request, &login.to_proto()) });
-                    let deadline = now.plus_ms(milliseconds(AUTHENTICATION));
+                    let deadline = now.plus_ms(milliseconds(self.manners.attempt_timeout.max(AUTHENTICATION)));
                     self.state = State::Authenticating { up, request, deadline };
                     Received::Ignored
                 }

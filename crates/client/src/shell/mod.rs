@@ -2,6 +2,8 @@
 
 mod access;
 mod admin;
+mod cache;
+mod cache_watcher;
 mod client;
 mod cluster;
 mod connection;
@@ -23,6 +25,8 @@ mod worker;
 
 pub use self::access::Access;
 pub use self::admin::{Admin, TopicSpec};
+pub use self::cache::{Cache, CacheEntry, CacheStats, Condition, KeyCursor, KeyPage, PutOptions};
+pub use self::cache_watcher::{CacheChange, CacheWatcher};
 pub use self::client::{Client, Fetched, Offsets};
 pub use self::cluster::ClusterAdmin;
 pub use self::connector::{Connector, Transport};

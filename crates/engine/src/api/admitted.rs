@@ -6,6 +6,7 @@ use bytes::Bytes;
 use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_catalog::access::{ApiKey, Grant};
+use lockgate_catalog::features::{CACHES, GROUPS};
 use lockgate_catalog::work_group::WorkGroupChange;
 use lockgate_consensus::Base;
 use lockgate_wire::batch::BatchHeader;
@@ -86,6 +87,15 @@ pub(crate) enum PartitionRequest {
     /// For the work group with this name.
     Work(String, WorkRequest),
     Group(Box<GroupRequest>),
+    Cache(CacheRequest),
+}
+
+/// A request for a cache partition.
+#[derive(Debug)]
+pub(crate) enum CacheRequest {
+    Execute(Vec<proto::CacheOp>, Option<proto::CacheWriter>),
+    Scan(proto::ScanCache),
+    Watch(proto::WatchCache),
 }
 
 impl PartitionRequest {
@@ -178,12 +188,13 @@ pub(crate) enum ClusterRequest {
 }
 
 impl ControllerRequest {
-    /// Whether it needs the cluster feature [`GROUPS`](lockgate_catalog::features::GROUPS).
-    pub(crate) fn needs_groups(&self) -> bool {
+    /// The cluster feature that it needs, if admission has not checked it.
+    pub(crate) fn needed_feature(&self) -> Option<u64> {
         match self {
-            Self::CreateTopic(topic) => topic.kind() == proto::TopicKind::Queue,
-            Self::ChangeWorkGroup(_) | Self::OpenGroups => true,
-            _ => false,
+            Self::CreateTopic(topic) if topic.kind() == proto::TopicKind::Cache => Some(CACHES),
+            Self::CreateTopic(topic) if topic.kind() == proto::TopicKind::Queue => Some(GROUPS),
+            Self::ChangeWorkGroup(_) | Self::OpenGroups => Some(GROUPS),
+            _ => None,
         }
     }
 }

@@ -13,7 +13,8 @@ mod request;
 mod response;
 
 pub(crate) use self::admitted::{
-    ClusterRequest, ControllerRequest, CopyRequest, Fence, PartitionRequest, Resubscribe, SecretRequest, Start,
+    CacheRequest, ClusterRequest, ControllerRequest, CopyRequest, Fence, PartitionRequest, Resubscribe, SecretRequest,
+    Start,
 };
 pub(crate) use self::groups::{GroupOp, GroupRequest, Heartbeat, WorkRequest, WorkSubscription};
 pub(crate) use self::origin::{
@@ -23,10 +24,13 @@ pub(crate) use self::push::{Closed, Delivery, Push, close_reason};
 pub(crate) use self::request::{Incoming, Request, with_requests};
 pub(crate) use self::response::{Outcome, Reply, Response, with_responses};
 
-/// The error for a request that needs the cluster feature "groups" before that is finalized.
-pub(crate) fn groups_not_enabled(kind: lockgate_wire::ErrorKind) -> lockgate_wire::Error {
-    let message = "queues and groups need the cluster feature \"groups\", which is enabled once every node is running \
-                   and upgraded, and cluster.finalize_features is auto";
+/// The error for a request that needs a cluster feature before that is finalized.
+pub(crate) fn not_enabled(feature: u64, kind: lockgate_wire::ErrorKind) -> lockgate_wire::Error {
+    let message = format!(
+        "this needs the cluster feature \"{}\", which is enabled once every node is running and upgraded, and \
+         cluster.finalize_features is auto",
+        lockgate_catalog::features::names(feature)
+    );
     lockgate_wire::Error::new(kind, message)
 }
 

@@ -17,7 +17,7 @@ macro_rules! with_requests {
             WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles,
             ChangeCertificateRule, ListCertificateRules,
             ChangeIdentityProvider, ListIdentityProviders, RotateSigningKey, InspectNode,
-            AdoptProducer, ClassicGroup, DeleteOffsets
+            AdoptProducer, ClassicGroup, DeleteOffsets, Cache, ScanCache, WatchCache
         }
     };
 }
@@ -39,6 +39,9 @@ with_requests!(request);
 impl Request {
     /// Whether a retry is always safe: it is idempotent, or changes nothing that outlives its session.
     pub(crate) fn is_read_only(&self) -> bool {
+        if let Self::Cache(request) = self {
+            return !request.ops.iter().any(proto::CacheOp::is_write);
+        }
         matches!(
             self,
             Self::Subscribe(_)
@@ -54,6 +57,8 @@ impl Request {
                 | Self::AdoptProducer(_)
                 | Self::DescribeGroup(_)
                 | Self::ListGroups(_)
+                | Self::ScanCache(_)
+                | Self::WatchCache(_)
         )
     }
 
@@ -62,6 +67,7 @@ impl Request {
         match self {
             Self::Fetch(fetch) => fetch.max_wait_ms,
             Self::Lease(lease) => lease.max_wait_ms,
+            Self::WatchCache(watch) => watch.max_wait_ms,
             Self::GroupHeartbeat(beat) => beat.max_wait_ms.min(lockgate_wire::group::MAX_HEARTBEAT_WAIT_MS),
             Self::ClassicGroup(_) => lockgate_wire::group::MAX_HEARTBEAT_WAIT_MS,
             _ => 0,

@@ -33,7 +33,7 @@ macro_rules! with_responses {
             ListCertificateRules(ListCertificateRulesOk), ChangeIdentityProvider(ChangeIdentityProviderOk),
             ListIdentityProviders(ListIdentityProvidersOk), RotateSigningKey(RotateSigningKeyOk),
             InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk), ClassicGroup(ClassicGroupOk),
-            DeleteOffsets(DeleteOffsetsOk);
+            DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk), WatchCache(WatchCacheOk);
             Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk)
         }
     };

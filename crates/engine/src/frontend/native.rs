@@ -2,6 +2,7 @@
 //! opposite directions to talk to an owner.
 
 use bytes::Bytes;
+use lockgate_wire::cache::{MAX_OPS, has_too_many_fields};
 use lockgate_wire::frame::MAX_REQUEST_BODY_BYTES;
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, OutFrame, SubscriptionId, proto};
 
@@ -19,7 +20,7 @@ macro_rules! request_codec {
                 let message = format!("operation {} is not known to this broker", frame.op);
                 return Err(Error::new(ErrorKind::UnknownOp, message));
             };
-            check_body(op, frame.body.len())?;
+            check_body(op, &frame.body)?;
             match op {
                 Op::Publish => Ok(Request::Publish(frame.message()?, frame.payload)),
                 $(Op::$name => frame.message().map(Request::$name),)+
@@ -110,16 +111,21 @@ fn pieces(payload: Bytes) -> Vec<Bytes> {
 }
 
 /// Checked before decoding, which can multiply a body's size.
-fn check_body(op: Op, bytes: usize) -> Result<(), Error> {
-    if bytes <= MAX_REQUEST_BODY_BYTES {
-        return Ok(());
+fn check_body(op: Op, body: &[u8]) -> Result<(), Error> {
+    let (bytes, max) = (body.len(), op.max_request_body_bytes());
+    if bytes > max {
+        let message = format!(
+            "{} has a body of {bytes} bytes, at most {max} are allowed; split the request (records belong in the \
+             payload)",
+            op.name()
+        );
+        return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64));
     }
-    let message = format!(
-        "{} has a body of {bytes} bytes, at most {MAX_REQUEST_BODY_BYTES} are allowed; split the request (records \
-         belong in the payload)",
-        op.name()
-    );
-    Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(MAX_REQUEST_BODY_BYTES as u64))
+    if bytes > MAX_REQUEST_BODY_BYTES && has_too_many_fields(body) {
+        let message = format!("the request has more than {MAX_OPS} operations; split it");
+        return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_OPS as u64));
+    }
+    Ok(())
 }
 
 fn not_a_client_request(op: Op) -> Error {

@@ -11,6 +11,7 @@ use lockgate_storage::segment::Place;
 use lockgate_wire::batch::HEADER_BYTES;
 use lockgate_wire::{Offset, WallMs};
 
+use super::cache::CacheChange;
 use super::groups::GroupChange;
 use super::ledger::WorkChange;
 
@@ -34,7 +35,7 @@ pub(crate) struct Stamp {
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub(crate) change: Option<Change>,
 }
 
@@ -63,6 +64,9 @@ pub(crate) enum Change {
     Work(WorkChange),
     #[prost(message, tag = "9")]
     Group(GroupChange),
+    /// Needs the feature [`CACHES`](lockgate_catalog::features::CACHES).
+    #[prost(message, tag = "10")]
+    Cache(CacheChange),
 }
 
 /// Evicts the producers that were last seen before this time and have a lower id.

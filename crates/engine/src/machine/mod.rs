@@ -1,9 +1,10 @@
-//! A partition's replicated state machines: the stream with its producers and cursors, the work groups, and the
-//! consumer groups.
+//! A partition's replicated state machines: the stream with its producers and cursors, the work groups, the
+//! consumer groups, and the cache.
 //!
 //! They change only by applying entries in order. They read no clock and send no response, so every replica has the
 //! same state. What only a leader needs, such as leases and heartbeats, is in [`crate::work`] and [`crate::coordinator`].
 
+pub(crate) mod cache;
 pub(crate) mod cursors;
 pub(crate) mod entry;
 pub(crate) mod groups;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::{Error, LogIndex, Offset, ProducerId, Term, WallMs, proto};
 
+use self::cache::{Cache, CacheChange, Effects};
 use self::cursors::{Cursors, Position};
 use self::entry::{Boot, Change, Stamp};
 use self::groups::Groups;
@@ -33,6 +35,7 @@ pub(crate) struct State {
     pub(crate) stream: Stream,
     pub(crate) work: Ledgers,
     pub(crate) groups: Groups,
+    pub(crate) cache: Cache,
 }
 
 /// The state that accompanies the records.
@@ -106,7 +109,13 @@ impl State {
                 self.work.apply(change);
             }
             Change::Group(change) => return self.groups.apply(change),
+            Change::Cache(change) => self.apply_to_cache(change, &mut Effects::default()),
         }
         Ok(None)
+    }
+
+    pub(crate) fn apply_to_cache(&mut self, change: &CacheChange, effects: &mut Effects) {
+        self.stream.append_time = self.stream.append_time.max(WallMs(change.time_ms));
+        self.cache.apply(change, self.stream.append_time.0, effects);
     }
 }

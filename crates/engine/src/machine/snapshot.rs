@@ -14,6 +14,7 @@ use lockgate_wire::proto::GroupOffset;
 use lockgate_wire::{Offset, ProducerId, Term, WallMs};
 use prost::Message;
 
+use super::cache::CacheItem;
 use super::cursors::Position;
 use super::groups::{Group, Groups, Member};
 use super::ledger::{Failure, Ledger, Progress};
@@ -48,6 +49,8 @@ struct Chunk {
     ledgers: Vec<LedgerItem>,
     #[prost(message, repeated, tag = "11")]
     groups: Vec<GroupItem>,
+    #[prost(message, repeated, tag = "12")]
+    cache: Vec<CacheItem>,
 }
 
 /// A part of a ledger.
@@ -163,7 +166,8 @@ impl State {
         let mut items = Box::new(
             stream_items(&self.stream)
                 .chain(ledgers.map(|item| Chunk { ledgers: vec![item], ..Chunk::default() }))
-                .chain(groups.map(|item| Chunk { groups: vec![item], ..Chunk::default() })),
+                .chain(groups.map(|item| Chunk { groups: vec![item], ..Chunk::default() }))
+                .chain(self.cache.items().map(|item| Chunk { cache: vec![item], ..Chunk::default() })),
         );
         let base = Base { index: self.index, term: self.term, next_offset: self.next_offset };
         Snapshot { base, next: items.next(), items, taken: 0 }
@@ -205,7 +209,7 @@ impl State {
             restore_ledger(self.work.by_id.entry(item.group).or_default(), item)?;
         }
         chunk.groups.into_iter().for_each(|item| restore_group(&mut self.groups, item));
-        Some(())
+        chunk.cache.into_iter().try_for_each(|item| self.cache.restore(item))
     }
 }
 

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::features::{GROUPS, MEMBERSHIP};
+use lockgate_catalog::features::MEMBERSHIP;
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::view::{CATALOG, ClusterView, catalog_replica_parts};
 use lockgate_consensus::Event;
@@ -43,7 +43,7 @@ pub(crate) use self::refresh::{Refresh, in_doubt};
 use self::registration::Registration;
 pub(crate) use self::report::redact;
 use crate::api::mesh::ShardHealth;
-use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, groups_not_enabled};
+use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, not_enabled};
 use crate::cluster::Peers;
 use crate::controller::{Controller, METADATA_GROUP, OF_NODE};
 use crate::core::Core;
@@ -155,11 +155,14 @@ impl Metadata {
             );
             return cx.core.refuse(origin, &Error::new(ErrorKind::InvalidRequest, message));
         }
-        if request.needs_groups() && !cx.core.has_features(GROUPS) && self.controller.leads_in().is_some() {
+        if let Some(feature) = request.needed_feature()
+            && !cx.core.has_features(feature)
+            && self.controller.leads_in().is_some()
+        {
             let is_imminent = cx.core.node.finalizes_features()
-                && cx.peers.as_ref().is_some_and(|peers| peers.first_without(GROUPS).is_none() && peers.reach_all());
+                && cx.peers.as_ref().is_some_and(|peers| peers.first_without(feature).is_none() && peers.reach_all());
             let kind = if is_imminent { ErrorKind::Recovering } else { ErrorKind::NotSupported };
-            return cx.core.refuse(origin, &groups_not_enabled(kind));
+            return cx.core.refuse(origin, &not_enabled(feature, kind));
         }
         let places = matches!(
             request,

@@ -3,6 +3,7 @@
 //!
 //! The replicated state changes only in [`Partition::apply`].
 
+mod checkpointing;
 mod clock;
 pub(crate) mod copy;
 mod external;
@@ -317,6 +318,9 @@ impl Partition {
     }
 
     fn apply_change(&mut self, core: &mut Core, (index, term): (LogIndex, Term), change: Change) {
+        if let Change::Cache(change) = &change {
+            return self.apply_to_cache(core, index, change);
+        }
         let waiting = match self.changes.front() {
             Some((at, origin)) if *at == index => {
                 let origin = *origin;
@@ -338,11 +342,17 @@ impl Partition {
         }
     }
 
+    /// A cache has no records, and other partitions have no keys.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.log.size_bytes() + self.state.cache.table.bytes()
+    }
+
     /// Adds this replica to its topic's gauges.
     pub(crate) fn gauge(&self, topic: &mut TopicMetrics) {
-        topic.size_bytes += self.log.size_bytes();
+        topic.size_bytes += self.size_bytes();
         if self.replica.is_serving() {
             topic.leaders += 1;
+            topic.cache_keys += self.state.cache.table.len();
             topic.end_offsets += self.log.end().0;
             topic.records += self.log.end().0.saturating_sub(self.log.start().0);
         }
@@ -414,7 +424,7 @@ impl Partition {
         self.fsync = fsync_of(core, &topic, &assignment);
         core.host.set_durability(self.replica.group, self.journal());
         self.clock.follow(core.now);
-        if topic.kind == TopicKind::Queue {
+        if topic.kind != TopicKind::Stream {
             self.clock.keep_steady(core.now);
         }
         self.readers.raise_partitioning_version(topic.partitioning_version);
@@ -448,7 +458,7 @@ impl Partition {
             generation: self.replica.placed.as_ref().map_or(0, |(a, _)| a.generation.0),
             earliest_offset: self.log.start().0,
             high_watermark: self.log.end().0,
-            size_bytes: self.log.size_bytes(),
+            size_bytes: self.size_bytes(),
             error: if leader == 0 { Some(self.replica.refusal().to_proto()) } else { None },
             last_possible_loss: self.state.stream.loss.map(PossibleLoss::to_proto),
         }

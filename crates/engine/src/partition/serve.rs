@@ -34,7 +34,7 @@ impl Partition {
             | PartitionRequest::Purge { .. } => matches!(self.replica.phase, Phase::Serving(_)),
             // What it has applied is committed. It may need who asks to commit anything more.
             PartitionRequest::Copy(_) => !self.replica.is_failed() && core.host.is_leader(self.replica.group),
-            PartitionRequest::Work(..) | PartitionRequest::Group(_) => {
+            PartitionRequest::Work(..) | PartitionRequest::Group(_) | PartitionRequest::Cache(_) => {
                 self.replica.is_serving() && self.replica.placed.is_some() && self.replica.may_be_read(core)
             }
             _ => self.replica.may_be_read(core),
@@ -88,6 +88,9 @@ impl Partition {
             }
             PartitionRequest::Group(request) => {
                 self.lead(core, |services, leader| services.coordinator.handle(leader, origin, *request));
+            }
+            PartitionRequest::Cache(request) => {
+                self.lead_cache(core, |cache, leader| cache.handle(leader, origin, request));
             }
             PartitionRequest::Copy(request) => self.copy(core, origin, request),
             PartitionRequest::ListCursors { after, limit } => self.list_cursors(core, origin, &after, limit),
@@ -336,7 +339,9 @@ impl Partition {
     /// Connections are gone: what they have here ends. Publishes that were taken go on.
     pub(crate) fn sessions_detached(&mut self, core: &mut Core, gone: &Departures) {
         self.services.work.sessions_detached(core, gone);
-        self.services.coordinator.stop_waiting(core, |origin| gone.contains_key(&origin.session()));
+        let is_gone = |origin: &Origin| gone.contains_key(&origin.session());
+        self.services.coordinator.stop_waiting(core, is_gone);
+        self.services.cache.iter_mut().for_each(|cache| cache.stop_waiting(core, is_gone));
         self.readers.sessions_detached(core, gone);
     }
 

@@ -4,20 +4,20 @@ use bytes::Bytes;
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::settings::TopicConfig;
 use lockgate_consensus::Base;
-use lockgate_storage::checkpoint::{self, CheckpointHeader};
+use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{DiskError, DiskResult, FileOp, Path};
 use lockgate_storage::journal::Sequence;
 use lockgate_storage::segment::{LogPoint, Retention};
 use lockgate_wire::{LogIndex, MonoTime, Offset, PartitionId, Term};
 
+use super::checkpointing::Encoding;
 use super::{Partition, Phase};
 use crate::background::Background;
 use crate::config::partition_directory;
 use crate::core::{Core, FileOwner};
-use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_ENTRIES, FLUSH_BYTES, RETRY_FILE_MS, STATE_PIECE_BYTES};
+use crate::limits::{CHECKPOINT_BYTES, CHECKPOINT_ENTRIES, FLUSH_BYTES, RETRY_FILE_MS};
 use crate::log::Flush;
 use crate::machine::State;
-use crate::machine::snapshot::Snapshot;
 use crate::output::{About, Level};
 
 /// What a finished plan completes.
@@ -93,8 +93,8 @@ enum WritingDown {
 /// journal after a loss of power.
 struct Pending {
     after: Sequence,
-    /// The state, and its chunks so far. `None` once it is being written.
-    encoding: Option<(Snapshot, Vec<Bytes>)>,
+    /// `None` once it is being written.
+    encoding: Option<Encoding>,
     /// Segments and checkpoint together have the log up to here, once the checkpoint is written.
     base: Option<Base>,
 }
@@ -389,7 +389,7 @@ impl Partition {
         let served =
             self.readers.deadline().into_iter().chain(self.services.deadline(now)).min().filter(|_| !self.is_unsure);
         let encoding = self.upkeep.checkpoint.as_ref().and_then(|pending| pending.encoding.as_ref());
-        let readers = encoding.is_some_and(|(snapshot, _)| !snapshot.is_done()).then_some(now).or(served);
+        let readers = encoding.is_some_and(|encoding| !encoding.is_done()).then_some(now).or(served);
         let flush = self.log.flush_deadline().filter(|_| self.upkeep.may_flush);
         let deadlines =
             [flush, self.upkeep.background.deadline(), readers, self.copying_deadline(), self.fence_deadline(), look];
@@ -478,7 +478,7 @@ impl Partition {
     }
 
     fn plan_checkpoint(&mut self, core: &Core, base: Option<Base>) {
-        let encoding = Some((self.state.snapshot(), Vec::new()));
+        let encoding = Some(Encoding::new(self.state.snapshot()));
         (self.upkeep.entries_since_checkpoint, self.upkeep.bytes_since_checkpoint) = (0, 0);
         self.upkeep.checkpoint = Some(Pending { after: self.durable_after(core), encoding, base });
     }
@@ -572,15 +572,11 @@ impl Partition {
     /// Encodes a part of the pending checkpoint in each round, and writes it when it is complete.
     fn write_checkpoint(&mut self, core: &Core) {
         let Some(Pending { after, encoding, .. }) = &mut self.upkeep.checkpoint else { return };
-        encoding.iter_mut().for_each(|(snapshot, chunks)| chunks.extend(snapshot.take(STATE_PIECE_BYTES)));
+        encoding.iter_mut().for_each(|encoding| encoding.advance(&self.replica));
         let is_durable = core.journals.buffered.synced_sequence() >= *after;
-        if let Some((snapshot, chunks)) = encoding.take_if(|(snapshot, _)| is_durable && snapshot.is_done()) {
-            let Base { index, term, next_offset } = snapshot.base;
-            let header =
-                CheckpointHeader { group: self.replica.group, replica: self.replica.id, index, term, next_offset };
-            let (path, pieces) =
-                (checkpoint::path(&self.upkeep.directory, index), checkpoint::encode(&header, &chunks));
-            self.upkeep.checkpoint_bytes = chunks.iter().map(|chunk| chunk.len() as u64).sum();
+        if let Some(Encoding::Done(Base { index, .. }, pieces)) = encoding.take_if(|one| is_durable && one.is_done()) {
+            self.upkeep.checkpoint_bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+            let path = checkpoint::path(&self.upkeep.directory, index);
             self.upkeep.background.plan(vec![FileOp::Replace { path, pieces }], Done::Checkpointed(index));
         }
     }

@@ -38,6 +38,7 @@ impl Replicas {
         metrics.unflushed_bytes = partitions.clone().map(Partition::unflushed_bytes).sum();
         metrics.topics.clear();
         metrics.work.gauges = WorkGauges::default();
+        (metrics.cache.keys, metrics.cache.bytes) = (0, 0);
         (metrics.groups.active, metrics.groups.members, metrics.groups.unowned_partitions) = (0, 0, 0);
         for partition in partitions.clone() {
             let work = partition.gauge_services(metrics);

@@ -3,6 +3,7 @@
 //! Authorization comes before existence, so a principal learns nothing about topics that it may not use.
 
 mod access;
+mod cache;
 mod groups;
 mod tenancy;
 pub(super) mod work;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 
 use super::identity::{Identity, find_partition};
 use crate::api::{
-    ClusterRequest, ControllerRequest, PartitionRequest, Request, SecretRequest, Start, WorkRequest, groups_not_enabled,
+    ClusterRequest, ControllerRequest, PartitionRequest, Request, SecretRequest, Start, WorkRequest, not_enabled,
 };
 use crate::config::NodeConfig;
 use crate::limits::{
@@ -78,14 +79,14 @@ impl Admitted<'_> {
     /// Whether a draining broker rejects it. Queries, unsubscribes and cursor commits are still served, so that a
     /// reader can save its position.
     pub(crate) fn is_new_work(&self) -> bool {
-        use PartitionRequest::{Fetch, Publish, Subscribe, Work};
+        use PartitionRequest::{Cache, Fetch, Publish, Subscribe, Work};
         matches!(
             self,
             Self::Hello(_)
                 | Self::Reconcile(_)
                 | Self::Controller(_)
                 | Self::Secret(_)
-                | Self::Partition(_, Publish { .. } | Subscribe { .. } | Fetch { .. })
+                | Self::Partition(_, Publish { .. } | Subscribe { .. } | Fetch { .. } | Cache(_))
                 | Self::Partition(_, Work(_, WorkRequest::Subscribe(_) | WorkRequest::Lease { .. }))
         )
     }
@@ -98,6 +99,7 @@ impl Admitted<'_> {
                 PartitionRequest::Fetch { max_bytes, .. }
                 | PartitionRequest::Work(_, WorkRequest::Lease { max_bytes, .. }),
             ) => *max_bytes as u32,
+            Self::Partition(_, PartitionRequest::Cache(request)) => cache::response_bytes(request),
             _ => 0,
         }
     }
@@ -257,6 +259,9 @@ impl Admission<'_> {
             Request::DeleteGroup(body) => groups::delete(self, body)?,
             Request::DeleteOffsets(body) => groups::delete_offsets(self, body)?,
             Request::ClassicGroup(body) => groups::classic(self, body)?,
+            Request::Cache(body) => cache::execute(self, body)?,
+            Request::ScanCache(body) => cache::scan(self, body)?,
+            Request::WatchCache(body) => cache::watch(self, body)?,
             Request::WhoAmI(_) => Admitted::Query(Query::OwnIdentity),
             Request::ListTenants(body) => {
                 Admitted::Query(Query::Tenants { after: &body.after, limit: page(body.limit) })
@@ -293,7 +298,7 @@ impl Admission<'_> {
 
     fn check_groups_feature(&self) -> Result<(), Error> {
         let is_enabled = self.node.uses_all_features() || self.view.has_features(GROUPS);
-        if is_enabled { Ok(()) } else { Err(groups_not_enabled(ErrorKind::NotSupported)) }
+        if is_enabled { Ok(()) } else { Err(not_enabled(GROUPS, ErrorKind::NotSupported)) }
     }
 
     fn manage_topic(&self, name: &str, request: ControllerRequest) -> Result<Admitted<'static>, Error> {
@@ -310,7 +315,7 @@ impl Admission<'_> {
 
     /// The partition that a request names, if the action is permitted on it.
     pub(super) fn locate(&mut self, topic_id: u64, partition: u32, action: Action) -> Result<PartitionId, Error> {
-        find_partition(self.identity.topic(self.view, topic_id, action)?, partition)
+        find_partition(cache::reject(self.identity.topic(self.view, topic_id, action)?)?, partition)
     }
 
     fn read(&mut self, topic_id: u64, partition: u32, request: PartitionRequest) -> Result<Admitted<'static>, Error> {
@@ -318,7 +323,7 @@ impl Admission<'_> {
     }
 
     fn publish(&mut self, body: &proto::Publish, batch: &Bytes) -> Result<Admitted<'static>, Error> {
-        let topic = self.identity.topic(self.view, body.topic_id, Action::Publish)?;
+        let topic = cache::reject(self.identity.topic(self.view, body.topic_id, Action::Publish)?)?;
         let partition = find_partition(topic, body.partition)?;
         let ack = Ack::try_from(body.ack)
             .map_err(|_| invalid(format!("unknown acknowledgement level {}; expected 0, 1 or 2", body.ack)))?;
@@ -397,7 +402,7 @@ fn is_forwardable(request: &Request) -> bool {
             Publish(..) | Credit(_) | Unsubscribe(_) | CommitCursor(_) | DeleteCursor(_) | Purge(_) | Reconcile(_)
         )
         || matches!(request, Lease(_) | Settle(_) | Discard(_) | LeaveGroup(_) | CommitOffsets(_) | DeleteGroup(_))
-        || matches!(request, Request::DeleteOffsets(_))
+        || matches!(request, Request::DeleteOffsets(_) | Request::Cache(_))
 }
 
 fn invalid(message: impl Into<String>) -> Error {

@@ -7,6 +7,7 @@ use lockgate_catalog::access::{Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES};
 use lockgate_wire::name::{check_client_id, shown};
+use lockgate_wire::op::ALWAYS_FORWARD;
 use lockgate_wire::proto::{self, HelloOutcome};
 use lockgate_wire::{Error, ErrorKind, ShardId};
 
@@ -35,6 +36,7 @@ impl Sessions {
             theirs => theirs,
         };
         session.client.id = shown(&hello.client_id);
+        session.always_forwards = hello.features & ALWAYS_FORWARD != 0;
         let certified =
             session.client.certificate.as_ref().and_then(|names| Identity::of_certificate(&view.access, names));
         if let Some(identity) =
@@ -123,7 +125,7 @@ impl Sessions {
             session_id,
             node_id,
             cluster_id: cluster.0.to_vec().into(),
-            features: 0,
+            features: if session.always_forwards { ALWAYS_FORWARD } else { 0 },
             max_frame_bytes: limits.max_frame_bytes,
             heartbeat_ms: session.heartbeat_ms,
             server_version: node.version.clone(),

@@ -58,6 +58,8 @@ pub(crate) struct Session {
     pub(crate) was_authenticated: bool,
     /// Credentials are being verified; no request is accepted meanwhile.
     pub(crate) is_authenticating: bool,
+    /// The client follows no redirect.
+    pub(crate) always_forwards: bool,
     pub(crate) heartbeat_ms: u32,
     /// The largest frame that the client accepts.
     pub(crate) max_frame_bytes: u32,
@@ -85,6 +87,7 @@ impl Session {
             identity: Identity::unauthenticated(core.now.mono),
             was_authenticated: false,
             is_authenticating: false,
+            always_forwards: false,
             heartbeat_ms: core.node.limits.heartbeat_ms,
             max_frame_bytes: core.node.limits.max_frame_bytes,
             credit: Credit::default(),
@@ -96,6 +99,11 @@ impl Session {
             subscriptions: SubscriptionTable::default(),
             interests: Interests::default(),
         }
+    }
+
+    /// The listener for which its partition requests are routed.
+    pub(crate) fn routing_listener(&self) -> &str {
+        if self.always_forwards { crate::config::HTTP_LISTENER } else { &self.listener.name }
     }
 
     pub(crate) fn authenticate(&mut self, identity: Identity) {

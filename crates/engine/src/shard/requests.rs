@@ -193,7 +193,7 @@ impl Shard {
         if self.gateway.is_busy(key, partition) {
             return Ok(Destination::Gateway);
         }
-        match self.router.route(&self.view, partition, (key, &session.listener.name)) {
+        match self.router.route(&self.view, partition, (key, session.routing_listener())) {
             Route::Local => Ok(Destination::Replica),
             Route::Gateway(_) => Ok(Destination::Gateway),
             Route::ForwardingDisabled(owner) => Err(self.router.forwarding_disabled(&mut self.core, partition, owner)),

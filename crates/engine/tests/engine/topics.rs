@@ -111,7 +111,6 @@ fn what_cannot_be_made_is_refused_with_the_reason() {
         (create("a b", None), ErrorKind::InvalidName),
         (create("x", Some(("fsync", "sometimes"))), ErrorKind::InvalidSetting),
         (create("x", Some(("colour", "red"))), ErrorKind::InvalidSetting),
-        (proto::CreateTopic { kind: proto::TopicKind::Cache as i32, ..create("x", None) }, ErrorKind::NotSupported),
         (proto::CreateTopic { replication_factor: 3, ..create("x", None) }, ErrorKind::NotSupported),
         (proto::CreateTopic { partitions: 1_025, ..create("x", None) }, ErrorKind::InvalidRequest),
         (proto::CreateTopic { kind: 7, ..create("x", None) }, ErrorKind::InvalidRequest),

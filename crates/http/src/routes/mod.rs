@@ -28,6 +28,7 @@ macro_rules! topic_path {
 }
 
 mod access;
+mod caches;
 mod changes;
 mod cluster;
 mod consumer_groups;
@@ -86,6 +87,7 @@ fn next<T>(items: &[T], more: bool, name: impl Fn(&T) -> &String) -> Option<Stri
 pub(crate) fn all() -> Routes {
     let modules = [
         access::routes,
+        caches::routes,
         changes::routes,
         cluster::routes,
         consumer_groups::routes,

@@ -97,7 +97,7 @@ fn prefix(bytes: &[u8], max: usize) -> &[u8] {
     }
 }
 
-fn encode(bytes: Option<&[u8]>) -> (Option<String>, Option<String>) {
+pub(super) fn encode(bytes: Option<&[u8]>) -> (Option<String>, Option<String>) {
     match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| STANDARD.encode(bytes))) {
         None => (None, None),
         Some(Ok(text)) => (Some(text.to_owned()), None),

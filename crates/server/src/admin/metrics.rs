@@ -1,6 +1,7 @@
 //! Metrics as text. `/metrics` and its documentation are made from one [table](METRICS). Shards are merged: a number is
 //! their sum.
 
+mod caches;
 mod cluster;
 mod groups;
 mod table;

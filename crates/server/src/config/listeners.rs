@@ -41,10 +41,12 @@ pub enum Protocol {
     WebSocket,
     /// Kafka's protocol.
     Kafka,
+    /// Redis's protocol.
+    Resp,
 }
 
 impl Protocol {
-    const ALL: [Self; 3] = [Self::Native, Self::WebSocket, Self::Kafka];
+    const ALL: [Self; 4] = [Self::Native, Self::WebSocket, Self::Kafka, Self::Resp];
 
     /// Its name in settings.
     pub fn name(self) -> &'static str {
@@ -52,6 +54,7 @@ impl Protocol {
             Self::Native => "native",
             Self::WebSocket => "websocket",
             Self::Kafka => "kafka",
+            Self::Resp => "resp",
         }
     }
 
@@ -110,7 +113,7 @@ impl Listeners {
             }
             Some(setting) => match setting.kind.parse(text) {
                 Some(Value::Hosts(names)) if key == "protocols" && Protocol::except(&names).is_none() => {
-                    Some(format!("{text:?} is not allowed: one or more of native, websocket and kafka"))
+                    Some(format!("{text:?} is not allowed: one or more of native, websocket, kafka and resp"))
                 }
                 Some(value) => {
                     self.0.entry(name.to_owned()).or_default().insert(key_of(setting), (value, place.clone()));

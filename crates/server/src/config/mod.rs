@@ -136,6 +136,8 @@ pub struct Config {
     pub websocket_origins: Vec<String>,
     /// How Kafka clients are served.
     pub kafka: lockgate_kafka::Settings,
+    /// The cache that Redis clients use, without its tenant and namespace.
+    pub resp_topic: String,
     /// Connections by QUIC.
     pub quic_connections: usize,
     /// Shard threads.
@@ -335,6 +337,7 @@ impl Config {
                 auto_create_topics: values.word("kafka.auto_create_topics") == "on",
                 default_partitions: values.number("kafka.default_partitions") as u32,
             },
+            resp_topic: values.name("resp.topic"),
             quic_connections: values.number("limits.quic_connections") as usize,
             shards: shards as u16,
             skip_zero_for_clients: values.word("shards.skip_zero_for_clients") == "on",

@@ -161,8 +161,8 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
     ),
     setting(
         "listener.<name>.protocols",
-        Kind::Names { max: 3 },
-        "native,websocket,kafka",
+        Kind::Names { max: 4 },
+        "native,websocket,kafka,resp",
         "The protocols that it serves.",
     ),
 ];
@@ -226,6 +226,12 @@ pub const SETTINGS: &[Setting] = &[
         count(1, 1_024),
         "1",
         "Partitions of a topic that a Kafka client creates without a count.",
+    ),
+    setting(
+        "resp.topic",
+        Kind::Name { max: 249 },
+        "cache",
+        "The cache that Redis clients use, within their principal's namespace.",
     ),
     setting(
         "oidc.trusted_hosts",

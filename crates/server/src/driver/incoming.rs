@@ -13,6 +13,7 @@ use lockgate_wire::frame::FrameError;
 
 use super::socket::{Read, Socket};
 use super::transport::Transport;
+use crate::config::Protocol;
 
 /// The shared read buffer; also the most that a read of small frames takes.
 pub(super) const SHARED_BUFFER_BYTES: usize = 64 * 1024;
@@ -30,14 +31,14 @@ pub(super) struct Incoming {
     large: Vec<u8>,
     /// How long `large` must become to be whole.
     large_bytes: usize,
-    /// The bytes are Kafka requests, not frames.
-    pub(super) is_kafka: bool,
+    /// Set if the bytes are not frames.
+    pub(super) foreign: Option<Protocol>,
 }
 
 /// What a connection has sent.
 pub(super) enum Received {
     Frame(Frame),
-    Kafka(Bytes),
+    Foreign(Protocol, Bytes),
 }
 
 impl Incoming {
@@ -46,9 +47,13 @@ impl Incoming {
         if self.bytes.is_empty() {
             return Ok(None);
         }
-        let frame = match self.is_kafka {
-            false => Frame::decode(&mut self.bytes, limit)?.map(Received::Frame),
-            true => framing::next_request(&mut self.bytes, limit)?.map(Received::Kafka),
+        let frame = match self.foreign {
+            None => Frame::decode(&mut self.bytes, limit)?.map(Received::Frame),
+            // Its translator finds the commands, and applies the limit.
+            Some(Protocol::Resp) => Some(Received::Foreign(Protocol::Resp, std::mem::take(&mut self.bytes).freeze())),
+            Some(kafka) => {
+                framing::next_request(&mut self.bytes, limit)?.map(|request| Received::Foreign(kafka, request))
+            }
         };
         if self.bytes.is_empty() {
             // The frames keep the allocation alive as long as they need it; the connection does not.
@@ -109,7 +114,7 @@ impl Incoming {
             return;
         }
         // What is no frame was refused by `next` already.
-        let missing = if self.is_kafka { framing::missing } else { Frame::missing };
+        let missing = if self.foreign.is_some() { framing::missing } else { Frame::missing };
         let missing = missing(&self.bytes, limit).unwrap_or(0);
         if missing > OWN_ALLOCATION_BYTES {
             self.large_bytes = self.bytes.len() + missing;

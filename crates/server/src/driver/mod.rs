@@ -31,6 +31,7 @@ use bytes::Bytes;
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, MonoTime, OutFrame};
 
+use crate::config::Protocol;
 use crate::listen::Listener;
 pub(crate) use wake::{Bell, Signal, Wake};
 use way_in::WaysIn;
@@ -43,8 +44,9 @@ pub(crate) trait Handler {
     fn frame_limit(&self, connection: ConnectionId) -> u32;
     /// The client has a verified certificate with these names. Precedes its first frame.
     fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>);
-    /// A whole Kafka request, without its length. What is sent to this connection from now on is not a frame.
-    fn received_kafka(&mut self, connection: ConnectionId, request: Bytes);
+    /// A whole Kafka request without its length, or any bytes of RESP. What is sent to this connection from now on is
+    /// not a frame.
+    fn received_foreign(&mut self, connection: ConnectionId, protocol: Protocol, bytes: Bytes);
     /// A whole frame.
     fn received(&mut self, connection: ConnectionId, frame: Frame);
     /// Some bytes of a frame that is not whole, and no whole frame, or a client that is not read before the next round: a sign of life. At most

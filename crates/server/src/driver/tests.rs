@@ -105,8 +105,8 @@ struct Toy {
 }
 
 impl Handler for Toy {
-    fn received_kafka(&mut self, _connection: ConnectionId, _request: bytes::Bytes) {
-        panic!("these tests send no Kafka requests");
+    fn received_foreign(&mut self, _: ConnectionId, _: crate::config::Protocol, _: bytes::Bytes) {
+        panic!("these tests send only native frames");
     }
     fn may_read(&mut self, connection: ConnectionId) -> bool {
         self.asked.insert(connection);

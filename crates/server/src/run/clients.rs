@@ -101,6 +101,7 @@ impl Node {
                 origins: config.websocket_origins.clone(),
                 excluded: one.excluded.clone(),
                 kafka: config.kafka,
+                resp_topic: config.resp_topic.as_str().into(),
                 ..Listener::default()
             };
             let socket = bound.listen().map_err(|error| Failure::of("listener", format!("{address}: {error}")))?;

@@ -8,9 +8,10 @@ use lockgate_engine::{Input, Output, Shard};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, Now, ShardId};
 
-use super::kafka::Kafka;
 use super::peers::Peers;
+use super::translators::Translators;
 use crate::clock::Clock;
+use crate::config::Protocol;
 use crate::driver::Handler;
 use crate::status::NodeStatus;
 
@@ -23,7 +24,7 @@ pub(super) struct EngineHandler<'a> {
     pub(super) out: &'a mut Vec<Output>,
     pub(super) status: &'a NodeStatus,
     pub(super) peers: &'a mut Peers,
-    pub(super) kafka: &'a mut Kafka,
+    pub(super) translators: &'a mut Translators,
     pub(super) id: ShardId,
     pub(super) events: usize,
 }
@@ -42,7 +43,7 @@ impl EngineHandler<'_> {
 
 impl Handler for EngineHandler<'_> {
     fn may_read(&mut self, connection: ConnectionId) -> bool {
-        self.kafka.may_read(connection).unwrap_or_else(|| self.shard.may_read(connection))
+        self.translators.may_read(connection).unwrap_or_else(|| self.shard.may_read(connection))
     }
     fn frame_limit(&self, connection: ConnectionId) -> u32 {
         self.shard.frame_limit(connection)
@@ -53,10 +54,10 @@ impl Handler for EngineHandler<'_> {
     fn received(&mut self, connection: ConnectionId, frame: Frame) {
         self.handle(Input::FrameReceived { connection, frame });
     }
-    fn received_kafka(&mut self, connection: ConnectionId, request: Bytes) {
+    fn received_foreign(&mut self, connection: ConnectionId, protocol: Protocol, bytes: Bytes) {
         self.events += 1;
         let now = self.now();
-        self.kafka.received(connection, request, now, (self.shard, self.out));
+        self.translators.received(connection, (protocol, bytes), now, (self.shard, self.out));
     }
     fn progressed(&mut self, connection: ConnectionId) {
         self.handle(Input::BytesReceived { connection });
@@ -65,19 +66,21 @@ impl Handler for EngineHandler<'_> {
         self.handle(Input::FrameStalled { connection });
     }
     fn ended(&mut self, connection: ConnectionId) {
-        self.handle(Input::PeerEnded { connection });
+        if !self.translators.ended(connection) {
+            self.handle(Input::PeerEnded { connection });
+        }
     }
     fn bad_bytes(&mut self, connection: ConnectionId, error: FrameError) {
         self.peers.bad_bytes(self.status, connection, &error);
         self.handle(Input::BadBytes { connection, error });
     }
     fn written(&mut self, connection: ConnectionId, bytes: usize) {
-        if !self.kafka.written(connection, bytes, self.now.mono) {
+        if !self.translators.written(connection, bytes, self.now.mono) {
             self.handle(Input::Written { connection, bytes });
         }
     }
     fn closed(&mut self, connection: ConnectionId) {
-        self.kafka.closed(connection);
+        self.translators.closed(connection);
         if !self.peers.closed(connection) {
             self.status.shard(self.id).connections.fetch_sub(1, Ordering::Relaxed);
         }
@@ -97,7 +100,7 @@ impl Handler for Deaf {
     }
     fn certified(&mut self, _connection: ConnectionId, _names: Arc<[String]>) {}
     fn received(&mut self, _connection: ConnectionId, _frame: Frame) {}
-    fn received_kafka(&mut self, _connection: ConnectionId, _request: Bytes) {}
+    fn received_foreign(&mut self, _connection: ConnectionId, _protocol: Protocol, _bytes: Bytes) {}
     fn progressed(&mut self, _connection: ConnectionId) {}
     fn stalled(&mut self, _connection: ConnectionId) {}
     fn ended(&mut self, _connection: ConnectionId) {}

@@ -8,7 +8,6 @@ mod aligned;
 mod handler;
 pub(crate) mod inbox;
 pub(crate) mod journal_thread;
-mod kafka;
 #[cfg(test)]
 mod mesh_model;
 mod outbox;
@@ -17,6 +16,8 @@ mod peers;
 mod secrets;
 #[cfg(test)]
 mod tests;
+mod translator;
+mod translators;
 mod vigil;
 mod workers;
 
@@ -43,10 +44,10 @@ use crate::status::{LoopMetrics, NodeStatus, Published};
 use handler::{Deaf, EngineHandler};
 use inbox::{InboxSender, Message};
 use journal_thread::WriteMode;
-use kafka::{Candidate, Kafka};
 use outbox::Outbox;
 use peers::Peers;
 pub(crate) use peers::peer_connections_max;
+use translators::{Candidate, Translators};
 use vigil::keep_vigil;
 use workers::{FileJob, Worker, WorkerContext};
 
@@ -155,7 +156,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         inboxes: setup.inboxes,
         told: BTreeSet::new(),
         peers,
-        kafka: Kafka::new(setup.status.clone()),
+        translators: Translators::new(setup.status.clone()),
         may_stay_awake: context.placement.leaves_room(),
         has_worked: false,
         read_lane: context.lane("read").map_err(ShardError::Spawn)?,
@@ -194,7 +195,7 @@ struct ShardLoop<D> {
     /// Shards that were given something, until they are woken.
     told: BTreeSet<ShardId>,
     peers: Peers,
-    kafka: Kafka,
+    translators: Translators,
     /// It has a processor that nobody else needs.
     may_stay_awake: bool,
     /// The last round had messages or something of connections.
@@ -264,6 +265,7 @@ impl<D: Driver> ShardLoop<D> {
 
     fn round(&mut self) {
         let now = self.clock.now();
+        let began = now.mono;
         self.metrics.rounds += 1;
         self.has_worked = !self.inbox.is_empty();
         self.take_messages(now);
@@ -277,7 +279,7 @@ impl<D: Driver> ShardLoop<D> {
             out: &mut self.out,
             status: &self.status,
             peers: &mut self.peers,
-            kafka: &mut self.kafka,
+            translators: &mut self.translators,
             id: self.id,
             events: 0,
         };
@@ -290,7 +292,7 @@ impl<D: Driver> ShardLoop<D> {
         }
         // The other shards are at work while this one writes…
         self.carry_out(now.mono);
-        self.kafka.has_fed = false;
+        self.translators.has_fed = false;
         self.shard.write(now, &mut self.out);
         self.carry_out(now.mono);
         // …the journal's thread while it answers…
@@ -299,7 +301,7 @@ impl<D: Driver> ShardLoop<D> {
         self.driver.flush(now.mono);
         // …and the clients while it does the rest. What they were sent makes room for more: told later, it would take a round of its own.
         for (connection, bytes) in self.driver.take_written() {
-            if !self.kafka.written(connection, bytes, now.mono) {
+            if !self.translators.written(connection, bytes, now.mono) {
                 self.handle(now, Input::Written { connection, bytes });
             }
         }
@@ -307,6 +309,7 @@ impl<D: Driver> ShardLoop<D> {
         self.carry_out(now.mono);
         self.driver.flush(now.mono);
         self.retry();
+        self.metrics.round_times.record_us(self.clock.mono().us_since(began));
         self.publish(now.mono);
     }
 
@@ -317,12 +320,13 @@ impl<D: Driver> ShardLoop<D> {
 
     /// How long to wait: until the engine, a closing connection, a retry or the published numbers want attention.
     fn timeout(&self) -> Option<Duration> {
-        if !self.inbox.is_empty() || self.kafka.has_work() {
+        if !self.inbox.is_empty() || self.translators.has_work() {
             return Some(Duration::ZERO);
         }
         let now = self.clock.mono();
         let publish_at = self.unpublished.then_some(self.publish_at);
-        let deadlines = [self.shard.next_deadline(), self.driver.next_deadline(), self.kafka.deadline(), publish_at];
+        let deadlines =
+            [self.shard.next_deadline(), self.driver.next_deadline(), self.translators.deadline(), publish_at];
         let next = deadlines.into_iter().flatten().min().map(|deadline| until(now, deadline));
         let waiting = self.metrics.mesh_frames_waiting + self.metrics.file_ops_waiting > 0 || self.unstopped.is_none();
         next.into_iter().chain(waiting.then_some(RETRY)).min()
@@ -335,10 +339,10 @@ impl<D: Driver> ShardLoop<D> {
                 Message::Accepted { connection, stream, peer, listener } => {
                     let (endpoints, name) = (listener.endpoints.clone(), listener.name.clone());
                     let candidate =
-                        Candidate { local: stream.local_addr().ok(), peer: peer.clone(), settings: listener.kafka };
+                        Candidate { local: stream.local_addr().ok(), peer: peer.clone(), listener: listener.clone() };
                     match self.driver.open(connection, stream, listener) {
                         Ok(()) => {
-                            self.kafka.opened(connection, candidate);
+                            self.translators.opened(connection, candidate);
                             let opened = Input::ConnectionOpened { connection, peer, endpoints, listener: name };
                             self.handle(now, opened);
                         }
@@ -366,11 +370,11 @@ impl<D: Driver> ShardLoop<D> {
         }
     }
 
-    /// Carries out the engine's outputs, and what the Kafka connections make of them.
+    /// Carries out the engine's outputs, and what the translated connections make of them.
     fn carry_out(&mut self, now: MonoTime) {
         self.carry_out_once(now);
-        if self.kafka.is_due(now) {
-            self.kafka.run(self.clock.now(), &mut self.shard, &mut self.out, &mut self.driver);
+        if self.translators.is_due(now) {
+            self.translators.run(self.clock.now(), &mut self.shard, &mut self.out, &mut self.driver);
             self.unpublished = true;
             self.carry_out_once(now);
         }
@@ -381,15 +385,16 @@ impl<D: Driver> ShardLoop<D> {
         for output in outputs.drain(..) {
             match output {
                 Output::Send { connection, frame } => {
-                    self.kafka
+                    self.translators
                         .intercept(connection, frame)
                         .into_iter()
                         .for_each(|frame| self.driver.send(connection, frame));
                 }
-                Output::ResumeReading { connection } if self.kafka.resume(connection) => {}
+                Output::ResumeReading { connection } if self.translators.resume(connection) => {}
                 Output::ResumeReading { connection } => self.driver.resume(connection),
                 Output::Close { connection, flush_ms } => {
-                    self.kafka.flush(connection, now, &mut self.driver);
+                    let limit = self.shard.frame_limit(connection);
+                    self.translators.flush(connection, self.clock.now(), limit, &mut self.driver);
                     self.driver.close(connection, now, now.plus_ms(flush_ms.into()));
                 }
                 Output::Dial { link, address, shard } => self.dial(link, address, shard),

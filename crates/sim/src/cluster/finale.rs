@@ -17,7 +17,9 @@ use super::{Cluster, Happening};
 use crate::disk::SimDisk;
 use crate::history::{ClientNo, StoredBatch, What};
 use crate::invariants::{Verdict, bounds_hold, every_replica_is_back, the_cluster_converges};
-use crate::oracle::{GROUPS_WORKLOAD, audit_of, changed_in, crew, group_oracles, user, witness};
+use crate::oracle::{
+    CACHE_WORKLOAD, GROUPS_WORKLOAD, audit_of, cache_oracles, changed_in, crew, group_oracles, user, witness,
+};
 use crate::reduction::Source;
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
@@ -286,6 +288,11 @@ impl Cluster {
         let oracles = group_oracles(&mut Rng::new(self.seed ^ GROUPS_STREAM), self.clients.len() as ClientNo, self.now);
         if !oracles.is_empty() {
             self.faults.count(GROUPS_WORKLOAD);
+        }
+        oracles.into_iter().for_each(|actor| self.add_client(actor));
+        let oracles = cache_oracles(self.seed, self.clients.len() as ClientNo, self.now);
+        if !oracles.is_empty() {
+            self.faults.count(CACHE_WORKLOAD);
         }
         oracles.into_iter().for_each(|actor| self.add_client(actor));
     }

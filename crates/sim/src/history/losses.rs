@@ -65,7 +65,7 @@ impl Losses {
                 self.catalog.is_none_or(|(recovered, _)| *version <= recovered)
             }
             // Their clients are gone, and nothing reads this state again.
-            What::Cursor { .. } | What::Work(_) | What::Group(_) => false,
+            What::Cursor { .. } | What::Work(_) | What::Group(_) | What::Cache(_) => false,
             _ => true,
         };
         if holds { vec![event.clone()] } else { Vec::new() }

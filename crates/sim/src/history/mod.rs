@@ -2,6 +2,7 @@
 //!
 //! An answer that never came leaves its request *unknown*: never failed, never done.
 
+mod cache;
 mod facts;
 mod groups;
 mod losses;
@@ -11,6 +12,7 @@ use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, 
 
 use crate::time::Time;
 
+pub use cache::{CacheCall, CacheEvent};
 pub use facts::{Facts, TopicFacts};
 pub use groups::{
     Action, ClassicEvent, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup,
@@ -269,6 +271,8 @@ pub enum What {
     Keys(KeyEvent),
     /// An event of the group with Kafka's classic protocol.
     Classic(ClassicEvent),
+    /// An event of the cache.
+    Cache(CacheEvent),
     /// An event of the queue and its work groups.
     Work(WorkEvent),
     /// An event of the consumer group.

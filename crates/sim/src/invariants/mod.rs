@@ -5,12 +5,14 @@ mod answers_fit_their_questions;
 mod append_times_never_fall;
 mod attempts_never_fall;
 pub mod bounds_hold;
+mod caches_are_linearizable;
 mod commits_are_durable;
 pub mod committed_logs_agree;
 mod cursors_are_durable;
 mod delays_are_lower_bounds;
 mod every_node_has_the_same;
 pub mod every_replica_is_back;
+mod expired_keys_never_return;
 pub mod fenced_replicas_stay_out;
 mod fences_keep_versions_apart;
 mod filters_leave_out_nothing_that_fits;
@@ -142,6 +144,8 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<fences_keep_versions_apart::FencesKeepVersionsApart>::default(),
         Box::<topic_operations_persist::TopicOperationsPersist>::default(),
         Box::<generations_fence_commits::GenerationsFenceCommits>::default(),
+        Box::<expired_keys_never_return::ExpiredKeysNeverReturn>::default(),
+        Box::<caches_are_linearizable::CachesAreLinearizable>::default(),
         Box::<revoked_keys_never_return::RevokedKeysNeverReturn>::default(),
         Box::<settings_change_one_at_a_time::SettingsChangeOneAtATime>::default(),
         Box::<nobody_votes_twice::NobodyVotesTwice>::default(),

@@ -65,6 +65,8 @@ pub(super) struct LastChange {
 /// Shared by all oracles of a run.
 #[derive(Default, Debug)]
 pub struct Board {
+    /// The id of the cache, once it exists.
+    pub(super) cache: Option<u64>,
     /// The topics to work on; empty until they are founded.
     pub topics: Vec<TopicInfo>,
     /// There are several nodes: requests go to the one that leads the partition.
@@ -139,9 +141,12 @@ impl Board {
         self.topics.iter().flat_map(of).collect()
     }
 
-    /// The partitions of the group workload's queue and coordinators.
+    /// The partitions of the group workload's queue and coordinators, and of the cache.
     pub fn group_partitions(&self) -> Vec<PartitionId> {
-        self.groups.partitions()
+        let of = |id| {
+            (0..super::cache::CACHE_PARTITIONS).map(move |partition| PartitionId { topic: TopicId(id), partition })
+        };
+        self.groups.partitions().into_iter().chain(self.cache.into_iter().flat_map(of)).collect()
     }
 
     /// The topic with this id.

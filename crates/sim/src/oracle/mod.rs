@@ -3,6 +3,7 @@
 
 mod auditor;
 mod board;
+mod cache;
 mod client;
 mod cursors;
 mod errand;
@@ -27,6 +28,7 @@ mod topics;
 mod witness;
 
 pub use board::{Board, TopicInfo};
+pub use cache::{CACHE_WORKLOAD, cache_oracles};
 pub use client::{Actor, ClientInput, Environment, Line, Phase, Wish, node_at};
 pub use founder::{TopicPlan, full_name};
 pub use groups::{GROUPS_WORKLOAD, group_oracles};

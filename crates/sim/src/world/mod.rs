@@ -179,6 +179,7 @@ impl World {
         if seed % 2 == 1 {
             clients.extend(group_oracles(&mut Rng::new(seed ^ GROUPS_STREAM), clients.len() as u32, 0));
         }
+        clients.extend(crate::oracle::cache_oracles(seed, clients.len() as u32, 0));
         let count = clients.len();
         Self {
             seed,

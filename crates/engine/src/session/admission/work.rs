@@ -39,7 +39,7 @@ fn locate(
     (topic_id, partition, group): Target<'_>,
     action: Action,
 ) -> Result<(PartitionId, String)> {
-    let topic = admission.identity.topic(admission.view, topic_id, action)?;
+    let topic = super::cache::reject(admission.identity.topic(admission.view, topic_id, action)?)?;
     admission.check_groups_feature()?;
     let (partition, group) = (find_partition(topic, partition)?, group_name(group)?);
     topic.work_group(group).map(|_| (partition, group.to_owned()))

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use lockgate_engine::{ForwardLimit, ForwardOp, ForwardOutcome};
 use lockgate_wire::proto::Ack;
 
+use super::caches::CACHE_METRICS;
 use super::cluster::CLUSTER_METRICS;
 use super::groups::GROUP_METRICS;
 use super::{Metric, MetricKind, Read, ReadLatencies, Snapshot, Source};
@@ -68,12 +69,14 @@ pub(super) const fn topic(
 
 /// Every metric of a node.
 pub const METRICS: &[Metric] = &{
-    let mut all = [BROKER_METRICS[0]; BROKER_METRICS.len() + GROUP_METRICS.len() + CLUSTER_METRICS.len()];
-    let (broker, rest) = all.split_at_mut(BROKER_METRICS.len());
-    let (groups, cluster) = rest.split_at_mut(GROUP_METRICS.len());
-    broker.copy_from_slice(BROKER_METRICS);
-    groups.copy_from_slice(GROUP_METRICS);
-    cluster.copy_from_slice(CLUSTER_METRICS);
+    const PARTS: [&[Metric]; 4] = [BROKER_METRICS, GROUP_METRICS, CACHE_METRICS, CLUSTER_METRICS];
+    let mut all = [BROKER_METRICS[0]; PARTS[0].len() + PARTS[1].len() + PARTS[2].len() + PARTS[3].len()];
+    let (mut rest, mut part) = (all.as_mut_slice(), 0);
+    while part < PARTS.len() {
+        let (head, tail) = rest.split_at_mut(PARTS[part].len());
+        head.copy_from_slice(PARTS[part]);
+        (rest, part) = (tail, part + 1);
+    }
     all
 };
 
@@ -557,6 +560,12 @@ const BROKER_METRICS: &[Metric] = &[
         |_| crate::log::left_out(),
     ),
     counter("lockgate_shard_rounds_total", "Iterations of the shard event loops.", |p| p.io.rounds),
+    latencies(
+        "lockgate_shard_round_seconds",
+        None,
+        "How long they took. A long one delays every request on its shard.",
+        &[("", |_, p| p.io.round_times)],
+    ),
     counter("lockgate_shard_vigils_total", "Times a shard briefly busy-polled after doing work.", |p| p.io.vigils),
     is("lockgate_build_info", "version", "Always 1; the label gives the Lockgate version.", |_| {
         env!("CARGO_PKG_VERSION")

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use lockgate_kafka::framing::is_kafka;
+use lockgate_resp::is_resp;
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, MonoTime, OutFrame};
 
@@ -106,22 +107,33 @@ impl<S: Socket> Connection<S> {
                 return self.begin_web().map(|()| None);
             }
             (_, Some(_)) if !self.transport.is_tls() => {
-                return Err(Refused::new(Refusal::PlainText, FrameError::TlsRequired));
+                return Err(self.explain(Refused::new(Refusal::PlainText, FrameError::TlsRequired)));
             }
             _ => {}
         }
         if self.transport.web.is_none() && other == Other::Client {
             let Some(is_kafka) = is_kafka(self.incoming.first_bytes()) else { return Ok(None) };
-            self.incoming.is_kafka = is_kafka && !self.listener.over_quic;
-            self.takes_no_frames = self.incoming.is_kafka;
-            self.check_protocol(if self.incoming.is_kafka { Protocol::Kafka } else { Protocol::Native })?;
+            let foreign =
+                is_kafka.then_some(Protocol::Kafka).or(is_resp(self.incoming.first_bytes()).then_some(Protocol::Resp));
+            self.incoming.foreign = foreign.filter(|_| !self.listener.over_quic);
+            self.takes_no_frames = self.incoming.foreign.is_some();
+            self.check_protocol(self.incoming.foreign.unwrap_or(Protocol::Native)).map_err(|why| self.explain(why))?;
         }
         let refusal = if beginning == Beginning::Tls { Refusal::NotServed } else { Refusal::Protocol };
         let first = self.incoming.next(limit).map_err(|error| Refused::new(refusal, error))?;
         // Until its first request is complete, the engine takes a Kafka connection for a native one.
-        self.is_new = self.incoming.is_kafka && first.is_none();
+        self.is_new = self.incoming.foreign.is_some() && first.is_none();
         self.takes_no_frames = self.is_new;
         Ok(first)
+    }
+
+    /// Tells a Redis client why it is rejected, in its own protocol.
+    fn explain(&mut self, refused: Refused) -> Refused {
+        if is_resp(self.incoming.first_bytes()) {
+            self.outgoing.push_between(format!("-ERR {refused}\r\n").into());
+            self.takes_no_frames = true;
+        }
+        refused
     }
 
     fn check_protocol(&self, protocol: Protocol) -> Result<(), Refused> {

@@ -119,7 +119,7 @@ impl<S: Socket> Connections<S> {
                     *frames += 1;
                     match received {
                         Received::Frame(frame) => handler.received(id, frame),
-                        Received::Kafka(request) => handler.received_kafka(id, request),
+                        Received::Foreign(protocol, bytes) => handler.received_foreign(id, protocol, bytes),
                     }
                     continue;
                 }

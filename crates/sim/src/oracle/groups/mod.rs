@@ -99,7 +99,7 @@ fn saw(io: &mut Io<'_>, event: WorkEvent) {
 }
 
 /// The body of a successful response. Reports any error that faults do not explain.
-fn body<B: Body>(io: &mut Io<'_>, response: &Result<Frame, Error>) -> Option<B> {
+pub(super) fn body<B: Body>(io: &mut Io<'_>, response: &Result<Frame, Error>) -> Option<B> {
     match response.as_ref().map_err(Error::clone).and_then(Frame::message) {
         Ok(body) => return Some(body),
         Err(error) if passes(&error) => {}

@@ -1,4 +1,4 @@
-//! A shard's Kafka connections. Each has a translator between its socket and its session in the engine.
+//! A shard's Kafka and Redis connections. Each has a translator between its socket and its session in the engine.
 //!
 //! The engine sees a native client that reads everything at once. The translator applies the backpressure and the
 //! timeouts that concern the socket.
@@ -9,13 +9,17 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use lockgate_engine::{Input, Output, Shard};
-use lockgate_kafka::{Connection, Environment, Settings, ToEngine};
+use lockgate_kafka::ToEngine;
+use lockgate_resp::End;
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, FrameKind, HostPort, MonoTime, Now, OutFrame};
 use rustc_hash::FxHashMap;
 
+use super::translator::Translator;
+use crate::config::Protocol;
 use crate::data_dir::random;
 use crate::driver::Driver;
+use crate::listen::Listener;
 use crate::status::NodeStatus;
 
 static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
@@ -24,11 +28,11 @@ static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
 pub(super) struct Candidate {
     pub(super) local: Option<SocketAddr>,
     pub(super) peer: Arc<str>,
-    pub(super) settings: Settings,
+    pub(super) listener: Arc<Listener>,
 }
 
 struct Translated {
-    connection: Connection,
+    connection: Translator,
     /// Bytes of the engine's frames that it has taken and not reported yet.
     taken_bytes: usize,
     /// The engine has sent a push, such as a heartbeat, and gets a sign of life for it.
@@ -39,7 +43,7 @@ struct Translated {
     deadline: Option<MonoTime>,
 }
 
-pub(super) struct Kafka {
+pub(super) struct Translators {
     status: Arc<NodeStatus>,
     candidates: FxHashMap<ConnectionId, Candidate>,
     connections: FxHashMap<ConnectionId, Translated>,
@@ -50,7 +54,7 @@ pub(super) struct Kafka {
     pub(super) has_fed: bool,
 }
 
-impl Kafka {
+impl Translators {
     pub(super) fn new(status: Arc<NodeStatus>) -> Self {
         let (candidates, connections, due, deadlines) = Default::default();
         Self { status, candidates, connections, due, deadlines, has_fed: false }
@@ -67,7 +71,7 @@ impl Kafka {
         }
     }
 
-    /// `None`: it is no Kafka connection.
+    /// `None`: it is not translated.
     pub(super) fn may_read(&mut self, id: ConnectionId) -> Option<bool> {
         let one = self.connections.get_mut(&id)?;
         one.is_paused = !one.connection.may_read();
@@ -77,16 +81,15 @@ impl Kafka {
     pub(super) fn received(
         &mut self,
         id: ConnectionId,
-        request: Bytes,
+        (protocol, bytes): (Protocol, Bytes),
         now: Now,
         engine: (&mut Shard, &mut Vec<Output>),
     ) {
         if let Some(candidate) = self.candidates.remove(&id) {
-            let Some(environment) = self.environment(candidate) else {
+            let Some(connection) = self.translator(protocol, candidate, now) else {
                 let error = FrameError::Handshake("cannot get random bytes or the socket's address".into());
                 return engine.0.handle(now, Input::BadBytes { connection: id, error }, engine.1);
             };
-            let connection = Connection::new(environment, now.mono);
             let one = Translated {
                 connection,
                 taken_bytes: 0,
@@ -98,26 +101,44 @@ impl Kafka {
             self.connections.insert(id, one);
         }
         if let Some(one) = self.connections.get_mut(&id) {
-            one.connection.received(request, now.mono);
+            one.connection.received(bytes, now.mono);
             // At once, so that the next request of a pipeline can be read in the same round.
             one.advance(id, now, engine);
             self.due.insert(id);
         }
     }
 
-    fn environment(&self, Candidate { local, peer, settings }: Candidate) -> Option<Environment> {
+    fn translator(&self, protocol: Protocol, candidate: Candidate, now: Now) -> Option<Translator> {
+        let Candidate { local, peer, listener } = candidate;
+        if protocol == Protocol::Resp {
+            let (topic, writer_id) = (listener.resp_topic.clone(), u64::from_le_bytes(random().ok()?));
+            return Some(Translator::Resp(lockgate_resp::Connection::new(
+                lockgate_resp::Environment { topic, writer_id },
+                now,
+            )));
+        }
         let (local, status) = (local?, self.status.clone());
-        Some(Environment {
-            settings,
+        let environment = lockgate_kafka::Environment {
+            settings: listener.kafka,
             local_address: HostPort { host: local.ip().to_canonical().to_string(), port: local.port() },
             client_host: peer.rsplit_once(':').map_or(&*peer, |(host, _)| host).to_owned(),
             seed: random().ok()?,
             decoy_seed: (*DECOY_SEED).ok()?,
             access: Box::new(move || status.history.latest().map(|view| view.access.clone()).unwrap_or_default()),
-        })
+        };
+        Some(Translator::Kafka(lockgate_kafka::Connection::new(environment, now.mono)))
     }
 
-    /// Takes the engine's frame if it is for a Kafka connection, and otherwise returns it.
+    /// The client sends no more. Returns whether its translator tells the engine later, after the buffered commands.
+    pub(super) fn ended(&mut self, id: ConnectionId) -> bool {
+        let Some(Translated { connection: Translator::Resp(connection), .. }) = self.connections.get_mut(&id) else {
+            return false;
+        };
+        connection.input_ended();
+        self.resume(id)
+    }
+
+    /// Takes the engine's frame if it is for a translated connection, and otherwise returns it.
     pub(super) fn intercept(&mut self, id: ConnectionId, frame: OutFrame) -> Option<OutFrame> {
         let Some(one) = self.connections.get_mut(&id) else { return Some(frame) };
         one.taken_bytes += frame.size();
@@ -127,23 +148,23 @@ impl Kafka {
         None
     }
 
-    /// The engine admits a connection's requests again. Returns whether it is a Kafka connection.
+    /// The engine admits a connection's requests again. Returns whether it is a translated connection.
     pub(super) fn resume(&mut self, id: ConnectionId) -> bool {
-        let is_kafka = self.connections.contains_key(&id);
-        self.due.extend(is_kafka.then_some(id));
-        is_kafka
+        let is_translated = self.connections.contains_key(&id);
+        self.due.extend(is_translated.then_some(id));
+        is_translated
     }
 
-    /// Returns whether it is a Kafka connection, whose written bytes are not the engine's.
+    /// Returns whether it is a translated connection, whose written bytes are not the engine's.
     pub(super) fn written(&mut self, id: ConnectionId, bytes: usize, now: MonoTime) -> bool {
         self.connections.get_mut(&id).into_iter().for_each(|one| one.connection.written(bytes, now));
         self.resume(id)
     }
 
     /// Sends the responses that the engine has completed before it closes the connection.
-    pub(super) fn flush(&mut self, id: ConnectionId, now: MonoTime, driver: &mut impl Driver) {
+    pub(super) fn flush(&mut self, id: ConnectionId, now: Now, limit: u32, driver: &mut impl Driver) {
         if let Some(one) = self.connections.get_mut(&id) {
-            one.connection.poll(now);
+            one.connection.poll(now, limit);
             one.is_closing = true;
             one.send(id, driver);
         }
@@ -160,8 +181,12 @@ impl Kafka {
             let Some(one) = self.connections.get_mut(&id).filter(|one| !one.is_closing) else { continue };
             self.has_fed |= one.advance(id, now, (shard, out));
             one.send(id, driver);
-            if let Some(why) = one.connection.end() {
-                shard.handle(now, Input::BadBytes { connection: id, error: FrameError::Handshake(why.into()) }, out);
+            if let Some(end) = one.connection.end() {
+                let input = match end {
+                    End::Graceful => Input::PeerEnded { connection: id },
+                    End::Failed(why) => Input::BadBytes { connection: id, error: FrameError::Handshake(why) },
+                };
+                shard.handle(now, input, out);
                 (one.is_closing, self.has_fed) = (true, true);
             } else if one.is_paused && one.connection.may_read() {
                 one.is_paused = false;
@@ -197,7 +222,7 @@ impl Translated {
         if std::mem::take(&mut self.owes_heartbeat) {
             shard.handle(now, Input::BytesReceived { connection }, out);
         }
-        self.connection.poll(now.mono);
+        self.connection.poll(now, shard.frame_limit(connection));
         while self.connection.has_requests() && shard.may_read(connection) {
             let input = match self.connection.next_request() {
                 Some(ToEngine::Request(frame)) => Input::FrameReceived { connection, frame },

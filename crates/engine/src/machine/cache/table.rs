@@ -1,0 +1,253 @@
+//! The keys of a cache partition.
+//!
+//! Items are sorted by (hash, key) in shared pages. The order is the same on every replica, so a scan cursor survives a
+//! failover. Growth never rehashes, colliding hashes cost no more than a key comparison, and a snapshot copies only
+//! the page pointers.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use lockgate_wire::partitioner::murmur2;
+
+/// The expiry of an item that has none.
+pub(crate) const NEVER: i64 = i64::MAX;
+/// What an item counts against `max_bytes` beyond its key and value. Replicas must agree on it.
+pub(crate) const ITEM_OVERHEAD_BYTES: u64 = 80;
+/// The most items in a page.
+const PAGE_ITEMS: usize = 256;
+/// Pages grow by this many items, since doubling would waste a third of their memory.
+const GROWTH_ITEMS: usize = 16;
+/// Shorter byte strings are cheaper to copy than to share.
+const SHARED_FROM_BYTES: usize = 512;
+
+/// A logical time of access. It is a hint for the leader's eviction, and not part of the replicated state.
+#[derive(Default)]
+struct Recency(AtomicU64);
+
+impl Clone for Recency {
+    fn clone(&self) -> Self {
+        Self(self.0.load(Relaxed).into())
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Item {
+    pub(crate) hash: u32,
+    key_bytes: u32,
+    pub(crate) version: u64,
+    pub(crate) expires: i64,
+    used: Recency,
+    /// The key, then the value.
+    data: Arc<[u8]>,
+}
+
+impl Item {
+    pub(crate) fn new(key: &[u8], value: &[u8], version: u64, expires: i64) -> Self {
+        let mut data: Arc<[u8]> = std::iter::repeat_n(0, key.len() + value.len()).collect();
+        let (head, tail) = Arc::get_mut(&mut data).expect("it is not shared yet").split_at_mut(key.len());
+        head.copy_from_slice(key);
+        tail.copy_from_slice(value);
+        Self { hash: murmur2(key), key_bytes: key.len() as u32, version, expires, used: Recency::default(), data }
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.data[..self.key_bytes as usize]
+    }
+
+    pub(crate) fn value(&self) -> &[u8] {
+        &self.data[self.key_bytes as usize..]
+    }
+
+    pub(crate) fn shared_value(&self) -> Bytes {
+        match self.value() {
+            value if value.len() < SHARED_FROM_BYTES => Bytes::copy_from_slice(value),
+            _ => Bytes::from_owner(self.data.clone()).slice(self.key_bytes as usize..),
+        }
+    }
+
+    /// What it counts against `max_bytes`.
+    pub(crate) fn size(&self) -> u64 {
+        self.data.len() as u64 + ITEM_OVERHEAD_BYTES
+    }
+
+    pub(crate) fn last_used(&self) -> u64 {
+        self.used.0.load(Relaxed)
+    }
+
+    /// `None`: it does not expire.
+    pub(crate) fn ttl_ms(&self, time: i64) -> Option<u64> {
+        (self.expires != NEVER).then(|| self.expires.saturating_sub(time).max(0).cast_unsigned())
+    }
+
+    fn compare(&self, hash: u32, key: &[u8]) -> Ordering {
+        self.hash.cmp(&hash).then_with(|| self.key().cmp(key))
+    }
+}
+
+/// Never empty.
+#[derive(Clone)]
+pub(crate) struct Page {
+    first_hash: u32,
+    /// The earliest expiry in it. Finding expired keys needs no other index.
+    pub(crate) earliest: i64,
+    pub(crate) items: Arc<Vec<Item>>,
+}
+
+impl Page {
+    fn new(items: Vec<Item>) -> Self {
+        Self { first_hash: items[0].hash, earliest: earliest(&items), items: Arc::new(items) }
+    }
+
+    fn changed(&mut self, removed: Option<&Item>) {
+        self.first_hash = self.items[0].hash;
+        if removed.is_some_and(|item| item.expires == self.earliest && item.expires != NEVER) {
+            self.earliest = earliest(&self.items);
+        }
+    }
+}
+
+fn earliest(items: &[Item]) -> i64 {
+    items.iter().map(|item| item.expires).min().unwrap_or(NEVER)
+}
+
+#[derive(Default)]
+pub(crate) struct Table {
+    pages: Vec<Page>,
+    len: u64,
+    bytes: u64,
+    clock: Recency,
+}
+
+impl Table {
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// The sum of the items' sizes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn pages(&self) -> &[Page] {
+        &self.pages
+    }
+
+    /// The page of a key, and its position there or the position at which it would be inserted.
+    fn locate(&self, hash: u32, key: &[u8]) -> (usize, Result<usize, usize>) {
+        let starts_before =
+            |page: &Page| page.first_hash < hash || (page.first_hash == hash && page.items[0].key() <= key);
+        let page = self.pages.partition_point(starts_before).saturating_sub(1);
+        (page, self.pages.get(page).map_or(Err(0), |page| page.items.binary_search_by(|item| item.compare(hash, key))))
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
+        let (page, at) = self.locate(murmur2(key), key);
+        at.ok().map(|at| &self.pages[page].items[at])
+    }
+
+    pub(crate) fn mark_used(&self, item: &Item) {
+        let now = (self.clock.0.load(Relaxed) + 1).max(item.version);
+        self.clock.0.store(now, Relaxed);
+        item.used.0.store(now, Relaxed);
+    }
+
+    /// Inserts or replaces an item as the most recently used one.
+    pub(crate) fn put(&mut self, item: Item) {
+        self.mark_used(&item);
+        self.insert(item);
+    }
+
+    /// Inserts an item of a snapshot, where the order of writes stands in for the order of use.
+    pub(crate) fn restore(&mut self, item: Item) {
+        item.used.0.store(item.version, Relaxed);
+        self.clock.0.fetch_max(item.version, Relaxed);
+        self.insert(item);
+    }
+
+    fn insert(&mut self, item: Item) {
+        let (number, position) = self.locate(item.hash, item.key());
+        (self.len, self.bytes) = (self.len + u64::from(position.is_err()), self.bytes + item.size());
+        let Some(page) = self.pages.get_mut(number) else { return self.pages.push(Page::new(vec![item])) };
+        page.earliest = page.earliest.min(item.expires);
+        let items = Arc::make_mut(&mut page.items);
+        let replaced = match position {
+            Ok(at) => Some(std::mem::replace(&mut items[at], item)),
+            Err(at) => {
+                if items.len() == items.capacity() {
+                    items.reserve_exact(GROWTH_ITEMS);
+                }
+                items.insert(at, item);
+                None
+            }
+        };
+        self.bytes -= replaced.as_ref().map_or(0, Item::size);
+        if items.len() < PAGE_ITEMS {
+            return page.changed(replaced.as_ref());
+        }
+        let upper = items.split_off(PAGE_ITEMS / 2);
+        let mut lower = Vec::with_capacity(items.len());
+        lower.append(items);
+        *page = Page::new(lower);
+        self.pages.insert(number + 1, Page::new(upper));
+    }
+
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
+        let (number, at) = self.locate(murmur2(key), key);
+        let (at, page) = (at.ok()?, &mut self.pages[number]);
+        let items = Arc::make_mut(&mut page.items);
+        let item = items.remove(at);
+        (self.len, self.bytes) = (self.len - 1, self.bytes - item.size());
+        if items.is_empty() {
+            self.pages.remove(number);
+            return Some(item);
+        }
+        if items.len() <= items.capacity() / 4 {
+            items.shrink_to_fit();
+        }
+        page.changed(Some(&item));
+        Some(item)
+    }
+
+    /// The items from this hash on.
+    pub(crate) fn from_hash(&self, hash: u32) -> impl Iterator<Item = &Item> {
+        let (page, Ok(at) | Err(at)) = self.locate(hash, &[]);
+        self.pages[page..].iter().flat_map(|page| page.items.iter()).skip(at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+        #[test]
+        fn it_behaves_like_a_map_and_knows_its_earliest_expiry(
+            steps in proptest::collection::vec((0..4_u8, 0..2_000_u16, 0..50_i64), 0..4_000),
+        ) {
+            let (mut table, mut model) = (Table::default(), BTreeMap::new());
+            for (version, (step, key, expires)) in (1..).zip(steps) {
+                let key = key.to_le_bytes();
+                if step == 0 {
+                    prop_assert_eq!(table.remove(&key).map(|item| item.version), model.remove(&(murmur2(&key), key)));
+                } else {
+                    table.put(Item::new(&key, b"value", version, expires));
+                    model.insert((murmur2(&key), key), version);
+                }
+                prop_assert_eq!(table.get(&key).map(|item| item.version), model.get(&(murmur2(&key), key)).copied());
+            }
+            let middle = u32::MAX / 2;
+            let upper = model.range((middle, [0; 2])..).map(|(_, version)| *version);
+            prop_assert!(table.from_hash(middle).map(|item| item.version).eq(upper));
+            prop_assert_eq!((table.len(), table.bytes()), (model.len() as u64, model.len() as u64 * 87));
+            prop_assert!(table.pages().iter().all(|page| page.earliest == earliest(&page.items)));
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Redis commands: whatever the bytes are, a connection ends with its input, and its replies and operations do not
+//! depend on how the bytes were split. The engine is a stand-in that finds a cache and lets everything succeed.
+
+use bytes::Bytes;
+use lockgate_resp::{Connection, Environment};
+use lockgate_wire::proto::{self, CacheOp, CacheResult};
+use lockgate_wire::{Frame, MonoTime, Now, Op, OutFrame, WallMs};
+
+const MAX_COMMAND_BYTES: u32 = 1 << 16;
+
+pub(crate) fn run(bytes: &[u8]) {
+    let step = bytes.last().map_or(1, |last| usize::from(last % 16) + 1);
+    assert_eq!(serve(bytes, bytes.len().max(1)), serve(bytes, step));
+}
+
+/// Returns the replies and the operations.
+fn serve(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<CacheOp>) {
+    let now = Now { mono: MonoTime::default(), wall: WallMs(1_000) };
+    let mut connection = Connection::new(Environment { topic: "cache".into(), writer_id: 1 }, now);
+    let (mut pieces, mut replies, mut ops, mut has_ended) = (bytes.chunks(step), Vec::new(), Vec::new(), false);
+    while connection.end().is_none() {
+        connection.poll(now, MAX_COMMAND_BYTES);
+        let mut is_idle = connection.end().is_none();
+        while let Some(request) = connection.next_request() {
+            connection.responded(succeed(&request, &mut ops));
+            is_idle = false;
+        }
+        while let Some(response) = connection.next_response() {
+            replies.extend_from_slice(&response.head);
+            connection.written(response.size(), now.mono);
+            is_idle = false;
+        }
+        if is_idle {
+            assert!(connection.may_read() && !has_ended, "the connection is stuck");
+            match pieces.next() {
+                Some(piece) => connection.received(Bytes::copy_from_slice(piece), now.mono),
+                None => {
+                    connection.input_ended();
+                    has_ended = true;
+                }
+            }
+        }
+    }
+    assert!(replies.is_empty() || replies.ends_with(b"\r\n"));
+    (replies, ops)
+}
+
+fn succeed(request: &Frame, ops: &mut Vec<CacheOp>) -> OutFrame {
+    let id = request.request_id;
+    match request.op() {
+        Some(Op::Topology) => {
+            let (kind, partitions) = (proto::TopicKind::Cache as i32, vec![proto::PartitionTopology::default()]);
+            let topics = vec![proto::TopicTopology { topic_id: 1, kind, partitions, ..Default::default() }];
+            OutFrame::response(id, &proto::TopologyOk { topics, ..Default::default() })
+        }
+        Some(Op::Cache) => {
+            // Only a prefix is executed, as when values fill a response.
+            let executed: Vec<CacheOp> = request.message::<proto::Cache>().unwrap().ops.into_iter().take(3).collect();
+            let result = CacheResult { existed: true, value: "1".into(), ttl_ms: Some(1), ..Default::default() };
+            let results = vec![result; executed.len()];
+            ops.extend(executed);
+            OutFrame::response(id, &proto::CacheOk { results })
+        }
+        Some(Op::ScanCache) => {
+            let keys = vec![proto::CacheKey { key: "user:[1]".into(), ..Default::default() }];
+            OutFrame::response(id, &proto::ScanCacheOk { keys, ..Default::default() })
+        }
+        _ => OutFrame::response(id, &proto::PingOk {}),
+    }
+}
+
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
+    let scripts = [
+        "HELLO 3 AUTH ann:shop secret SETNAME me\nCLIENT GETNAME\nSELECT 0\nINFO\nCOMMAND INFO get x\nQUIT\n",
+        "SET k v NX GET PX 100\nGETEX k EXAT 5\nMSET a 1 b 2\nMGET a b c d e\nDEL a b\nTTL k\nPING\n",
+        "INCRBY n -5\nDECRBY n 9\nINCRBYFLOAT n 1e3\nPEXPIREAT n 7 XX GT\nPERSIST n\nSETEX k 1 \"a\\x41\"\n",
+        "SCAN 0 MATCH u*[^a-c]\\[?] COUNT 5 TYPE string\nDBSIZE\nMULTI\nGET k\nEXEC\nAUTH lg_k_s\n",
+    ];
+    let array = |line: &str| {
+        let words = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect::<Vec<_>>();
+        format!("*{}\r\n{}", words.len(), words.concat())
+    };
+    let forms = scripts.into_iter().flat_map(|script| [script.to_owned(), script.lines().map(array).collect()]);
+    forms.map(String::into_bytes).collect()
+}

@@ -1,0 +1,385 @@
+//! Caches. Keys travel in the query or the body, since a path cannot carry arbitrary bytes.
+
+use std::time::Duration;
+
+use axum::Json;
+use bytes::Bytes;
+use futures_util::future::select_all;
+use lockgate_client::{Cache, CacheEntry, Condition, KeyCursor, PutOptions};
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::{CacheEventKind, WatchCacheOk};
+use lockgate_wire::{Error, ErrorKind};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::record::{MAX_RESPONSE_BYTES, decode, encode};
+use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
+use crate::error::{ApiError, Result, bounded};
+use crate::extract::{Body, Path, Query};
+use crate::session::Session;
+
+/// The largest value in base64, and a little more.
+const MAX_BODY_BYTES: usize = 6 << 20;
+const MAX_KEYS: usize = 100;
+/// Keys that are read at once, and the values that one response may have.
+const KEYS_AT_ONCE: usize = 8;
+const MAX_VALUES_BYTES: usize = 16 << 20;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(describe_cache))
+        .routes(routes!(list_cache_keys))
+        .routes(routes!(get_cache_entry, put_cache_entry, delete_cache_entry))
+        .routes(routes!(get_cache_entries))
+        .routes(routes!(increment_cache_entry))
+        .routes(routes!(touch_cache_entry))
+        .routes(routes!(follow_cache_changes))
+}
+
+parameters! { KeyQuery in Query { key: Option<String>, key_base64: Option<String>, } }
+parameters! { Deletion in Query { key: Option<String>, key_base64: Option<String>, if_version: Option<u64>, } }
+parameters! {
+    Listing in Query {
+        prefix: Option<String>,
+        /// The `next` of the previous page.
+        cursor: Option<String>,
+        /// Approximate. Default: 100.
+        #[param(minimum = 1, maximum = 1000)]
+        limit: Option<u32>,
+    }
+}
+parameters! {
+    Following in Query {
+        prefix: Option<String>,
+        /// The `next` of the previous response. Without it, the response has only the current position.
+        after: Option<String>,
+        #[param(maximum = 30000)]
+        wait_ms: Option<u32>,
+    }
+}
+body! {
+    CachePut {
+        key: Option<String>,
+        key_base64: Option<String>,
+        value: Option<String>,
+        value_base64: Option<String>,
+        /// Default: the topic's `ttl_ms`.
+        #[schema(minimum = 1)]
+        ttl_ms: Option<u64>,
+        #[serde(default)]
+        if_absent: bool,
+        if_version: Option<u64>,
+    }
+}
+body! {
+    /// At most 100 keys.
+    CacheGet {
+        #[serde(default)]
+        keys: Vec<String>,
+        #[serde(default)]
+        keys_base64: Vec<String>,
+    }
+}
+body! {
+    CacheIncrement {
+        key: Option<String>,
+        key_base64: Option<String>,
+        /// Default: 1.
+        by: Option<i64>,
+        /// Applies if this creates the key.
+        #[schema(minimum = 1)]
+        ttl_ms: Option<u64>,
+    }
+}
+body! {
+    CacheTouch {
+        key: Option<String>,
+        key_base64: Option<String>,
+        /// Without it, the key no longer expires.
+        #[schema(minimum = 1)]
+        ttl_ms: Option<u64>,
+    }
+}
+response! { CachePartition { partition: u32, keys: u64, bytes: u64, } }
+response! { CacheTotals { keys: u64, bytes: u64, partitions: Vec<CachePartition>, } }
+response! {
+    CacheItem {
+        /// Null if it is in `key_base64`.
+        key: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_base64: Option<String>,
+        /// Null in a listing, or if it is in `value_base64`.
+        value: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value_base64: Option<String>,
+        value_bytes: usize,
+        version: u64,
+        /// Null if the key does not expire.
+        ttl_ms: Option<u64>,
+    }
+}
+response! { CacheKeys { items: Vec<CacheItem>, next: Option<String>, } }
+response! { CacheItems { items: Vec<Option<CacheItem>>, } }
+response! { CacheVersion { version: u64, } }
+response! { CacheDeleted { existed: bool, } }
+response! { CacheSum { value: i64, version: u64, } }
+response! {
+    CacheChange {
+        kind: CacheChangeKind,
+        partition: u32,
+        key: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_base64: Option<String>,
+        /// Only for `put`.
+        value: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value_base64: Option<String>,
+        version: u64,
+    }
+}
+response! { CacheChanges { items: Vec<CacheChange>, next: String, } }
+
+/// `resync`: changes of the partition were missed.
+#[derive(Clone, Copy, PartialEq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CacheChangeKind {
+    Put,
+    Delete,
+    Expire,
+    Evict,
+    Touch,
+    Resync,
+}
+
+impl CacheItem {
+    fn new(key: &[u8], CacheEntry { value, version, ttl, .. }: CacheEntry) -> Self {
+        let (value_bytes, ttl_ms) = (value.len(), ttl.map(|ttl| ttl.as_millis() as u64));
+        let ((key, key_base64), (value, value_base64)) = (encode(Some(key)), encode(Some(&value)));
+        Self { key, key_base64, value, value_base64, value_bytes, version, ttl_ms }
+    }
+}
+
+impl CacheChange {
+    fn new(kind: CacheChangeKind, (partition, version): (u32, u64), key: Option<&[u8]>, value: Option<&[u8]>) -> Self {
+        let ((key, key_base64), (value, value_base64)) = (encode(key), encode(value));
+        Self { kind, partition, key, key_base64, value, value_base64, version }
+    }
+}
+
+fn required(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes> {
+    decode(&format!("the {name}"), text, base64)?
+        .ok_or_else(|| ApiError::invalid(format!("give {name} or {name}_base64")))
+}
+
+fn ttl(ttl_ms: Option<u64>) -> Result<Option<Duration>> {
+    match ttl_ms {
+        Some(0) => Err(ApiError::invalid("ttl_ms is 0; it must be at least 1, or omitted")),
+        ttl_ms => Ok(ttl_ms.map(Duration::from_millis)),
+    }
+}
+
+fn not_found(key: &[u8]) -> ApiError {
+    ApiError::new(ErrorKind::KeyNotFound, format!("key `{}` does not exist", shown(&String::from_utf8_lossy(key))))
+}
+
+fn invalid_position(text: &str) -> ApiError {
+    ApiError::invalid(format!("invalid position `{}`; use the `next` of the previous response", shown(text)))
+}
+
+/// Count a cache's keys and bytes
+#[utoipa::path(get, path = in_topic!("/cache"), params(TopicPath),
+    responses((status = 200, description = "In total and per partition.", body = CacheTotals)))]
+async fn describe_cache(session: Session, Path(path): Path<TopicPath>) -> Result<Json<CacheTotals>> {
+    let all = session.cache(&path.name()).await?.stats().await?;
+    let partitions =
+        all.iter().map(|one| CachePartition { partition: one.partition, keys: one.keys, bytes: one.bytes });
+    let (keys, bytes) = (all.iter().map(|one| one.keys).sum(), all.iter().map(|one| one.bytes).sum());
+    Ok(Json(CacheTotals { keys, bytes, partitions: partitions.collect() }))
+}
+
+/// List keys
+#[utoipa::path(get, path = in_topic!("/cache/keys"), params(TopicPath, Listing),
+    responses((status = 200, description = "Unordered. A page can be empty before the end.", body = CacheKeys)))]
+async fn list_cache_keys(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Query(listing): Query<Listing>,
+) -> Result<Json<CacheKeys>> {
+    let limit = bounded("limit", listing.limit.unwrap_or(100), 1..=PAGE)?;
+    let from = KeyCursor(listing.cursor.map_or(Ok(0), |text| text.parse().map_err(|_| invalid_position(&text)))?);
+    let page = session.cache(&path.name()).await?.keys(listing.prefix.unwrap_or_default(), from, limit).await?;
+    let items = page.keys.into_iter().map(|one| {
+        let ((key, key_base64), value_bytes) = (encode(Some(&one.key)), one.value_bytes as usize);
+        CacheItem {
+            key,
+            key_base64,
+            value: None,
+            value_base64: None,
+            value_bytes,
+            version: one.version,
+            ttl_ms: one.ttl_ms,
+        }
+    });
+    Ok(Json(CacheKeys { items: items.collect(), next: page.next.map(|next| next.0.to_string()) }))
+}
+
+/// Get a key
+#[utoipa::path(get, path = in_topic!("/cache/entry"), params(TopicPath, KeyQuery),
+    responses((status = 200, description = "The key exists.", body = CacheItem)))]
+async fn get_cache_entry(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Query(query): Query<KeyQuery>,
+) -> Result<Json<CacheItem>> {
+    let key = required("key", query.key, query.key_base64)?;
+    let entry = session.cache(&path.name()).await?.get(&key).await?.ok_or_else(|| not_found(&key))?;
+    Ok(Json(CacheItem::new(&key, entry)))
+}
+
+/// Store a value
+#[utoipa::path(put, path = in_topic!("/cache/entry"), params(TopicPath), request_body = CachePut,
+    responses((status = 200, description = "Stored.", body = CacheVersion)))]
+async fn put_cache_entry(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Body(put, _memory): Body<CachePut, MAX_BODY_BYTES>,
+) -> Result<Json<CacheVersion>> {
+    let (key, value) = (required("key", put.key, put.key_base64)?, required("value", put.value, put.value_base64)?);
+    let condition = match (put.if_absent, put.if_version) {
+        (true, Some(_)) => return Err(ApiError::invalid("if_absent and if_version exclude each other; give one")),
+        (true, None) => Condition::IfAbsent,
+        (false, version) => version.map_or(Condition::Always, Condition::IfVersion),
+    };
+    let options = PutOptions { ttl: ttl(put.ttl_ms)?, condition };
+    Ok(Json(CacheVersion { version: session.cache(&path.name()).await?.put_with(key, value, options).await? }))
+}
+
+/// Delete a key
+#[utoipa::path(delete, path = in_topic!("/cache/entry"), params(TopicPath, Deletion),
+    responses((status = 200, description = "It does not exist now.", body = CacheDeleted)))]
+async fn delete_cache_entry(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Query(query): Query<Deletion>,
+) -> Result<Json<CacheDeleted>> {
+    let key = required("key", query.key, query.key_base64)?;
+    let condition = query.if_version.map_or(Condition::Always, Condition::IfVersion);
+    Ok(Json(CacheDeleted { existed: session.cache(&path.name()).await?.delete_if(key, condition).await? }))
+}
+
+/// Get several keys
+#[utoipa::path(post, path = in_topic!("/cache/get"), params(TopicPath), request_body = CacheGet,
+    responses((status = 200, description = "For `keys`, then `keys_base64`; null for a missing key.", body = CacheItems)))]
+async fn get_cache_entries(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Body(get, _): Body<CacheGet>,
+) -> Result<Json<CacheItems>> {
+    bounded("the number of keys", (get.keys.len() + get.keys_base64.len()) as u32, 0..=MAX_KEYS as u32)?;
+    let binary = get.keys_base64.into_iter().map(|key| required("key", None, Some(key)));
+    let keys = get.keys.into_iter().map(|key| Ok(key.into())).chain(binary).collect::<Result<Vec<Bytes>>>()?;
+    let (cache, mut items, mut bytes) = (session.cache(&path.name()).await?, Vec::new(), 0);
+    for keys in keys.chunks(KEYS_AT_ONCE) {
+        let entries = cache.get_many(keys.to_vec()).await?;
+        bytes += entries.iter().flatten().map(|entry| entry.value.len()).sum::<usize>();
+        if bytes > MAX_VALUES_BYTES {
+            let message = format!("the values exceed {MAX_VALUES_BYTES} bytes; request fewer keys");
+            return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(MAX_VALUES_BYTES as u64).into());
+        }
+        items.extend(keys.iter().zip(entries).map(|(key, entry)| entry.map(|entry| CacheItem::new(key, entry))));
+    }
+    Ok(Json(CacheItems { items }))
+}
+
+/// Add to an integer
+#[utoipa::path(post, path = in_topic!("/cache/incr"), params(TopicPath), request_body = CacheIncrement,
+    responses((status = 200, description = "A missing key counted as 0.", body = CacheSum)))]
+async fn increment_cache_entry(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Body(incr, _): Body<CacheIncrement>,
+) -> Result<Json<CacheSum>> {
+    let (key, ttl) = (required("key", incr.key, incr.key_base64)?, ttl(incr.ttl_ms)?);
+    let (value, version) = session.cache(&path.name()).await?.incr(key, incr.by.unwrap_or(1), ttl).await?;
+    Ok(Json(CacheSum { value, version }))
+}
+
+/// Change a key's time to live
+#[utoipa::path(post, path = in_topic!("/cache/touch"), params(TopicPath), request_body = CacheTouch,
+    responses((status = 200, description = "Changed.", body = CacheVersion)))]
+async fn touch_cache_entry(
+    session: Session,
+    Path(path): Path<TopicPath>,
+    Body(touch, _): Body<CacheTouch>,
+) -> Result<Json<CacheVersion>> {
+    let (key, ttl) = (required("key", touch.key, touch.key_base64)?, ttl(touch.ttl_ms)?);
+    let version = session.cache(&path.name()).await?.touch(&key, ttl).await?.ok_or_else(|| not_found(&key))?;
+    Ok(Json(CacheVersion { version }))
+}
+
+/// Follow a cache's changes
+#[utoipa::path(get, path = in_topic!("/cache/changes"), params(TopicPath, Following),
+    responses((status = 200, description = "In order per partition.", body = CacheChanges)))]
+async fn follow_cache_changes(
+    mut session: Session,
+    Path(path): Path<TopicPath>,
+    Query(query): Query<Following>,
+) -> Result<Json<CacheChanges>> {
+    let wait = Duration::from_millis(bounded("wait_ms", query.wait_ms.unwrap_or(0), 0..=MAX_WAIT_MS)?.into());
+    let (cache, prefix) = (session.cache(&path.name()).await?, Bytes::from(query.prefix.unwrap_or_default()));
+    let mut follower = Follower::new(&cache, query.after.as_deref())?;
+    for partition in 0..cache.topic().partitions {
+        if follower.bytes < MAX_RESPONSE_BYTES {
+            let after = follower.positions[partition as usize];
+            follower.take(partition, cache.changes(partition, prefix.clone(), after, Duration::ZERO).await?);
+        }
+    }
+    if follower.items.is_empty() && query.after.is_some() && !wait.is_zero() {
+        // The other partitions' polls are still in flight afterwards.
+        session.is_reusable = false;
+        let polls = (0..)
+            .zip(&follower.positions)
+            .map(|(partition, after)| Box::pin(cache.changes(partition, prefix.clone(), *after, wait)));
+        let (response, partition, _) = select_all(polls.collect::<Vec<_>>()).await;
+        follower.take(partition as u32, response?);
+    }
+    let next = follower.positions.iter().flatten().map(u64::to_string).collect::<Vec<_>>().join(".");
+    Ok(Json(CacheChanges { items: follower.items, next }))
+}
+
+/// One request's progress through the partitions' changes.
+struct Follower {
+    positions: Vec<Option<u64>>,
+    items: Vec<CacheChange>,
+    bytes: usize,
+}
+
+impl Follower {
+    fn new(cache: &Cache, after: Option<&str>) -> Result<Self> {
+        let count = cache.topic().partitions as usize;
+        let parse = |text: &str| {
+            let positions: Vec<Option<u64>> = text.split('.').map(|position| position.parse().ok()).collect();
+            let is_valid = positions.len() == count && positions.iter().all(Option::is_some);
+            if is_valid { Ok(positions) } else { Err(invalid_position(text)) }
+        };
+        Ok(Self { positions: after.map_or(Ok(vec![None; count]), parse)?, items: Vec::new(), bytes: 0 })
+    }
+
+    fn take(&mut self, partition: u32, WatchCacheOk { events, position, resync }: WatchCacheOk) {
+        self.positions[partition as usize] = Some(position);
+        self.items.extend(resync.then(|| CacheChange::new(CacheChangeKind::Resync, (partition, position), None, None)));
+        for event in events {
+            let kind = match event.kind() {
+                CacheEventKind::Put => CacheChangeKind::Put,
+                CacheEventKind::Delete => CacheChangeKind::Delete,
+                CacheEventKind::Expire => CacheChangeKind::Expire,
+                CacheEventKind::Evict => CacheChangeKind::Evict,
+                CacheEventKind::Touch => CacheChangeKind::Touch,
+            };
+            let value = (kind == CacheChangeKind::Put).then_some(&event.value[..]);
+            self.items.push(CacheChange::new(kind, (partition, event.version), Some(&event.key), value));
+            self.bytes += event.key.len() + event.value.len() + size_of::<CacheChange>();
+        }
+    }
+}

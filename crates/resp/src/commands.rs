@@ -1,0 +1,285 @@
+//! The supported commands, and the translation of those on keys to cache operations.
+
+use bytes::Bytes;
+use lockgate_wire::cache::parse_integer;
+use lockgate_wire::proto::cache_op::Expiry;
+use lockgate_wire::proto::{CacheAction, CacheOp};
+
+use self::Handler::{Keys, Session};
+use crate::reply::{Failure, NOT_AN_INTEGER, Shape};
+
+pub(crate) const SYNTAX_ERROR: &str = "syntax error";
+const SECONDS: u64 = 1000;
+const MILLISECONDS: u64 = 1;
+
+/// A command and its arguments, without the name.
+pub(crate) struct Call<'a> {
+    name: &'static str,
+    arguments: &'a [Bytes],
+    /// Only to reject a time to live that would overflow.
+    wall_ms: i64,
+    /// Where its operations go.
+    ops: &'a mut Vec<CacheOp>,
+}
+
+type Translated = Result<Shape, Failure>;
+
+/// A command that runs alone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SessionCommand {
+    Auth,
+    Client,
+    Command,
+    DbSize,
+    Discard,
+    Echo,
+    Exec,
+    Hello,
+    Info,
+    Multi,
+    Ping,
+    Quit,
+    Scan,
+    Select,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    Keys(fn(&mut Call<'_>) -> Translated),
+    Session(SessionCommand),
+}
+
+pub(crate) struct Command {
+    pub(crate) name: &'static str,
+    /// The number of words with the name; negative: at least so many.
+    pub(crate) arity: i8,
+    pub(crate) flag: &'static str,
+    pub(crate) handler: Handler,
+}
+
+const fn read(name: &'static str, arity: i8, translate: fn(&mut Call<'_>) -> Translated) -> Command {
+    Command { name, arity, flag: "readonly", handler: Keys(translate) }
+}
+
+const fn write(name: &'static str, arity: i8, translate: fn(&mut Call<'_>) -> Translated) -> Command {
+    Command { name, arity, flag: "write", handler: Keys(translate) }
+}
+
+const fn session(name: &'static str, arity: i8, command: SessionCommand) -> Command {
+    Command { name, arity, flag: "fast", handler: Session(command) }
+}
+
+/// The most frequent ones come first.
+pub(crate) static COMMANDS: &[Command] = &[
+    read("get", 2, |call| call.each(CacheAction::Get, true, Shape::Value)),
+    write("set", -3, set),
+    read("mget", -2, |call| call.each(CacheAction::Get, true, Shape::Values)),
+    write("mset", -3, mset),
+    write("del", -2, |call| call.each(CacheAction::Delete, false, Shape::Count)),
+    write("unlink", -2, |call| call.each(CacheAction::Delete, false, Shape::Count)),
+    read("exists", -2, |call| call.each(CacheAction::Get, false, Shape::Count)),
+    write("setex", 4, |call| setex(call, SECONDS)),
+    write("psetex", 4, |call| setex(call, MILLISECONDS)),
+    write("setnx", 3, |call| call.one(CacheOp { if_exists: Some(false), ..call.put(1) }, Shape::Count)),
+    write("getset", 3, |call| call.one(CacheOp { return_value: true, ..call.put(1) }, Shape::Value)),
+    write("getdel", 2, |call| call.each(CacheAction::Delete, true, Shape::Value)),
+    write("getex", -2, getex),
+    write("incr", 2, |call| incr(call, Bytes::from_static(b"1"))),
+    write("decr", 2, |call| incr(call, Bytes::from_static(b"-1"))),
+    write("incrby", 3, |call| integer(&call.arguments[1]).and_then(|_| incr(call, call.arguments[1].clone()))),
+    write("decrby", 3, decrby),
+    write("incrbyfloat", 3, |call| {
+        call.one(CacheOp { action: CacheAction::IncrDecimal as i32, ..call.put(1) }, Shape::Decimal)
+    }),
+    write("expire", -3, |call| expire(call, Time::After(SECONDS))),
+    write("pexpire", -3, |call| expire(call, Time::After(MILLISECONDS))),
+    write("expireat", -3, |call| expire(call, Time::At(SECONDS))),
+    write("pexpireat", -3, |call| expire(call, Time::At(MILLISECONDS))),
+    write("persist", 2, |call| {
+        call.one(CacheOp { if_expires: Some(true), ..call.touch(Expiry::Persist(true)) }, Shape::Count)
+    }),
+    read("ttl", 2, |call| call.each(CacheAction::Get, false, Shape::Ttl { unit_ms: SECONDS })),
+    read("pttl", 2, |call| call.each(CacheAction::Get, false, Shape::Ttl { unit_ms: MILLISECONDS })),
+    read("expiretime", 2, |call| call.each(CacheAction::Get, false, Shape::ExpireTime { unit_ms: SECONDS })),
+    read("pexpiretime", 2, |call| call.each(CacheAction::Get, false, Shape::ExpireTime { unit_ms: MILLISECONDS })),
+    read("strlen", 2, |call| call.each(CacheAction::Get, false, Shape::Length)),
+    read("type", 2, |call| call.each(CacheAction::Get, false, Shape::Type)),
+    session("ping", -1, SessionCommand::Ping),
+    session("echo", 2, SessionCommand::Echo),
+    session("scan", -2, SessionCommand::Scan),
+    session("dbsize", 1, SessionCommand::DbSize),
+    session("hello", -1, SessionCommand::Hello),
+    session("auth", -2, SessionCommand::Auth),
+    session("select", 2, SessionCommand::Select),
+    session("client", -2, SessionCommand::Client),
+    session("info", -1, SessionCommand::Info),
+    session("command", -1, SessionCommand::Command),
+    session("quit", -1, SessionCommand::Quit),
+];
+
+/// Not supported, but recognized so that no part of a transaction runs.
+static TRANSACTIONS: &[Command] = &[
+    session("multi", 1, SessionCommand::Multi),
+    session("exec", 1, SessionCommand::Exec),
+    session("discard", 1, SessionCommand::Discard),
+];
+
+pub(crate) fn is(word: &[u8], name: &str) -> bool {
+    word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+/// A client's word for an error message.
+pub(crate) fn quoted(word: &[u8]) -> String {
+    word[..word.len().min(128)].escape_ascii().to_string()
+}
+
+/// Looks up a command and checks the number of its arguments.
+pub(crate) fn find(words: &[Bytes]) -> Result<&'static Command, Failure> {
+    let Some(command) = COMMANDS.iter().chain(TRANSACTIONS).find(|command| is(&words[0], command.name)) else {
+        let name = quoted(&words[0]);
+        return Err(format!("unknown command '{name}': Lockgate supports strings with expiry; see COMMAND LIST").into());
+    };
+    let count = usize::from(command.arity.unsigned_abs());
+    let fits = if command.arity < 0 { words.len() >= count } else { words.len() == count };
+    if fits { Ok(command) } else { Err(wrong_arity(command.name)) }
+}
+
+pub(crate) fn wrong_arity(name: &str) -> Failure {
+    format!("wrong number of arguments for '{name}' command").into()
+}
+
+pub(crate) fn integer(word: &[u8]) -> Result<i64, Failure> {
+    parse_integer(word).ok_or_else(|| NOT_AN_INTEGER.into())
+}
+
+/// How a command gives an expiry, with its unit in milliseconds.
+#[derive(Clone, Copy, PartialEq)]
+enum Time {
+    After(u64),
+    At(u64),
+}
+
+impl<'a> Call<'a> {
+    pub(crate) fn new(command: &Command, words: &'a [Bytes], wall_ms: i64, ops: &'a mut Vec<CacheOp>) -> Self {
+        Self { name: command.name, arguments: &words[1..], wall_ms, ops }
+    }
+
+    fn one(&mut self, op: CacheOp, shape: Shape) -> Translated {
+        self.ops.push(op);
+        Ok(shape)
+    }
+
+    /// Every argument is a key.
+    fn each(&mut self, action: CacheAction, return_value: bool, shape: Shape) -> Translated {
+        self.ops.extend(self.arguments.iter().map(|key| CacheOp { return_value, ..CacheOp::new(action, key.clone()) }));
+        Ok(shape)
+    }
+
+    fn put(&self, value_at: usize) -> CacheOp {
+        CacheOp { value: self.arguments[value_at].clone(), ..CacheOp::new(CacheAction::Put, self.arguments[0].clone()) }
+    }
+
+    fn touch(&self, expiry: Expiry) -> CacheOp {
+        CacheOp { expiry: Some(expiry), ..CacheOp::new(CacheAction::Touch, self.arguments[0].clone()) }
+    }
+
+    fn expiry(&self, time: Time, word: &[u8], least: i64) -> Result<Expiry, Failure> {
+        let (Time::After(unit_ms) | Time::At(unit_ms)) = time;
+        let ms = Some(integer(word)?).filter(|number| *number >= least).and_then(|n| n.checked_mul(unit_ms as i64));
+        match (time, ms) {
+            (Time::At(_), Some(ms)) => Ok(Expiry::ExpiresMs(ms)),
+            (Time::After(_), Some(ms)) if ms.checked_add(self.wall_ms).is_some() => {
+                Ok(Expiry::TtlMs(ms.max(0).cast_unsigned()))
+            }
+            _ => Err(format!("invalid expire time in '{}' command", self.name).into()),
+        }
+    }
+
+    /// Parses the expiry options of SET or GETEX, of which one kind may be given. `flag` is the one without a time.
+    /// `other` takes any further option.
+    fn options(
+        &self,
+        words: &[Bytes],
+        flag: (&str, Expiry),
+        mut other: impl FnMut(&[u8]) -> bool,
+    ) -> Result<Option<Expiry>, Failure> {
+        const TIMES: [(&str, Time); 4] = [
+            ("ex", Time::After(SECONDS)),
+            ("px", Time::After(MILLISECONDS)),
+            ("exat", Time::At(SECONDS)),
+            ("pxat", Time::At(MILLISECONDS)),
+        ];
+        let (mut words, mut timed, mut has_flag) = (words.iter(), None::<(Time, &Bytes)>, false);
+        while let Some(word) = words.next() {
+            match TIMES.iter().find(|(name, _)| is(word, name)) {
+                Some((_, time)) if !has_flag && timed.is_none_or(|(earlier, _)| earlier == *time) => {
+                    timed = Some((*time, words.next().ok_or(SYNTAX_ERROR)?));
+                }
+                None if is(word, flag.0) && timed.is_none() => has_flag = true,
+                None if other(word) => {}
+                _ => return Err(SYNTAX_ERROR.into()),
+            }
+        }
+        timed.map_or(Ok(has_flag.then_some(flag.1)), |(time, word)| self.expiry(time, word, 1).map(Some))
+    }
+}
+
+fn set(call: &mut Call<'_>) -> Translated {
+    let mut op = call.put(1);
+    op.expiry = call.options(&call.arguments[2..], ("keepttl", Expiry::KeepTtl(true)), |word| {
+        if is(word, "nx") || is(word, "xx") {
+            return *op.if_exists.get_or_insert(is(word, "xx")) == is(word, "xx");
+        }
+        op.return_value |= is(word, "get");
+        is(word, "get")
+    })?;
+    let shape = if op.return_value { Shape::Value } else { Shape::Ok };
+    call.one(op, shape)
+}
+
+fn setex(call: &mut Call<'_>, unit_ms: u64) -> Translated {
+    let expiry = Some(call.expiry(Time::After(unit_ms), &call.arguments[1], 1)?);
+    call.one(CacheOp { expiry, ..call.put(2) }, Shape::Ok)
+}
+
+fn mset(call: &mut Call<'_>) -> Translated {
+    let (pairs, []) = call.arguments.as_chunks() else { return Err(wrong_arity(call.name)) };
+    let put =
+        |[key, value]: &[Bytes; 2]| CacheOp { value: value.clone(), ..CacheOp::new(CacheAction::Put, key.clone()) };
+    call.ops.extend(pairs.iter().map(put));
+    Ok(Shape::Ok)
+}
+
+fn getex(call: &mut Call<'_>) -> Translated {
+    let op = match call.options(&call.arguments[1..], ("persist", Expiry::Persist(true)), |_| false)? {
+        Some(expiry) => call.touch(expiry),
+        None => CacheOp::new(CacheAction::Get, call.arguments[0].clone()),
+    };
+    call.one(CacheOp { return_value: true, ..op }, Shape::Value)
+}
+
+fn incr(call: &mut Call<'_>, value: Bytes) -> Translated {
+    call.one(CacheOp { value, ..CacheOp::new(CacheAction::Incr, call.arguments[0].clone()) }, Shape::Integer)
+}
+
+fn decrby(call: &mut Call<'_>) -> Translated {
+    let delta = integer(&call.arguments[1])?.checked_neg().ok_or("decrement would overflow")?;
+    incr(call, delta.to_string().into())
+}
+
+fn expire(call: &mut Call<'_>, time: Time) -> Translated {
+    const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
+    let options = &call.arguments[2..];
+    if let Some(word) = options.iter().find(|word| !OPTIONS.iter().any(|name| is(word, name))) {
+        return Err(format!("Unsupported option {}", quoted(word)).into());
+    }
+    let [nx, xx, if_later, if_earlier] = OPTIONS.map(|name| options.iter().any(|word| is(word, name)));
+    if nx && (xx || if_later || if_earlier) {
+        return Err("NX and XX, GT or LT options at the same time are not compatible".into());
+    }
+    if if_later && if_earlier {
+        return Err("GT and LT options at the same time are not compatible".into());
+    }
+    let touch = call.touch(call.expiry(time, &call.arguments[1], i64::MIN)?);
+    call.one(CacheOp { if_expires: (nx || xx).then_some(xx), if_later, if_earlier, ..touch }, Shape::Count)
+}

@@ -1,0 +1,131 @@
+//! One Redis connection, as its shard drives it.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use lockgate_wire::{Frame, FrameKind, MonoTime, Now, Op, OutFrame};
+
+use crate::Environment;
+use crate::io::{Io, Shared};
+use crate::session::Session;
+
+/// How far reading runs ahead of the commands that are executing.
+const READ_AHEAD_BYTES: usize = 256 << 10;
+/// How long a client may leave a reply unread, or a command unfinished.
+const STALL_TIMEOUT_MS: u64 = 60_000;
+
+/// Why a connection has to be closed, after its replies.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum End {
+    /// The client or the broker is done.
+    Graceful,
+    /// The client is at fault, for this reason.
+    Failed(String),
+}
+
+/// The state of one connection. After every event, [`poll`](Self::poll) it and take what it has produced.
+pub struct Connection {
+    io: Shared,
+    session: Pin<Box<dyn Future<Output = End>>>,
+    end: Option<End>,
+    /// When bytes last arrived or were written, or the client was last given something new to do.
+    active_at: MonoTime,
+}
+
+impl Connection {
+    /// A connection whose first bytes are about to arrive.
+    pub fn new(environment: Environment, now: Now) -> Self {
+        let io = Shared(Rc::new(RefCell::new(Io::new(now))));
+        Self { session: Box::pin(Session::new(io.clone(), environment).run()), io, end: None, active_at: now.mono }
+    }
+
+    /// Whether it takes more bytes.
+    pub fn may_read(&self) -> bool {
+        self.end.is_none() && self.io.with(|io| io.is_starved || io.parser.buffered_bytes() < READ_AHEAD_BYTES)
+    }
+
+    /// Bytes have arrived.
+    pub fn received(&mut self, bytes: Bytes, now: MonoTime) {
+        self.active_at = now;
+        self.io.with(|io| {
+            io.parser.push(bytes);
+            io.is_starved = false;
+        });
+    }
+
+    /// The client sends no more. The commands that it has sent are still executed.
+    pub fn input_ended(&mut self) {
+        self.io.with(|io| (io.has_input_ended, io.is_starved) = (true, false));
+    }
+
+    /// The engine has sent a frame to this connection's session.
+    pub fn responded(&mut self, frame: OutFrame) {
+        let (frame, _) = frame.into_parts();
+        self.io.with(|io| match frame.kind {
+            FrameKind::Push => io.is_going_away |= frame.op == Op::GoingAway.number(),
+            _ if frame.request_id == 0 => {}
+            _ => io.responses.push(frame),
+        });
+    }
+
+    /// The kernel has accepted this many bytes of replies.
+    pub fn written(&mut self, bytes: usize, now: MonoTime) {
+        self.active_at = now;
+        self.io.with(|io| io.unsent_bytes = io.unsent_bytes.saturating_sub(bytes));
+    }
+
+    /// Advances the commands. `limit` is the largest frame that the engine would accept from this connection.
+    pub fn poll(&mut self, now: Now, limit: u32) {
+        if self.end.is_some() {
+            return;
+        }
+        if self.timeout().is_some_and(|at| at <= now.mono) {
+            self.end = Some(End::Failed("it left a reply unread or a command unfinished for a minute".into()));
+            return;
+        }
+        if self.timeout().is_none() {
+            self.active_at = now.mono;
+        }
+        self.io.with(|io| (io.now, io.wake_at, io.limit) = (now, None, limit as usize));
+        if let Poll::Ready(end) = self.session.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            self.end = Some(end);
+        }
+    }
+
+    /// Whether it has a request for the engine.
+    pub fn has_requests(&self) -> bool {
+        self.io.with(|io| !io.requests.is_empty())
+    }
+
+    /// The next request. Take it only while the engine would read from this connection.
+    pub fn next_request(&mut self) -> Option<Frame> {
+        self.io.with(|io| io.requests.pop_front())
+    }
+
+    /// The next bytes for the client.
+    pub fn next_response(&mut self) -> Option<OutFrame> {
+        self.io.with(|io| {
+            let head = Some(std::mem::take(&mut io.replies.bytes)).filter(|bytes| !bytes.is_empty())?.freeze();
+            io.unsent_bytes += head.len();
+            Some(OutFrame { head, payload: Vec::new() })
+        })
+    }
+
+    /// Set once the connection has to be closed.
+    pub fn end(&self) -> Option<&End> {
+        self.end.as_ref()
+    }
+
+    fn timeout(&self) -> Option<MonoTime> {
+        let is_owed = self.io.with(|io| io.unsent_bytes > 0 || (io.is_starved && io.parser.has_begun()));
+        (is_owed && self.end.is_none()).then(|| self.active_at.plus_ms(STALL_TIMEOUT_MS))
+    }
+
+    /// When it has to be polled without another event.
+    pub fn deadline(&self) -> Option<MonoTime> {
+        self.io.with(|io| io.wake_at).filter(|_| self.end.is_none()).into_iter().chain(self.timeout()).min()
+    }
+}

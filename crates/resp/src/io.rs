@@ -1,0 +1,169 @@
+//! What a session shares with the connection that polls it: input, replies, native calls and time.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use lockgate_wire::error::Advice;
+use lockgate_wire::op::Body;
+use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Now};
+
+use crate::parser::Parser;
+use crate::reply::Replies;
+
+/// How long a request is retried, from its first failure. It covers an election and the detection of a dead node.
+const RETRY_FOR_MS: u64 = 10_000;
+const MAX_PAUSE_MS: u64 = 100;
+/// Unread replies, as a multiple of the command limit, at which commands wait: 64 MiB by default. Many clients send a
+/// whole pipeline before they read.
+const UNSENT_FACTOR: usize = 8;
+
+/// What the client has sent next.
+pub(crate) enum Input {
+    Command(Vec<Bytes>),
+    Violation(String),
+    End,
+}
+
+pub(crate) struct Io {
+    pub(crate) now: Now,
+    /// The earliest time that the session waits for.
+    pub(crate) wake_at: Option<MonoTime>,
+    pub(crate) parser: Parser,
+    /// The largest command that the engine allows at the moment.
+    pub(crate) limit: usize,
+    /// The session waits for more bytes.
+    pub(crate) is_starved: bool,
+    pub(crate) has_input_ended: bool,
+    /// The broker is shutting down.
+    pub(crate) is_going_away: bool,
+    pub(crate) replies: Replies,
+    /// Bytes that the connection has taken from `replies` and the kernel has not accepted yet.
+    pub(crate) unsent_bytes: usize,
+    pub(crate) requests: VecDeque<Frame>,
+    pub(crate) responses: Vec<Frame>,
+    last_request_id: u64,
+}
+
+impl Io {
+    pub(crate) fn new(now: Now) -> Self {
+        Self {
+            now,
+            wake_at: None,
+            parser: Parser::default(),
+            limit: 0,
+            is_starved: false,
+            has_input_ended: false,
+            is_going_away: false,
+            replies: Replies::default(),
+            unsent_bytes: 0,
+            requests: VecDeque::new(),
+            responses: Vec::new(),
+            last_request_id: 0,
+        }
+    }
+
+    pub(crate) fn may_reply(&self) -> bool {
+        self.unsent_bytes + self.replies.bytes.len() < UNSENT_FACTOR * self.limit
+    }
+
+    /// During a shutdown no further command starts, so a client can send it again elsewhere.
+    pub(crate) fn next_input(&mut self) -> Option<Input> {
+        if self.is_going_away {
+            return Some(Input::End);
+        }
+        if self.is_starved || !self.may_reply() {
+            return None;
+        }
+        match self.parser.next(self.limit) {
+            Ok(Some(words)) => Some(Input::Command(words)),
+            Err(why) => Some(Input::Violation(why)),
+            Ok(None) if self.has_input_ended => Some(Input::End),
+            Ok(None) => {
+                self.is_starved = true;
+                None
+            }
+        }
+    }
+
+    /// Queues a native request, and returns its id.
+    pub(crate) fn send<B: Body>(&mut self, request: &B) -> u64 {
+        self.last_request_id += 1;
+        let (op, request_id, body) = (B::OP.number(), self.last_request_id, request.encode_to_vec().into());
+        self.requests.push_back(Frame {
+            kind: FrameKind::Request,
+            flags: 0,
+            op,
+            request_id,
+            body,
+            payload: Bytes::new(),
+        });
+        request_id
+    }
+
+    /// Whether the time has come. If not, the session is polled again then.
+    pub(crate) fn has_reached(&mut self, at: MonoTime) -> bool {
+        if at > self.now.mono {
+            self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
+        }
+        at <= self.now.mono
+    }
+}
+
+pub(crate) fn decode<A: Body>(response: &Frame) -> Result<A, Error> {
+    match response.kind {
+        FrameKind::Error => Err(response.message().map_or_else(|error| error, Error::from_proto)),
+        _ => response.message(),
+    }
+}
+
+/// The failures of one request.
+#[derive(Default)]
+pub(crate) struct Retries {
+    first_failure: Option<MonoTime>,
+}
+
+impl Retries {
+    /// When to try again. `None`: never. The caller must be able to repeat the request safely.
+    pub(crate) fn next(&mut self, io: &Io, error: &Error) -> Option<MonoTime> {
+        let now = io.now.mono;
+        let failing_ms = now.ms_since(*self.first_failure.get_or_insert(now));
+        let is_final = error.advice() == Advice::Terminal || error.kind == ErrorKind::ResultForgotten;
+        (!is_final && !io.is_going_away && failing_ms < RETRY_FOR_MS)
+            .then(|| now.plus_ms((failing_ms / 4).clamp(2, MAX_PAUSE_MS)))
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Shared(pub(crate) Rc<RefCell<Io>>);
+
+impl Shared {
+    pub(crate) fn with<T>(&self, act: impl FnOnce(&mut Io) -> T) -> T {
+        act(&mut self.0.borrow_mut())
+    }
+
+    pub(crate) fn reply(&self, write: impl FnOnce(&mut Replies)) {
+        self.with(|io| write(&mut io.replies));
+    }
+
+    /// Repeats a step after every event, until it has a result.
+    pub(crate) async fn until<T>(&self, mut step: impl FnMut(&mut Io) -> Option<T>) -> T {
+        poll_fn(|_| self.with(&mut step).map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    /// Makes a native call that is safe to repeat, while no other is in flight.
+    pub(crate) async fn call<B: Body, A: Body>(&self, request: &B) -> Result<A, Error> {
+        let mut retries = Retries::default();
+        loop {
+            self.with(|io| io.send(request));
+            let outcome = decode(&self.until(|io| io.responses.pop()).await);
+            match outcome.as_ref().err().and_then(|error| self.with(|io| retries.next(io, error))) {
+                Some(at) => self.until(|io| io.has_reached(at).then_some(())).await,
+                None => return outcome,
+            }
+        }
+    }
+}

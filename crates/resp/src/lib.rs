@@ -1,0 +1,28 @@
+//! The Redis frontend: translates one connection's RESP commands to native cache requests, and the responses back.
+//!
+//! Like the Kafka frontend, it does no I/O and reads no clock. The shard that owns the socket drives a [`Connection`],
+//! whose native requests enter the engine like any client's. The session is an `async` function only to express its
+//! steps: there is no runtime, and the connection polls it.
+
+mod commands;
+mod connection;
+mod glob;
+mod io;
+mod keyspace;
+mod parser;
+mod reply;
+mod session;
+mod wave;
+
+use std::sync::Arc;
+
+pub use crate::connection::{Connection, End};
+pub use crate::parser::is_resp;
+
+/// What a connection knows of its surroundings.
+pub struct Environment {
+    /// The name of the cache topic, within the principal's namespace.
+    pub topic: Arc<str>,
+    /// Random, and unique to this connection. Partitions recognize its resent writes by it.
+    pub writer_id: u64,
+}

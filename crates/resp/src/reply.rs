@@ -1,0 +1,160 @@
+//! Replies, in RESP 2 or 3.
+
+use std::fmt::Write;
+
+use bytes::{BufMut, BytesMut};
+use lockgate_wire::error::Advice;
+use lockgate_wire::proto::{CacheResult, CacheStatus};
+use lockgate_wire::{Error, ErrorKind};
+
+/// The text of an error reply, starting with its code.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Failure(pub(crate) String);
+
+impl From<&str> for Failure {
+    fn from(message: &str) -> Self {
+        Self(format!("ERR {message}"))
+    }
+}
+
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        message.as_str().into()
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(Error { kind, message, .. }: Error) -> Self {
+        Self(match (kind, kind.advice()) {
+            (ErrorKind::Unauthenticated, _) => {
+                "NOAUTH Authentication required. Send AUTH with an API key, or with a user and a password.".into()
+            }
+            (ErrorKind::Forbidden, _) => format!("NOPERM {message}"),
+            (_, Advice::Retry | Advice::Redirect) => format!("TRYAGAIN {message}"),
+            (_, Advice::Unknown) => format!("ERR outcome unknown: {message}"),
+            (_, Advice::Terminal) => format!("ERR {message}"),
+        })
+    }
+}
+
+pub(crate) const NOT_AN_INTEGER: &str = "value is not an integer or out of range";
+
+/// How the results of a command's operations become its reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Shape {
+    /// The previous value, or null.
+    Value,
+    Values,
+    /// OK, or null if a condition failed.
+    Ok,
+    /// How many operations succeeded.
+    Count,
+    Integer,
+    Decimal,
+    Length,
+    Type,
+    /// In this unit.
+    Ttl {
+        unit_ms: u64,
+    },
+    ExpireTime {
+        unit_ms: u64,
+    },
+}
+
+/// Replies that have not been handed to the socket yet.
+#[derive(Default)]
+pub(crate) struct Replies {
+    pub(crate) bytes: BytesMut,
+    pub(crate) is_resp3: bool,
+}
+
+impl Replies {
+    fn header(&mut self, kind: char, number: i64) {
+        write!(self.bytes, "{kind}{number}\r\n").expect("the buffer grows");
+    }
+
+    fn line(&mut self, kind: u8, text: &[u8]) {
+        self.bytes.put_u8(kind);
+        self.bytes.put_slice(text);
+        self.bytes.put_slice(b"\r\n");
+    }
+
+    pub(crate) fn status(&mut self, text: &'static str) {
+        self.line(b'+', text.as_bytes());
+    }
+
+    /// A line break would let quoted input forge a reply.
+    pub(crate) fn error(&mut self, failure: &Failure) {
+        self.line(b'-', failure.0.replace(['\r', '\n'], " ").as_bytes());
+    }
+
+    pub(crate) fn integer(&mut self, number: i64) {
+        self.header(':', number);
+    }
+
+    pub(crate) fn bulk(&mut self, value: impl AsRef<[u8]>) {
+        let value = value.as_ref();
+        self.bytes.reserve(value.len() + 16);
+        self.header('$', value.len() as i64);
+        self.bytes.put_slice(value);
+        self.bytes.put_slice(b"\r\n");
+    }
+
+    pub(crate) fn null(&mut self) {
+        self.bytes.put_slice(if self.is_resp3 { b"_\r\n" } else { b"$-1\r\n" });
+    }
+
+    pub(crate) fn array(&mut self, length: usize) {
+        self.header('*', length as i64);
+    }
+
+    pub(crate) fn map(&mut self, pairs: usize) {
+        if self.is_resp3 { self.header('%', pairs as i64) } else { self.array(2 * pairs) }
+    }
+
+    fn value(&mut self, result: &CacheResult) {
+        if result.existed { self.bulk(&result.value) } else { self.null() }
+    }
+
+    /// The reply of a command with at least one operation.
+    pub(crate) fn results(&mut self, shape: Shape, results: &[CacheResult]) {
+        if let Some(failure) = results.iter().find_map(|result| failure_of(shape, result.status())) {
+            return self.error(&failure);
+        }
+        let first = &results[0];
+        let time = |ms: Option<u64>, unit_ms: u64| match ms {
+            _ if !first.existed => -2,
+            None => -1,
+            Some(ms) => ((ms + unit_ms / 2) / unit_ms).cast_signed(),
+        };
+        match shape {
+            Shape::Value => self.value(first),
+            Shape::Values => {
+                self.array(results.len());
+                results.iter().for_each(|result| self.value(result));
+            }
+            Shape::Ok if first.status() == CacheStatus::Ok => self.status("OK"),
+            Shape::Ok => self.null(),
+            Shape::Count => self.integer(results.iter().filter(|one| one.status() == CacheStatus::Ok).count() as i64),
+            Shape::Integer => self.line(b':', &first.value),
+            Shape::Decimal => self.bulk(&first.value),
+            Shape::Length => self.integer(first.value_bytes.into()),
+            Shape::Type => self.status(if first.existed { "string" } else { "none" }),
+            Shape::Ttl { unit_ms } => self.integer(time(first.ttl_ms, unit_ms)),
+            Shape::ExpireTime { unit_ms } => self.integer(time(first.expires_ms.map(i64::unsigned_abs), unit_ms)),
+        }
+    }
+}
+
+fn failure_of(shape: Shape, status: CacheStatus) -> Option<Failure> {
+    Some(match (status, shape) {
+        (CacheStatus::Ok | CacheStatus::NotFound | CacheStatus::ConditionFailed, _) => return None,
+        (CacheStatus::NotANumber, Shape::Decimal) => "value is not a valid float".into(),
+        (CacheStatus::NotANumber, _) => NOT_AN_INTEGER.into(),
+        (CacheStatus::Overflow, _) => "increment or decrement would overflow".into(),
+        (CacheStatus::Full, _) => Failure(
+            "OOM the cache partition is at its max_bytes; delete keys, raise it, or set eviction=evict_lru".into(),
+        ),
+    })
+}

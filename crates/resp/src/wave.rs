@@ -1,0 +1,227 @@
+//! A wave: the pipelined commands on keys that execute together.
+//!
+//! Their operations are queued per partition, and each partition has at most one request in flight. That keeps the
+//! order per key through retries, and lets a partition recognize a resent write. Replies follow the commands' order.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use lockgate_wire::cache::MAX_OPS;
+use lockgate_wire::error::Advice;
+use lockgate_wire::partitioner::partition_of_key;
+use lockgate_wire::proto::{self, CacheOk, CacheOp, CacheResult, CacheWriter};
+use lockgate_wire::{Error, ErrorKind, MonoTime};
+
+use crate::io::{Io, Retries, decode};
+use crate::keyspace::Topic;
+use crate::reply::{Failure, Shape};
+
+/// The keys and values in one request, unless a single one is larger. A wave takes no further command beyond it.
+const REQUEST_BYTES: usize = 1 << 20;
+/// Values that may wait for the replies of earlier commands.
+const MAX_HELD_BYTES: usize = 16 << 20;
+const MAX_REPLY_BYTES: usize = 64 << 20;
+
+struct Command {
+    ops: Range<usize>,
+    reply: Result<Shape, Failure>,
+    /// Operations without a result.
+    missing: usize,
+    value_bytes: usize,
+}
+
+/// One partition's operations, by their positions in the wave.
+#[derive(Default)]
+struct Lane {
+    queue: VecDeque<usize>,
+    /// The request for the front of the queue.
+    attempt: Option<Attempt>,
+    /// A request with several commands was rejected, so they are sent singly to find the one at fault.
+    is_split: bool,
+}
+
+struct Attempt {
+    ops: usize,
+    sequence: u64,
+    first_sent: MonoTime,
+    state: State,
+    retries: Retries,
+    /// An earlier attempt had an unknown outcome.
+    may_be_applied: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Due(MonoTime),
+    Sent(u64),
+}
+
+pub(crate) enum Progress {
+    Done,
+    /// The topic's id was rejected, and it may have been created again.
+    NeedsTopic,
+}
+
+#[derive(Default)]
+pub(crate) struct Wave {
+    pub(crate) ops: Vec<CacheOp>,
+    /// Per operation.
+    results: Vec<CacheResult>,
+    owners: Vec<usize>,
+    commands: Vec<Command>,
+    request_bytes: usize,
+    replied: usize,
+    held_bytes: usize,
+    lanes: BTreeMap<u32, Lane>,
+    /// Operations that wait for [`Self::route`].
+    unrouted: Vec<usize>,
+    routings: u8,
+    /// The session has lost its credentials.
+    pub(crate) is_unauthenticated: bool,
+}
+
+impl Wave {
+    pub(crate) fn has_room(&self) -> bool {
+        self.ops.len().max(self.commands.len()) < MAX_OPS && self.request_bytes < REQUEST_BYTES
+    }
+
+    /// Adds the command whose operations were last appended to `ops`.
+    pub(crate) fn push(&mut self, reply: Result<Shape, Failure>) {
+        let ops = self.owners.len()..self.ops.len();
+        self.request_bytes += self.ops[ops.clone()].iter().map(CacheOp::item_bytes).sum::<usize>();
+        self.owners.resize(ops.end, self.commands.len());
+        self.results.resize(ops.end, CacheResult::default());
+        self.unrouted.extend(ops.clone());
+        self.commands.push(Command { missing: ops.len(), ops, reply, value_bytes: 0 });
+    }
+
+    /// Assigns the unsent operations to partitions, or fails them.
+    pub(crate) fn route(&mut self, topic: Result<Topic, Failure>) {
+        self.routings += 1;
+        let mut unrouted = std::mem::take(&mut self.unrouted);
+        unrouted.extend(std::mem::take(&mut self.lanes).into_values().flat_map(|lane| lane.queue));
+        unrouted.sort_unstable();
+        for at in unrouted {
+            match &topic {
+                Ok(topic) => {
+                    let partition = partition_of_key(&self.ops[at].key, topic.partitions);
+                    self.lanes.entry(partition).or_default().queue.push_back(at);
+                }
+                Err(failure) => self.complete(at, Err(failure)),
+            }
+        }
+    }
+
+    /// Takes the responses, writes the replies that are complete, and sends what can be sent.
+    pub(crate) fn advance(&mut self, io: &mut Io, topic_id: u64, writer: &mut CacheWriter) -> Option<Progress> {
+        let mut lanes = std::mem::take(&mut self.lanes);
+        while let Some(response) = io.responses.pop() {
+            let is_for = |lane: &&mut Lane| {
+                lane.attempt.as_ref().is_some_and(|one| one.state == State::Sent(response.request_id))
+            };
+            if let Some(lane) = lanes.values_mut().find(is_for) {
+                self.responded(io, lane, decode(&response));
+            }
+        }
+        self.reply(io);
+        lanes.retain(|_, lane| !lane.queue.is_empty());
+        for (&partition, lane) in &mut lanes {
+            let is_needed = self.held_bytes < MAX_HELD_BYTES || self.owners[lane.queue[0]] == self.replied;
+            if lane.attempt.is_none() && is_needed && self.unrouted.is_empty() && io.may_reply() {
+                writer.sequence += 1;
+                let (ops, sequence, now) = (self.request_length(lane), writer.sequence, io.now.mono);
+                let (state, retries) = (State::Due(now), Retries::default());
+                lane.attempt = Some(Attempt { ops, sequence, first_sent: now, state, retries, may_be_applied: false });
+            }
+            if let Some(attempt @ Attempt { state: State::Due(_), .. }) = &mut lane.attempt
+                && let State::Due(at) = attempt.state
+                && io.has_reached(at)
+            {
+                let ops: Vec<_> = lane.queue.range(..attempt.ops).map(|at| self.ops[*at].clone()).collect();
+                let resent_after_ms = attempt.may_be_applied.then(|| io.now.mono.ms_since(attempt.first_sent) as u32);
+                let writer = CacheWriter { id: writer.id, sequence: attempt.sequence, resent_after_ms };
+                let writer = ops.iter().any(CacheOp::is_write).then_some(writer);
+                attempt.state = State::Sent(io.send(&proto::Cache { topic_id, partition, ops, writer }));
+            }
+        }
+        self.lanes = lanes;
+        if !self.unrouted.is_empty() && self.lanes.values().all(|lane| lane.attempt.is_none()) {
+            return Some(Progress::NeedsTopic);
+        }
+        (self.replied == self.commands.len()).then_some(Progress::Done)
+    }
+
+    /// How many operations the next request has. A command is divided only if it is too large by itself.
+    fn request_length(&self, lane: &Lane) -> usize {
+        let (mut bytes, mut whole) = (0, 0);
+        for (count, at) in lane.queue.iter().enumerate() {
+            if count > 0 && self.owners[*at] != self.owners[lane.queue[count - 1]] {
+                whole = count;
+            }
+            bytes += self.ops[*at].item_bytes();
+            if count == MAX_OPS || (count > 0 && bytes > REQUEST_BYTES) || (lane.is_split && whole > 0) {
+                return if whole > 0 { whole } else { count };
+            }
+        }
+        lane.queue.len()
+    }
+
+    fn responded(&mut self, io: &Io, lane: &mut Lane, response: Result<CacheOk, Error>) {
+        let Some(mut attempt) = lane.attempt.take() else { return };
+        let mut error = match response {
+            Ok(CacheOk { results }) if (1..=attempt.ops).contains(&results.len()) => {
+                return lane.queue.drain(..results.len()).zip(results).for_each(|(at, one)| self.complete(at, Ok(one)));
+            }
+            Ok(_) => Error::new(ErrorKind::Internal, "the response has the wrong number of results"),
+            Err(error) => error,
+        };
+        let is_write = lane.queue.range(..attempt.ops).any(|at| self.ops[*at].is_write());
+        attempt.may_be_applied |= is_write && error.advice() == Advice::Unknown;
+        if let Some(at) = attempt.retries.next(io, &error) {
+            lane.attempt = Some(Attempt { state: State::Due(at), ..attempt });
+            return;
+        }
+        self.is_unauthenticated |= error.kind == ErrorKind::Unauthenticated;
+        let is_stale = matches!(error.kind, ErrorKind::TopicNotFound | ErrorKind::Forbidden) && self.routings == 1;
+        let has_several = self.owners[lane.queue[0]] != self.owners[lane.queue[attempt.ops - 1]];
+        if attempt.may_be_applied {
+            error.kind = ErrorKind::OutcomeUnknown;
+        } else if is_stale {
+            return self.unrouted.extend(lane.queue.drain(..));
+        } else if has_several && error.advice() == Advice::Terminal {
+            lane.is_split = true;
+            return;
+        }
+        let failure = error.into();
+        lane.queue.drain(..attempt.ops).for_each(|at| self.complete(at, Err(&failure)));
+    }
+
+    fn complete(&mut self, at: usize, outcome: Result<CacheResult, &Failure>) {
+        let command = &mut self.commands[self.owners[at]];
+        command.missing -= 1;
+        match outcome {
+            _ if command.reply.is_err() => {}
+            Err(failure) => command.reply = Err(failure.clone()),
+            Ok(result) if command.value_bytes + result.value.len() > MAX_REPLY_BYTES => {
+                command.reply = Err(format!("the reply exceeds {MAX_REPLY_BYTES} bytes; request fewer keys").into());
+            }
+            Ok(result) => {
+                command.value_bytes += result.value.len();
+                self.held_bytes += result.value.len();
+                self.results[at] = result;
+            }
+        }
+    }
+
+    fn reply(&mut self, io: &mut Io) {
+        while let Some(command) = self.commands.get(self.replied).filter(|command| command.missing == 0) {
+            let results = &mut self.results[command.ops.clone()];
+            match &command.reply {
+                Ok(shape) => io.replies.results(*shape, results),
+                Err(failure) => io.replies.error(failure),
+            }
+            results.fill(CacheResult::default());
+            (self.replied, self.held_bytes) = (self.replied + 1, self.held_bytes - command.value_bytes);
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Limits and helpers for cache requests, shared by brokers and clients.
+
+use bytes::Bytes;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+
+use crate::proto::{CacheAction, CacheOp};
+
+/// The longest key.
+pub const MAX_KEY_BYTES: usize = 16 << 10;
+/// The largest key and value together, whatever the topic's `max_batch_bytes`.
+pub const MAX_ITEM_BYTES: usize = 4 << 20;
+/// The most operations in a request.
+pub const MAX_OPS: usize = 1024;
+/// The largest request body.
+pub const MAX_REQUEST_BYTES: usize = MAX_ITEM_BYTES + (64 << 10);
+/// A response takes no further value, key or event once it has this many bytes of them.
+pub const RESPONSE_BYTES: usize = 1 << 20;
+/// The largest limit of a scan.
+pub const MAX_SCAN_KEYS: u32 = 1000;
+
+impl CacheOp {
+    /// An unconditional operation that returns no value.
+    pub fn new(action: CacheAction, key: Bytes) -> Self {
+        Self { action: action as i32, key, ..Self::default() }
+    }
+
+    /// Whether it can change its key.
+    pub fn is_write(&self) -> bool {
+        self.action != CacheAction::Get as i32
+    }
+
+    /// Whether its result says anything about the stored value.
+    pub fn is_read(&self) -> bool {
+        self.return_value || matches!(self.action(), CacheAction::Get | CacheAction::Incr | CacheAction::IncrDecimal)
+    }
+
+    /// The size of its key and value.
+    pub fn item_bytes(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+}
+
+/// Whether an encoded request has far more fields than [`MAX_OPS`], which decoding would multiply in size.
+pub fn has_too_many_fields(mut body: &[u8]) -> bool {
+    let mut skip =
+        || decode_key(&mut body).and_then(|(tag, kind)| skip_field(kind, tag, &mut body, DecodeContext::default()));
+    (0..2 * MAX_OPS).all(|_| skip().is_ok())
+}
+
+/// Parses a 64-bit integer in its canonical form, without a plus sign, leading zeros or spaces.
+pub fn parse_integer(text: &[u8]) -> Option<i64> {
+    let is_canonical = matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    std::str::from_utf8(text).ok().filter(|_| is_canonical)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+    use crate::proto::Cache;
+
+    #[test]
+    fn only_canonical_integers_are_parsed() {
+        assert_eq!([&b"0"[..], b"-9223372036854775808"].map(parse_integer), [Some(0), Some(i64::MIN)]);
+        for text in ["", "-", "-0", "+1", "01", " 1", "1 ", "1.0", "9223372036854775808"] {
+            assert_eq!(parse_integer(text.as_bytes()), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn fields_are_counted_without_decoding() {
+        let request = |count| Cache { topic_id: 1, ops: vec![CacheOp::default(); count], ..Cache::default() };
+        assert!(!has_too_many_fields(&request(MAX_OPS).encode_to_vec()));
+        assert!(has_too_many_fields(&request(2 * MAX_OPS).encode_to_vec()));
+    }
+}
