@@ -11,9 +11,9 @@ use crate::support::members::Members;
 use crate::support::{bound, wait_until};
 
 async fn open(members: &Members, node: u32) -> Cache {
-    let key = std::fs::read_to_string(members.clients.file("admin-key")).unwrap();
+    let key = std::fs::read_to_string(members.clients.file("admin-key")).ok();
     let config = ClientConfig::with_seeds([&members.broker(node).client]).unwrap();
-    let config = ClientConfig { credentials: Some(Credentials::ApiKey(key.trim().into())), ..config };
+    let config = ClientConfig { credentials: key.map(|key| Credentials::ApiKey(key.trim().into())), ..config };
     Client::connect(config).await.unwrap().cache("c").await.unwrap()
 }
 
