@@ -1,0 +1,164 @@
+# docs/kubernetes.md in the Lockgate repository describes layouts, upgrades and scaling.
+
+image:
+  # Build deploy/Dockerfile and push it to your registry.
+  repository: lockgate
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The prefix of all resource names. Default: the release name, followed by -lockgate unless it contains that.
+fullnameOverride: ""
+clusterDomain: cluster.local
+# Listens on [::] instead of 0.0.0.0, for pods with IPv6 addresses.
+ipv6: false
+
+cluster:
+  # An existing Secret with the output of `lockgate cluster secret` under the key `secret`. Default: PREFIX-cluster.
+  secretName: ""
+  # How many pods create the cluster together: the first controllers or, without those, the first public brokers.
+  # All other pods join. It cannot be changed while bootstrap is true.
+  founders: 3
+  # Set to false once the cluster runs, so that founders with empty volumes can never create a second one.
+  bootstrap: true
+
+# Public brokers: the endpoints of the client Service. Node ids start at 1, or at 101 with dedicated controllers.
+brokers:
+  replicas: 3
+  # Threads that serve partitions; request one CPU for each.
+  shards: 2
+  resources:
+    requests: { cpu: "2", memory: 2Gi }
+    limits: { memory: 2Gi }
+  storage:
+    size: 20Gi
+    # Default: the cluster's default StorageClass.
+    className: ""
+  updateStrategy: RollingUpdate
+  # Override the top-level settings.
+  settings: {}
+  nodeSelector: {}
+  tolerations: []
+
+# Brokers that clients reach only through the public ones. Node ids start at 1001.
+privateBrokers:
+  replicas: 0
+  shards: 2
+  resources:
+    requests: { cpu: "2", memory: 2Gi }
+    limits: { memory: 2Gi }
+  storage:
+    size: 20Gi
+    className: ""
+  # Kubernetes rolls StatefulSets concurrently. With RollingUpdate here too, a public and a private broker would restart
+  # together, and partitions would lose their majority.
+  updateStrategy: OnDelete
+  settings: {}
+  nodeSelector: {}
+  tolerations: []
+
+# Dedicated controllers, which hold no partitions. With 0, every broker has both roles. Node ids start at 1.
+# A cluster cannot switch between the two layouts.
+controllers:
+  replicas: 0
+  shards: 1
+  resources:
+    requests: { cpu: 250m, memory: 1Gi }
+    limits: { memory: 1Gi }
+  storage:
+    size: 4Gi
+    className: ""
+  updateStrategy: RollingUpdate
+  settings: {}
+  nodeSelector: {}
+  tolerations: []
+
+# Server settings for every node, as in docs/configuration.md. Example: {log.format: json, journal.max_bytes: 2GiB}
+settings: {}
+
+# The client Service.
+service:
+  type: ClusterIP
+  port: 7400
+  # The one host:port at which clients reach this Service. If empty, clients connect to the pods directly, which works
+  # only inside Kubernetes.
+  advertise: ""
+  # With type NodePort or LoadBalancer; 0 lets Kubernetes choose.
+  nodePort: 0
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+# A second listener and Service, PREFIX-internal:7402, whose clients connect directly to all brokers, even private ones.
+internalListener:
+  enabled: false
+  # Whether it uses tls.client, if that is set.
+  tls: true
+
+# Names of existing Secrets with the keys tls.crt and tls.key.
+tls:
+  client:
+    secretName: ""
+    # Requires client certificates signed by the Secret's ca.crt.
+    requireClientCertificate: false
+  # Also needs ca.crt.
+  peer:
+    secretName: ""
+  admin:
+    secretName: ""
+
+metrics:
+  # An existing Secret whose key `token` grants access to /metrics, events and probe details.
+  tokenSecretName: ""
+  # Serves /metrics without a token.
+  public: false
+  # Needs the Prometheus Operator.
+  podMonitor:
+    enabled: false
+    interval: 15s
+    labels: {}
+    # With tls.admin: the PodMonitor's tlsConfig.
+    tlsConfig: {}
+
+# required: at most one broker and one controller on a machine. preferred: for clusters with fewer machines.
+antiAffinity: required
+# Pods are spread over the values of this node label. If a pod has the label too, it becomes node.zone.
+zoneLabel: topology.kubernetes.io/zone
+
+# Lets evictions take one broker and one controller at a time.
+podDisruptionBudget:
+  enabled: true
+
+# Restricts the peer port to this release's pods, and closes the client port of private brokers and controllers.
+networkPolicy:
+  enabled: false
+  # NetworkPolicy peers that may use each port; an empty list allows all.
+  clientFrom: []
+  internalFrom: []
+  adminFrom: []
+
+# How long recovery may take before the kubelet restarts a pod.
+startupTimeoutSeconds: 1800
+# Must exceed shutdown.pre_drain + shutdown.drain_timeout + 10 s.
+terminationGracePeriodSeconds: 45
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+serviceAccountName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
