@@ -1,0 +1,151 @@
+# Unit tests of the alert rules, for `promtool test rules`.
+rule_files: [../../deploy/prometheus/alerts.yaml]
+evaluation_interval: 1m
+
+tests:
+  # Each job has one fault, from minute 10 to minute 40.
+  - name: every alert fires for its own fault only, after its delay, and resolves
+    interval: 1m
+    input_series:
+      - { series: 'lockgate_journal_poisoned{job="JournalFailed"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_journal_stalled{job="JournalStalled"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_disk_full{job="DiskFull"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_journal_at_bound{job="JournalAtLimit"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_partitions_failed{job="ReplicasFailed"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_partitions_leaderless{job="PartitionsLeaderless"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_catalog_leaderless{job="CatalogLeaderless"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_public_brokers{job="NoPublicBroker"}', values: 1x9 0x29 1x40 }
+      - { series: 'lockgate_peers{job="NoPublicBroker"}', values: 2x80 }
+      - { series: 'up{job="NodeUnreachable"}', values: 1x9 0x29 1x40 }
+      - { series: 'lockgate_build_info{job="NodeUnreachable"}', values: 1x9 stale _x29 1x40 }
+      - { series: 'lockgate_ready{job="NodeNotReady"}', values: 1x9 0x29 1x40 }
+      - { series: 'lockgate_node_transitions_total{job="NodeFailed",from="live",to="dead"}', values: 0x9 1x70 }
+      - { series: 'lockgate_node_transitions_total{job="NodeFailed",from="draining",to="left"}', values: 0+1x80 }
+      - { series: 'lockgate_nodes{job="NodesNotLive",state="dead"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_nodes{job="NodesNotLive",state="live"}', values: 3x9 2x29 3x40 }
+      - { series: 'lockgate_node_heartbeat_age_seconds{job="HeartbeatOverdue"}', values: 0.5x9 20x29 0.5x40 }
+      - { series: 'lockgate_node_registrations_total{job="RegistrationRejected",outcome="rejected"}', values: 0x9 1x70 }
+      - { series: 'lockgate_replicas_lagging{job="ReplicasLagging"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_partitions_under_replicated{job="PartitionsUnderReplicated"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_partitions_unplaceable{job="PartitionsUnplaceable"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_view_age_seconds{job="MetadataStale"}', values: 1x9 60x29 1x40 }
+      - { series: 'lockgate_peers{job="PeersUnreachable"}', values: 2x80 }
+      - { series: 'lockgate_peers_reached{job="PeersUnreachable"}', values: 2x9 1x29 2x40 }
+      - { series: 'lockgate_peer_messages_lost_total{job="ReplicationMessagesLost"}', values: 0x9 5+5x29 150x40 }
+      - { series: 'lockgate_peers{job="ReplicationMessagesLost"}', values: 2x80 }
+      - { series: 'lockgate_peers_reached{job="ReplicationMessagesLost"}', values: 2x80 }
+      - { series: 'lockgate_elections_won_total{job="FrequentElections"}', values: 0x9 1+1x29 30x40 }
+      - { series: 'lockgate_forward_rejections_total{job="ForwardingRejected"}', values: 0x9 1x70 }
+      - { series: 'lockgate_work_messages{job="DeadLetterBacklog",state="dead"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_group_unowned_partitions{job="GroupPartitionsUnowned"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_partitions_unsynced{job="SegmentSyncFailed"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_scrub_damaged_places{job="SegmentDamaged"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_recovery_findings{job="JournalDamaged",kind="damage"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_file_failures_total{job="FileOperationsFailing"}', values: 0x9 1x70 }
+      - series: 'lockgate_journal_write_seconds_bucket{job="JournalSlow",le="0.01"}'
+        values: 0+100x9 900x29 1000+100x40
+      - { series: 'lockgate_journal_write_seconds_bucket{job="JournalSlow",le="1"}', values: 0+100x80 }
+      - { series: 'lockgate_journal_write_seconds_bucket{job="JournalSlow",le="+Inf"}', values: 0+100x80 }
+      - { series: 'lockgate_publish_refused_total{job="PublishesRejected"}', values: 0x9 5+5x29 150x40 }
+      - { series: 'lockgate_connections_paused{job="Backpressure"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_connections_refused_total{job="ConnectionsRejected"}', values: 0x9 1x70 }
+      - { series: 'lockgate_accept_failures_total{job="AcceptsFailing"}', values: 0x9 1x70 }
+      - series: 'lockgate_certificate_expires_at_seconds{job="CertificateExpiring"}'
+        values: 1300000x9 1200000x29 9000000x40
+      - series: 'lockgate_peer_certificate_expires_at_seconds{job="PeerCertificateExpiring"}'
+        values: 1300000x9 1200000x29 9000000x40
+      - { series: 'lockgate_internal_errors_total{job="InternalErrors"}', values: 0x9 1x70 }
+    promql_expr_test:
+      - expr: &firing count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+      - expr: &new count by (alertname, job) (ALERTS{alertstate="firing"} unless ALERTS offset 1m)
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="LockgateJournalFailed",job="JournalFailed"}', value: 1 }
+          - { labels: '{alertname="LockgateJournalStalled",job="JournalStalled"}', value: 1 }
+          - { labels: '{alertname="LockgateDiskFull",job="DiskFull"}', value: 1 }
+          - { labels: '{alertname="LockgateNodeFailed",job="NodeFailed"}', value: 1 }
+          - { labels: '{alertname="LockgateRegistrationRejected",job="RegistrationRejected"}', value: 1 }
+          - { labels: '{alertname="LockgateMetadataStale",job="MetadataStale"}', value: 1 }
+          - { labels: '{alertname="LockgateForwardingRejected",job="ForwardingRejected"}', value: 1 }
+          - { labels: '{alertname="LockgateSegmentSyncFailed",job="SegmentSyncFailed"}', value: 1 }
+          - { labels: '{alertname="LockgateSegmentDamaged",job="SegmentDamaged"}', value: 1 }
+          - { labels: '{alertname="LockgateJournalDamaged",job="JournalDamaged"}', value: 1 }
+          - { labels: '{alertname="LockgateFileOperationsFailing",job="FileOperationsFailing"}', value: 1 }
+          - { labels: '{alertname="LockgateConnectionsRejected",job="ConnectionsRejected"}', value: 1 }
+          - { labels: '{alertname="LockgateAcceptsFailing",job="AcceptsFailing"}', value: 1 }
+          - { labels: '{alertname="LockgateCertificateExpiring",job="CertificateExpiring"}', value: 1 }
+          - { labels: '{alertname="LockgatePeerCertificateExpiring",job="PeerCertificateExpiring"}', value: 1 }
+          - { labels: '{alertname="LockgateInternalErrors",job="InternalErrors"}', value: 1 }
+      - expr: *new
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="LockgateJournalAtLimit",job="JournalAtLimit"}', value: 1 }
+          - { labels: '{alertname="LockgateReplicasFailed",job="ReplicasFailed"}', value: 1 }
+          - { labels: '{alertname="LockgatePartitionsLeaderless",job="PartitionsLeaderless"}', value: 1 }
+          - { labels: '{alertname="LockgateCatalogLeaderless",job="CatalogLeaderless"}', value: 1 }
+          - { labels: '{alertname="LockgateNoPublicBroker",job="NoPublicBroker"}', value: 1 }
+          - { labels: '{alertname="LockgateHeartbeatOverdue",job="HeartbeatOverdue"}', value: 1 }
+          - { labels: '{alertname="LockgateReplicasLagging",job="ReplicasLagging"}', value: 1 }
+          - { labels: '{alertname="LockgatePartitionsUnderReplicated",job="PartitionsUnderReplicated"}', value: 1 }
+          - { labels: '{alertname="LockgatePeersUnreachable",job="PeersUnreachable"}', value: 1 }
+          - { labels: '{alertname="LockgateDeadLetterBacklog",job="DeadLetterBacklog"}', value: 1 }
+      - expr: *new
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="LockgateNodeUnreachable",job="NodeUnreachable"}', value: 1 }
+          - { labels: '{alertname="LockgateGroupPartitionsUnowned",job="GroupPartitionsUnowned"}', value: 1 }
+      - expr: *new
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="LockgateNodesNotLive",job="NodesNotLive"}', value: 1 }
+          - { labels: '{alertname="LockgatePartitionsUnplaceable",job="PartitionsUnplaceable"}', value: 1 }
+          - { labels: '{alertname="LockgateReplicationMessagesLost",job="ReplicationMessagesLost"}', value: 1 }
+      - expr: *new
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="LockgateNodeNotReady",job="NodeNotReady"}', value: 1 }
+          - { labels: '{alertname="LockgateJournalSlow",job="JournalSlow"}', value: 1 }
+          - { labels: '{alertname="LockgatePublishesRejected",job="PublishesRejected"}', value: 1 }
+          - { labels: '{alertname="LockgateBackpressure",job="Backpressure"}', value: 1 }
+      - expr: *new
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="LockgateFrequentElections",job="FrequentElections"}', value: 1 }
+      - { expr: *firing, eval_time: 60m }
+
+  - name: a standalone broker needs no public broker, and other jobs' targets are ignored
+    interval: 1m
+    input_series:
+      - { series: 'lockgate_public_brokers{job="j",instance="i"}', values: 0x30 }
+      - { series: 'lockgate_peers{job="j",instance="i"}', values: 0x30 }
+      - { series: 'lockgate_build_info{job="j",instance="i"}', values: 1x30 }
+      - { series: 'up{job="other",instance="i"}', values: 0x30 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 30m }
+
+  - name: messages lost to an unreachable node raise only that alert
+    interval: 1m
+    input_series:
+      - { series: 'lockgate_peer_messages_lost_total{job="j"}', values: 0+5x10 }
+      - { series: 'lockgate_peers{job="j"}', values: 2x10 }
+      - { series: 'lockgate_peers_reached{job="j"}', values: 1x10 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples: [{ labels: '{alertname="LockgatePeersUnreachable",job="j"}', value: 1 }]
+
+  - name: a cluster's alert fires once, whichever nodes report it
+    interval: 1m
+    input_series:
+      - { series: 'lockgate_nodes{job="j",instance="a",region="x",state="dead"}', values: 1x10 }
+      - { series: 'lockgate_nodes{job="j",instance="a",region="y",state="left"}', values: 1x10 }
+      - { series: 'lockgate_nodes{job="j",instance="b",region="x",state="dead"}', values: 1x10 }
+    alert_rule_test:
+      - alertname: LockgateNodesNotLive
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: j, severity: warning }
+            exp_annotations:
+              summary: 2 nodes of j are down or drained
+              description: See `lockgate cluster status`; start, resume or remove them.

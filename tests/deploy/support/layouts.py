@@ -1,0 +1,51 @@
+"""Values for the chart's layouts."""
+
+from support.release import LOAD_BALANCER
+
+SEPARATE = {
+    "controllers": {"replicas": 3},
+    "brokers": {"replicas": 1},
+    "privateBrokers": {"replicas": 2},
+    "service": LOAD_BALANCER,
+}
+TLS = {
+    "client": {"secretName": "client-tls", "requireClientCertificate": True},
+    "peer": {"secretName": "peer-tls"},
+    "admin": {"secretName": "admin-tls"},
+}
+EVERY_OPTION = {
+    **SEPARATE,
+    "image": {"repository": "registry.example/lockgate", "tag": "1", "pullSecrets": ["registry"]},
+    "ipv6": True,
+    "cluster": {"secretName": "own", "bootstrap": False},
+    "brokers": {
+        "replicas": 2,
+        "storage": {"className": "fast"},
+        "nodeSelector": {"disk": "nvme"},
+        "tolerations": [{"key": "dedicated", "operator": "Exists"}],
+    },
+    "service": {
+        **LOAD_BALANCER,
+        "nodePort": 30400,
+        "annotations": {"example.com/internal": "true"},
+        "loadBalancerSourceRanges": ["192.0.2.0/24"],
+    },
+    "internalListener": {"enabled": True},
+    "tls": TLS,
+    "metrics": {"tokenSecretName": "metrics"},
+    "antiAffinity": "preferred",
+    "networkPolicy": {"enabled": True, "adminFrom": [{"namespaceSelector": {"matchLabels": {"team": "ops"}}}]},
+    "podAnnotations": {"example.com/note": 'a: "b"\nc'},
+    "podLabels": {"team": "1"},
+    "priorityClassName": "system-cluster-critical",
+    "serviceAccountName": "default",
+    "extraEnv": [{"name": "SSL_CERT_FILE", "value": "/ca/ca.crt"}],
+    "extraVolumes": [{"name": "ca", "configMap": {"name": "ca"}}],
+    "extraVolumeMounts": [{"name": "ca", "mountPath": "/ca"}],
+}
+LAYOUTS = {
+    "default": {},
+    "single": {"cluster": {"founders": 1}, "brokers": {"replicas": 1}},
+    "separate": SEPARATE,
+    "every-option": EVERY_OPTION,
+}

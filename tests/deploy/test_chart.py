@@ -1,0 +1,170 @@
+"""The chart's manifests, and its errors for bad values."""
+
+import json
+import tomllib
+
+import kubernetes_validate
+import pytest
+import yaml
+
+from support import chart, image
+from support.chart import pods, render, selected
+from support.layouts import EVERY_OPTION, LAYOUTS, SEPARATE
+from support.tools import BINARY, run
+
+PUBLIC = {"lockgate-broker-101"}
+PRIVATE = {"lockgate-private-1001", "lockgate-private-1002"}
+CONTROLLERS = {"lockgate-controller-1", "lockgate-controller-2", "lockgate-controller-3"}
+
+
+@pytest.mark.parametrize("values", LAYOUTS.values(), ids=LAYOUTS)
+def test_lint_and_the_kubernetes_schemas_accept_the_layout(values, tmp_path):
+    (tmp_path / "values.json").write_text(json.dumps(values))
+    version = chart.OLDEST_KUBERNETES
+    run("helm", "lint", "--strict", "--kube-version", version, "--values", tmp_path / "values.json", chart.CHART)
+    for manifests in render(values).values():
+        for manifest in manifests.values():
+            kubernetes_validate.validate(manifest, version, strict=True)
+
+
+def test_the_chart_has_the_version_of_the_binary():
+    assert yaml.safe_load((chart.CHART / "Chart.yaml").read_text())["appVersion"] == run(BINARY, "--version").split()[1]
+
+
+def test_services_budgets_and_policies_select_the_right_pods():
+    manifests = render({**SEPARATE, "internalListener": {"enabled": True}, "networkPolicy": {"enabled": True}})
+
+    def selections(kind, selector):
+        return {name: selected(selector(one["spec"]), manifests) for name, one in manifests[kind].items()}
+
+    assert selections("Service", lambda spec: spec["selector"]) == {
+        "lockgate": PUBLIC,
+        "lockgate-admin": PUBLIC,
+        "lockgate-internal": PUBLIC | PRIVATE,
+        "lockgate-nodes": PUBLIC | PRIVATE | CONTROLLERS,
+    }
+    assert selections("StatefulSet", lambda spec: spec["selector"]["matchLabels"]) == {
+        "lockgate-broker": PUBLIC,
+        "lockgate-private": PRIVATE,
+        "lockgate-controller": CONTROLLERS,
+    }
+    assert selections("PodDisruptionBudget", lambda spec: spec["selector"]["matchLabels"]) == {
+        "lockgate-broker": PUBLIC | PRIVATE,
+        "lockgate-controller": CONTROLLERS,
+    }
+    assert selections("NetworkPolicy", lambda spec: spec["podSelector"]["matchLabels"]) == {
+        "lockgate-clients": PUBLIC,
+        "lockgate-nodes": PUBLIC | PRIVATE | CONTROLLERS,
+    }
+    ports = {
+        name: {port["port"] for rule in policy["spec"]["ingress"] for port in rule["ports"]}
+        for name, policy in manifests["NetworkPolicy"].items()
+    }
+    assert ports == {"lockgate-clients": {7400}, "lockgate-nodes": {7401, 7402, 7480}}
+    exposed = [one["spec"]["ports"] for one in manifests["Service"].values() if one["spec"].get("type")]
+    assert exposed == [[{"name": "client", "port": 9400, "targetPort": "client"}]]
+
+
+def test_brokers_never_share_a_machine_or_restart_together():
+    manifests = render(SEPARATE)
+    for name, pod in pods(manifests).items():
+        (term,) = pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+        expected = CONTROLLERS if name in CONTROLLERS else PUBLIC | PRIVATE
+        assert selected(term["labelSelector"]["matchLabels"], manifests) == expected
+    sets = manifests["StatefulSet"]
+    rolling = {name for name, one in sets.items() if one["spec"]["updateStrategy"]["type"] == "RollingUpdate"}
+    assert rolling == {"lockgate-broker", "lockgate-controller"}
+    assert {one["spec"]["podManagementPolicy"] for one in sets.values()} == {"Parallel"}
+
+
+def test_pods_are_unprivileged():
+    for pod in pods(render(SEPARATE)).values():
+        context, (container,) = pod["spec"]["securityContext"], pod["spec"]["containers"]
+        assert context["runAsNonRoot"]
+        assert (context["runAsUser"], context["runAsGroup"]) == image.USER
+        assert not pod["spec"]["automountServiceAccountToken"]
+        assert container["securityContext"] == {
+            "allowPrivilegeEscalation": False,
+            "readOnlyRootFilesystem": True,
+            "capabilities": {"drop": ["ALL"]},
+        }
+
+
+@pytest.mark.parametrize("bootstrap", [True, False])
+def test_a_setting_restarts_its_pool_and_scaling_restarts_nothing(bootstrap):
+    def templates(brokers):
+        manifests = render({**SEPARATE, "cluster": {"bootstrap": bootstrap}, "brokers": brokers})
+        return {name: one["spec"]["template"] for name, one in manifests["StatefulSet"].items()}
+
+    before, changed = templates({"replicas": 3}), templates({"replicas": 3, "settings": {"log.level": "debug"}})
+    assert templates({"replicas": 9}) == before
+    assert [name for name in before if before[name] != changed[name]] == ["lockgate-broker"]
+
+
+def test_settings_keep_their_values_in_nested_and_dotted_form():
+    text = 'note=a "b"\n{{ c }} <d>'
+    settings = {"log": {"level": "warn"}, "journal.max_bytes": 4294967296, "node.labels": text, "scrub.every": None}
+    brokers = {"settings": {"log.level": "debug", "oidc.trusted_hosts": ["a:1", "b:2"], "metrics.per_topic": True}}
+    config = render({"settings": settings, "brokers": brokers})["ConfigMap"]["lockgate"]["data"]["broker.toml"]
+    assert tomllib.loads(config) == {
+        "cluster": {"secret_file": "/etc/lockgate/cluster/secret"},
+        "journal": {"max_bytes": 4294967296},
+        "log": {"level": "debug"},
+        "metrics": {"per_topic": True},
+        "node": {"labels": text},
+        "oidc": {"trusted_hosts": ["a:1", "b:2"]},
+        "shards": {"count": 2},
+    }
+
+
+def test_the_pod_monitor_scrapes_every_node_with_the_token():
+    monitor = {"enabled": True, "labels": {"release": "monitoring"}, "tlsConfig": {"serverName": "lockgate"}}
+    manifests = render({**EVERY_OPTION, "metrics": {"tokenSecretName": "scrape", "podMonitor": monitor}})
+    monitor = manifests["PodMonitor"]["lockgate"]
+    (endpoint,) = monitor["spec"]["podMetricsEndpoints"]
+    assert monitor["metadata"]["labels"]["release"] == "monitoring"
+    assert selected(monitor["spec"]["selector"]["matchLabels"], manifests) == pods(manifests).keys()
+    assert (endpoint["port"], endpoint["scheme"]) == ("admin", "https")
+    assert endpoint["tlsConfig"] == {"serverName": "lockgate"}
+    assert endpoint["authorization"] == {"credentials": {"name": "scrape", "key": "token"}}
+
+
+def test_the_longest_name_fits_a_stateful_set():
+    assert max(map(len, render(SEPARATE, "a" * 32)["StatefulSet"])) == 52
+    assert "at most 41" in chart.template(SEPARATE, "a" * 33).stderr
+
+
+def test_kubernetes_without_the_pod_index_label_is_rejected():
+    assert ">=1.28" in chart.template({}, version="1.27.9").stderr
+
+
+MONITOR = {"podMonitor": {"enabled": True}}
+BAD_VALUES = [
+    ({"replicas": 3}, "replicas"),
+    ({"brokers": {"replica": 3}}, "replica"),
+    ({"brokers": {"replicas": 0}}, "replicas"),
+    ({"brokers": {"replicas": 901}}, "900"),
+    ({"brokers": {"storage": {"size": "20GB"}}}, "size"),
+    ({"cluster": {"founders": 8}}, "founders"),
+    ({"service": {"advertise": "lockgate.example"}}, "advertise"),
+    ({"settings": {"log": {"level = 1\nx": 1}}}, "pattern"),
+    ({"brokers": {"replicas": 2}}, "cluster.founders is 3, but brokers.replicas is 2"),
+    ({"controllers": {"replicas": 2}}, "cluster.founders is 3, but controllers.replicas is 2"),
+    ({"controllers": {"replicas": 1}, "cluster": {"founders": 1}}, "use at least 2"),
+    ({"brokers": {"replicas": 1}, "cluster": {"bootstrap": False}}, "no other member to join"),
+    ({"service": {"type": "LoadBalancer"}}, "set service.advertise"),
+    ({"service": {"nodePort": 30400}}, "service.type is ClusterIP"),
+    ({"tls": {"client": {"requireClientCertificate": True}}}, "set tls.client.secretName"),
+    ({"metrics": MONITOR}, "set metrics.tokenSecretName or metrics.public"),
+    ({"metrics": {**MONITOR, "public": True}, "tls": {"admin": {"secretName": "a"}}}, "podMonitor.tlsConfig"),
+    ({"settings": {"shards": {"count": 4}}}, "use brokers.shards"),
+    ({"brokers": {"settings": {"broker.advertise": "a:1"}}}, "use service.advertise"),
+    ({"fullnameOverride": "1st"}, "must start with a letter"),
+]
+
+
+@pytest.mark.parametrize(("values", "message"), BAD_VALUES, ids=[message for _, message in BAD_VALUES])
+def test_bad_values_are_rejected(values, message):
+    result = chart.template(values)
+    assert result.returncode != 0
+    assert message in result.stderr
