@@ -33,6 +33,7 @@ def test_combined_roles_survive_a_rolling_update_behind_a_load_balancer(network)
     values = {"service": LOAD_BALANCER, **QUICK_SHUTDOWN}
     release = Release(network, values)
     client = release.outside_client()
+    client.wait_for_nodes(3)
     client.create_topic("orders")
     client.publish_and_consume("orders")
 
@@ -79,8 +80,8 @@ def test_separate_roles_serve_private_brokers_through_the_public_address_with_tl
 
     # Clients of the internal listener need no gateway.
     internal = release.inside_client("lockgate-internal")
-    internal.create_topic("direct", partitions=3, replicas=1)
-    partition = internal.leaders("direct").index(1001)
+    internal.create_topic("direct", partitions=12, replicas=1)
+    partition = next(index for index, leader in enumerate(internal.leaders("direct")) if leader != 101)
     release.pods["lockgate-broker-101"].stop(SIGKILL)
     internal.run("produce", "direct", "--partition", partition, input="hello\n")
     assert internal.run("consume", "direct", "--partition", partition) == "hello\n"
@@ -112,6 +113,7 @@ def test_a_founder_with_a_new_volume_is_rebuilt(network):
     values = {"service": LOAD_BALANCER, **QUICK_SHUTDOWN}
     release = Release(network, values)
     client = release.outside_client()
+    client.wait_for_nodes(3)
     client.create_topic("orders")
     client.publish_and_consume("orders")
 

@@ -127,6 +127,7 @@ def test_compose_serves_all_partitions_on_the_published_port_and_keeps_them_acro
     project.up()
     key = project.containers["broker-1"].output("cat", "/var/lib/lockgate/data/admin-key")
     client = Client(network, "lockgate.example:9400", key)
+    client.wait_for_nodes(3)
     client.create_topic("orders")
     client.publish_and_consume("orders")
     assert {2, 3} & set(client.leaders("orders"))
