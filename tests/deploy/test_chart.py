@@ -9,7 +9,7 @@ import yaml
 
 from support import chart, image
 from support.chart import pods, render, selected
-from support.layouts import EVERY_OPTION, LAYOUTS, SEPARATE
+from support.layouts import DISKLESS, EVERY_OPTION, LAYOUTS, SEPARATE
 from support.tools import BINARY, run
 
 PUBLIC = {"lockgate-broker-101"}
@@ -129,6 +129,13 @@ def test_the_pod_monitor_scrapes_every_node_with_the_token():
     assert endpoint["authorization"] == {"credentials": {"name": "scrape", "key": "token"}}
 
 
+def test_only_controllers_get_the_database_url_and_only_brokers_a_claim():
+    for name, pod in pods(render(DISKLESS)).items():
+        volumes = pod["spec"]["volumes"]
+        assert any(volume["name"] == "postgres" for volume in volumes) == (name in CONTROLLERS)
+        assert any("persistentVolumeClaim" in volume for volume in volumes) == (name not in CONTROLLERS)
+
+
 def test_the_longest_name_fits_a_stateful_set():
     assert max(map(len, render(SEPARATE, "a" * 32)["StatefulSet"])) == 52
     assert "at most 41" in chart.template(SEPARATE, "a" * 33).stderr
@@ -159,6 +166,11 @@ BAD_VALUES = [
     ({"metrics": {**MONITOR, "public": True}, "tls": {"admin": {"secretName": "a"}}}, "podMonitor.tlsConfig"),
     ({"settings": {"shards": {"count": 4}}}, "use brokers.shards"),
     ({"brokers": {"settings": {"broker.advertise": "a:1"}}}, "use service.advertise"),
+    ({"metadata": {"backend": "etcd"}}, "backend"),
+    ({"metadata": {"backend": "postgres"}}, "set metadata.postgres.secretName"),
+    ({"settings": {"metadata.postgres_url": "postgres://db"}}, "use the values under metadata"),
+    ({**DISKLESS, "metadata": {"backend": "raft"}}, "controllers.storage.persistent is false"),
+    ({"metadata": DISKLESS["metadata"], "brokers": {"storage": {"persistent": False}}}, "brokers.storage.persistent"),
     ({"fullnameOverride": "1st"}, "must start with a letter"),
 ]
 

@@ -6,11 +6,9 @@ import pytest
 
 from support.certificates import tls_secret
 from support.container import make_directory
-from support.layouts import LAYOUTS, SEPARATE, TLS
+from support.layouts import LAYOUTS, QUICK_SHUTDOWN, SEPARATE, TLS
 from support.release import LOAD_BALANCER, PUBLIC_HOST, SERVICE_DOMAIN, Release
 from support.tools import until
-
-QUICK_SHUTDOWN = {"settings": {"shutdown.pre_drain": "100ms"}}
 
 
 def test_the_default_values_serve_clients_inside_kubernetes(network):

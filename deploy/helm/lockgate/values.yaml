@@ -24,6 +24,16 @@ cluster:
   # Set to false once the cluster runs, so that founders with empty volumes can never create a second one.
   bootstrap: true
 
+metadata:
+  # Where the catalog is kept: raft or postgres.
+  backend: raft
+  postgres:
+    # An existing Secret with the database's URL under this key. Only pods with the controller role mount it.
+    secretName: ""
+    key: url
+    # An existing Secret whose ca.crt is mounted at /etc/lockgate/postgres-ca/ca.crt, for sslrootcert in the URL.
+    caSecretName: ""
+
 # Public brokers: the endpoints of the client Service. Node ids start at 1, or at 101 with dedicated controllers.
 brokers:
   replicas: 3
@@ -68,6 +78,8 @@ controllers:
     requests: { cpu: 250m, memory: 1Gi }
     limits: { memory: 1Gi }
   storage:
+    # With the postgres backend, false replaces the claim with an emptyDir of this size.
+    persistent: true
     size: 4Gi
     className: ""
   updateStrategy: RollingUpdate

@@ -2,11 +2,19 @@
 
 from support.release import LOAD_BALANCER
 
+QUICK_SHUTDOWN = {"settings": {"shutdown.pre_drain": "100ms"}}
 SEPARATE = {
     "controllers": {"replicas": 3},
     "brokers": {"replicas": 1},
     "privateBrokers": {"replicas": 2},
     "service": LOAD_BALANCER,
+}
+METADATA = {"backend": "postgres", "postgres": {"secretName": "database", "key": "uri", "caSecretName": "database-ca"}}
+DISKLESS = {
+    **SEPARATE,
+    "metadata": METADATA,
+    "cluster": {"founders": 2},
+    "controllers": {"replicas": 2, "storage": {"persistent": False}},
 }
 TLS = {
     "client": {"secretName": "client-tls", "requireClientCertificate": True},
@@ -47,5 +55,6 @@ LAYOUTS = {
     "default": {},
     "single": {"cluster": {"founders": 1}, "brokers": {"replicas": 1}},
     "separate": SEPARATE,
+    "diskless": DISKLESS,
     "every-option": EVERY_OPTION,
 }

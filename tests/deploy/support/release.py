@@ -65,6 +65,10 @@ def expand(text, variables):
     return re.sub(r"\$\((\w+)\)", lambda reference: variables[reference[1]], text)
 
 
+def project(data, source):
+    return {item["path"]: data[item["key"]] for item in source["items"]}
+
+
 class Release:
     """Installs the chart. `secrets` has the keys and values of Secrets by name; the cluster secret is generated."""
 
@@ -112,10 +116,13 @@ class Release:
         """Returns the directory of a volume, with the ownership that fsGroup gives it."""
         path, owner = self.network.directory / f"volume-{next(self.volumes)}", (0, group)
         if source := volume.get("secret"):
-            return make_directory(path, owner, 0o755, self.secrets[source["secretName"]], source["defaultMode"])
+            files = project(self.secrets[source["secretName"]], source)
+            return make_directory(path, owner, 0o755, files, source["defaultMode"])
         if source := volume.get("configMap"):
-            data = self.manifests["ConfigMap"][source["name"]]["data"]
-            return make_directory(path, owner, 0o755, {item["path"]: data[item["key"]] for item in source["items"]})
+            files = project(self.manifests["ConfigMap"][source["name"]]["data"], source)
+            return make_directory(path, owner, 0o755, files)
+        if "emptyDir" in volume:
+            return make_directory(path, owner, 0o2777)
         path = self.network.directory / volume["persistentVolumeClaim"]["claimName"]
         return path if path.exists() else make_directory(path, owner, 0o2775)
 

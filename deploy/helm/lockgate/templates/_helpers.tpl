@@ -42,6 +42,8 @@ lockgate/pool: broker
 -}}
 {{- $values := get $.Values .key -}}
 {{- if gt (int $values.replicas) 0 -}}
+{{- $_ := set . "persistent" (dig "storage" "persistent" true $values) -}}
+{{- $_ = set . "usesDatabase" (and (eq $.Values.metadata.backend "postgres") (contains "controller" .roles)) -}}
 {{- $pools = append $pools (merge . $values) -}}
 {{- end -}}
 {{- end -}}
@@ -64,17 +66,32 @@ Scaling beyond those leaves the list unchanged, and so restarts no pod.
 {{- join "," $addresses -}}
 {{- end -}}
 
-{{/* The Secrets of a pod, as a JSON object. Each is mounted at /etc/lockgate/KEY. */}}
+{{- define "lockgate.clusterSecret" -}}
+{{ .Values.cluster.secretName | default (printf "%s-cluster" (include "lockgate.name" .)) }}
+{{- end -}}
+
+{{/*
+The Secrets of a pool's pods, as a JSON object. Takes .root and .pool. Each is mounted at /etc/lockgate/NAME, with only
+the listed keys: a database's Secrets can also hold its CA's private key.
+*/}}
 {{- define "lockgate.secrets" -}}
+{{- $values := .root.Values -}}
+{{- $pair := list "tls.crt" "tls.key" -}}
+{{- $withCa := append $pair "ca.crt" -}}
 {{- $all := dict
-  "cluster" (.Values.cluster.secretName | default (printf "%s-cluster" (include "lockgate.name" .)))
-  "metrics" .Values.metrics.tokenSecretName
-  "client-tls" .Values.tls.client.secretName
-  "peer-tls" .Values.tls.peer.secretName
-  "admin-tls" .Values.tls.admin.secretName
+  "cluster" (dict "name" (include "lockgate.clusterSecret" .root) "keys" (list "secret"))
+  "metrics" (dict "name" $values.metrics.tokenSecretName "keys" (list "token"))
+  "client-tls" (dict "name" $values.tls.client.secretName "keys" (ternary $withCa $pair $values.tls.client.requireClientCertificate))
+  "peer-tls" (dict "name" $values.tls.peer.secretName "keys" $withCa)
+  "admin-tls" (dict "name" $values.tls.admin.secretName "keys" $pair)
 -}}
-{{- range $key, $name := $all -}}
-{{- if not $name }}{{ $_ := unset $all $key }}{{ end -}}
+{{- if .pool.usesDatabase -}}
+{{- $postgres := $values.metadata.postgres -}}
+{{- $_ := set $all "postgres" (dict "name" $postgres.secretName "keys" (list $postgres.key)) -}}
+{{- $_ = set $all "postgres-ca" (dict "name" $postgres.caSecretName "keys" (list "ca.crt")) -}}
+{{- end -}}
+{{- range $volume, $secret := $all -}}
+{{- if not $secret.name }}{{ $_ := unset $all $volume }}{{ end -}}
 {{- end -}}
 {{- toJson $all -}}
 {{- end -}}

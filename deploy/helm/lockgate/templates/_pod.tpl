@@ -3,7 +3,7 @@
 {{- $root := .root -}}
 {{- $pool := .pool -}}
 {{- $values := $root.Values -}}
-{{- $secrets := include "lockgate.secrets" $root | fromJson -}}
+{{- $secrets := include "lockgate.secrets" . | fromJson -}}
 metadata:
   labels:
     {{- $own := dict "app.kubernetes.io/component" $pool.component "lockgate/pool" $pool.name }}
@@ -30,6 +30,10 @@ spec:
   containers:
     - {{ include "lockgate.container" . | indent 6 | trim }}
   volumes:
+    {{- if not $pool.persistent }}
+    - name: data
+      emptyDir: { sizeLimit: {{ quote $pool.storage.size }} }
+    {{- end }}
     - name: config
       configMap:
         name: {{ include "lockgate.name" $root }}
@@ -38,8 +42,12 @@ spec:
     {{- range $key, $secret := $secrets }}
     - name: {{ $key }}
       secret:
-        secretName: {{ quote $secret }}
+        secretName: {{ quote $secret.name }}
         defaultMode: 288 # 0440
+        items:
+          {{- range $secret.keys }}
+          - { key: {{ quote . }}, path: {{ quote . }} }
+          {{- end }}
     {{- end }}
     {{- with $values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
@@ -127,7 +135,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 volumeMounts:
   - { name: data, mountPath: /var/lib/lockgate }
   - { name: config, mountPath: /etc/lockgate/config, readOnly: true }
-  {{- range $key, $_ := include "lockgate.secrets" $root | fromJson }}
+  {{- range $key, $_ := include "lockgate.secrets" . | fromJson }}
   - { name: {{ $key }}, mountPath: /etc/lockgate/{{ $key }}, readOnly: true }
   {{- end }}
   {{- with $values.extraVolumeMounts }}

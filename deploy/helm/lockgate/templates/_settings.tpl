@@ -20,6 +20,7 @@
   "^(data_dir|listen|admin\\.listen|peer\\.listen|node\\.id|broker\\.peer_advertise)$" "remove it"
   "^(node\\.roles|broker\\.visibility)$" "use controllers.replicas and privateBrokers.replicas"
   "^cluster\\.(nodes|join|secret_file)$" "use the values under cluster"
+  "^metadata\\.(backend|postgres_url|postgres_url_file)$" "use the values under metadata"
   "^broker\\.advertise$" "use service.advertise"
   "^shards\\.count$" (printf "use %s.shards" .pool.key)
   "^listener\\.internal\\." "use the values under internalListener"
@@ -34,6 +35,12 @@
 
 {{- $_ := set $settings "shards.count" .pool.shards -}}
 {{- $_ = set $settings "cluster.secret_file" "/etc/lockgate/cluster/secret" -}}
+{{- if eq $values.metadata.backend "postgres" -}}
+{{- $_ = set $settings "metadata.backend" "postgres" -}}
+{{- end -}}
+{{- if .pool.usesDatabase -}}
+{{- $_ = set $settings "metadata.postgres_url_file" (print "/etc/lockgate/postgres/" $values.metadata.postgres.key) -}}
+{{- end -}}
 {{- if $values.tls.client.secretName -}}
 {{- $_ = set $settings "tls.cert_file" "/etc/lockgate/client-tls/tls.crt" -}}
 {{- $_ = set $settings "tls.key_file" "/etc/lockgate/client-tls/tls.key" -}}

@@ -20,6 +20,15 @@
 {{- fail "cluster.bootstrap is false, but a single node has no other member to join; set cluster.bootstrap=true and cluster.founders=1" -}}
 {{- end -}}
 
+{{- if and (eq $values.metadata.backend "postgres") (not $values.metadata.postgres.secretName) -}}
+{{- fail "metadata.backend is postgres; set metadata.postgres.secretName to a Secret with the database's URL" -}}
+{{- end -}}
+{{- range include "lockgate.pools" . | fromJsonArray -}}
+{{- if and (not .persistent) (not (and .usesDatabase (eq .name "controller"))) -}}
+{{- fail (printf "%s.storage.persistent is false, so restarts would lose data; only controllers with metadata.backend=postgres need no volume" .key) -}}
+{{- end -}}
+{{- end -}}
+
 {{- if and (ne $values.service.type "ClusterIP") (not $values.service.advertise) -}}
 {{- fail (printf "service.type is %s, but clients outside Kubernetes cannot reach the pods; set service.advertise to the host:port that they use" $values.service.type) -}}
 {{- end -}}

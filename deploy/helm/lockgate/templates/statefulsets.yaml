@@ -25,6 +25,7 @@ spec:
       lockgate/pool: {{ .name }}
   template:
     {{- include "lockgate.pod" (dict "root" $ "pool" $pool) | nindent 4 }}
+  {{- if .persistent }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -38,4 +39,5 @@ spec:
         resources:
           requests:
             storage: {{ quote .storage.size }}
+  {{- end }}
 {{- end }}
