@@ -56,6 +56,12 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no public broker"
           description: Clients cannot reach the cluster. Start or resume a public broker.
+      - alert: LockgateMetadataDatabaseInconsistent
+        expr: lockgate_metadata_database_inconsistent > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects the contents of the metadata database"
+          description: The database lost rows, is damaged or needs an import. The controller's log gives the remedy.
 
   - name: lockgate-warning
     rules:
@@ -237,6 +243,13 @@ groups:
         annotations:
           summary: The peer certificate on {{ $labels.instance }} expires within 14 days
           description: Renew it; no restart is needed.
+      - alert: LockgateMetadataDatabaseUnavailable
+        expr: lockgate_metadata_database_unavailable > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the metadata database"
+          description: Its log gives the reason. Metadata changes fail while no controller can use the database.
 
   - name: lockgate-info
     rules:

@@ -16,6 +16,7 @@ tests:
       - { series: 'lockgate_catalog_leaderless{job="CatalogLeaderless"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_public_brokers{job="NoPublicBroker"}', values: 1x9 0x29 1x40 }
       - { series: 'lockgate_peers{job="NoPublicBroker"}', values: 2x80 }
+      - { series: 'lockgate_metadata_database_inconsistent{job="MetadataDatabaseInconsistent"}', values: 0x9 1x29 0x40 }
       - { series: 'up{job="NodeUnreachable"}', values: 1x9 0x29 1x40 }
       - { series: 'lockgate_build_info{job="NodeUnreachable"}', values: 1x9 stale _x29 1x40 }
       - { series: 'lockgate_ready{job="NodeNotReady"}', values: 1x9 0x29 1x40 }
@@ -54,6 +55,7 @@ tests:
         values: 1300000x9 1200000x29 9000000x40
       - series: 'lockgate_peer_certificate_expires_at_seconds{job="PeerCertificateExpiring"}'
         values: 1300000x9 1200000x29 9000000x40
+      - { series: 'lockgate_metadata_database_unavailable{job="MetadataDatabaseUnavailable"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_internal_errors_total{job="InternalErrors"}', values: 0x9 1x70 }
     promql_expr_test:
       - expr: &firing count by (alertname, job) (ALERTS{alertstate="firing"})
@@ -64,6 +66,8 @@ tests:
           - { labels: '{alertname="LockgateJournalFailed",job="JournalFailed"}', value: 1 }
           - { labels: '{alertname="LockgateJournalStalled",job="JournalStalled"}', value: 1 }
           - { labels: '{alertname="LockgateDiskFull",job="DiskFull"}', value: 1 }
+          - labels: '{alertname="LockgateMetadataDatabaseInconsistent",job="MetadataDatabaseInconsistent"}'
+            value: 1
           - { labels: '{alertname="LockgateNodeFailed",job="NodeFailed"}', value: 1 }
           - { labels: '{alertname="LockgateRegistrationRejected",job="RegistrationRejected"}', value: 1 }
           - { labels: '{alertname="LockgateMetadataStale",job="MetadataStale"}', value: 1 }
@@ -90,6 +94,7 @@ tests:
           - { labels: '{alertname="LockgatePartitionsUnderReplicated",job="PartitionsUnderReplicated"}', value: 1 }
           - { labels: '{alertname="LockgatePeersUnreachable",job="PeersUnreachable"}', value: 1 }
           - { labels: '{alertname="LockgateDeadLetterBacklog",job="DeadLetterBacklog"}', value: 1 }
+          - { labels: '{alertname="LockgateMetadataDatabaseUnavailable",job="MetadataDatabaseUnavailable"}', value: 1 }
       - expr: *new
         eval_time: 12m
         exp_samples:
