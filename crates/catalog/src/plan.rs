@@ -60,6 +60,9 @@ pub fn create_groups_topic(view: &ClusterView, time: WallMs) -> Result<Command, 
 /// The command that creates, changes or deletes a work group.
 pub fn change_work_group(view: &ClusterView, change: WorkGroupChange, time: WallMs) -> Result<Command, Error> {
     let topic = find(view, &users_topic(&change.topic)?)?;
+    if topic.kind == TopicKind::Cache {
+        return Err(Error::new(ErrorKind::InvalidRequest, format!("{} is a cache and has no work groups", topic.name)));
+    }
     let set = with_overrides(topic, &change.set)?.canonical(change.set);
     Ok(Command::ChangeWorkGroup { change: WorkGroupChange { topic: topic.name.clone(), set, ..change }, time })
 }

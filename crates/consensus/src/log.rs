@@ -18,7 +18,7 @@ use crate::{Configuration, ConsensusError, Entry, EntryKind};
 pub const RETAINED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The most bytes of them that all replicas of a host keep together: a node that is away for an hour lacks entries of thousands of groups.
 pub(crate) const RETAINED_TOGETHER_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The most bytes of them while a follower is being brought what is before.
+/// The most bytes of them during a snapshot transfer, unless the state is larger.
 const KEPT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// What an entry counts beside its context and data.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
@@ -38,6 +38,7 @@ pub(crate) struct Log {
     external_until: u64,
     /// Entries behind it stay, also if they are more than a few: somebody is being brought what is before.
     kept_behind: u64,
+    kept_bytes_max: usize,
     /// A follower that asked for what is no longer here; 0 is nobody.
     lagging: Cell<u64>,
     /// What such a follower may have instead.
@@ -61,6 +62,7 @@ impl Log {
             retained_bytes: 0,
             external_until: 0,
             kept_behind: u64::MAX,
+            kept_bytes_max: KEPT_BYTES_MAX,
             lagging: Cell::new(0),
             offered: None,
         }
@@ -138,7 +140,7 @@ impl Log {
         let [from, until] = [before, self.applied].map(|index| (index - self.compacted.0) as usize);
         self.retained_bytes += self.entries.range(from..until).map(weight).sum::<usize>();
         while let Some(entry) = self.entries.pop_front_if(|entry| {
-            let is_kept = entry.index > self.kept_behind && self.retained_bytes <= KEPT_BYTES_MAX;
+            let is_kept = entry.index > self.kept_behind && self.retained_bytes <= self.kept_bytes_max;
             let is_needed = is_kept || entry.index > everywhere.0 && self.retained_bytes <= RETAINED_BYTES_MAX;
             entry.index <= self.applied && !is_needed
         }) {
@@ -166,6 +168,14 @@ impl Log {
     /// Entries behind this one stay for a follower, as do those for others; nothing more does with `None`.
     pub(crate) fn keep_behind(&mut self, index: Option<LogIndex>) {
         self.kept_behind = index.map_or(u64::MAX, |index| index.0.min(self.kept_behind));
+        if index.is_none() {
+            self.kept_bytes_max = KEPT_BYTES_MAX;
+        }
+    }
+
+    /// Raises the bound on what [`Self::keep_behind`] keeps, until that ends.
+    pub(crate) fn keep_up_to(&mut self, bytes: usize) {
+        self.kept_bytes_max = self.kept_bytes_max.max(bytes);
     }
 
     /// A snapshot takes the place of everything.

@@ -99,13 +99,16 @@ impl Session {
             Handler::Keys(_) => {
                 let mut wave = Wave::default();
                 *lookahead = self.io.with(|io| fill(&mut wave, io, (command, words)));
-                self.run_wave(wave).await;
+                if !self.run_wave(wave).await {
+                    *lookahead = Some(Input::End);
+                }
                 Ok(())
             }
         }
     }
 
-    async fn run_wave(&mut self, mut wave: Wave) {
+    /// Returns whether every command has its reply.
+    async fn run_wave(&mut self, mut wave: Wave) -> bool {
         loop {
             let topic = match self.topic {
                 Some(topic) => Ok(topic),
@@ -115,8 +118,11 @@ impl Session {
             wave.route(topic);
             match self.io.until(|io| wave.advance(io, topic_id, &mut self.writer)).await {
                 Progress::NeedsTopic => self.topic = None,
-                Progress::Done if wave.is_unauthenticated => return self.topic_name = None,
-                Progress::Done => return,
+                Progress::Abandoned => return false,
+                Progress::Done => {
+                    self.topic_name.take_if(|_| wave.is_unauthenticated);
+                    return true;
+                }
             }
         }
     }
@@ -241,6 +247,11 @@ impl Session {
                 io.replies.status("OK");
             }
             [word, _, _] if is(word, "setinfo") => io.replies.status("OK"),
+            [word, ..]
+                if let Some(name) = ["id", "getname", "setname", "setinfo"].iter().find(|name| is(word, name)) =>
+            {
+                return Err(wrong_arity(&format!("client|{name}")));
+            }
             _ => return Err(unknown_subcommand(arguments, "CLIENT ID, GETNAME, SETNAME name and SETINFO name value")),
         }
         Ok(())
@@ -287,8 +298,7 @@ fn client_name(name: &[u8]) -> Result<Bytes, Failure> {
 }
 
 fn unknown_subcommand(arguments: &[Bytes], supported: &str) -> Failure {
-    format!("unknown subcommand '{}' or wrong number of arguments; supported: {supported}", quoted(&arguments[0]))
-        .into()
+    format!("unknown subcommand '{}'; supported: {supported}", quoted(&arguments[0])).into()
 }
 
 fn describe_commands(replies: &mut Replies, arguments: &[Bytes]) -> Outcome {

@@ -60,6 +60,8 @@ pub(crate) enum Progress {
     Done,
     /// The topic's id was rejected, and it may have been created again.
     NeedsTopic,
+    /// The broker is shutting down. The commands without a reply had no effect, so the client can send them elsewhere.
+    Abandoned,
 }
 
 #[derive(Default)]
@@ -76,6 +78,9 @@ pub(crate) struct Wave {
     /// Operations that wait for [`Self::route`].
     unrouted: Vec<usize>,
     routings: u8,
+    /// Its operations take effect in order, or it has no writes.
+    may_abandon: bool,
+    is_abandoned: bool,
     /// The session has lost its credentials.
     pub(crate) is_unauthenticated: bool,
 }
@@ -110,6 +115,7 @@ impl Wave {
                 Err(failure) => self.complete(at, Err(failure)),
             }
         }
+        self.may_abandon = (self.routings == 1 && self.lanes.len() == 1) || !self.ops.iter().any(CacheOp::is_write);
     }
 
     /// Takes the responses, writes the replies that are complete, and sends what can be sent.
@@ -124,6 +130,9 @@ impl Wave {
             }
         }
         self.reply(io);
+        if self.is_abandoned {
+            return Some(Progress::Abandoned);
+        }
         lanes.retain(|_, lane| !lane.queue.is_empty());
         for (&partition, lane) in &mut lanes {
             let is_needed = self.held_bytes < MAX_HELD_BYTES || self.owners[lane.queue[0]] == self.replied;
@@ -186,6 +195,9 @@ impl Wave {
         let has_several = self.owners[lane.queue[0]] != self.owners[lane.queue[attempt.ops - 1]];
         if attempt.may_be_applied {
             error.kind = ErrorKind::OutcomeUnknown;
+        } else if io.is_going_away && self.may_abandon {
+            self.is_abandoned = true;
+            return;
         } else if is_stale {
             return self.unrouted.extend(lane.queue.drain(..));
         } else if has_several && error.advice() == Advice::Terminal {

@@ -39,7 +39,7 @@ pub(crate) struct Cache {
     /// Requests in flight
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=1024))]
     in_flight: u64,
-    /// On three brokers, write the keys, add a replica, and count the shards' long rounds
+    /// On three brokers, write the keys, add a replica under writes, and count the shards' long rounds
     #[arg(long)]
     rebuild: bool,
 }
@@ -136,6 +136,8 @@ impl Cache {
                 let what = format!("the new replica was not in sync within {REBUILD_TIMEOUT:?}");
                 return Err(Failure::Incomplete { what, unknown: false });
             }
+            // The transfer has to finish although the partition changes.
+            Self { keys: self.keys.min(2_000), ..*self }.each_key(&cache, self.value()).await?;
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         tokio::time::sleep(SETTLE_TIME).await;

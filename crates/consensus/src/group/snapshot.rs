@@ -33,10 +33,11 @@ impl Group {
     }
 
     /// Entries behind `index` stay for a follower that is being brought everything before them.
-    pub(crate) fn keep_for(&mut self, index: LogIndex) {
+    pub(crate) fn keep_for(&mut self, index: LogIndex, state_bytes: usize) {
         if let Some(peers) = &mut self.peers {
             peers.leading.kept_until = peers.ticks + SNAPSHOT_TICKS;
             self.node.mut_store().keep_behind(Some(index));
+            self.node.mut_store().keep_up_to(state_bytes);
         }
     }
 

@@ -331,9 +331,10 @@ impl Host {
     }
 
     /// Keeps the entries behind `index` for a while, and not only a few of them: somebody is being brought what is before.
-    pub fn keep_for(&mut self, group: GroupId, index: LogIndex) {
+    /// Up to `state_bytes` of them are cheaper to keep than to transfer the state again.
+    pub fn keep_for(&mut self, group: GroupId, index: LogIndex, state_bytes: usize) {
         if let Some(state) = self.groups.get_mut(&group) {
-            state.keep_for(index);
+            state.keep_for(index, state_bytes);
         }
     }
 

@@ -8,8 +8,7 @@ mod watch;
 use std::collections::VecDeque;
 
 use lockgate_catalog::settings::Eviction;
-use lockgate_storage::journal::Purpose;
-use lockgate_wire::proto::{CacheAction, CacheOp};
+use lockgate_wire::proto::CacheOp;
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use prost::Message;
 
@@ -61,12 +60,7 @@ impl CacheLeader {
                     cx.core.metrics.cache.count(&batch.ops, &response);
                     return cx.core.answer(origin, response);
                 }
-                // Reads and deletes may use the journal's reserve.
-                let grows = batch.ops.iter().any(|op| !matches!(op.action(), CacheAction::Get | CacheAction::Delete));
-                match grows.then(|| cx.core.room_refusal(cx.raft.1, Purpose::Publish)).flatten() {
-                    Some(error) => cx.core.refuse(origin, &error),
-                    None => self.waiting.push_back((origin, batch)),
-                }
+                self.waiting.push_back((origin, batch));
             }
             CacheRequest::Scan(request) => cx.core.answer(origin, scan::scan(&cx.state.cache.table, &request, cx.time)),
             CacheRequest::Watch(request) => self.watchers.add(cx, origin, request),
@@ -81,7 +75,7 @@ impl CacheLeader {
         if self.removing.is_none() && !self.is_stopping {
             self.propose_removals(cx, shared_bytes);
         }
-        while !self.waiting.is_empty() && !self.waits_for_eviction(cx) {
+        while !self.waiting.is_empty() && !self.is_held(cx) {
             let (mut change, mut origins, mut bytes) = (entry(cx), Vec::new(), 0);
             while let Some((origin, batch)) = self.waiting.pop_front_if(|(_, batch)| {
                 bytes += batch.encoded_len() + 8;
@@ -119,8 +113,10 @@ impl CacheLeader {
         }
     }
 
-    fn waits_for_eviction(&self, cx: &Leader<'_>) -> bool {
-        self.removing.is_some() && excess_bytes(cx) > max_bytes(cx) / OVERSHOOT_PART
+    /// Whether requests wait for eviction, or for the partition to change its journal.
+    fn is_held(&self, cx: &Leader<'_>) -> bool {
+        let is_far_over = self.removing.is_some() && excess_bytes(cx) > max_bytes(cx) / OVERSHOOT_PART;
+        is_far_over || cx.core.host.holds_proposals(cx.raft.0)
     }
 
     /// What the next entry has to produce for this leader.
@@ -153,7 +149,7 @@ impl CacheLeader {
         }
         self.watchers.run(cx);
         // Requests can arrive after the round's proposals.
-        if !self.waiting.is_empty() && !self.waits_for_eviction(cx) {
+        if !self.waiting.is_empty() && !self.is_held(cx) {
             self.due = Some(cx.now());
         }
     }
@@ -191,15 +187,18 @@ fn max_bytes(cx: &Leader<'_>) -> u64 {
     cx.topic.config.max_bytes.unwrap_or(DEFAULT_CACHE_BYTES)
 }
 
-/// How much has to be evicted. A node whose view may be stale evicts nothing, since the limit may have been raised.
+/// A node whose view may be stale rejects writes instead, since the limit may have been raised.
+fn evicts(cx: &Leader<'_>) -> bool {
+    cx.topic.config.eviction == Eviction::EvictLru && !cx.core.is_behind
+}
+
+/// How much has to be evicted.
 fn excess_bytes(cx: &Leader<'_>) -> u64 {
-    let evicts = cx.topic.config.eviction == Eviction::EvictLru && !cx.core.is_behind;
-    if evicts { cx.state.cache.table.bytes().saturating_sub(max_bytes(cx)) } else { 0 }
+    if evicts(cx) { cx.state.cache.table.bytes().saturating_sub(max_bytes(cx)) } else { 0 }
 }
 
 /// An empty entry with the current time and settings.
 fn entry(cx: &Leader<'_>) -> CacheChange {
-    let config = &cx.topic.config;
-    let (evicts, default_ttl_ms) = (config.eviction == Eviction::EvictLru, config.ttl_ms);
+    let (evicts, default_ttl_ms) = (evicts(cx), cx.topic.config.ttl_ms);
     CacheChange { time_ms: cx.time, max_bytes: max_bytes(cx), evicts, default_ttl_ms, ..CacheChange::default() }
 }

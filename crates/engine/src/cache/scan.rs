@@ -16,7 +16,7 @@ pub(super) fn scan(table: &Table, request: &ScanCache, time: i64) -> ScanCacheOk
         return response;
     }
     let (mut bytes, mut previous) = (0, None);
-    for (examined, item) in table.from_hash(request.cursor).enumerate() {
+    for (examined, item) in table.items_from(request.cursor).enumerate() {
         let is_beyond = |factor| bytes >= factor * RESPONSE_BYTES || examined >= factor * MAX_EXAMINED;
         if previous != Some(item.hash) && (response.keys.len() >= request.limit as usize || is_beyond(1)) {
             response.next = Some(item.hash);

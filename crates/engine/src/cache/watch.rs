@@ -1,6 +1,6 @@
 //! Long polls for changes. The leader keeps recent changes only while somebody polls.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use lockgate_wire::MonoTime;
@@ -47,7 +47,7 @@ impl Watchers {
         self.kept_until = self.kept_until.max(Some(deadline.plus_ms(IDLE_MS)));
         let position = request.after.unwrap_or(cx.state.cache.version);
         let mut poll = Poll { origin, prefix: request.prefix, position, deadline };
-        if !poll.try_complete(cx, &self.history) {
+        if !poll.try_complete(cx, &self.history, &mut 0) {
             cx.core.waits(&mut poll.origin);
             self.polls.push(poll);
         }
@@ -67,7 +67,9 @@ impl Watchers {
     }
 
     pub(super) fn run(&mut self, cx: &mut Leader<'_>) {
-        self.polls.retain_mut(|poll| !poll.try_complete(cx, &self.history));
+        let mut sent = BTreeMap::new();
+        self.polls
+            .retain_mut(|poll| !poll.try_complete(cx, &self.history, sent.entry(poll.origin.session()).or_default()));
         if self.kept_until.is_some_and(|until| until <= cx.now()) {
             *self = Self::default();
         }
@@ -89,15 +91,16 @@ impl Watchers {
 }
 
 impl Poll {
-    /// Returns whether it has been completed.
-    fn try_complete(&mut self, cx: &mut Leader<'_>, history: &VecDeque<Event>) -> bool {
-        let (current, mut events, mut bytes) = (cx.state.cache.version, Vec::new(), 0);
+    /// Returns whether it has been completed. A session's polls share one response's worth of `bytes`, so that a change
+    /// is not copied to hundreds of them at once. The others complete empty, and are repeated under backpressure.
+    fn try_complete(&mut self, cx: &mut Leader<'_>, history: &VecDeque<Event>, bytes: &mut u64) -> bool {
+        let (current, mut events) = (cx.state.cache.version, Vec::new());
         let Some(unseen) = current.checked_sub(self.position).filter(|unseen| *unseen <= history.len() as u64) else {
             cx.core.answer(self.origin, WatchCacheOk { events, position: current, resync: true });
             return true;
         };
         for Event { kind, item } in history.range(history.len() - unseen as usize..) {
-            if bytes >= RESPONSE_BYTES as u64 {
+            if *bytes >= RESPONSE_BYTES as u64 {
                 break;
             }
             self.position = item.version;
@@ -105,10 +108,10 @@ impl Poll {
                 let value = if *kind == CacheEventKind::Put { item.shared_value() } else { Bytes::new() };
                 let key = Bytes::copy_from_slice(item.key());
                 events.push(CacheEvent { kind: *kind as i32, key, value, version: item.version });
-                bytes += item.size();
+                *bytes += item.size();
             }
         }
-        let is_complete = !events.is_empty() || self.deadline <= cx.now();
+        let is_complete = !events.is_empty() || self.position < current || self.deadline <= cx.now();
         if is_complete {
             cx.core.answer(self.origin, WatchCacheOk { events, position: self.position, resync: false });
         }

@@ -205,5 +205,6 @@ fn work_groups(topic: &TopicView) -> proto::ListWorkGroupsOk {
             overridden: group.overrides.keys().cloned().collect(),
         }
     };
-    proto::ListWorkGroupsOk { groups: topic.work_groups.iter().map(describe).collect() }
+    let groups = topic.work_groups.iter().filter(|_| topic.kind != TopicKind::Cache);
+    proto::ListWorkGroupsOk { groups: groups.map(describe).collect() }
 }

@@ -236,7 +236,7 @@ impl Partition {
         }
     }
 
-    fn send_piece(&self, core: &mut Core, Piece { origin, replica, batches }: Piece, state: Option<StatePiece>) {
+    fn send_piece(&mut self, core: &mut Core, Piece { origin, replica, batches }: Piece, state: Option<StatePiece>) {
         let meta = |batch: &StoredBatch| copy_log_ok::Batch {
             index: batch.index.0,
             term: batch.term.0,
@@ -246,7 +246,11 @@ impl Partition {
             bytes: batch.batch.len() as u32,
         };
         let (state, chunks) = state.unzip();
-        state.iter().for_each(|state| core.host.keep_for(self.replica.group, LogIndex(state.index)));
+        if let Some(state) = &state {
+            let (index, bytes) = (LogIndex(state.index), self.state.cache.table.bytes());
+            core.host.keep_for(self.replica.group, index, bytes as usize);
+            self.copying.outgoing.retain_entries(core.now.mono, replica, (index, bytes));
+        }
         let (topic_id, partition) = (self.id.topic.0, self.id.partition);
         let body = proto::CopyLogOk {
             topic_id,
@@ -412,7 +416,7 @@ impl Partition {
                 source.deadline = Some(now.plus_ms(COPY_STALL_MS));
             }
         }
-        self.copying.outgoing.expire(now);
+        self.copying.outgoing.look_after(core, self.replica.group);
         self.unmark_copying(core);
     }
 

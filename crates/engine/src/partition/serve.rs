@@ -5,14 +5,16 @@ use lockgate_consensus::ProposeError;
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::Purpose;
 use lockgate_storage::segment::SegmentError;
-use lockgate_wire::proto;
+use lockgate_wire::proto::{self, CacheAction};
 use lockgate_wire::{Error, ErrorKind, Offset, ShardId, SubscriptionId};
 
 use super::pipeline::{Publish, answer_remembered};
 use super::readers::{Goal, Search, Subscribe, out_of_range};
 use super::{Partition, Phase};
 use crate::api::mesh::AccessChanges;
-use crate::api::{Closed, Departures, Origin, PartitionRequest, ReaderId, Reply, Resubscribe, SessionRef, Start};
+use crate::api::{
+    CacheRequest, Closed, Departures, Origin, PartitionRequest, ReaderId, Reply, Resubscribe, SessionRef, Start,
+};
 use crate::core::Core;
 use crate::limits::{
     LEAD_UNFLUSHED_MS, LEAD_WITHOUT_ROOM_MS, LEAVE_AGAIN_MS, PROPOSE_EARLY_BYTES, RELIEF_EVERY_MS, RELIEF_MS,
@@ -89,12 +91,23 @@ impl Partition {
             PartitionRequest::Group(request) => {
                 self.lead(core, |services, leader| services.coordinator.handle(leader, origin, *request));
             }
-            PartitionRequest::Cache(request) => {
-                self.lead_cache(core, |cache, leader| cache.handle(leader, origin, request));
-            }
+            PartitionRequest::Cache(request) => self.cache_request(core, origin, request),
             PartitionRequest::Copy(request) => self.copy(core, origin, request),
             PartitionRequest::ListCursors { after, limit } => self.list_cursors(core, origin, &after, limit),
         }
+    }
+
+    /// A write that stores something needs the same space as a publish. Reads and deletes may use the journal's reserve.
+    fn cache_request(&mut self, core: &mut Core, origin: Origin, request: CacheRequest) {
+        let stores = |op: &proto::CacheOp| !matches!(op.action(), CacheAction::Get | CacheAction::Delete);
+        if matches!(&request, CacheRequest::Execute(ops, _) if ops.iter().any(stores)) {
+            if let Some(error) = self.storage_refusal(core, Purpose::Publish) {
+                self.replica.leave_for_want_of_room(core, LEAD_WITHOUT_ROOM_MS);
+                return core.refuse(origin, &error);
+            }
+            self.replica.without_room_since = None;
+        }
+        self.lead_cache(core, |cache, leader| cache.handle(leader, origin, request));
     }
 
     fn publish(&mut self, core: &mut Core, partitioning_version: u32, publish: Publish) {

@@ -7,16 +7,24 @@ use bytes::Bytes;
 use lockgate_catalog::features::GROUPS;
 use lockgate_consensus::Base;
 use lockgate_wire::proto::copy_log_ok;
-use lockgate_wire::{LogIndex, MonoTime, ReplicaId};
+use lockgate_wire::{GroupId, LogIndex, MonoTime, ReplicaId};
 
 use crate::core::Core;
 use crate::limits::{COPY_PIECE_MS, STATE_PIECE_BYTES};
 use crate::machine::State;
 use crate::machine::snapshot::Snapshot;
 
-/// On a leader: the snapshots that replicas have only partly received, each with the time of its last piece.
+/// A follower is expected to checkpoint a state, and then catch up, at least this fast.
+const SETTLED_BYTES_PER_MS: u64 = 8 << 10;
+
+/// A leader's transfers.
 #[derive(Default)]
-pub(super) struct Outgoing(BTreeMap<ReplicaId, (Snapshot, MonoTime)>);
+pub(super) struct Outgoing {
+    /// The snapshots that replicas have only partly received, each with the time of its last piece.
+    snapshots: BTreeMap<ReplicaId, (Snapshot, MonoTime)>,
+    /// The index and size of each large snapshot, and until when the entries after it are kept.
+    retained: BTreeMap<ReplicaId, (LogIndex, u64, MonoTime)>,
+}
 
 /// A part of the state, as described in the response and as its payload.
 pub(super) type StatePiece = (copy_log_ok::State, Vec<Bytes>);
@@ -28,7 +36,7 @@ impl Outgoing {
 
     /// `None`: this leader does not have that snapshot at that chunk.
     pub(super) fn next_piece(&mut self, core: &Core, replica: ReplicaId, at: (LogIndex, u64)) -> Option<StatePiece> {
-        let (snapshot, _) = self.0.remove(&replica).filter(|(one, _)| (one.base.index, one.taken) == at)?;
+        let (snapshot, _) = self.snapshots.remove(&replica).filter(|(one, _)| (one.base.index, one.taken) == at)?;
         Some(self.piece(core, replica, snapshot))
     }
 
@@ -44,14 +52,26 @@ impl Outgoing {
             first_chunk,
             more: !snapshot.is_done(),
         };
-        self.0.remove(&replica);
-        self.0.extend(description.more.then_some((replica, (snapshot, core.now.mono))));
+        self.snapshots.remove(&replica);
+        self.snapshots.extend(description.more.then_some((replica, (snapshot, core.now.mono))));
         (description, chunks)
     }
 
-    /// Releases the snapshots of replicas that have stopped asking.
-    pub(super) fn expire(&mut self, now: MonoTime) {
-        self.0.retain(|_, (_, used)| now.ms_since(*used) < 2 * COPY_PIECE_MS);
+    /// A large state takes longer to checkpoint than the log keeps entries for a transfer by itself.
+    pub(super) fn retain_entries(&mut self, now: MonoTime, replica: ReplicaId, (index, bytes): (LogIndex, u64)) {
+        if bytes > STATE_PIECE_BYTES as u64 {
+            self.retained.insert(replica, (index, bytes, now.plus_ms(COPY_PIECE_MS + bytes / SETTLED_BYTES_PER_MS)));
+        }
+    }
+
+    /// Keeps entries for the replicas that have not caught up, and releases the snapshots of those that stopped asking.
+    pub(super) fn look_after(&mut self, core: &mut Core, group: GroupId) {
+        let now = core.now.mono;
+        self.retained.retain(|replica, (.., until)| {
+            now < *until && core.host.followers(group).any(|other| other.replica == *replica && !other.is_in_sync)
+        });
+        self.retained.values().for_each(|(index, bytes, _)| core.host.keep_for(group, *index, *bytes as usize));
+        self.snapshots.retain(|_, (_, used)| now.ms_since(*used) < 2 * COPY_PIECE_MS);
     }
 }
 

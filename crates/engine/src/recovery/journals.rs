@@ -132,14 +132,16 @@ impl Journals<'_> {
         if is_being_copied(self.disk, &directory)? {
             return Ok(LogIndex(0));
         }
-        let checkpoint = match checkpoint::load_newest(self.disk, &directory) {
-            Ok(loaded) => loaded.checkpoint.map_or(LogIndex(0), |(header, _)| header.index),
-            Err(error) if error.is_missing() => LogIndex(0),
+        let header = match checkpoint::load_newest(self.disk, &directory) {
+            Ok(loaded) => loaded.checkpoint.map(|(header, _)| header),
+            Err(error) if error.is_missing() => None,
             Err(error) => return Err(error.into()),
         };
+        let checkpoint = header.map_or(LogIndex(0), |header| header.index);
         // What a buffered journal may have lost counts only where it is sealed.
-        let in_segments = if checkpoint == LogIndex(0) {
-            LogIndex(0)
+        let in_segments = if header.is_none_or(|header| header.next_offset.0 == 0) {
+            // No entry so far has a record, as in a cache.
+            checkpoint
         } else if self.marked.contains(&group) {
             segment::sealed_end(self.disk, &directory).map_or(LogIndex(0), |end| end.index)
         } else {

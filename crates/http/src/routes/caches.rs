@@ -22,6 +22,8 @@ use crate::session::Session;
 /// The largest value in base64, and a little more.
 const MAX_BODY_BYTES: usize = 6 << 20;
 const MAX_KEYS: usize = 100;
+/// JavaScript could not read such a time back exactly.
+const TOO_LONG_MS: u64 = 1 << 53;
 /// Keys that are read at once, and the values that one response may have.
 const KEYS_AT_ONCE: usize = 8;
 const MAX_VALUES_BYTES: usize = 16 << 20;
@@ -174,7 +176,9 @@ fn required(name: &str, text: Option<String>, base64: Option<String>) -> Result<
 
 fn ttl(ttl_ms: Option<u64>) -> Result<Option<Duration>> {
     match ttl_ms {
-        Some(0) => Err(ApiError::invalid("ttl_ms is 0; it must be at least 1, or omitted")),
+        Some(ms @ (0 | TOO_LONG_MS..)) => {
+            Err(ApiError::invalid(format!("ttl_ms is {ms}; it must be at least 1 and below {TOO_LONG_MS}, or omitted")))
+        }
         ttl_ms => Ok(ttl_ms.map(Duration::from_millis)),
     }
 }

@@ -2,6 +2,8 @@
 
 const PLACES: u32 = 17;
 const ONE: u128 = 10_u128.pow(PLACES);
+/// With more digits, any text that is not zero overflows. A huge exponent must not cost time.
+const MAX_DIGITS: isize = 170;
 
 /// Parses forms like `-1.5`, `.5` and `2e3`. Places beyond the 17th are dropped. `None` if it is invalid or too large.
 pub(super) fn parse(text: &[u8]) -> Option<i128> {
@@ -14,7 +16,7 @@ pub(super) fn parse(text: &[u8]) -> Option<i128> {
         return None;
     }
     let kept = whole.len() as isize + isize::from(exponent.parse::<i16>().ok()?) + PLACES as isize;
-    let mut scaled = digits().chain(std::iter::repeat(b'0')).take(kept.max(0).cast_unsigned());
+    let mut scaled = digits().chain(std::iter::repeat(b'0')).take(kept.clamp(0, MAX_DIGITS).cast_unsigned());
     let magnitude = scaled.try_fold(0_i128, |sum, digit| sum.checked_mul(10)?.checked_add((digit - b'0').into()))?;
     Some(if number.starts_with('-') { -magnitude } else { magnitude })
 }

@@ -212,7 +212,7 @@ impl Table {
     }
 
     /// The items from this hash on.
-    pub(crate) fn from_hash(&self, hash: u32) -> impl Iterator<Item = &Item> {
+    pub(crate) fn items_from(&self, hash: u32) -> impl Iterator<Item = &Item> {
         let (page, Ok(at) | Err(at)) = self.locate(hash, &[]);
         self.pages[page..].iter().flat_map(|page| page.items.iter()).skip(at)
     }
@@ -245,7 +245,7 @@ mod tests {
             }
             let middle = u32::MAX / 2;
             let upper = model.range((middle, [0; 2])..).map(|(_, version)| *version);
-            prop_assert!(table.from_hash(middle).map(|item| item.version).eq(upper));
+            prop_assert!(table.items_from(middle).map(|item| item.version).eq(upper));
             prop_assert_eq!((table.len(), table.bytes()), (model.len() as u64, model.len() as u64 * 87));
             prop_assert!(table.pages().iter().all(|page| page.earliest == earliest(&page.items)));
         }

@@ -15,7 +15,9 @@ use crate::session::identity::find_partition;
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
 /// Reserved for a response with values or keys. Most are far smaller, and this bounds how many are in flight.
-const RESERVED_BYTES: u32 = 64 << 10;
+const RESERVED_BYTES: u32 = 256 << 10;
+/// A watcher of a large topic has a poll waiting in every partition.
+const RESERVED_WATCH_BYTES: u32 = 32 << 10;
 
 /// Rejects a cache where a request needs records.
 pub(super) fn reject(topic: &TopicView) -> Result<&TopicView> {
@@ -90,7 +92,7 @@ pub(super) fn response_bytes(request: &CacheRequest) -> u32 {
     match request {
         CacheRequest::Execute(ops, _) if ops.iter().any(|op| op.return_value) => RESERVED_BYTES,
         CacheRequest::Scan(scan) if scan.limit > 0 => RESERVED_BYTES,
-        // A watcher of a large topic has a poll waiting in every partition.
-        CacheRequest::Execute(..) | CacheRequest::Scan(_) | CacheRequest::Watch(_) => 0,
+        CacheRequest::Watch(_) => RESERVED_WATCH_BYTES,
+        CacheRequest::Execute(..) | CacheRequest::Scan(_) => 0,
     }
 }

@@ -159,7 +159,10 @@ pub(super) fn check_dead_letter(admission: &Admission<'_>, set: &BTreeMap<String
             ErrorKind::InvalidSetting,
             format!("dead_letter = {name}: that name is reserved for the system"),
         )),
-        Some(name) => admission.identity.check_name(&name, Action::Publish),
+        Some(name) => {
+            admission.identity.check_name(&name, Action::Publish)?;
+            admission.view.topic_by_name(name.as_str()).map_or(Ok(()), |topic| super::cache::reject(topic).map(drop))
+        }
         None => Ok(()),
     }
 }

@@ -84,7 +84,7 @@ fn nothing_that_is_written_together_with_a_snapshot_is_handed_out_before_it() {
 fn who_does_not_lead_any_more_keeps_no_entries_for_others() {
     let mut replica = Replica::new(&[REPLICA, OTHER, THIRD]);
     let term = replica.elect();
-    replica.host.keep_for(GROUP, LogIndex(2));
+    replica.host.keep_for(GROUP, LogIndex(2), 0);
     let payload = Bytes::from(vec![7; 8192]);
     replica.host.propose(GROUP, Bytes::new(), payload.clone()).unwrap();
     replica.settle();
