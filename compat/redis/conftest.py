@@ -1,0 +1,60 @@
+"""Brokers that the tests share. A test uses keys of its own in the default cache, or a cache in its own namespace."""
+
+import contextlib
+
+import pytest
+
+from harness.caches import create_cache, default_cache
+from support import brokers
+
+
+def pytest_addoption(parser):
+    parser.addoption("--full", action="store_true", help="run every layout and fault instead of the short pass")
+
+
+def pytest_collection_modifyitems(config, items):
+    if not config.getoption("--full"):
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("full")])
+        items[:] = [item for item in items if not item.get_closest_marker("full")]
+
+
+@contextlib.contextmanager
+def shared(layout, tmp_path_factory, **settings):
+    with brokers.LAYOUTS[layout](tmp_path_factory.mktemp(layout), **settings) as cluster:
+        cluster.cache = default_cache(cluster, partitions=4)
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def single(tmp_path_factory):
+    with shared("single", tmp_path_factory, shards_count=2) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def direct(tmp_path_factory):
+    with shared("direct", tmp_path_factory) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def proxied(tmp_path_factory):
+    with shared("proxied", tmp_path_factory) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(request, layout):
+    return request.getfixturevalue(layout)
+
+
+@pytest.fixture
+def cache(single):
+    """An empty cache with four partitions."""
+    return create_cache(single, partitions=4)
+
+
+@pytest.fixture
+def resp(cache):
+    with cache.connect() as connection:
+        yield connection

@@ -1,0 +1,68 @@
+"""Cache topics, and the address and credentials with which a Redis client reaches one."""
+
+from dataclasses import dataclass, replace
+
+from support.waiting import unique, until
+
+from .resp import Connection
+
+
+@dataclass(frozen=True)
+class Cache:
+    address: str
+    topic: str = "cache"
+    user: str | None = None
+    password: str | None = None
+    # The path of a CA certificate, for TLS.
+    ca: str | None = None
+
+    @property
+    def host(self):
+        return self.address.split(":")[0]
+
+    @property
+    def port(self):
+        return int(self.address.split(":")[1])
+
+    def through(self, broker):
+        return replace(self, address=broker.address)
+
+    def connect(self, protocol=2):
+        connection = Connection(self.address)
+        if self.password:
+            assert connection.call("AUTH", *filter(None, [self.user, self.password])) == "OK"
+        if protocol == 3:
+            assert connection.call("HELLO", 3)[b"proto"] == 3
+        return connection
+
+
+def create_topic(cluster, name, partitions=1, **settings):
+    options = (f"--set={key}={value}" for key, value in settings.items())
+    cluster.cli("topic", "create", name, "--kind", "cache", "--partitions", partitions, *options)
+
+
+def wait_served(cluster, cache):
+    """Waits until every public broker knows the topic and reaches all of its partitions."""
+
+    def served(broker):
+        with cache.through(broker).connect() as connection:
+            return isinstance(connection.call("DBSIZE"), int)
+
+    public = [broker for broker in cluster.nodes.values() if broker.settings.get("broker_visibility") != "private"]
+    until(lambda: all(map(served, public)))
+    return cache
+
+
+def default_cache(cluster, partitions=1, **settings):
+    """Creates the cache that clients without credentials use."""
+    create_topic(cluster, "cache", partitions, **settings)
+    return wait_served(cluster, Cache(cluster.address.split(",")[0]))
+
+
+def create_cache(cluster, partitions=1, **settings):
+    """Creates a cache in a new namespace, to which the administrator's key logs in."""
+    namespace = unique("namespace")
+    topic = f"default/{namespace}/cache"
+    create_topic(cluster, topic, partitions, **settings)
+    cache = Cache(cluster.address.split(",")[0], topic, f"default:{namespace}", cluster.nodes[1].key)
+    return wait_served(cluster, cache)

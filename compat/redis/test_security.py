@@ -1,0 +1,224 @@
+"""Authentication, namespaces, permissions, revocation and TLS."""
+
+import contextlib
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from harness.caches import Cache, create_topic
+from harness.clients import CLIENTS, ClientError
+from harness.resp import Connection, code, encode
+from support import brokers
+from support.tokens import start_provider
+from support.waiting import PATIENCE, concurrently, unique, until
+
+full = pytest.mark.full
+PASSWORD = "correct horse: battery"
+READS = [(name, "k") for name in ("GET", "MGET", "EXISTS", "STRLEN", "TYPE", "TTL", "PEXPIRETIME")] + [("SCAN", 0)]
+WRITES = [("SET", "k", 1), ("MSET", "k", 1), ("SETEX", "k", 3600, 1), ("SETNX", "k", 1), ("EXPIRE", "k", 3600)]
+WRITES += [("PERSIST", "k"), ("DEL", "k"), ("UNLINK", "k")]
+READING_WRITES = [("INCR", "k"), ("DECRBY", "k", 0), ("INCRBYFLOAT", "k", 0), ("GETEX", "k", "PERSIST")]
+READING_WRITES += [("GETSET", "k", 1), ("SET", "k", 1, "GET"), ("GETDEL", "k")]
+
+
+@pytest.fixture(scope="session")
+def provider():
+    with start_provider() as provider:
+        yield provider
+
+
+@pytest.fixture(scope="session")
+def secured(tmp_path_factory, provider):
+    """A broker that requires credentials, with the user `ann`."""
+    with brokers.single(tmp_path_factory.mktemp("secured"), oidc_trusted_hosts=provider.host) as cluster:
+        create_topic(cluster, "cache")
+        cluster.cli("user", "create", "ann", "--grant", "manage:namespace:default/default", stdin=PASSWORD)
+        yield cluster
+
+
+def create_tenant(cluster):
+    """A tenant with the role `member`, and a cache in its namespaces `default` and `shop`."""
+    name = unique("tenant")
+    cluster.cli("tenant", "create", name)
+    cluster.cli("role", "create", f"{name}/member", "--grant", f"manage:tenant:{name}")
+    for namespace in ("default", "shop"):
+        create_topic(cluster, f"{name}/{namespace}/cache", partitions=4)
+    return name
+
+
+@pytest.fixture
+def tenant(secured):
+    return create_tenant(secured)
+
+
+def with_key(cluster, name, *grants):
+    key = cluster.cli("key", "create", name, *(f"--grant={grant}" for grant in grants)).strip()
+    return Cache(cluster.address, password=key)
+
+
+def loses_access(connection):
+    try:
+        return code(connection.call("GET", "k")) in ("NOAUTH", "NOPERM", "WRONGPASS")
+    except ConnectionError:
+        return True
+
+
+def round_trip(kind, cache):
+    key = unique("key")
+    with kind(cache) as client:
+        assert client.run([("SET", key, 41), ("INCR", key)]) == ["OK", "42"]
+    return key
+
+
+def test_nothing_is_served_before_a_login(secured):
+    commands = [*READS, *WRITES, *READING_WRITES, ("DBSIZE",), ("INFO",), ("HELLO", 3)]
+    with Connection(secured.address) as connection:
+        assert [code(reply) for reply in connection.pipeline(commands)] == ["NOAUTH"] * len(commands)
+        assert connection.pipeline([("AUTH", "ann", PASSWORD), ("GET", "k")]) == ["OK", None]
+
+
+def test_wrong_credentials_get_one_error_and_no_access(secured):
+    wrong_key = "lg_admin_" + "0" * 64
+    logins = [("AUTH", "ann", "wrong"), ("AUTH", "nobody", "wrong"), ("AUTH", wrong_key), ("AUTH", PASSWORD)]
+    logins += [("AUTH", "default:shop", wrong_key), ("HELLO", 3, "AUTH", "ann", "wrong")]
+
+    def attempt(login):
+        with Connection(secured.address) as connection:
+            connection.send(encode(*login) + encode("SET", "intruder", 1) + encode("QUIT"))
+            error, *rest = connection.replies_until_closed()
+            assert (code(error), [code(reply) for reply in rest[:1]]) in [("WRONGPASS", []), ("WRONGPASS", ["NOAUTH"])]
+            return error
+
+    errors = concurrently(attempt, logins)
+    assert errors[0] == errors[1], "the error reveals whether the user exists"
+    with Cache(secured.address, user="ann", password=PASSWORD).connect() as connection:
+        assert connection.call("GET", "intruder") is None
+    assert PASSWORD not in secured.nodes[1].log()
+
+
+def test_a_command_is_limited_to_64_kib_before_a_login(secured):
+    command = encode("ECHO", bytes(65 << 10))
+    with Connection(secured.address) as connection:
+        with contextlib.suppress(ConnectionError):
+            connection.send(command)
+        [error] = connection.replies_until_closed()
+        assert error.text.startswith("ERR Protocol error")
+    with Connection(secured.address) as connection:
+        connection.send(encode("AUTH", "ann", PASSWORD) + command)
+        assert [connection.read(), connection.read()] == ["OK", bytes(65 << 10)]
+
+
+@pytest.mark.parametrize("namespace", ["default", "shop"])
+@pytest.mark.parametrize("kind", ["user", "key", pytest.param("token", marks=full)])
+def test_clients_use_the_cache_in_the_namespace_of_their_login(secured, provider, tenant, kind, namespace):
+    grant, suffix = f"manage:tenant:{tenant}", "" if namespace == "default" else f":{namespace}"
+    if kind == "user":
+        secured.cli("user", "create", f"{tenant}/bob", "--grant", grant, stdin=PASSWORD)
+        cache = Cache(secured.address, user=f"{tenant}/bob{suffix}", password=PASSWORD)
+    else:
+        cache = replace(with_key(secured, f"{tenant}/app", grant), user=f"default{suffix}" if suffix else None)
+    if kind == "token":
+        cache = replace(cache, password=provider.token(secured.nodes[1], tenant, "member"))
+    keys = concurrently(lambda client: round_trip(client, cache), CLIENTS)
+    for name in ("default", "shop"):
+        stored = secured.cli("cache", "keys", f"{tenant}/{name}/cache").split()
+        assert sorted(stored) == (sorted(keys) if name == namespace else [])
+
+
+@full
+def test_clients_report_missing_and_wrong_credentials(secured):
+    def check(case):
+        kind, login = case
+        with pytest.raises(ClientError, match=r"NOAUTH|WRONGPASS|Authentication"):
+            round_trip(kind, Cache(secured.address, **login))
+
+    concurrently(check, [(kind, login) for kind in CLIENTS for login in ({}, {"user": "ann", "password": "wrong"})])
+
+
+def test_a_second_login_replaces_the_namespace_and_the_permissions(secured, tenant):
+    owner = with_key(secured, f"{tenant}/owner", f"manage:tenant:{tenant}")
+    reader = with_key(secured, f"{tenant}/reader", f"subscribe:topic:{tenant}/shop/cache")
+    with owner.connect() as connection:
+        commands = [("SET", "k", "default"), ("AUTH", "default:shop", owner.password), ("SET", "k", "shop")]
+        commands += [("AUTH", "default:shop", reader.password), ("GET", "k"), ("DEL", "k")]
+        commands += [("AUTH", reader.password), ("GET", "k"), ("AUTH", owner.password), ("GET", "k")]
+        replies = [code(reply) or reply for reply in connection.pipeline(commands)]
+    assert replies == ["OK", "OK", "OK", "OK", b"shop", "NOPERM", "OK", "NOPERM", "OK", b"default"]
+
+
+def test_a_namespace_in_the_login_reaches_no_other_tenant(secured, tenant):
+    key = with_key(secured, f"{tenant}/app", f"manage:tenant:{tenant}").password
+    secured.cli("cache", "put", "cache", "secret", "v")
+
+    def attempt(namespace):
+        with Connection(secured.address) as connection:
+            connection.send(encode("AUTH", f"default:{namespace}", key) + encode("GET", "secret") + encode("QUIT"))
+            replies = connection.replies_until_closed()
+            assert any(map(code, replies))
+            assert b"v" not in replies
+
+    concurrently(attempt, ["default/default", "../default/default", "*"])
+
+
+@pytest.mark.parametrize("layout", ["secured", pytest.param("proxied", marks=full)])
+def test_grants_decide_which_commands_run(request, tmp_path, layout):
+    cases = {(): [], ("manage",): [], ("subscribe",): READS, ("publish",): WRITES}
+    cases[("publish", "subscribe")] = everything = READS + WRITES + READING_WRITES
+    # Creating a key would make the shared cluster require credentials.
+    own = brokers.proxied(tmp_path) if layout == "proxied" else contextlib.nullcontext(request.getfixturevalue(layout))
+    with own as cluster:
+        tenant = create_tenant(cluster)
+        for actions, allowed in cases.items():
+            grants = (f"{action}:topic:{tenant}/default/cache" for action in actions)
+            cache = with_key(cluster, f"{tenant}/{unique('key')}", *grants)
+            with Connection(cache.address) as connection:
+                until(lambda cache=cache: connection.call("AUTH", cache.password) == "OK")
+                outcomes = {command: code(connection.call(*command)) for command in everything}
+            assert outcomes == {command: None if command in allowed else "NOPERM" for command in everything}, actions
+
+
+def test_revocations_apply_to_open_connections(secured, tenant):
+    name, topic = f"{tenant}/app", f"{tenant}/default/cache"
+    with with_key(secured, name, f"publish:topic:{topic}", f"subscribe:topic:{topic}").connect() as connection:
+        assert connection.call("SET", "k", "before") == "OK"
+        secured.cli("key", "revoke", name, f"publish:topic:{topic}")
+        assert code(connection.call("SET", "k", "after")) == "NOPERM"
+        assert connection.call("GET", "k") == b"before"
+        secured.cli("key", "delete", name)
+        assert loses_access(connection)
+
+
+@full
+def test_an_expired_token_loses_access(secured, provider, tenant):
+    token = provider.token(secured.nodes[1], tenant, "member", token_lifetime_ms=5000)
+    with Cache(secured.address, password=token).connect() as connection:
+        assert connection.call("SET", "k", "v") == "OK"
+        until(lambda: loses_access(connection))
+
+
+def test_an_anonymous_connection_loses_access_when_the_first_key_is_created(tmp_path):
+    with brokers.single(tmp_path) as cluster, Connection(cluster.address) as connection:
+        create_topic(cluster, "cache")
+        assert connection.call("SET", "k", "v") == "OK"
+        cluster.cli("key", "create", "first")
+        assert loses_access(connection)
+
+
+@pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])
+def test_clients_log_in_over_tls(tmp_path, layout):
+    certificate, key = tmp_path / "cert.pem", tmp_path / "key.pem"
+    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+    command += ["-subj", f"/CN={brokers.HOST}", "-addext", f"subjectAltName=IP:{brokers.HOST}"]
+    command += ["-addext", "basicConstraints=critical,CA:FALSE", "-keyout", key, "-out", certificate]
+    subprocess.run(command, check=True, capture_output=True, timeout=PATIENCE)
+    with brokers.LAYOUTS[layout](tmp_path, tls_cert_file=certificate, tls_key_file=key) as cluster:
+        cluster.cli("user", "create", "ann", "--grant", "manage:namespace:default/default", stdin=PASSWORD)
+        create_topic(cluster, "cache", partitions=4)
+        cache = Cache(cluster.address, user="ann", password=PASSWORD, ca=str(certificate))
+        concurrently(lambda client: round_trip(client, cache), CLIENTS)
+        with Connection(cluster.address) as plaintext:
+            plaintext.send(encode("AUTH", "ann", PASSWORD) + encode("SET", "plaintext", 1))
+            with contextlib.suppress(ConnectionError):
+                assert b"+OK" not in plaintext.file.read()
+        assert cluster.json("cache", "stats", "cache")["keys"] == len(CLIENTS)
