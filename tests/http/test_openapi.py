@@ -25,6 +25,7 @@ EXAMPLES = int(os.environ.get("LOCKGATE_FUZZ_EXAMPLES", "8"))
 SEED = int(os.environ.get("LOCKGATE_FUZZ_SEED", "1"))
 CHECKS = [not_a_server_error, status_code_conformance, content_type_conformance, response_schema_conformance]
 TOPIC = "/v1/tenants/acme/namespaces/shop/topics/jobs"
+CACHE = "/v1/tenants/acme/namespaces/shop/topics/sessions"
 MAX_WAIT_MS, MAX_PARTITIONS = 20, 4
 
 
@@ -36,6 +37,7 @@ class Fixture:
         self.tenant = Tenant(self.admin, provider.issuer(), "acme")
         self.admin.create_queue("acme/shop/failed")
         self.admin.create_topic("acme/shop/orders")
+        self.admin.create_topic("acme/shop/sessions", kind="cache", partitions=2)
         self.admin.post("/v1/users", name="acme/victim", password="a password")
         self.schema = schemathesis.openapi.from_dict(self.admin.get("/v1/openapi.json"))
 
@@ -59,6 +61,14 @@ class Fixture:
         body |= {"tenant": "acme", "subject_token": self.tenant.issuer.token(), "principal": "acme/victim"}
         body |= {"name": "new", "password": "a password", "grants": [], "mappings": [{"role": "member"}], "set": {}}
         return path, {**query, "topic": "acme/shop/jobs"}, body
+
+    def restore_cache(self):
+        """Like `restore`, for the operations on a cache."""
+        position = self.admin.get(f"{CACHE}/cache/changes")["next"]
+        self.admin.put(f"{CACHE}/cache/entry", key_base64="/wA=", value_base64="/wA=", ttl_ms=3_600_000)
+        version = self.admin.put(f"{CACHE}/cache/entry", key="k", value="1")["version"]
+        path, entry = {"tenant": "acme", "namespace": "shop", "topic": "sessions"}, {"key": "k", "if_version": version}
+        return path, {**entry, "prefix": "", "after": position}, {**entry, "keys": ["k", "x"], "keys_base64": ["/wA="]}
 
 
 def make_real(case, real, choices):
@@ -98,7 +108,8 @@ def fixture(tmp_path_factory, provider):
 
 @pytest.mark.parametrize("name", [name for name in OPERATIONS if name != "follow_events"])
 def test_responses_conform_to_the_description(fixture, name):
-    operation, real, statuses = fixture.schema.find_operation_by_id(name), fixture.restore(), set()
+    operation, statuses = fixture.schema.find_operation_by_id(name), set()
+    real = fixture.restore_cache() if OPERATIONS[name].needs == "cache" else fixture.restore()
     modes = schemathesis.GenerationMode
     has_input = operation.body or operation.query or operation.path_parameters
     cases = operation.as_strategy(generation_mode=modes.POSITIVE)

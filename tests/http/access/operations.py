@@ -108,6 +108,7 @@ def in_tenant(allows, needs, **options):
 GRANT = {"grant": ["publish:topic:$tenant/$namespace/granted"]}
 PROVIDER = {"issuer": "$issuer/$name", "audience": "matrix", "mappings": [{"role": "member"}]}
 RECEIPTS = {"receipts": ["$receipt"]}
+KEY = {"key": "k"}
 RULE = {"name": "cn:$name"}
 # The listed name of a topic, with the closing quote.
 TOPIC = '$topic"'
@@ -205,6 +206,16 @@ OPERATIONS = {
     "settle": of_topic(subscriber, "message", body=RECEIPTS),
     "list_dead_letters": of_topic(subscriber, "dead_letter"),
     "redrive": of_topic(on_topic("subscribe", "publish"), "dead_letter", body={}),
+    # Caches
+    "get_cache": of_topic(any_grant, "cache"),
+    "list_cache_keys": of_topic(subscriber, "cache"),
+    "list_cache_changes": of_topic(subscriber, "cache"),
+    "get_cache_entry": of_topic(subscriber, "cache", query=KEY),
+    "get_cache_entries": of_topic(subscriber, "cache", body={"keys": ["k"]}),
+    "put_cache_entry": of_topic(publisher, "cache", body={**KEY, "value": "1"}),
+    "delete_cache_entry": of_topic(publisher, "cache", query=KEY),
+    "touch_cache_entry": of_topic(publisher, "cache", body=KEY),
+    "increment_cache_entry": of_topic(on_topic("subscribe", "publish"), "cache", body=KEY),
     # Consumer groups
     "list_consumer_groups": of_group(any_grant, shows=TOPIC),
     "get_consumer_group": of_group(any_grant),

@@ -13,6 +13,7 @@ COLLECTIONS = {"user": "/v1/users", "api_key": "/v1/api-keys", "role": "/v1/role
 # The names of the objects that exist. The other kinds are named `victim`.
 NAMES = {
     "stream": "orders",
+    "cache": "sessions",
     "spare_topic": "spare",
     **dict.fromkeys(["topic", "work_group", "message", "dead_letter"], "jobs"),
 }
@@ -29,6 +30,7 @@ class World:
         admin.create_topic("replicated", replication_factor=3)
         for scope in SCOPES:
             admin.create_topic(scope.topic("orders"), replication_factor=1)
+            admin.create_topic(scope.topic("sessions"), kind="cache", replication_factor=1)
             admin.create_topic(scope.topic("failed"), kind="queue", replication_factor=1)
             settings = {"dead_letter": scope.topic("failed")}
             admin.create_topic(scope.topic("jobs"), kind="queue", replication_factor=1, settings=settings)
@@ -47,7 +49,7 @@ class World:
     def nodes(self, needs, scope):
         """The leader of the partition or of the catalog, and a node that forwards to it."""
         admin = self.cluster[1].admin
-        if NAMES.get(needs) in ("jobs", "orders"):
+        if NAMES.get(needs) in ("jobs", "orders", "sessions"):
             leader = admin.leader(topic_path(scope.topic(NAMES[needs])))
         else:
             leader = until(lambda: admin.get("/v1/cluster")["catalog_leader"])
@@ -108,6 +110,8 @@ class Target:
                 self.ensure("POST", f"{namespace}/topics", {"name": "$name", "replication_factor": 1})
             case "consumer_group":
                 self.ensure("POST", f"{namespace}/groups/$name/reset", {"to": "latest", "topics": ["orders"]})
+            case "cache":
+                self.ensure("PUT", f"{topic}/cache/entry", {"key": "k", "value": "1"})
             case "work_group":
                 self.ensure("POST", f"{topic}/groups", {"name": "audit"})
             case "message":
