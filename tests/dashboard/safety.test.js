@@ -6,7 +6,7 @@ import { createServer } from "node:http";
 import { connect } from "node:net";
 import { test } from "node:test";
 
-import { click, shown } from "./support/browser.js";
+import { click, notified, shown } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
 import { pathOf } from "./support/server.js";
 
@@ -64,6 +64,24 @@ test("markup in records, descriptions, client ids and URLs stays text", async (t
   socket.destroy();
   await page.visit(`topics/${encodeURIComponent(markup("url"))}`);
   await assertText(page, "url");
+});
+
+test("markup in a cache's keys and values stays text", async (t) => {
+  await fixture.server.createTopic("marked-cache", { kind: "cache" });
+  const key = "<b class=injected>key</b>";
+  await fixture.server.put("marked-cache", [
+    { key, value: `</textarea>${markup("value")}` },
+    { key: markup("key"), value: JSON.stringify({ [markup("field")]: markup("string") }) },
+  ]);
+  const page = await fixture.open(t, "caches/marked-cache");
+  await click(page, `Details of "${key}"`);
+  await click(page, "Edit");
+  assert.equal(await page.getByRole("dialog").getByRole("heading").innerText(), `Edit "${key}"`);
+  await assertText(page, "value");
+  await click(page, "Save");
+  await notified(page, key);
+  await click(page, `Details of "${markup("key")}"`);
+  await assertText(page, "key", "value", "field", "string");
 });
 
 test("dots in a link do not lead to another route of the API", async (t) => {

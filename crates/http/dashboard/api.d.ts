@@ -139,6 +139,11 @@ declare namespace Api {
   };
   type WorkGroupDescription = WorkGroup & { counts: WorkCounts };
 
+  type Cache = { keys: number; bytes: number; partitions: { partition: number; keys: number; bytes: number }[] };
+  type CacheKeyName = { key: string | null; key_base64?: string };
+  type CacheKey = CacheKeyName & { value_bytes: number; version: number; ttl_ms: number | null };
+  type CacheEntry = CacheKey & { value: string | null; value_base64?: string };
+
   type GroupSummary = { name: string; state: string; generation: number; members: number; protocol_type: string | null };
   type PartitionName = { topic: string; partition: number };
   type Progress = PartitionName & {

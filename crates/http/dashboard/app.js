@@ -7,6 +7,8 @@ import { identity, isDevelopmentMode, may } from "./lib/identity.js";
 import { currentRoute, href } from "./lib/route.js";
 import { Scope, asError } from "./lib/scope.js";
 import { accessPage } from "./pages/access.js";
+import { cachePage } from "./pages/cache.js";
+import { cachesPage } from "./pages/caches.js";
 import { clusterPage } from "./pages/cluster.js";
 import { connectionsPage } from "./pages/connections.js";
 import { groupPage, groupsPage } from "./pages/groups.js";
@@ -53,6 +55,7 @@ const SECTIONS = [
     icon: "m10 3 8 4-8 4-8-4zM2 10.5l8 4 8-4M2 14l8 4 8-4",
   },
   { id: "queues", label: "Queues", page: queuesPage, detail: queuePage, icon: "M3 5v10M7 5v10M11 5v10M15 7l3 3-3 3" },
+  { id: "caches", label: "Caches", page: cachesPage, detail: cachePage, icon: "M11 2 4 11.5h5.5L9 18l7-9.5h-5.5z" },
   {
     id: "groups",
     label: "Consumer groups",

@@ -14,6 +14,9 @@ export const PAGES = [
   ["queue", "queues/default/default/emails", "template"],
   ["dead-letters", "queues/default/default/emails?tab=dead-letters", "rejected"],
   ["queue-settings", "queues/default/default/emails?tab=settings", "max_attempts"],
+  ["caches", "caches", "sessions"],
+  ["cache", "caches/default/default/sessions", "keys loaded"],
+  ["cache-topic", "topics/default/default/sessions", "in sync"],
   ["groups", "groups", "billing"],
   ["group", "groups/default/default/billing", "Generation"],
   ["connections", "connections", "over HTTP"],
@@ -48,6 +51,12 @@ const email = (at) => ({
   value: JSON.stringify({ template: "receipt", order: 48_200 + at }),
 });
 
+const session = (at) => ({
+  key: `session:${(0x9e3779b1 * (at + 1)).toString(16)}`,
+  value: JSON.stringify({ customer: 100 + at, cart: [`SKU-${1000 + at * 37}`] }),
+  ttl_ms: 3_600_000 + at * 90_000,
+});
+
 export async function addSampleData(server) {
   await server.api("POST", "tenants", { name: "acme", description: "The web shop" });
   await server.api("POST", "tenants/acme/namespaces", { name: "shop" });
@@ -63,6 +72,9 @@ export async function addSampleData(server) {
   await server.publish("orders", [order(240)]);
   await server.publish("emails", times(12, email));
   await server.reject("emails", 4);
+  const limits = { max_bytes: "64MiB", eviction: "evict_lru" };
+  await server.createTopic("sessions", { kind: "cache", partitions: 2, settings: limits });
+  await server.put("sessions", [...times(30, session), { key: `page:/shop/${"category/".repeat(30)}`, value: "<p>" }]);
   await server.api("POST", `${pathOf("billing", "groups")}/reset`, { to: "earliest", topics: ["orders"] });
 
   const operator = ["view:cluster:*", "subscribe:topic:*/*/*", "publish:topic:*", "manage:topic:*"];

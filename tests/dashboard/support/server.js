@@ -83,6 +83,11 @@ class Server {
     return this.api("POST", `${pathOf(name)}/records`, { records });
   }
 
+  /** Writes entries to a cache. */
+  put(name, entries) {
+    return Promise.all(entries.map((entry) => this.api("PUT", `${pathOf(name)}/cache/entry`, entry)));
+  }
+
   /** Rejects the first messages of a queue, and waits until they are dead letters. */
   async reject(name, count) {
     await run(["queue", "take", name, "--max", String(count), "--settle", "fail"], this.env);

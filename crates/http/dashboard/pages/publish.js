@@ -4,8 +4,15 @@ import { pathOf, send } from "../lib/api.js";
 import { pairs, shortName } from "../lib/format.js";
 import { field, fieldRow, openDialog } from "../ui/dialog.js";
 
+/** @type {[string, string][]} */
+export const FORMATS = [
+  ["text", "Text"],
+  ["json", "JSON"],
+  ["base64", "Base64"],
+];
+
 /** @param {import("../ui/dialog.js").Values} values */
-function encodeValue({ encoding, value }) {
+export function encodeValue({ encoding, value }) {
   if (encoding === "base64") return { value_base64: value.replace(/\s/g, "") };
   // Only a check: the text is published as it was typed.
   if (encoding === "json") JSON.parse(value);
@@ -21,13 +28,7 @@ export function publishRecord({ name, kind, partitions }, onPublished) {
       field("key", "Key", { placeholder: "none" }),
       field("value", "Value", { rows: 6, autofocus: true }),
       fieldRow(
-        field("encoding", "Format", {
-          choices: [
-            ["text", "Text"],
-            ["json", "JSON"],
-            ["base64", "Base64"],
-          ],
-        }),
+        field("encoding", "Format", { choices: FORMATS }),
         field("partition", "Partition", { type: "number", min: 0, max: partitions.length - 1, placeholder: "auto" }),
         kind === "queue" && field("delay", "Delay (s)", { type: "number", min: 0, placeholder: "none" }),
       ),

@@ -249,7 +249,8 @@ export function queuePage(scope, given) {
         "Each work group receives every message, and its workers share them.",
         data && [
           h("a.button", { href: href("topics", name, { tab: "partitions" }) }, "Topic"),
-          may.topic("publish", name) &&
+          data.kind !== "cache" &&
+            may.topic("publish", name) &&
             button("Publish", () => publishRecord(data, () => announce(changes)), { class: "primary" }),
         ],
       ),

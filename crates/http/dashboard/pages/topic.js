@@ -8,7 +8,7 @@ import { href } from "../lib/route.js";
 import { confirm, field, openDialog } from "../ui/dialog.js";
 import { settingsTable } from "../ui/settings.js";
 import { Table } from "../ui/table.js";
-import { backLink, badge, button, loaded, pageHeader, tabs, tiles } from "../ui/widgets.js";
+import { backLink, badge, button, loaded, pageHeader, switcher, tabs, tiles } from "../ui/widgets.js";
 import { messageBrowser } from "./browser.js";
 import { publishRecord } from "./publish.js";
 import { healthBadge, totals } from "./topics.js";
@@ -59,6 +59,7 @@ function addPartitions({ name, partitions }, refresh) {
 
 /** @param {Resource<Api.Topic>} topic */
 function partitionsTab(topic) {
+  const isCache = topic.data?.kind === "cache";
   /** @type {(title: string, value: (one: Api.Partition) => number, format?: typeof count) => import("../ui/table.js").Column<Api.Partition>} */
   const number = (title, value, format = count) => ({
     title,
@@ -66,6 +67,10 @@ function partitionsTab(topic) {
     sort: value,
     cell: (one) => (one.error ? NONE : format(value(one))),
   });
+  const offsets = [
+    number("Earliest offset", (one) => one.earliest_offset),
+    number("High watermark", (one) => one.high_watermark),
+  ];
   /** @type {Table<Api.Partition>} */
   const table = new Table({
     noun: "partitions",
@@ -79,8 +84,7 @@ function partitionsTab(topic) {
         sort: (one) => one.leader ?? 0,
       },
       { title: "Replicas", cell: replicaList },
-      number("Earliest offset", (one) => one.earliest_offset),
-      number("High watermark", (one) => one.high_watermark),
+      ...(isCache ? [] : offsets),
       number("Size", (one) => one.size_bytes, bytes),
       {
         title: "State",
@@ -97,7 +101,9 @@ function partitionsTab(topic) {
         "div.card",
         table.draw(
           data.partitions,
-          may.topic("manage", data.name) && button("Add partitions", () => addPartitions(data, topic.refresh)),
+          !isCache &&
+            may.topic("manage", data.name) &&
+            button("Add partitions", () => addPartitions(data, topic.refresh)),
         ),
       )
     );
@@ -124,11 +130,11 @@ function settingsTab(name, topic) {
     );
 }
 
-/** @param {string} name */
-const deleteTopic = (name) =>
+/** @param {Api.Topic} topic */
+const deleteTopic = ({ name, kind }) =>
   confirm({
     title: `Delete ${shortName(name)}?`,
-    text: "This deletes all its records, cursors and work groups. It cannot be undone.",
+    text: `This deletes all its ${kind === "cache" ? "keys" : "records, cursors and work groups"}. It cannot be undone.`,
     submit: "Delete topic",
     name: shortName(name),
     action: async () => {
@@ -151,33 +157,39 @@ export function topicPage(scope, given) {
     topic.refresh();
     published.dispatchEvent(new Event("published"));
   };
-  const views = tabs(scope, [
-    may.topic("subscribe", name) && ["messages", "Messages", (tab) => messageBrowser(tab, name, topic, published)],
-    ["partitions", "Partitions", () => partitionsTab(topic)],
-    ["settings", "Settings", () => settingsTab(name, topic)],
-  ]);
+  /** @param {boolean} hasMessages */
+  const views = (hasMessages) => (/** @type {Scope} */ inner) =>
+    tabs(inner, [
+      hasMessages && ["messages", "Messages", (tab) => messageBrowser(tab, name, topic, published)],
+      ["partitions", "Partitions", () => partitionsTab(topic)],
+      ["settings", "Settings", () => settingsTab(name, topic)],
+    ]);
+  const show = switcher(scope);
   return () => {
     const { data } = topic;
     const all = data && totals(data.partitions);
+    const isCache = data?.kind === "cache";
     return [
       backLink("topics", "Topics"),
       pageHeader(
         [shortName(name), all && healthBadge(all)],
         data && `${sentence(data.kind)}, created ${time(data.created_ms)}.`,
         data && [
-          h("a.button", { href: href("queues", name) }, "Work groups"),
-          may.topic("manage", name) && button("Delete", () => deleteTopic(name), { class: "danger" }),
-          may.topic("publish", name) && button("Publish", () => publishRecord(data, onPublished), { class: "primary" }),
+          h("a.button", { href: href(isCache ? "caches" : "queues", name) }, isCache ? "Keys" : "Work groups"),
+          may.topic("manage", name) && button("Delete", () => deleteTopic(data), { class: "danger" }),
+          !isCache &&
+            may.topic("publish", name) &&
+            button("Publish", () => publishRecord(data, onPublished), { class: "primary" }),
         ],
       ),
-      loaded(topic, ({ partitions, replication_factor }) => [
+      loaded(topic, ({ kind, partitions, replication_factor }) => [
         tiles(
-          ["Records", count(all?.records)],
+          isCache ? ["Kind", "Cache"] : ["Records", count(all?.records)],
           ["Size", bytes(all?.bytes)],
           ["Partitions", count(partitions.length)],
           ["Replicas", replication_factor],
         ),
-        views(),
+        show(kind, views(!isCache && may.topic("subscribe", name))),
       ]),
     ];
   };

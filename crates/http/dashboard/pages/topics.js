@@ -2,7 +2,7 @@
 
 import { MAX_PAGES, get, nameParts, pathOf, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { bytes, count, pairs, plural, shortName, sum } from "../lib/format.js";
+import { NONE, bytes, count, pairs, plural, shortName, sum } from "../lib/format.js";
 import { identity, may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
 import { field, fieldRow, openDialog } from "../ui/dialog.js";
@@ -34,10 +34,17 @@ export function listingNote({ data = [], isPartial }) {
   return data.length >= MAX_PAGES * 1000 && `Only the first ${count(data.length)} topics are listed.`;
 }
 
-/** @param {"stream" | "queue"} kind The preselected kind. */
+/** The section that shows a new topic, and example settings. @type {Record<string, Record<string, string>>} */
+const KINDS = {
+  stream: { section: "topics", settings: "retention_ms=7d" },
+  queue: { section: "queues", settings: "dead_letter=failed\nmax_attempts=5" },
+  cache: { section: "caches", settings: "max_bytes=256MiB\neviction=evict_lru\nttl_ms=1h" },
+};
+
+/** @param {"stream" | "queue" | "cache"} kind The preselected kind. */
 export function createTopic(kind) {
   const tenant = identity.current?.tenant;
-  const noun = kind === "queue" ? "queue" : "topic";
+  const noun = kind === "stream" ? "topic" : kind;
   openDialog({
     title: `Create a ${noun}`,
     submit: "Create",
@@ -53,6 +60,7 @@ export function createTopic(kind) {
           choices: [
             ["stream", "Stream"],
             ["queue", "Queue"],
+            ["cache", "Cache"],
           ],
         }),
         field("partitions", "Partitions", { type: "number", min: 1, max: 1024, value: 1, required: true }),
@@ -60,7 +68,7 @@ export function createTopic(kind) {
       ),
       field("settings", "Settings", {
         rows: 3,
-        placeholder: (values.kind ?? kind) === "queue" ? "dead_letter=failed\nmax_attempts=5" : "retention_ms=7d",
+        placeholder: KINDS[values.kind ?? kind].settings,
         hint: "Optional; one NAME=VALUE per line.",
       }),
     ],
@@ -74,7 +82,7 @@ export function createTopic(kind) {
         replication_factor: Number(values.replicas) || undefined,
         settings: Object.fromEntries(pairs(values.settings)),
       });
-      location.hash = href(values.kind === "queue" ? "queues" : "topics", created.name);
+      location.hash = href(KINDS[values.kind].section, created.name);
       return `Created ${shortName(created.name)}`;
     },
   });
@@ -107,7 +115,7 @@ export function topicsPage(scope) {
       {
         title: "Records",
         class: "num wide",
-        cell: ({ name }) => lazyCell(details.get(name), (all) => count(all.records)),
+        cell: ({ name, kind }) => (kind === "cache" ? NONE : lazyCell(details.get(name), (all) => count(all.records))),
       },
       { title: "Size", class: "num wide", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
       { title: "Health", cell: ({ name }) => lazyCell(details.get(name), healthBadge) },

@@ -11,7 +11,7 @@ import { badge, facts, muted } from "./widgets.js";
 /** Values are requested only up to this size. */
 export const MAX_VALUE_BYTES = 32 << 10;
 const PREVIEW_CHARS = 200;
-const HEX_BYTES = 4096;
+export const HEX_BYTES = 4096;
 const MAX_HEADERS = 100;
 const MAX_INDENT = 20;
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|[^\s{}[\],:"]+/g;
@@ -22,10 +22,13 @@ export const recordKey = (record) => `${record.partition}:${record.offset}`;
 /** @param {string} binary One character per byte. */
 const hex = (binary) => [...binary].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
 
+/** @param {string} text @param {number} size */
+const firstBytes = (text, size) => text.slice(0, new TextEncoder().encodeInto(text, new Uint8Array(size)).read);
+
 /** @param {string} base64 */
 function hexDump(base64) {
   const rows =
-    atob(base64)
+    atob(base64.slice(0, 2 * HEX_BYTES))
       .slice(0, HEX_BYTES)
       .match(/[^]{1,16}/g) ?? [];
   const line = (/** @type {string} */ row, /** @type {number} */ at) =>
@@ -34,7 +37,7 @@ function hexDump(base64) {
 }
 
 /** @param {string | null} text @param {string | undefined} base64 @param {number} [max] */
-function inline(text, base64, max = PREVIEW_CHARS) {
+export function inline(text, base64, max = PREVIEW_CHARS) {
   if (base64 !== undefined) return [badge("binary"), " ", hex(atob(base64).slice(0, max / 3))];
   if (!text) return muted(text === null ? "null" : "empty");
   return text.length > max ? `${text.slice(0, max)}…` : text;
@@ -62,25 +65,32 @@ function prettyJson(text) {
   });
 }
 
-/** @param {Api.Message} record */
-function details(record) {
-  const { value, value_base64: base64, headers } = record;
-  const json = value !== null && prettyJson(value);
-  const shown = Math.min(base64 === undefined ? MAX_VALUE_BYTES : HEX_BYTES, record.value_bytes);
+/** @param {Pick<Api.Message, "value" | "value_base64" | "value_bytes"> & { is_truncated?: boolean }} content */
+export function valueView({ value, value_base64: base64, value_bytes: size, is_truncated }) {
+  const shown = Math.min(base64 === undefined ? MAX_VALUE_BYTES : HEX_BYTES, size);
+  // A cache's values arrive whole.
+  const text = value && shown < size && !is_truncated ? firstBytes(value, shown) : value;
+  const json = text !== null && prettyJson(text);
   const whole = base64 ?? value;
   return h(
-    "div.record",
+    "div",
     h(
-      "div",
-      h(
-        "div.actions",
-        h("h3", "Value"),
-        badge(base64 === undefined ? (json ? "JSON" : "text") : "binary"),
-        shown < record.value_bytes && badge(`first ${bytes(shown)} of ${bytes(record.value_bytes)}`, "warn"),
-        whole && !record.is_truncated && copyButton(base64 === undefined ? "Copy" : "Copy as Base64", whole),
-      ),
-      base64 === undefined ? h("pre", json || value || inline(value, undefined)) : h("pre.hex", hexDump(base64)),
+      "div.actions",
+      h("h3", "Value"),
+      badge(base64 === undefined ? (json ? "JSON" : "text") : "binary"),
+      shown < size && badge(`first ${bytes(shown)} of ${bytes(size)}`, "warn"),
+      whole && !is_truncated && copyButton(base64 === undefined ? "Copy" : "Copy as Base64", whole),
     ),
+    base64 === undefined ? h("pre", json || text || inline(text, undefined)) : h("pre.hex", hexDump(base64)),
+  );
+}
+
+/** @param {Api.Message} record */
+function details(record) {
+  const { headers } = record;
+  return h(
+    "div.record",
+    valueView(record),
     h(
       "div",
       h("h3", "Record"),

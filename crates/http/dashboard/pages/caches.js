@@ -1,0 +1,56 @@
+// The list of caches with their keys and sizes.
+
+import { get, pathOf } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { bytes, count, shortName } from "../lib/format.js";
+import { may } from "../lib/identity.js";
+import { Table } from "../ui/table.js";
+import { button, lazyCell, loaded, nameLink, pageHeader } from "../ui/widgets.js";
+import { createTopic, listingNote } from "./topics.js";
+
+/** @import { Resource, Scope } from "../lib/scope.js" */
+
+/** @param {string} name */
+export const cachePath = (name) => `${pathOf("topics", name)}/cache`;
+
+/** @param {string} name @param {AbortSignal} signal @returns {Promise<Api.Cache>} */
+export const describeCache = (name, signal) => get(cachePath(name), signal);
+
+/** @param {Scope} scope */
+export function cachesPage(scope) {
+  /** @type {Resource<Api.TopicSummary[]>} */
+  const topics = scope.list(15_000, "topics");
+  const details = scope.rows(5000, describeCache);
+  /** @type {Table<Api.TopicSummary>} */
+  const table = new Table({
+    noun: "caches",
+    hint: "A cache holds replicated keys and values. Redis clients use the one named cache by default.",
+    key: (cache) => cache.name,
+    search: (cache) => shortName(cache.name),
+    onShow: (rows) => details.show(rows.map((cache) => cache.name)),
+    columns: [
+      { title: "Name", cell: (cache) => nameLink("caches", cache.name), sort: (cache) => shortName(cache.name) },
+      { title: "Partitions", class: "num wide", cell: (cache) => count(cache.partitions) },
+      { title: "Replicas", class: "num wide", cell: (cache) => cache.replication_factor },
+      { title: "Keys", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => count(all.keys)) },
+      { title: "Size", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
+    ],
+  });
+  return () => [
+    pageHeader(
+      "Caches",
+      "Every replica holds its partition's keys in memory.",
+      may.topic("manage") && button("Create cache", () => createTopic("cache"), { class: "primary" }),
+    ),
+    h(
+      "div.card",
+      loaded(topics, (all) =>
+        table.draw(
+          all.filter((topic) => topic.kind === "cache"),
+          undefined,
+          listingNote(topics),
+        ),
+      ),
+    ),
+  ];
+}
