@@ -207,9 +207,9 @@ OPERATIONS = {
     "list_dead_letters": of_topic(subscriber, "dead_letter"),
     "redrive": of_topic(on_topic("subscribe", "publish"), "dead_letter", body={}),
     # Caches
-    "get_cache": of_topic(any_grant, "cache"),
+    "describe_cache": of_topic(any_grant, "cache"),
     "list_cache_keys": of_topic(subscriber, "cache"),
-    "list_cache_changes": of_topic(subscriber, "cache"),
+    "follow_cache_changes": of_topic(subscriber, "cache"),
     "get_cache_entry": of_topic(subscriber, "cache", query=KEY),
     "get_cache_entries": of_topic(subscriber, "cache", body={"keys": ["k"]}),
     "put_cache_entry": of_topic(publisher, "cache", body={**KEY, "value": "1"}),
