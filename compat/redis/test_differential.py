@@ -7,9 +7,9 @@ import time
 import pytest
 
 from harness.caches import create_cache
-from harness.commands import KEYS, LENGTH, PATTERNS, Generator
+from harness.commands import INVALID_TIMES, KEYS, LENGTH, MAX, PATTERNS, Generator
 from harness.reference import redis_server
-from harness.resp import Error, encode
+from harness.resp import Error, encode, to_bytes
 
 full = pytest.mark.full
 # Units per second of the replies that depend on when a command ran.
@@ -20,6 +20,21 @@ def exchange(connection, commands):
     """Each reply with its type markers, which tell the nulls and aggregates of RESP 2 from those of RESP 3."""
     connection.send(b"".join(encode(*command) for command in commands))
     return [(connection.read(), bytes(connection.types)) for _ in commands]
+
+
+def is_known_difference(command, ours, theirs):
+    """The errors that docs/redis.md lists as different from Redis's."""
+    if not isinstance(ours, Error):
+        return False
+    match command[0].upper():
+        case b"SELECT":
+            return theirs == Error("ERR DB index is out of range") and ours.text.startswith(f"{theirs.text}: ")
+        case b"INCRBYFLOAT" if command[-1] in (b"inf", b"-inf"):
+            return isinstance(theirs, Error) and ours.text == "ERR value is not a valid float"
+        case b"GETEX" if command[-1] in map(to_bytes, [*INVALID_TIMES, MAX]):
+            # Redis checks the time only if the key exists.
+            return theirs is None and ours.text.startswith(("ERR invalid expire time", "ERR value is not an integer"))
+    return False
 
 
 class Episode:
@@ -47,7 +62,9 @@ class Episode:
         replies = exchange(self.ours, commands), exchange(self.theirs, commands)
         for command, ours, theirs in zip(commands, *replies, strict=True):
             self.history.append((command, theirs[0]))
-            if not self.agree(command[0].upper(), ours, theirs):
+            if not self.agree(command[0].upper(), ours, theirs) and not is_known_difference(
+                command, ours[0], theirs[0]
+            ):
                 keys = set(command[1:]) & set(KEYS)
                 related = [f"  {one!s:.200} -> {reply!r:.100}" for one, reply in self.history if keys & set(one[1:])]
                 lines = [f"seed {self.seed}: {command!s:.300}", f"Lockgate: {ours!s:.300}", f"Redis: {theirs!s:.300}"]

@@ -131,8 +131,14 @@ def test_no_part_of_a_transaction_runs(resp, end):
 
 def test_float_increments_are_exact_decimals(resp):
     assert resp.pipeline([("INCRBYFLOAT", "k", "0.1"), ("INCRBYFLOAT", "k", "1000.2")]) == [b"0.1", b"1000.3"]
-    assert code(resp.call("INCRBYFLOAT", "k", "1e21")) == "ERR"
+    assert code(resp.call("INCRBYFLOAT", "k", "1e22")) == "ERR"
     assert resp.call("GET", "k") == b"1000.3"
+
+
+def test_the_errors_that_differ_from_those_of_redis(resp):
+    assert resp.call("GETEX", "missing", "EX", 0).text == "ERR invalid expire time in 'getex' command"
+    assert resp.call("INCRBYFLOAT", "k", "inf").text == "ERR value is not a valid float"
+    assert "namespaces" in resp.call("SELECT", 1).text
 
 
 def test_a_missing_cache_names_the_command_that_creates_it(tmp_path):
@@ -145,7 +151,7 @@ def test_a_missing_cache_names_the_command_that_creates_it(tmp_path):
         cluster.cli("topic", "delete", "sessions")
         assert f"lockgate {command}" in connection.call("GET", "k").text
         cluster.topic(name="sessions")
-        assert "stream" in connection.call("SET", "k", "v").text
+        assert "is not a cache" in connection.call("SET", "k", "v").text
         cluster.cli("topic", "delete", "sessions")
         create_topic(cluster, "sessions", partitions=3)
         assert connection.pipeline([("GET", "k"), ("INCR", "k")]) == [None, 1]

@@ -136,15 +136,14 @@ def test_clients_report_missing_and_wrong_credentials(secured):
     concurrently(check, [(kind, login) for kind in CLIENTS for login in ({}, {"user": "ann", "password": "wrong"})])
 
 
-def test_a_second_login_replaces_the_namespace_and_the_permissions(secured, tenant):
+def test_a_second_login_is_rejected_and_changes_nothing(secured, tenant):
     owner = with_key(secured, f"{tenant}/owner", f"manage:tenant:{tenant}")
-    reader = with_key(secured, f"{tenant}/reader", f"subscribe:topic:{tenant}/shop/cache")
-    with owner.connect() as connection:
-        commands = [("SET", "k", "default"), ("AUTH", "default:shop", owner.password), ("SET", "k", "shop")]
-        commands += [("AUTH", "default:shop", reader.password), ("GET", "k"), ("DEL", "k")]
-        commands += [("AUTH", reader.password), ("GET", "k"), ("AUTH", owner.password), ("GET", "k")]
-        replies = [code(reply) or reply for reply in connection.pipeline(commands)]
-    assert replies == ["OK", "OK", "OK", "OK", b"shop", "NOPERM", "OK", "NOPERM", "OK", b"default"]
+    reader = with_key(secured, f"{tenant}/reader", f"subscribe:topic:{tenant}/default/cache")
+    secured.cli("cache", "put", f"{tenant}/default/cache", "k", "default")
+    with reader.connect() as connection:
+        for login in [("AUTH", "default:shop", owner.password), ("HELLO", 3, "AUTH", "default", owner.password)]:
+            error, value, deleted = connection.pipeline([login, ("GET", "k"), ("DEL", "k")])
+            assert ("already authenticated" in error.text, value, code(deleted)) == (True, b"default", "NOPERM")
 
 
 def test_a_namespace_in_the_login_reaches_no_other_tenant(secured, tenant):

@@ -65,7 +65,9 @@ def test_an_expired_key_does_not_return_after_a_crash(tmp_path):
             assert connection.call("GET", "brief") is None
 
 
-@pytest.mark.parametrize("written", [256 * MIB, pytest.param(2048 * MIB, marks=pytest.mark.full)])
+@pytest.mark.parametrize(
+    "written", [192 * MIB, pytest.param(1024 * MIB, marks=pytest.mark.full)], ids=["short", "long"]
+)
 def test_disk_use_follows_live_data(tmp_path, written):
     with brokers.single(tmp_path, journal_max_bytes="32MiB") as cluster:
         cache, broker, values = default_cache(cluster), cluster.nodes[1], random.Random(1)

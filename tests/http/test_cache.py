@@ -88,7 +88,7 @@ def test_an_entry_is_put_read_replaced_and_deleted(api, cache):
     assert first < second < cache.put(key)
 
 
-@pytest.mark.parametrize("key", [b"\xff\x00\xfb", b"\xff" * 16384], ids=["short", "longest"])
+@pytest.mark.parametrize("key", [b"\xff\x00\xfb", bytes(range(256)) * 64], ids=["short", "longest"])
 def test_keys_and_values_may_be_any_bytes(api, cache, key):
     fields = {"key_base64": b64(key), "value_base64": b64(bytes(range(256)))}
     api.put(f"{cache.path}/entry", **fields)
@@ -275,12 +275,18 @@ def test_caches_and_other_topics_reject_each_others_operations(api, cache):
     ]:
         response = api.send(method, f"{cache.topic}/{path}", body)
         assert (failure(response)[0], "cache" in response.text) == (400, True), path
+    assert api.items(f"{cache.topic}/groups") == []
     for topic in (api.create_topic(), api.create_queue()):
         assert Cache(api, topic).fails("PUT", "entry", ENTRY)[0] == 400
         assert [api.status(f"{topic}/cache{path}") for path in ("", "/keys", "/entry?key=k", "/changes")] == [400] * 4
     api.delete(cache.topic)
     status, kind = cache.fails("GET", "entry", key="k")
     assert (status, kind != "key_not_found") == (404, True)
+
+
+def test_a_cache_cannot_receive_dead_letters(api, cache):
+    response = api.send("PATCH", api.create_queue(), {"set": {"dead_letter": topic_name(cache.topic)}})
+    assert (failure(response)[0], "cache" in response.text) == (400, True)
 
 
 def test_every_node_serves_every_partition(cluster):

@@ -17,6 +17,7 @@ NOT_INTEGERS = ["", "x", "1.5", " 1", "1 ", "+1", "007", "-0", "1e3", "-"]
 TEXTS = ["text", "grüße", b"\x00\xfe\r\n$-1\r\n", "v" * 5000]
 SMALL = [0, 1, -1, 7, 10, -250, 4096]
 LARGE = [MAX, MAX - 1, MIN, MIN + 1, MAX + 1, MIN - 1, 2**53 + 1]
+INVALID_TIMES = [0, -1, -5000, "soon", "1.5", "", MAX + 1]
 FLOATS = ["0.5", "-0.25", "1.125", "3", "-3", "1.5e2", "25E-2", ".5", "2.", "+1.50", "0", "-0.0"]
 NOT_FLOATS = ["", "x", " 1", "1 ", "1.2.3", "1e", ".", "nan", "inf", "-inf"]
 
@@ -49,7 +50,7 @@ class Generator:
         in_seconds = unit.startswith("E")
         if self.chance(0.15):
             overflowing = [] if unit == "PXAT" else [MAX]
-            return self.pick([0, -1, -5000, "soon", "1.5", "", MAX + 1, *overflowing])
+            return self.pick([*INVALID_TIMES, *overflowing])
         if not unit.endswith("AT"):
             return self.slots.pop() * SPACING * (1 if in_seconds else 1000)
         if self.chance(0.15):
