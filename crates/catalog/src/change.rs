@@ -44,11 +44,21 @@ pub enum ClusterChange {
     /// The catalog continues with this node as its only voter.
     #[prost(uint32, tag = "10")]
     RecoverCatalog(u32),
+    /// A controller starts the [tenure](crate::tenure) with this id on a database. This and the following changes require
+    /// [`BACKENDS`](crate::features::BACKENDS).
+    #[prost(fixed64, tag = "11")]
+    Activate(u64),
+    /// The catalog continues from an export.
+    #[prost(message, tag = "12")]
+    Import(Import),
+    /// Adds the access rules of this snapshot, which is from another cluster.
+    #[prost(bytes = "vec", tag = "13")]
+    RestoreAccess(Vec<u8>),
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct StoredChange {
-    #[prost(oneof = "ClusterChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "ClusterChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub(crate) change: Option<ClusterChange>,
 }
 
@@ -58,6 +68,17 @@ pub struct Founders {
     /// Their node ids.
     #[prost(uint32, repeated, tag = "1")]
     pub nodes: Vec<u32>,
+}
+
+/// See [`ClusterChange::Import`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Import {
+    /// The only voter, unless a controller is then activated on a database.
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// The id of the [tenure](crate::tenure) that starts here.
+    #[prost(fixed64, tag = "2")]
+    pub tenure: u64,
 }
 
 /// See [`ClusterChange::Register`]. The fields are those of [`NodeView`].

@@ -23,10 +23,12 @@ pub const INSPECTION: u64 = 1 << 6;
 pub const KAFKA: u64 = 1 << 7;
 /// Cache topics.
 pub const CACHES: u64 = 1 << 8;
+/// The catalog's log in a database, and imports of the catalog.
+pub const BACKENDS: u64 = 1 << 9;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 =
-    FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS | TOKENS | INSPECTION | KAFKA | CACHES;
+    FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS | TOKENS | INSPECTION | KAFKA | CACHES | BACKENDS;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -40,6 +42,7 @@ pub fn names(features: u64) -> String {
         (INSPECTION, "inspection"),
         (KAFKA, "kafka"),
         (CACHES, "caches"),
+        (BACKENDS, "backends"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -8,6 +8,7 @@
 
 pub mod access;
 mod apply;
+pub mod backup;
 mod catalog;
 pub mod change;
 mod command;
@@ -25,6 +26,7 @@ pub mod plan;
 pub mod planner;
 pub mod settings;
 mod snapshot;
+pub mod tenure;
 pub mod view;
 pub mod voters;
 pub mod work_group;

@@ -120,6 +120,12 @@ impl ClusterView {
         self.nodes.iter().filter(|(_, known)| !known.membership.is_follower).map(|(node, _)| *node)
     }
 
+    /// Whether a node keeps nothing that the cluster relies on, so that it may restart with an empty data directory.
+    pub fn is_diskless(&self, node: NodeId) -> bool {
+        let is_controller_only = self.nodes.get(&node).is_some_and(|known| known.profile.lacks_broker_role);
+        self.has_database && is_controller_only && self.load(node).held == 0
+    }
+
     /// The nodes that have the broker role and are not being removed.
     pub fn lasting_brokers(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().filter(|(_, known)| known.is_lasting_broker()).map(|(node, _)| *node)

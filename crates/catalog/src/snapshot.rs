@@ -20,6 +20,7 @@ use crate::limits::{MAX_GROWTHS_PER_TOPIC, MAX_ID};
 use crate::movement::{Move, Recovery};
 use crate::node::{Membership, NodeProfile, RemovedNode};
 use crate::settings::{self, TopicLimits};
+use crate::tenure::Tenure;
 use crate::view::ClusterSettings;
 use crate::work_group::{self, WorkGroup};
 use crate::{
@@ -58,6 +59,10 @@ impl Catalog {
             epoch: view.epoch,
             lineage: view.lineage,
             skipped_replicas: store_ranges(&view.skipped_replicas),
+            skipped_topics: store_ranges(&view.skipped_topics),
+            skipped_groups: store_ranges(&view.skipped_groups),
+            has_database: view.has_database,
+            tenures: view.tenures.to_vec(),
             tenants: view.access.tenants.iter().map(|(name, tenant)| (name.clone(), Tenant::clone(tenant))).collect(),
             roles: view.access.roles.iter().map(|(name, role)| (name.clone(), StoredRole::from(&**role))).collect(),
             certificate_rules: view.access.certificate_rules.clone(),
@@ -94,6 +99,9 @@ impl Catalog {
         view.lineage = stored.lineage;
         view.skipped_replicas = Arc::new(restore_ranges("skipped replicas", &stored.skipped_replicas, ids.replicas)?);
         view.deleted_groups = Arc::new(restore_ranges("deleted groups", &stored.deleted_groups, ids.groups)?);
+        view.skipped_topics = Arc::new(restore_ranges("skipped topics", &stored.skipped_topics, ids.topics)?);
+        view.skipped_groups = Arc::new(restore_ranges("skipped groups", &stored.skipped_groups, ids.groups)?);
+        (view.has_database, view.tenures) = (stored.has_database, stored.tenures.into());
         for topic in stored.topics {
             let topic = topic.restore(&view)?;
             if view.topic(topic.id).is_some() || view.topic_by_name(&topic.name).is_some() {
@@ -133,18 +141,19 @@ fn restore_principals(
     Ok(access)
 }
 
-/// Every id that was handed out either lives, once, or is deleted; replica ids are unique.
+/// Every id that was handed out either lives, once, or is deleted or skipped; replica ids are unique.
 fn check_ids(view: &ClusterView, ids: &Ids) -> Result<(), CatalogError> {
-    let dense = |live: BTreeSet<u64>, live_count: usize, deleted: &IdRanges, handed_out: u64| {
-        let in_range = live.iter().all(|&id| (1..=handed_out).contains(&id) && !deleted.contains(id));
-        live.len() == live_count && in_range && live.len() as u64 + deleted.count() == handed_out
+    let dense = |live: BTreeSet<u64>, live_count: usize, gone: [&IdRanges; 2], handed_out: u64| {
+        let in_range =
+            live.iter().all(|&id| (1..=handed_out).contains(&id) && !gone.iter().any(|ids| ids.contains(id)));
+        live.len() == live_count && in_range && live.len() as u64 + gone[0].count() + gone[1].count() == handed_out
     };
     let topics = view.topics().map(|topic| topic.id.0).collect();
-    if !dense(topics, view.topics().len(), &view.deleted_topics, ids.topics) {
+    if !dense(topics, view.topics().len(), [&view.deleted_topics, &view.skipped_topics], ids.topics) {
         return Err(CatalogError::invalid("topic ids", "live and deleted ones do not add up"));
     }
     let groups = view.assignments().map(|assignment| assignment.group.0).collect();
-    if !dense(groups, view.partition_count(), &view.deleted_groups, ids.groups) {
+    if !dense(groups, view.partition_count(), [&view.deleted_groups, &view.skipped_groups], ids.groups) {
         return Err(CatalogError::invalid("group ids", "live and deleted ones do not add up"));
     }
     let mut founders = view.assignments().flat_map(|assignment| &assignment.founders);
@@ -216,6 +225,14 @@ struct StoredCatalog {
     lineage: u64,
     #[prost(btree_map = "uint64, uint64", tag = "30")]
     skipped_replicas: BTreeMap<u64, u64>,
+    #[prost(bool, tag = "40")]
+    has_database: bool,
+    #[prost(message, repeated, tag = "41")]
+    tenures: Vec<Tenure>,
+    #[prost(btree_map = "uint64, uint64", tag = "42")]
+    skipped_topics: BTreeMap<u64, u64>,
+    #[prost(btree_map = "uint64, uint64", tag = "43")]
+    skipped_groups: BTreeMap<u64, u64>,
 }
 
 impl StoredCatalog {

@@ -12,6 +12,7 @@ use crate::load::{Load, Loads};
 use crate::movement::{Move, Recovery};
 use crate::node::{Membership, NodeProfile, RemovedNode};
 use crate::paged_map::PagedMap;
+use crate::tenure::Tenure;
 use crate::work_group::WorkGroups;
 use crate::{Access, IdRanges, TopicConfig, TopicKind};
 
@@ -45,8 +46,12 @@ pub struct ClusterView {
     /// Tells apart clusters that were created with the same secret, such as by a founder that lost its disk: the time of
     /// the first registration. 0 until membership is enabled.
     pub lineage: u64,
-    /// How often the catalog was recovered from a minority.
+    /// How often the catalog was recovered from a minority, or imported.
     pub epoch: u64,
+    /// Whether the catalog's log is in a database. No node votes then.
+    pub has_database: bool,
+    /// The latest [tenures](crate::tenure), oldest first.
+    pub tenures: Arc<[Tenure]>,
     /// The newest replica id of any partition. This view cannot judge a replica with a higher one.
     pub last_replica: ReplicaId,
     /// Who there is, and what each may do.
@@ -61,6 +66,9 @@ pub struct ClusterView {
     pub(crate) deleted_groups: Arc<IdRanges>,
     /// The replica ids that commands lost in a recovery may have allocated.
     pub(crate) skipped_replicas: Arc<IdRanges>,
+    /// The topic and group ids that an import skipped. They are unknown, not deleted.
+    pub(crate) skipped_topics: Arc<IdRanges>,
+    pub(crate) skipped_groups: Arc<IdRanges>,
     /// Nodes that whoever plans with this view does not reach. A hint that is in no log: what is new goes to others, if there are enough.
     pub away: BTreeSet<NodeId>,
     /// The newest replica of a partition that this node may have begun before it started. In no log either.

@@ -21,6 +21,9 @@ pub fn plan(
     leader: NodeId,
     is_steady: bool,
 ) -> Option<ClusterChange> {
+    if view.has_database {
+        return None;
+    }
     let nodes = view.nodes.iter().map(|(node, known)| (*node, known));
     let (voters, followers): (Vec<_>, Vec<_>) = nodes.partition(|(_, known)| !known.membership.is_follower);
     let is_unfit = |(node, known): &(NodeId, &NodeView)| {

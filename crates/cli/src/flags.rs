@@ -59,7 +59,7 @@ impl Flags {
                 unused(&["partitions", "replicas", "fsync"], "--topic selects an existing topic");
             }
             ["bench", "produce" | "consume" | "e2e"] => {}
-            ["cluster", "status" | "moves" | "recover", ..] => {}
+            ["cluster", "status" | "moves" | "recover" | "export" | "import", ..] => {}
             ["bench" | "demo" | "cluster" | "config" | "storage" | "completions", ..] => {
                 unused(&CONNECTION, &format!("`lockgate {name}` does not connect to a running broker"));
             }

@@ -103,6 +103,8 @@ pub struct MemberSettings {
     pub allowed_regions: BTreeSet<String>,
     /// The cluster id in its journals, if it had another one as a standalone node.
     pub journal_cluster: Option<Uid>,
+    /// Whether `metadata.backend` is a database. Such a node never leads the catalog through Raft.
+    pub uses_database: bool,
 }
 
 /// A node's visibility, and the scopes of its listeners.
@@ -217,6 +219,18 @@ pub(crate) const PARTITIONS_DIRECTORY: &str = "partitions";
 impl NodeConfig {
     pub(crate) fn is_private(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.exposure.is_private)
+    }
+
+    pub(crate) fn uses_database(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.member.uses_database)
+    }
+
+    pub(crate) fn has_broker_role(&self) -> bool {
+        self.peers.as_ref().is_none_or(|peers| !peers.member.profile.lacks_broker_role)
+    }
+
+    pub(crate) fn has_controller_role(&self) -> bool {
+        self.peers.as_ref().is_none_or(|peers| !peers.member.profile.lacks_controller_role)
     }
 
     pub(crate) fn is_internal(&self, listener: &str) -> bool {

@@ -6,6 +6,7 @@
 mod apply;
 mod checkpoints;
 mod cluster;
+mod external;
 mod growth;
 mod remote;
 mod waiting;
@@ -186,6 +187,9 @@ impl Controller {
     /// that: what was withdrawn from somebody is not given back meanwhile. Where the log cannot be read any further, others go by what is behind
     /// that, and the view is as old as one of a start: it stands for both.
     pub(crate) fn new_view(&mut self, presumed: Option<Arc<ClusterView>>) -> Option<Arc<ClusterView>> {
+        if self.is_external() {
+            return None;
+        }
         if !self.is_caught_up() || self.view_is_out || !self.catalog.view().is_initialised() || self.is_founding() {
             return None;
         }
@@ -453,7 +457,7 @@ impl Controller {
         let due = due || (!self.is_written_down && self.is_caught_up());
         let has_unsaved = self.entries_since_checkpoint > 0 && !self.checkpointing && self.is_caught_up();
         let due = due || self.timer.is_due(core, has_unsaved);
-        if due && !self.checkpointing {
+        if due && !self.checkpointing && !self.is_external() {
             self.checkpoint();
         }
         self.unmark();
@@ -467,7 +471,7 @@ impl Controller {
 
     /// Whether nothing of the catalog is on its way.
     pub(crate) fn is_settled(&self) -> bool {
-        let saved = self.background.is_idle() && self.entries_since_checkpoint == 0;
+        let saved = self.is_external() || (self.background.is_idle() && self.entries_since_checkpoint == 0);
         self.proposed.is_empty()
             && self.asks.is_empty()
             && self.waiting.is_empty()

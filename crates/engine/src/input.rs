@@ -11,6 +11,7 @@ use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, ShardId};
 
 use crate::api::mesh::MeshFrame;
+use crate::database;
 use crate::output::{FileToken, PeerLink};
 use crate::secrets::{SecretResult, SecretToken};
 
@@ -128,6 +129,8 @@ pub enum Input {
         /// What came of it.
         result: SecretResult,
     },
+    /// The result of the [request](crate::Output::Database) in flight.
+    DatabaseDone(Result<database::Response, database::Failure>),
     /// A newer view of the cluster, from the shard that follows the metadata.
     View(Arc<ClusterView>),
     /// Time passed: [`next_deadline`](crate::Shard::next_deadline) was reached.

@@ -68,9 +68,10 @@ pub use lockgate_catalog::settings as topic_settings;
 pub use lockgate_catalog::view::ClusterView;
 /// How far a replica is.
 pub use lockgate_consensus::GroupStatus;
+pub use metadata::database::protocol as database;
 pub use metrics::{
-    CacheMetrics, ClusterMetrics, ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome, GroupMetrics, ShardMetrics,
-    TopicMetrics, WorkGauges, WorkMetrics,
+    CacheMetrics, ClusterMetrics, DatabaseMetrics, ForwardLimit, ForwardMetrics, ForwardOp, ForwardOutcome,
+    GroupMetrics, ShardMetrics, TopicMetrics, WorkGauges, WorkMetrics,
 };
 pub use moving::{FollowError, MoveError, Moved, follow_shard_count};
 pub use output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink, Standing};

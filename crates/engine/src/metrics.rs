@@ -10,7 +10,7 @@ use lockgate_wire::proto::Ack;
 use lockgate_wire::{ErrorKind, MonoTime, Op};
 
 pub use self::cache::CacheMetrics;
-pub use self::cluster::ClusterMetrics;
+pub use self::cluster::{ClusterMetrics, DatabaseMetrics};
 use crate::latencies::Latencies;
 
 /// A snapshot of what a shard has counted. Fields without another word count since the start.

@@ -10,6 +10,7 @@ use lockgate_wire::{ConnectionId, HostPort, NodeId, OutFrame, PartitionId, Shard
 
 use crate::api::mesh::MeshFrame;
 use crate::config::NodeConfig;
+use crate::database;
 use crate::secrets::{SecretJob, SecretToken};
 
 /// Ties a [`FileDone`](crate::Input::FileDone) to its operation; never reused while the process lives.
@@ -192,6 +193,9 @@ pub enum Output {
         /// The work.
         job: SecretJob,
     },
+    /// Send a request to the metadata database (only from shard 0); at most one is in flight. Answered by
+    /// [`DatabaseDone`](crate::Input::DatabaseDone).
+    Database(database::Request),
     /// A newer view of the cluster for all other shards (only from shard 0).
     View(Arc<ClusterView>),
     /// All replicas that this shard has are open and serve (once, or after a failed one was said in a log line).

@@ -48,6 +48,7 @@ bodies! {
     ListCertificateRules, ListCertificateRulesOk,
     DescribeCluster, DescribeClusterOk, ChangeNode, ChangeNodeOk, ChangeReplication, ChangeReplicationOk,
     CancelMoves, CancelMovesOk, RecoverPartition, RecoverPartitionOk, RecoverCatalog, RecoverCatalogOk,
+    ExportCatalog, ExportCatalogOk, ImportCatalog, ImportCatalogOk,
     NodeHeartbeat, NodeHeartbeatOk, WatchCatalog, WatchCatalogOk,
     Auth, AuthOk, CreateUser, CreateUserOk, SetPassword, SetPasswordOk, CreateApiKey, CreateApiKeyOk, DeletePrincipal,
     DeletePrincipalOk, ListPrincipals, ListPrincipalsOk, ChangeGrants, ChangeGrantsOk,

@@ -93,6 +93,7 @@ pub fn run(config: &Config, directory: &Path, feed: Feed) -> Result<Fed, FeedErr
         inboxes: inboxes.clone(),
         status: Arc::new(NodeStatus::new(1, data.identity.incarnation)),
         dialler: None,
+        database: None,
         on_removed: Box::new(drop),
         on_ready: Box::new(move || {
             told.send(()).ok();

@@ -19,6 +19,7 @@ pub mod log;
 mod not_run;
 mod paired_stream;
 mod peers;
+pub mod postgres;
 mod quic;
 pub mod rehearsal;
 mod run;

@@ -24,6 +24,7 @@ const WAITS_FOR_PEERS: &str =
     "waiting for other nodes: bootstrapping a cluster requires all of them, a restart requires a majority";
 /// The same for a node with seeds.
 const WAITS_FOR_MEMBERS: &str = "waiting for other nodes: joining requires a member that reaches the catalog leader";
+const WAITS_FOR_DATABASE: &str = "waiting for the metadata database";
 
 /// A node's life.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -103,6 +104,8 @@ pub(crate) struct Published {
     pub(crate) impairments: Vec<String>,
     /// That it serves, and still takes in what it missed.
     pub(crate) catching_up: Option<String>,
+    /// Why the metadata database keeps the node from being ready.
+    pub(crate) awaited_database: Option<String>,
 }
 
 /// What the shard's loop counts itself.
@@ -162,6 +165,9 @@ impl NodeStatus {
 
     /// What a start needs of the other nodes.
     pub(crate) fn waits_for(&self) -> &'static str {
+        if self.awaited_database().is_some() {
+            return WAITS_FOR_DATABASE;
+        }
         let has_seeds = self.peers().keys().any(|node| node.0 > MAX_NODE_ID);
         if has_seeds { WAITS_FOR_MEMBERS } else { WAITS_FOR_PEERS }
     }
@@ -174,7 +180,12 @@ impl NodeStatus {
         }
         let peers = self.peers();
         let away = peers.values().filter(|(standing, _)| *standing != Standing::Connected);
-        away.map(|(_, words)| words.clone()).collect()
+        self.awaited_database().into_iter().chain(away.map(|(_, words)| words.clone())).collect()
+    }
+
+    /// Why the metadata database keeps the node from being ready, as shard 0 last published it.
+    pub(crate) fn awaited_database(&self) -> Option<String> {
+        self.shards.first()?.published.load().awaited_database.clone()
     }
 
     /// Most of the cluster's nodes have another secret than this one: what was said by the first of them. Fewer may be to blame

@@ -74,6 +74,7 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, who: Who, input: &Input) 
         Input::SecretDone { token, result } => {
             trace.step(at, who, "< secret", &[token.0], format_args!("s{}: {result:?}", token.0));
         }
+        Input::DatabaseDone(_) => trace.step(at, who, "< database", &[], format_args!("")),
         Input::View(view) => trace.step(at, who, "< view", &[view.version], format_args!("version {}", view.version)),
         Input::Tick => trace.step(at, who, "< tick", &[], format_args!("")),
         Input::Stop => trace.step(at, who, "< STOP", &[], format_args!("in order")),
@@ -115,6 +116,7 @@ pub(crate) fn trace_output(trace: &mut Trace, at: Time, who: Who, output: &Outpu
         Output::Secret { token, job } => {
             trace.step(at, who, "> secret", &[token.0], format_args!("s{}: {job:?}", token.0));
         }
+        Output::Database(_) => trace.step(at, who, "> database", &[], format_args!("")),
         Output::View(view) => trace.step(at, who, "> view", &[view.version], format_args!("version {}", view.version)),
         Output::Ready => trace.step(at, who, "> READY", &[], format_args!("")),
         Output::Stopped => trace.step(at, who, "> STOPPED", &[], format_args!("")),

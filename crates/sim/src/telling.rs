@@ -109,6 +109,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ListCertificateRules ListCertificateRulesOk,
         DescribeCluster DescribeClusterOk, ChangeNode ChangeNodeOk, ChangeReplication ChangeReplicationOk,
         CancelMoves CancelMovesOk, RecoverPartition RecoverPartitionOk, RecoverCatalog RecoverCatalogOk,
+        ExportCatalog ExportCatalogOk, ImportCatalog ImportCatalogOk,
         NodeHeartbeat NodeHeartbeatOk, WatchCatalog WatchCatalogOk,
         PartitionsAdded, AddPartitions AddPartitionsOk, Purge PurgeOk, PeerHello PeerHelloOk, PeerProof PeerProofOk, Replicate,
         AskController AskControllerOk, Led, DescribePartition DescribePartitionOk, Fenced, Lagging, CopyLog CopyLogOk, Forward, ForwardedSession ForwardedSessionOk,

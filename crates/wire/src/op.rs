@@ -221,6 +221,10 @@ ops! {
     NodeHeartbeat = 236,
     /// A follower's long poll for catalog changes.
     WatchCatalog = 237,
+    /// Returns a node's copy of the catalog.
+    ExportCatalog = 270,
+    /// Continues the catalog from an export, or restores one into a new cluster.
+    ImportCatalog = 271,
 }
 
 /// A feature bit of Hello: the client follows no redirect, so the broker forwards every partition request.
@@ -332,6 +336,8 @@ bodies! {
     CancelMoves: CancelMoves, CancelMovesOk;
     RecoverPartition: RecoverPartition, RecoverPartitionOk;
     RecoverCatalog: RecoverCatalog, RecoverCatalogOk;
+    ExportCatalog: ExportCatalog, ExportCatalogOk;
+    ImportCatalog: ImportCatalog, ImportCatalogOk;
     PeerHello: PeerHello, PeerHelloOk;
     PeerProof: PeerProof, PeerProofOk;
     Replicate: Replicate;

@@ -49,7 +49,9 @@ impl Catalog {
         let registered = known.map_or(said.registered, |known| known.registered);
         let (catalog_since, is_joining) =
             known.map_or((said.catalog_since, said.is_joining), |known| (known.catalog_since, known.is_joining));
-        if let Some(known) = known.filter(|known| known.disk != Uid::default()) {
+        let is_replaceable = self.view.is_diskless(node) && said.profile.lacks_broker_role;
+        let is_bound = |known: &&NodeView| known.disk != Uid::default() && (known.disk == said.disk || !is_replaceable);
+        if let Some(known) = known.filter(is_bound) {
             if known.disk != said.disk {
                 return refuse(format!(
                     "node {node} is registered with disk {}, not {}; if the old disk's data is lost, run `lockgate \
@@ -69,7 +71,9 @@ impl Catalog {
                 ));
             }
         }
-        let (profile, membership) = known.map(|known| (known.profile.clone(), known.membership)).unwrap_or_default();
+        let (profile, mut membership) =
+            known.map(|known| (known.profile.clone(), known.membership)).unwrap_or_default();
+        membership.is_follower |= self.view.has_database;
         let next = NodeView { registered, catalog_since, is_joining, profile, membership, ..said };
         Arc::make_mut(&mut self.view.nodes).insert(node, next);
         Ok(Outcome::NodeRegistered)

@@ -25,6 +25,7 @@ impl Catalog {
                 self.view.founders = founders.nodes.iter().copied().map(NodeId).collect();
                 Ok(())
             }
+            ClusterChange::RestoreAccess(snapshot) => self.restore_access(snapshot),
             _ if !self.view.has_features(MEMBERSHIP) => {
                 Err(invalid("the feature \"membership\" is not enabled".into()))
             }
@@ -37,6 +38,11 @@ impl Catalog {
             ClusterChange::Partitions(all) => self.change_partitions(&all.changes, time),
             ClusterChange::Replication(change) => self.change_replication(*change),
             ClusterChange::RecoverCatalog(node) => self.recover(NodeId(*node)),
+            ClusterChange::Activate(tenure) => {
+                self.activate(*tenure);
+                Ok(())
+            }
+            ClusterChange::Import(import) => self.import(*import),
         }
     }
 

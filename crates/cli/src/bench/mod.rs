@@ -13,6 +13,7 @@ mod forward;
 mod limits;
 mod load;
 mod machine;
+mod metadata;
 mod options;
 mod own;
 mod placement;
@@ -51,6 +52,8 @@ pub(crate) enum BenchCommand {
     Rebalance(rebalance::Rebalance),
     /// Measure planning time, view size and update cost for a large cluster, without a broker
     Placement(placement::Placement),
+    /// Compare metadata changes and controller failover on Raft and on PostgreSQL, with three local brokers
+    Metadata(metadata::Metadata),
     /// Measure this machine's baselines without a broker: raw writes and syncs, and a raw TCP stream
     Limits(limits::Limits),
     /// Count the broker's system calls and allocations per request with perf; requires root
@@ -71,6 +74,7 @@ pub(crate) fn run(command: BenchCommand, global: &Global) -> Result<(), Failure>
         BenchCommand::Forward(args) => forward::run(&args, global),
         BenchCommand::Rebalance(args) => rebalance::run(&args, global),
         BenchCommand::Placement(args) => placement::run(&args, global),
+        BenchCommand::Metadata(args) => metadata::run(&args, global),
         BenchCommand::Limits(args) => limits::run(&args, global),
         BenchCommand::Counts(args) => counts::run(&args, global),
         BenchCommand::All(args) => table::run(&args, global),

@@ -5,6 +5,7 @@ mod moves;
 mod recover;
 mod secret;
 mod selection;
+mod transfer;
 mod view;
 
 use std::time::Duration;
@@ -34,6 +35,10 @@ pub(crate) enum ClusterCommand {
     Moves(moves::Moves),
     /// Continue the catalog and partitions that have lost a majority of their replicas; may lose acknowledged data
     Recover(recover::Recover),
+    /// Write the catalog to a file: topics, placement, users, keys and settings, but no records
+    Export(transfer::Export),
+    /// Continue the catalog from an export on a controller's backend, or restore an export into a new cluster
+    Import(transfer::Import),
 }
 
 pub(crate) fn run(command: ClusterCommand, global: &Global) -> Result<(), Failure> {
@@ -45,6 +50,8 @@ pub(crate) fn run(command: ClusterCommand, global: &Global) -> Result<(), Failur
             connect::run(global, async { moves::run(args, &connect(global).await?, global).await })
         }
         ClusterCommand::Recover(args) => connect::run(global, recover::run(&args, global)),
+        ClusterCommand::Export(args) => connect::run(global, transfer::export(&args, global)),
+        ClusterCommand::Import(args) => connect::run(global, transfer::import(&args, global)),
     }
 }
 

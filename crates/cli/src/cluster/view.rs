@@ -19,7 +19,7 @@ pub(super) fn status_text(status: &DescribeClusterOk) -> String {
             "cluster: {}\ncatalog: {catalog}, {}, version {}\npartitions: {}; {} leaderless, {} under-replicated, {} \
              unplaceable\nmoves: {}",
             health(status),
-            count(voters, "voter"),
+            if voters == 0 { "in a database".into() } else { count(voters, "voter") },
             status.catalog_version,
             status.partitions,
             status.leaderless,

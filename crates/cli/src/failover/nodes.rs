@@ -120,7 +120,7 @@ impl Nodes {
     }
 
     /// Ends a broker's process, and waits until it has ended.
-    pub(super) async fn stop(&mut self, number: usize, end: End) -> Result<(), Failure> {
+    pub(crate) async fn stop(&mut self, number: usize, end: End) -> Result<(), Failure> {
         let failed = || Failure::io(format!("broker {number} cannot be stopped"));
         let Some(child) = &mut self.children[number - 1] else { return Ok(()) };
         let signal = if end == End::Killed { Signal::KILL } else { Signal::TERM };
@@ -141,7 +141,7 @@ impl Nodes {
     }
 
     /// Starts a stopped broker again, on the data that it has.
-    pub(super) async fn start_again(&mut self, number: usize) -> Result<(), Failure> {
+    pub(crate) async fn start_again(&mut self, number: usize) -> Result<(), Failure> {
         self.spawn(number)?;
         self.wait_until_ready(number).await
     }

@@ -325,8 +325,10 @@ impl Call {
     fn attempt(&mut self, context: &mut Context, id: CallId) {
         self.state = State::Waiting;
         let way = match (self.partition, self.refused_by.take()) {
-            // Another broker may be able to do it now. A recovery, however, is about the one that was asked.
-            (None, Some(way)) if self.op != Op::RecoverCatalog => context.brokers.another_than(way, context.now.mono),
+            // Another broker may be able to do it now. A recovery or an import is about the one that was asked.
+            (None, Some(way)) if ![Op::RecoverCatalog, Op::ImportCatalog].contains(&self.op) => {
+                context.brokers.another_than(way, context.now.mono)
+            }
             _ => context.way(self.partition),
         };
         if context.brokers.is_up(way) {

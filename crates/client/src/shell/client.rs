@@ -418,6 +418,16 @@ impl Client {
         Ok(self.exchange(message, None, self.inner.config.call_timeout, resend).await?.0)
     }
 
+    /// Like [`Self::call`], with payloads.
+    pub(super) async fn call_with<B: Body, A: Body>(
+        &self,
+        message: &B,
+        payload: Option<Bytes>,
+        resend: Resend,
+    ) -> Result<(A, Bytes), ClientError> {
+        self.exchange(message, payload, self.inner.config.call_timeout, resend).await
+    }
+
     /// A call; gives the answer's body and payload.
     pub(super) async fn exchange<B: Body, A: Body>(
         &self,

@@ -1,5 +1,6 @@
 //! Administration of a cluster's membership, replica moves and disaster recovery.
 
+use bytes::Bytes;
 use lockgate_wire::proto::{self, NodeIntent};
 
 use super::client::Client;
@@ -97,5 +98,22 @@ impl ClusterAdmin {
     /// **Acknowledged catalog changes may be lost.** Rejected if a reachable node has a newer copy or knows a leader.
     pub async fn recover_catalog(&self) -> Result<proto::RecoverCatalogOk, ClientError> {
         self.client.call(&proto::RecoverCatalog { dry_run: false }, Resend::Never).await
+    }
+
+    /// Returns the responding node's copy of the catalog, which holds password hashes and signing keys. It must fit into
+    /// [`max_frame_bytes`](crate::ClientConfig::max_frame_bytes).
+    pub async fn export_catalog(&self) -> Result<(proto::ExportCatalogOk, Bytes), ClientError> {
+        self.client.call_with(&proto::ExportCatalog {}, None, Resend::Safe).await
+    }
+
+    /// Returns what [`import_catalog`](Self::import_catalog) would do, or why it would be rejected.
+    pub async fn check_catalog_import(&self, export: Bytes) -> Result<proto::ImportCatalogOk, ClientError> {
+        Ok(self.client.call_with(&proto::ImportCatalog { dry_run: true }, Some(export), Resend::Safe).await?.0)
+    }
+
+    /// Continues a leaderless catalog from its export, on the responding node's backend. Rejected if a reachable node
+    /// has changes that the export lacks. A new cluster instead gets the export's access rules, settings and topics.
+    pub async fn import_catalog(&self, export: Bytes) -> Result<proto::ImportCatalogOk, ClientError> {
+        Ok(self.client.call_with(&proto::ImportCatalog { dry_run: false }, Some(export), Resend::Never).await?.0)
     }
 }

@@ -185,6 +185,8 @@ pub(crate) enum ClusterRequest {
     CancelMoves(proto::CancelMoves),
     RecoverPartition(proto::RecoverPartition),
     RecoverCatalog(proto::RecoverCatalog),
+    ExportCatalog,
+    ImportCatalog(proto::ImportCatalog, Bytes),
 }
 
 impl ControllerRequest {

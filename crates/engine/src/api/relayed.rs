@@ -36,6 +36,10 @@ impl ControllerRequest {
             Self::Cluster(ClusterRequest::CancelMoves(body)) => (Op::CancelMoves, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::RecoverPartition(body)) => (Op::RecoverPartition, body.encode_to_vec()),
             Self::Cluster(ClusterRequest::RecoverCatalog(body)) => (Op::RecoverCatalog, body.encode_to_vec()),
+            Self::Cluster(ClusterRequest::ExportCatalog) => (Op::ExportCatalog, Vec::new()),
+            Self::Cluster(ClusterRequest::ImportCatalog(body, export)) => {
+                (Op::ImportCatalog, [&body.encode_length_delimited_to_vec(), &export[..]].concat())
+            }
             Self::ChangeSettings { set, if_version } => {
                 let body = proto::ChangeSettings { set: set.clone(), if_version: *if_version };
                 (Op::ChangeSettings, body.encode_to_vec())
@@ -95,6 +99,12 @@ impl ControllerRequest {
             Some(Op::ChangeReplication) => Self::Cluster(ClusterRequest::ChangeReplication(read(body)?)),
             Some(Op::CancelMoves) => Self::Cluster(ClusterRequest::CancelMoves(read(body)?)),
             Some(Op::RecoverPartition) => Self::Cluster(ClusterRequest::RecoverPartition(read(body)?)),
+            Some(Op::ImportCatalog) => {
+                let mut export = body;
+                let request = proto::ImportCatalog::decode_length_delimited(&mut export);
+                let request = request.map_err(|error| invalid_request(&error.to_string()))?;
+                Self::Cluster(ClusterRequest::ImportCatalog(request, Bytes::copy_from_slice(export)))
+            }
             Some(Op::ChangeSettings) => {
                 let proto::ChangeSettings { set, if_version } = read(body)?;
                 Self::ChangeSettings { set, if_version }

@@ -13,7 +13,7 @@ macro_rules! with_requests {
             ListPrincipals, ChangeGrants, ListSettings, ChangeSettings, ListNodes, ListReplicas, ReplaceNode,
             Lease, Settle, Extend, DescribeWork, ListMessages, Discard, ChangeWorkGroup, ListWorkGroups,
             OpenGroups, GroupHeartbeat, LeaveGroup, CommitOffsets, DescribeGroup, ListGroups, DeleteGroup,
-            DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition, RecoverCatalog,
+            DescribeCluster, ChangeNode, ChangeReplication, CancelMoves, RecoverPartition, RecoverCatalog, ExportCatalog,
             WhoAmI, ChangeTenant, ChangeNamespace, ListTenants, ChangeRole, ListRoles,
             ChangeCertificateRule, ListCertificateRules,
             ChangeIdentityProvider, ListIdentityProviders, RotateSigningKey, InspectNode,
@@ -30,6 +30,8 @@ macro_rules! request {
         pub(crate) enum Request {
             /// The payload is one record batch.
             Publish(proto::Publish, Bytes),
+            /// The payload is an export.
+            ImportCatalog(proto::ImportCatalog, Bytes),
             $($name(proto::$name)),+
         }
     };

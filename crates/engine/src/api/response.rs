@@ -27,6 +27,7 @@ macro_rules! with_responses {
             DeleteGroup(DeleteGroupOk),
             DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk), ChangeReplication(ChangeReplicationOk),
             CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk), RecoverCatalog(RecoverCatalogOk),
+            ImportCatalog(ImportCatalogOk),
             WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk), ChangeNamespace(ChangeNamespaceOk),
             ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
             ChangeCertificateRule(ChangeCertificateRuleOk),
@@ -34,7 +35,7 @@ macro_rules! with_responses {
             ListIdentityProviders(ListIdentityProvidersOk), RotateSigningKey(RotateSigningKeyOk),
             InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk), ClassicGroup(ClassicGroupOk),
             DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk), WatchCache(WatchCacheOk);
-            Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk)
+            Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk)
         }
     };
 }

@@ -162,7 +162,8 @@ impl Handshake {
         let known = view
             .nodes
             .get(&node)
-            .filter(|_| identity.known_at <= view.version && !view.is_removed(node, &identity.disk_id));
+            .filter(|_| identity.known_at <= view.version && !view.is_removed(node, &identity.disk_id))
+            .filter(|known| known.disk.0[..] == identity.disk_id[..] || !view.is_diskless(node));
         let disk = known.map(|known| known.disk).filter(|disk| *disk != Uid::default());
         if disk.is_some_and(|disk| disk.0[..] != identity.disk_id[..]) {
             return refuse(format!(

@@ -50,6 +50,23 @@ impl Controller {
         Ok(())
     }
 
+    /// Like [`Self::execute`], for several commands. The response waits for the last one.
+    pub(crate) fn execute_all(
+        &mut self,
+        core: &mut Core,
+        origin: Origin,
+        mut commands: Vec<Command>,
+        response: Response,
+    ) {
+        let last = commands.pop();
+        let is_stale = (1..self.catalog.access().version).contains(&origin.access_version);
+        if is_stale || self.serving.is_none() {
+            commands.clear();
+        }
+        let proposed = commands.iter().try_for_each(|command| self.propose(core, command, Wanted::Reconciliation));
+        self.execute(core, origin, proposed.map(|()| (last, response)));
+    }
+
     /// Carries out an operator's request: the command, if one is needed, and then the response.
     pub(crate) fn execute(
         &mut self,

@@ -23,7 +23,7 @@ use crate::cluster::Peers;
 use crate::config::{METADATA_DIRECTORY, copying_file};
 use crate::core::Core;
 use crate::limits::{CATALOG_BYTES_MAX, CONTROLLER_ASK_MS, CONTROLLER_ASKS, VIEW_WAIT_MS};
-use crate::metadata::Resignation;
+use crate::metadata::{RaftLog, Resignation};
 use crate::output::Level;
 
 /// The request id under which a node says something of itself. It waits for no answer but a refusal.
@@ -185,6 +185,9 @@ impl Controller {
             return false;
         }
         self.stepped_down(core);
+        if self.is_external() {
+            self.log = Box::new(RaftLog::default());
+        }
         (self.replica, self.is_lost, self.is_stuck) = (replica, false, false);
         (self.catalog, self.applied, self.view_is_out) = (Catalog::default(), Default::default(), false);
         self.follow(catalog_replica_parts(replica).1);

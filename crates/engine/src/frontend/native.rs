@@ -23,6 +23,7 @@ macro_rules! request_codec {
             check_body(op, &frame.body)?;
             match op {
                 Op::Publish => Ok(Request::Publish(frame.message()?, frame.payload)),
+                Op::ImportCatalog => Ok(Request::ImportCatalog(frame.message()?, frame.payload)),
                 $(Op::$name => frame.message().map(Request::$name),)+
                 _ => Err(not_a_client_request(op)),
             }
@@ -31,6 +32,7 @@ macro_rules! request_codec {
         pub(crate) fn encode_request(request_id: u64, request: &Request) -> OutFrame {
             match request {
                 Request::Publish(body, batch) => OutFrame::new(FrameKind::Request, request_id, body, vec![batch.clone()]),
+                Request::ImportCatalog(body, export) => OutFrame::new(FrameKind::Request, request_id, body, vec![export.clone()]),
                 $(Request::$name(body) => OutFrame::request(request_id, body),)+
             }
         }

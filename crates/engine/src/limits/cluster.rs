@@ -83,3 +83,5 @@ pub const RECOVER_AFTER_MS: u64 = 3_000;
 pub const RECOVERY_TERMS: u64 = 1 << 16;
 /// A recovery of the catalog skips this many log indexes, for the same reason.
 pub const RECOVERY_INDEXES: u64 = 1 << 24;
+/// How long a controller waits for the nodes' catalog positions before it takes over a database.
+pub const SURVEY_MS: u64 = 2_000;

@@ -13,6 +13,7 @@ use lockgate_consensus::{Configuration, ConsensusError, Nodes};
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::{LogIndex, NodeId, ReplicaId};
 
+use super::database::Database;
 use super::follower::Follower;
 use super::follower::store::Recovered;
 use super::producer_ids::LocalProducerIds;
@@ -58,12 +59,14 @@ impl Metadata {
             producer_ids: LocalProducerIds::new(core),
             planner: None,
             recovering: None,
+            database: Database::open(core),
         }
     }
 
     /// Starts the catalog together with the other nodes, once none of them has any of it.
     pub(super) fn bootstrap(&mut self, cx: &mut Context<'_>) {
         if !cx.view.is_initialised()
+            && !cx.core.node.uses_database()
             && has_no_replica(cx.core)
             && cx.peers.as_ref().is_some_and(|peers| peers.have_promised_nothing())
             && let Err(error) = join(cx.core, cx.view, self.controller.replica())
@@ -157,7 +160,7 @@ fn create(core: &mut Core, is_member: bool) -> Opened {
     let mut controller = empty(core, replica);
     controller.make_directory(core);
     let may_bootstrap = !is_member && core.node.peers.as_ref().is_none_or(|peers| peers.may_bootstrap());
-    if !may_bootstrap {
+    if !may_bootstrap || core.node.uses_database() {
         controller.follow(LogIndex::MAX);
         return (controller, Ok(()));
     }

@@ -2,15 +2,18 @@
 
 use lockgate_catalog::Command;
 use lockgate_catalog::change::ClusterChange;
-use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::features::{BACKENDS, MEMBERSHIP};
 use lockgate_catalog::view::{CATALOG, catalog_replica_parts};
 use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame, proto};
 
+use super::database::Database;
+use super::follower::diverged;
 use super::planner::Planner;
 use super::{Context, Metadata, operations, report};
 use crate::api::{ClusterRequest, Origin};
 use crate::cluster::{Caller, PeerEvent};
 use crate::controller::METADATA_GROUP;
+use crate::limits::PEER_PAUSE_MS_MAX;
 
 impl Metadata {
     /// Handles a peer's heartbeat or poll, or the response to one of this node's.
@@ -76,11 +79,25 @@ impl Metadata {
             }
             return self.follower.pause();
         }
-        let leader = self.heartbeats.leader(cx).or(cx.leaders.of(CATALOG));
+        if self.database.as_ref().is_some_and(Database::is_active) {
+            return self.follower.pause();
+        }
+        let lender = self.lender(cx);
+        let leader = lender.or(self.heartbeats.leader(cx)).or(cx.leaders.of(CATALOG));
         let leader = leader.filter(|leader| *leader != own && cx.has_membership(*leader));
         if let Some((leader, peers)) = leader.zip(cx.peers.as_mut()) {
-            self.follower.follow(cx.core, peers, leader);
+            self.follower.follow(cx.core, peers, leader, lender.is_some());
         }
+    }
+
+    /// The peer whose copy a diskless controller starts with while there is no leader, so that it can serve an import.
+    fn lender(&self, cx: &Context<'_>) -> Option<NodeId> {
+        let is_waiting = !cx.view.is_initialised() && !cx.core.node.has_broker_role();
+        if !is_waiting || self.heartbeats.unconfirmed_ms(cx.core.now.mono) < PEER_PAUSE_MS_MAX {
+            return None;
+        }
+        let copies = self.heartbeats.responses().filter(|(_, response)| response.has_database);
+        copies.max_by_key(|(_, response)| response.catalog_version).map(|(node, _)| node)
     }
 
     /// Whether this node has a working replica of the catalog that its group still wants.
@@ -96,10 +113,18 @@ impl Metadata {
     ) -> proto::NodeHeartbeatOk {
         let newest = self.newest_catalog(cx).view();
         let leader = self.heartbeats.leader(cx).filter(|leader| *leader != cx.core.node.node);
-        let mut response =
-            proto::NodeHeartbeatOk { catalog_version: newest.version, lineage: newest.lineage, ..Default::default() };
+        let mut response = proto::NodeHeartbeatOk {
+            catalog_version: newest.version,
+            lineage: newest.lineage,
+            position: newest.has_features(BACKENDS).then(|| newest.position()),
+            has_database: newest.has_database,
+            ..Default::default()
+        };
         if newest.is_foreign(heartbeat.lineage) {
             return response;
+        }
+        if let Some(error) = heartbeat.position.and_then(|position| self.check_position(cx, position).err()) {
+            return proto::NodeHeartbeatOk { rejection: Some(error.to_proto()), ..response };
         }
         let Some(planner) = self.planner.as_mut().filter(|_| self.controller.leads_in().is_some()) else {
             let address = leader.zip(cx.peers.as_ref()).and_then(|(leader, peers)| peers.address_of(leader));
@@ -117,6 +142,21 @@ impl Metadata {
             }
         }
         response
+    }
+
+    /// On the leader, rejects a node that has used changes which the catalog lacks. Unless an import has overruled that
+    /// node, the database has lost them, and the controller stops before it reuses their ids.
+    fn check_position(&mut self, cx: &mut Context<'_>, position: proto::CatalogPosition) -> Result<(), Error> {
+        let view = self.controller.catalog().view();
+        let is_overruled = position.epoch < view.epoch;
+        let may_judge = self.controller.leads_in().is_some() && (is_overruled || view.has_database);
+        if !may_judge || view.continues(position) || self.controller.may_be_behind(cx.core) {
+            return Ok(());
+        }
+        if !is_overruled {
+            self.halt();
+        }
+        Err(Error::new(ErrorKind::Recovering, diverged(position.version)))
     }
 
     fn heartbeat_done(&mut self, cx: &mut Context<'_>, from: NodeId, response: &proto::NodeHeartbeatOk) {
@@ -140,6 +180,14 @@ impl Metadata {
                 let description = report::describe(cx, &view, planner, is_leader);
                 return cx.core.answer(origin, description);
             }
+            ClusterRequest::ExportCatalog => match self.export(cx) {
+                Ok(response) => return cx.core.reply(origin, Ok(response)),
+                Err(error) => return cx.core.refuse(origin, &error),
+            },
+            ClusterRequest::ImportCatalog(request, export) => match self.import(cx, origin, request, &export) {
+                Ok(()) => return,
+                Err(error) => return cx.core.refuse(origin, &error),
+            },
             _ if !view.has_features(MEMBERSHIP) => {
                 let error = not_enabled(cx);
                 return cx.core.refuse(origin, &error);

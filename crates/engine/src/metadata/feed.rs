@@ -6,6 +6,7 @@ use bytes::Bytes;
 use lockgate_catalog::Catalog;
 use lockgate_wire::{Error, ErrorKind, FrameKind, LogIndex, MonoTime, NodeId, Op, OutFrame, Term, proto};
 
+use super::follower::store::Copy;
 use crate::cluster::{Caller, Peers};
 use crate::controller::Controller;
 use crate::core::Core;
@@ -33,7 +34,7 @@ impl History {
     }
 
     /// The commands that lead from one position to the other, if they are all here.
-    fn between(&self, after: u64, applied: LogIndex) -> Option<Vec<proto::CatalogChange>> {
+    pub(super) fn between(&self, after: u64, applied: LogIndex) -> Option<Vec<proto::CatalogChange>> {
         if after == applied.0 {
             return Some(Vec::new());
         }
@@ -54,7 +55,7 @@ impl Feed {
     }
 
     /// Answers the polls that are behind or have expired. A follower takes a response as proof that it is up to date.
-    pub(super) fn answer(&mut self, core: &mut Core, peers: &mut Peers, controller: &mut Controller) {
+    pub(super) fn answer(&mut self, core: &mut Core, peers: &mut Peers, controller: &mut Controller, own: &Copy) {
         let (now, applied, term) = (core.now.mono, controller.catalog().applied(), controller.leads_in());
         let due = self
             .polls
@@ -62,7 +63,13 @@ impl Feed {
         let mut snapshot = None;
         for (_, (from, watch, _)) in due {
             let term = term.filter(|_| !controller.may_be_behind(core));
-            let frame = match respond(controller, term, watch, &mut snapshot) {
+            let lends = term.is_none() && watch.accepts_copy && own.catalog.view().has_database;
+            let response = if lends {
+                whole(&own.catalog, own.term, &mut None)
+            } else {
+                respond(controller, term, watch, &mut snapshot)
+            };
+            let frame = match response {
                 Ok((body, payload)) => OutFrame::new(FrameKind::Response, from.request_id, &body, payload),
                 Err(error) => OutFrame::error(Op::WatchCatalog.number(), from.request_id, &error),
             };
@@ -81,13 +88,25 @@ fn respond(
     watch: proto::WatchCatalog,
     snapshot: &mut Option<Bytes>,
 ) -> Result<(proto::WatchCatalogOk, Vec<Bytes>), Error> {
-    let term = term.ok_or_else(|| Error::new(ErrorKind::LeaderUnknown, "this node does not lead the catalog"))?.0;
+    let term = term.ok_or_else(|| Error::new(ErrorKind::LeaderUnknown, "this node does not lead the catalog"))?;
     let catalog: &Catalog = controller.catalog();
     let view = catalog.view();
     let is_same_history = watch.after > 0 && watch.epoch == view.epoch && !view.is_foreign(watch.lineage);
+    // Rejected commands count for `after`, but not for a version.
+    let position = proto::CatalogPosition { tenure: watch.tenure, version: watch.after, epoch: watch.epoch };
+    let is_same_history = is_same_history && (watch.tenure == view.position().tenure || view.continues(position));
     if let Some(changes) = controller.history().between(watch.after, catalog.applied()).filter(|_| is_same_history) {
-        return Ok((proto::WatchCatalogOk { changes, term }, Vec::new()));
+        return Ok((proto::WatchCatalogOk { changes, term: term.0 }, Vec::new()));
     }
+    whole(catalog, term, snapshot)
+}
+
+/// A response with a snapshot, which is encoded once for all polls.
+fn whole(
+    catalog: &Catalog,
+    Term(term): Term,
+    snapshot: &mut Option<Bytes>,
+) -> Result<(proto::WatchCatalogOk, Vec<Bytes>), Error> {
     let snapshot = snapshot.get_or_insert_with(|| catalog.snapshot());
     if snapshot.len() > CATALOG_BYTES_MAX {
         let message = format!(

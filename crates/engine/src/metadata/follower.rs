@@ -16,6 +16,7 @@ use lockgate_wire::{Error, MonoTime, NodeId, OutFrame, ReplicaId, Term, proto};
 
 use self::store::{Copy, Recovered, Store};
 use crate::cluster::Peers;
+use crate::controller::Controller;
 use crate::core::Core;
 use crate::limits::{BOUND_TOLD_EVERY_MS, RETRY_FILE_MS, WATCH_RETRY_MS, WATCH_TIMEOUT_MS};
 use crate::output::{About, Level};
@@ -56,8 +57,8 @@ impl Follower {
         self.store.is_busy()
     }
 
-    /// Polls the leader, unless a poll to it or a write is in flight.
-    pub(super) fn follow(&mut self, core: &mut Core, peers: &mut Peers, leader: NodeId) {
+    /// Polls the leader, unless a poll to it or a write is in flight. With `accepts_copy`, it may be any node.
+    pub(super) fn follow(&mut self, core: &mut Core, peers: &mut Peers, leader: NodeId, accepts_copy: bool) {
         let now = core.now.mono;
         self.poll.take_if(|(target, deadline)| *target != leader || *deadline <= now);
         if self.poll.is_some() || self.store.is_busy() || now < self.next_poll {
@@ -65,10 +66,24 @@ impl Follower {
         }
         self.last_poll += 1;
         let after = if self.wants_snapshot { 0 } else { self.copy.catalog.applied().0 };
-        let ClusterView { epoch, lineage, .. } = self.copy.catalog.view();
-        let watch = proto::WatchCatalog { after, epoch, lineage };
+        let view = self.copy.catalog.view();
+        let (epoch, lineage, tenure) = (view.epoch, view.lineage, view.position().tenure);
+        let watch = proto::WatchCatalog { after, epoch, lineage, tenure, accepts_copy };
         if peers.send(core, leader, OutFrame::request(self.last_poll, &watch)) {
             self.poll = Some((leader, now.plus_ms(WATCH_TIMEOUT_MS)));
+        }
+    }
+
+    /// Takes the changes that this node's own controller has committed to a database.
+    pub(super) fn follow_own(&mut self, core: &mut Core, controller: &Controller) {
+        let (catalog, after) = (controller.catalog(), self.copy.catalog.applied());
+        if !controller.is_external() || self.is_busy() || catalog.applied() <= after || core.now.mono < self.next_poll {
+            return;
+        }
+        if catalog.view().continues(self.copy.catalog.view().position()) {
+            let (term, changes) = (controller.applied_term(), controller.history().between(after.0, catalog.applied()));
+            let batch = changes.map(|changes| proto::WatchCatalogOk { changes, term: term.0 });
+            self.save(core, Copy { catalog: catalog.clone(), term }, batch.as_ref());
         }
     }
 
@@ -120,6 +135,9 @@ impl Follower {
                  restored from a backup, stop them and run `lockgate cluster recover` against this node"
             );
             return self.failed(core, &why);
+        }
+        if [&self.copy.catalog.view(), &*core.view].iter().any(|own| !catalog.view().continues(own.position())) {
+            return self.failed(core, &diverged(own));
         }
         let is_reset = catalog.view().epoch != self.copy.catalog.view().epoch;
         let reason = if self.copy.catalog.version() == 0 { 0 } else { 1 + usize::from(is_reset) };
@@ -188,4 +206,12 @@ impl Follower {
     pub(super) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
         Some(self.next_poll).filter(|at| *at > now)
     }
+}
+
+/// Why a node at this version does not follow its leader. Doing so could delete its data, or reuse its ids.
+pub(super) fn diverged(version: u64) -> String {
+    format!(
+        "the leader's catalog lacks changes that this node has used (version {version}), so this node keeps its own copy \
+         and its data; the metadata database lost rows, or a stale export was imported: see \"Lost rows\" in docs/postgres.md"
+    )
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use lockgate_catalog::features::BACKENDS;
 use lockgate_catalog::view::CATALOG;
 use lockgate_wire::{Error, MonoTime, NodeId, ShardId, proto};
 
 use super::Context;
 use super::registration::registration;
 use crate::api::mesh::ShardHealth;
-use crate::limits::{BOUND_TOLD_EVERY_MS, WATCH_RETRY_MS};
+use crate::limits::{BOUND_TOLD_EVERY_MS, SURVEY_MS, WATCH_RETRY_MS};
 use crate::output::{Level, Output};
 
 /// See the module.
@@ -25,6 +26,8 @@ pub(super) struct Heartbeats {
     /// Since when no leader has responded; `None` before the first heartbeat.
     unconfirmed_since: Option<MonoTime>,
     next_warning: MonoTime,
+    /// Until then, heartbeats go to every peer at short intervals.
+    survey_until: MonoTime,
 }
 
 /// What a peer last said about the catalog.
@@ -33,6 +36,9 @@ pub(super) struct Response {
     at: MonoTime,
     pub(super) leader: Option<NodeId>,
     pub(super) catalog_version: u64,
+    pub(super) position: proto::CatalogPosition,
+    pub(super) lineage: u64,
+    pub(super) has_database: bool,
 }
 
 impl Heartbeats {
@@ -49,15 +55,17 @@ impl Heartbeats {
         let (confirmed, interval_ms) = (self.leader(cx), cx.core.node.limits.cluster.heartbeat_ms());
         // A node that waits for its first view is not serving yet, so it asks more often.
         let has_seeds = cx.core.node.peers.as_ref().is_some_and(|own| !own.member.seeds.is_empty());
-        let is_joining = !cx.view.is_initialised() && (has_seeds || cx.peers.as_ref()?.any_has_membership());
-        self.next = now.plus_ms(if is_joining { WATCH_RETRY_MS } else { interval_ms });
+        let is_joining = !cx.view.is_initialised()
+            && (has_seeds || cx.core.node.uses_database() || cx.peers.as_ref()?.any_has_membership());
+        let is_surveying = now < self.survey_until;
+        self.next = now.plus_ms(if is_joining || is_surveying { WATCH_RETRY_MS } else { interval_ms });
         self.last = (announced, cx.is_stopping);
         self.unconfirmed_since.get_or_insert(now);
         self.responses.retain(|node, _| cx.is_reachable(*node));
         cx.peers.as_mut()?.seek(cx.core, confirmed.or(announced).is_none() && !cx.is_stopping);
         let peers = cx.peers.as_ref()?;
         let mut recipients: Vec<NodeId> = confirmed.into_iter().chain(announced).collect();
-        recipients.extend(peers.reachable().filter(|_| confirmed.is_none()));
+        recipients.extend(peers.reachable().filter(|_| confirmed.is_none() || is_surveying));
         recipients.sort_unstable();
         recipients.dedup();
         recipients.retain(|node| cx.has_membership(*node));
@@ -71,6 +79,7 @@ impl Heartbeats {
             registration: registration(cx).map(|command| command.encode()).unwrap_or_default(),
             catalog_version: cx.view.version,
             lineage: cx.view.lineage,
+            position: cx.view.has_features(BACKENDS).then(|| cx.view.position()),
             cannot_reach: peers.unreachable().filter(is_running).map(|node| node.0).collect(),
             impairment: impairment.unwrap_or_default().to_owned(),
             leaderless: self.health.values().flat_map(|health| health.leaderless.iter().copied()).collect(),
@@ -80,7 +89,9 @@ impl Heartbeats {
 
     pub(super) fn responded(&mut self, cx: &mut Context<'_>, from: NodeId, ok: &proto::NodeHeartbeatOk) {
         let (now, leader) = (cx.core.now.mono, (ok.leader_node > 0).then_some(NodeId(ok.leader_node)));
-        let response = Response { at: now, leader, catalog_version: ok.catalog_version };
+        let (catalog_version, lineage, has_database) = (ok.catalog_version, ok.lineage, ok.has_database);
+        let position = ok.position.unwrap_or(proto::CatalogPosition { version: catalog_version, ..Default::default() });
+        let response = Response { at: now, leader, catalog_version, position, lineage, has_database };
         self.responses.insert(from, response);
         // After a recovery, a fenced leader may still respond. The recovered catalog has the higher version.
         let is_newest = self.leader(cx).is_none()
@@ -118,6 +129,24 @@ impl Heartbeats {
     /// A peer's response to one of the last two heartbeats.
     pub(super) fn response_of(&self, cx: &Context<'_>, node: NodeId) -> Option<Response> {
         self.responses.get(&node).copied().filter(|response| is_recent(cx, *response))
+    }
+
+    /// Asks every peer for its position.
+    pub(super) fn start_survey(&mut self, now: MonoTime) {
+        (self.next, self.survey_until) = (now, now.plus_ms(SURVEY_MS));
+    }
+
+    pub(super) fn end_survey(&mut self) {
+        self.survey_until = MonoTime(0);
+    }
+
+    /// The last response of each reachable peer.
+    pub(super) fn responses(&self) -> impl Iterator<Item = (NodeId, Response)> {
+        self.responses.iter().map(|(node, response)| (*node, *response))
+    }
+
+    pub(super) fn has_responded_since(&self, node: NodeId, since: MonoTime) -> bool {
+        self.responses.get(&node).is_some_and(|response| response.at >= since)
     }
 
     /// The time since a leader last responded, or since the start.

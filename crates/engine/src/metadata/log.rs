@@ -9,6 +9,7 @@ use lockgate_consensus::{Base, LEASE_MS};
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, NodeId, ReplicaId};
 
+use super::Queue;
 #[cfg(doc)]
 use crate::controller::Controller;
 use crate::controller::METADATA_GROUP;
@@ -34,6 +35,16 @@ pub(crate) trait MetadataLog: Send {
 
     /// Lets another node become the active controller, if this one is.
     fn resign(&mut self, core: &mut Core, reason: Resignation);
+
+    /// Whether the log is in a database, which needs no local checkpoints.
+    fn is_external(&self) -> bool {
+        false
+    }
+
+    /// The commands that wait for that database.
+    fn queue(&mut self) -> Option<&mut Queue> {
+        None
+    }
 }
 
 /// Why the active controller gives way.

@@ -44,7 +44,8 @@ impl Metadata {
         let newest = self.controller.catalog().view();
         let next = members
             .and_then(|members| next_members(&members.voters, &members.learners, &wanted_replicas(&newest, members)));
-        if self.controller.leads_in().is_some() && (core.is_drained || !newest.is_voter(core.node.node)) {
+        let leads_group = self.controller.leads_in().is_some() && !self.controller.is_external();
+        if leads_group && (core.is_drained || !newest.is_voter(core.node.node)) {
             let is_fit =
                 |node| newest.is_voter(node) && newest.nodes.get(&node).is_some_and(|known| !known.is_drained());
             core.shed_leadership(METADATA_GROUP, |replica| is_fit(catalog_replica_parts(replica).0));

@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod control;
+pub(crate) mod database;
 mod feed;
 pub(crate) mod follower;
 mod heartbeat;
@@ -17,6 +18,7 @@ mod refresh;
 mod registration;
 mod report;
 mod tenancy;
+mod transfer;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,13 +26,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use lockgate_catalog::Command;
-use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::features::{BACKENDS, MEMBERSHIP};
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
 use lockgate_catalog::view::{CATALOG, ClusterView, catalog_replica_parts};
 use lockgate_consensus::Event;
 use lockgate_storage::disk::DiskResult;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId, proto};
 
+use self::database::Database;
+pub(crate) use self::database::{Leadership, Queue};
 use self::feed::Feed;
 pub(crate) use self::feed::History;
 use self::follower::Follower;
@@ -43,7 +47,7 @@ pub(crate) use self::refresh::{Refresh, in_doubt};
 use self::registration::Registration;
 pub(crate) use self::report::redact;
 use crate::api::mesh::ShardHealth;
-use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, not_enabled};
+use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, Response, not_enabled};
 use crate::cluster::Peers;
 use crate::controller::{Controller, METADATA_GROUP, OF_NODE};
 use crate::core::Core;
@@ -63,8 +67,10 @@ pub(crate) struct Metadata {
     producer_ids: LocalProducerIds,
     /// On the leader, once membership is enabled.
     planner: Option<Planner>,
-    /// The request that waits for a recovered catalog to be stored.
-    recovering: Option<(Origin, proto::RecoverCatalogOk)>,
+    /// The request that waits for a recovered or imported catalog to be stored.
+    recovering: Option<(Origin, Response)>,
+    /// On a controller whose backend is a database.
+    database: Option<Database>,
 }
 
 /// What the component borrows from its shard.
@@ -89,6 +95,8 @@ impl Context<'_> {
     /// Whether a node is reachable and may be sent the messages of membership.
     fn has_membership(&self, node: NodeId) -> bool {
         match &self.peers {
+            // A cluster on a database has the feature from the start, which links that are older do not show.
+            Some(_) if self.core.node.uses_database() && !self.view.is_initialised() => self.is_reachable(node),
             Some(peers) if node != self.core.node.node => peers.has_membership(self.view, node),
             _ => self.view.has_features(MEMBERSHIP),
         }
@@ -116,7 +124,18 @@ impl Metadata {
             };
         }
         let (is_local, leader) = match &request {
-            ControllerRequest::Cluster(ClusterRequest::RecoverCatalog(_)) => (true, None),
+            ControllerRequest::Cluster(ClusterRequest::RecoverCatalog(_) | ClusterRequest::ExportCatalog) => {
+                (true, None)
+            }
+            // An announced leader may have stepped down since, and an import is for the node that was asked.
+            ControllerRequest::Cluster(ClusterRequest::ImportCatalog(_, export)) => {
+                let leader = self.heartbeats.leader(cx).filter(|_| cx.view.has_features(BACKENDS));
+                let remote = leader.filter(|leader| *leader != cx.core.node.node);
+                if let Some(Err(error)) = remote.map(|leader| transfer::check_relayed(export, leader)) {
+                    return cx.core.refuse(origin, &error);
+                }
+                (leader.is_none(), leader)
+            }
             // An older build does not know these requests.
             ControllerRequest::Cluster(_) => (!cx.view.has_features(MEMBERSHIP), self.heartbeats.leader(cx)),
             _ => (false, None),
@@ -207,6 +226,8 @@ impl Metadata {
     pub(crate) fn event(&mut self, core: &mut Core, peers: Option<&mut Peers>, event: Event) {
         let controller = &mut self.controller;
         match event {
+            // It is left over from a replica that was deleted.
+            _ if controller.is_external() => {}
             Event::Persisted { .. } | Event::Resumed { .. } => {}
             Event::Committed { entries, .. } => {
                 if let (Some(peers), Some(last)) = (peers, entries.last())
@@ -221,6 +242,12 @@ impl Metadata {
             }
             // It transfers the leadership.
             Event::Serving { .. } if controller.is_stuck() => {}
+            // The replicas still converge, so that an export from any of them is complete.
+            Event::Serving { .. } if core.node.uses_database() => {
+                let message = "the catalog is still on Raft, but metadata.backend = postgres; metadata changes are paused \
+                               until `lockgate cluster import` moves it";
+                core.log(Level::Warn, message);
+            }
             Event::Serving { term, .. } => controller.serving(core, term),
             Event::SteppedDown { .. } => controller.stepped_down(core),
             Event::SnapshotWanted { to, .. } => controller.offer_snapshot(core, to),
@@ -244,6 +271,7 @@ impl Metadata {
         let commands = [self.registration.finalization(cx, is_leader), self.registration.due(cx)];
         commands.iter().flatten().for_each(|command| self.report(cx, command));
         self.tick_membership(cx);
+        self.tick_database(cx);
     }
 
     /// The catalog's new view, if there is one.
@@ -261,7 +289,7 @@ impl Metadata {
     pub(crate) fn look_after(&mut self, cx: &mut Context<'_>, is_draining: bool) {
         self.controller.look_after(cx.core, is_draining);
         if let Some(peers) = &mut cx.peers {
-            self.feed.answer(cx.core, peers, &mut self.controller);
+            self.feed.answer(cx.core, peers, &mut self.controller, self.follower.copy());
         }
     }
 
@@ -277,13 +305,15 @@ impl Metadata {
         let registration = self.registration.deadline(core, view).filter(|_| !is_stopping);
         let heartbeat = core.node.peers.is_some().then(|| self.heartbeats.deadline());
         let planner = self.planner.as_ref().filter(|_| !is_stopping).map(Planner::deadline);
-        let following = [self.follower.deadline(core.now.mono), self.feed.deadline()];
+        let following =
+            [self.follower.deadline(core.now.mono), self.feed.deadline(), self.database_deadline(core, is_stopping)];
         [registration, heartbeat, planner, self.controller.deadline()].into_iter().chain(following).flatten().min()
     }
 
-    pub(crate) fn impairment(&self) -> Option<String> {
+    pub(crate) fn impairment(&self, core: &Core) -> Option<String> {
         let message = "the local catalog is stalled at a change that this build does not support: upgrade this node";
-        self.controller.is_stuck().then(|| message.to_owned())
+        let of_database = || self.database.as_ref()?.impairment(core.now.mono);
+        self.controller.is_stuck().then(|| message.to_owned()).or_else(of_database)
     }
 }
 

@@ -92,7 +92,8 @@ impl Planner {
         let (members, _) = &self.members;
         let mut wanted = wanted_replicas(view, members);
         wanted.sort_unstable();
-        let is_steady = self.is_confirmed(core) && members.learners.is_empty() && members.voters == wanted;
+        let is_steady =
+            view.has_database || (self.is_confirmed(core) && members.learners.is_empty() && members.voters == wanted);
         let max = core.node.limits.cluster.controllers as usize;
         let is_left_out = |node: &NodeId| self.is_outside_quorum(core, view, *node);
         let removed: BTreeSet<NodeId> =
@@ -128,7 +129,7 @@ impl Planner {
     /// Whether no election needs a replica of the catalog on this node, so that it may delete one.
     pub(super) fn is_outside_quorum(&self, core: &Core, view: &ClusterView, node: NodeId) -> bool {
         let is_member = self.members.0.members().any(|replica| catalog_replica_parts(replica).0 == node);
-        self.is_confirmed(core) && !is_member && !view.is_voter(node)
+        view.has_database || (self.is_confirmed(core) && !is_member && !view.is_voter(node))
     }
 
     /// Whether nothing is in flight or due, by a plan for this view.

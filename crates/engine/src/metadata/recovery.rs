@@ -11,10 +11,13 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, Term, proto};
 use super::follower::store::Copy;
 use super::operations::invalid;
 use super::{Context, Metadata};
-use crate::api::Origin;
+use crate::api::{Origin, Response};
 use crate::controller::METADATA_GROUP;
 use crate::limits::{RECOVER_AFTER_MS, RECOVERY_INDEXES, RECOVERY_TERMS};
 use crate::output::Level;
+
+/// A catalog replica's id has 48 bits for a log index.
+const CATALOG_INDEX_MAX: u64 = 1 << 47;
 
 impl Metadata {
     /// The newest catalog that this node has.
@@ -26,25 +29,61 @@ impl Metadata {
 
     /// Starts a recovery. The response waits until the recovered catalog is stored.
     pub(super) fn recover(&mut self, cx: &mut Context<'_>, origin: Origin, is_dry_run: bool) -> Result<(), Error> {
-        self.check_recovery(cx)?;
-        let (own, mut catalog) = (cx.core.node.node, self.newest_catalog(cx).clone());
-        let fenced_nodes = catalog.view().voters().filter(|node| *node != own).map(|node| node.0).collect();
-        let response = proto::RecoverCatalogOk { node_id: own.0, catalog_version: catalog.version(), fenced_nodes };
-        let command = Command::ChangeCluster { change: ClusterChange::RecoverCatalog(own.0), time: cx.core.now.wall };
-        catalog.apply(LogIndex(catalog.applied().0 + RECOVERY_INDEXES), &command)?;
-        if is_dry_run {
-            cx.core.answer(origin, response);
-            return Ok(());
+        self.check_leaderless(cx)?;
+        let (own, catalog) = (cx.core.node.node, self.newest_catalog(cx).clone());
+        let (view, version) = (catalog.view(), catalog.version());
+        let is_newer = |node| self.heartbeats.response_of(cx, node).is_some_and(|one| one.catalog_version > version);
+        let newer = self.heartbeats.responses().find(|(node, _)| is_newer(*node) && cx.is_reachable(*node));
+        if let Some((node, response)) = newer {
+            return Err(invalid(format!(
+                "node {node} has a newer catalog (version {}) than this node ({version}); run the recovery against node {node}",
+                response.catalog_version
+            )));
         }
-        let in_raft = cx.core.host.status(METADATA_GROUP).map(|status| status.term).unwrap_or_default();
-        // A copy that is damaged may know no term, and earlier recoveries have skipped some.
-        let known = in_raft.max(self.follower.copy().term).0.max(cx.view.epoch * RECOVERY_TERMS);
-        self.follower.save(cx.core, Copy { catalog, term: Term(known + RECOVERY_TERMS) }, None);
-        self.recovering = Some((origin, response));
+        let uses_database = cx.core.node.uses_database();
+        if view.has_database != uses_database || uses_database != self.database.is_some() {
+            return Err(invalid(format!(
+                "node {own} is not a controller on the catalog's backend; use `lockgate cluster export` and `lockgate \
+                 cluster import`, which lose nothing"
+            )));
+        }
+        let fenced_nodes = view.voters().filter(|node| *node != own).map(|node| node.0).collect();
+        let response = proto::RecoverCatalogOk { node_id: own.0, catalog_version: version, fenced_nodes };
+        self.continue_from(cx, catalog, ClusterChange::RecoverCatalog(own.0), (origin, response.into()), is_dry_run)
+    }
+
+    /// Applies a recovery or an import to a catalog, and starts a new log with it on this node's backend.
+    pub(super) fn continue_from(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut catalog: Catalog,
+        change: ClusterChange,
+        (origin, response): (Origin, Response),
+        is_dry_run: bool,
+    ) -> Result<(), Error> {
+        let (before, applied) = (catalog.view(), catalog.applied().0);
+        self.check_replacement(cx, &before)?;
+        let index = applied.checked_add(RECOVERY_INDEXES).filter(|index| *index < CATALOG_INDEX_MAX);
+        let index = index.ok_or_else(|| invalid("the catalog has run out of log indexes".into()))?;
+        catalog.apply(LogIndex(index), &Command::ChangeCluster { change, time: cx.core.now.wall })?;
+        if is_dry_run {
+            cx.core.reply(origin, Ok(response));
+        } else if self.database.is_some() {
+            self.replace_database(cx.core, &catalog, origin, response);
+        } else {
+            let in_raft = cx.core.host.status(METADATA_GROUP).map(|status| status.term).unwrap_or_default();
+            // A copy that is damaged may know no term, and earlier recoveries have skipped some. On a database, terms
+            // are log indexes.
+            let known = in_raft.max(self.follower.copy().term).0.max(cx.view.epoch * RECOVERY_TERMS);
+            let known = known.max(if before.tenures.is_empty() { 0 } else { applied });
+            self.follower.save(cx.core, Copy { catalog, term: Term(known + RECOVERY_TERMS) }, None);
+            self.recovering = Some((origin, response));
+        }
         Ok(())
     }
 
-    fn check_recovery(&self, cx: &Context<'_>) -> Result<(), Error> {
+    /// Checks that no reachable node has known a leader for a while.
+    pub(super) fn check_leaderless(&self, cx: &Context<'_>) -> Result<(), Error> {
         let retry = |message: String| Err(Error::new(ErrorKind::Recovering, message));
         let has_leader = |node| Err(invalid(format!("the catalog needs no recovery: node {node} leads it")));
         if let Some(leader) = self.heartbeats.leader(cx).or(self.controller.leads_in().map(|_| cx.core.node.node)) {
@@ -53,7 +92,7 @@ impl Metadata {
         if self.follower.is_busy() || self.recovering.is_some() || self.is_founding(cx) {
             return retry("this node is updating or recovering its catalog; retry shortly".into());
         }
-        let (waited_ms, own) = (self.heartbeats.unconfirmed_ms(cx.core.now.mono), self.newest_catalog(cx).version());
+        let waited_ms = self.heartbeats.unconfirmed_ms(cx.core.now.mono);
         if waited_ms < RECOVER_AFTER_MS {
             return retry(format!(
                 "the catalog has been leaderless for only {waited_ms} ms; retry after {RECOVER_AFTER_MS} ms"
@@ -65,12 +104,6 @@ impl Metadata {
             };
             if let Some(leader) = response.leader {
                 return has_leader(leader);
-            }
-            if response.catalog_version > own {
-                return Err(invalid(format!(
-                    "node {node} has a newer catalog (version {}) than this node ({own}); run the recovery against node {node}",
-                    response.catalog_version
-                )));
             }
         }
         Ok(())
@@ -88,12 +121,12 @@ impl Metadata {
     pub(super) fn complete_recovery(&mut self, cx: &mut Context<'_>) {
         if let Some((origin, response)) = self.recovering.take_if(|_| !self.follower.is_busy()) {
             if self.follower.is_stored() {
-                let version = response.catalog_version;
-                cx.core.log(
-                    Level::Warn,
-                    format!("the catalog was recovered on this node; changes after version {version} are lost"),
-                );
-                cx.core.answer(origin, response);
+                if let Response::RecoverCatalog(proto::RecoverCatalogOk { catalog_version: version, .. }) = response {
+                    let message =
+                        format!("the catalog was recovered on this node; changes after version {version} are lost");
+                    cx.core.log(Level::Warn, message);
+                }
+                cx.core.reply(origin, Ok(response));
             } else {
                 let message = "the recovered catalog cannot be stored; repair this node's disk, restart it and retry";
                 cx.core.refuse(origin, &Error::new(ErrorKind::StorageFailed, message));

@@ -4,7 +4,7 @@ use lockgate_catalog::change::{self, ClusterChange, Founders};
 use lockgate_catalog::features::{self, FORWARDING, MEMBERSHIP};
 use lockgate_catalog::view::{ClusterView, NodeView, catalog_replica_parts};
 use lockgate_catalog::{Command, plan};
-use lockgate_wire::MonoTime;
+use lockgate_wire::{MonoTime, Uid};
 
 use super::{Context, wanted_replicas};
 use crate::controller::METADATA_GROUP;
@@ -20,12 +20,15 @@ pub(super) struct Registration {
     /// The features that the last finalization was for.
     last_features: u64,
     next_warning: MonoTime,
+    /// A view has shown this node with its current disk.
+    was_registered: bool,
 }
 
 impl Registration {
     /// The registration, if it is due.
     pub(super) fn due(&mut self, cx: &mut Context<'_>) -> Option<Command> {
         let now = cx.core.now.mono;
+        self.stop_if_displaced(cx);
         if cx.is_stopping || now < self.next_registration {
             return None;
         }
@@ -35,6 +38,18 @@ impl Registration {
         let command = missing(cx.core, cx.view)?;
         self.next_registration = now.plus_ms(REGISTER_EVERY_MS);
         Some(command)
+    }
+
+    /// A diskless controller's id goes to the last process that registers. Two would otherwise take turns forever.
+    fn stop_if_displaced(&mut self, cx: &mut Context<'_>) {
+        let own = cx.core.node.node;
+        let Some((known, settings)) = cx.view.nodes.get(&own).zip(cx.core.node.peers.as_ref()) else { return };
+        let is_registered = known.disk == settings.disk;
+        let is_lost = std::mem::replace(&mut self.was_registered, is_registered) && !is_registered;
+        if is_lost && known.disk != Uid::default() && cx.view.is_diskless(own) {
+            let reason = format!("another process has registered as node {own}; give each controller its own node.id");
+            cx.core.out.push(Output::StartRefused(reason));
+        }
     }
 
     pub(super) fn deadline(&self, core: &Core, view: &ClusterView) -> Option<MonoTime> {
@@ -108,7 +123,7 @@ pub(super) fn registration(cx: &Context<'_>) -> Option<Command> {
 fn missing(core: &Core, view: &ClusterView) -> Option<Command> {
     let node = &core.node;
     let settings = node.peers.as_ref().filter(|_| !node.is_private() || view.has_features(FORWARDING))?;
-    if settings.nodes.is_empty() || view.has_features(MEMBERSHIP) {
+    if settings.nodes.is_empty() || node.uses_database() || view.has_features(MEMBERSHIP) {
         return None;
     }
     let start = settings.starts.first().copied().unwrap_or_default();

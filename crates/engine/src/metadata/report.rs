@@ -133,6 +133,7 @@ pub(crate) fn redact(description: &mut proto::DescribeClusterOk, identity: &Iden
 
 impl Metadata {
     pub(crate) fn gauge(&self, core: &mut Core, view: &ClusterView) {
+        self.gauge_database(core);
         let (now, metrics) = (core.now.mono, &mut core.metrics.cluster);
         metrics.nodes.clear();
         for known in view.nodes.values() {

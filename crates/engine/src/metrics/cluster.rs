@@ -38,4 +38,21 @@ pub struct ClusterMetrics {
     pub plan_failures: u64,
     /// Bytes that this shard copied for replicas that move here.
     pub moved_bytes: u64,
+    /// On a controller with a database.
+    pub database: DatabaseMetrics,
+}
+
+/// See [`ClusterMetrics::database`].
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct DatabaseMetrics {
+    /// The last request failed, or is overdue.
+    pub is_unavailable: bool,
+    /// Its contents must not be continued.
+    pub is_inconsistent: bool,
+    /// This node is the active controller.
+    pub is_active: bool,
+    /// Requests that failed.
+    pub errors: u64,
+    /// Times that this node became the active controller.
+    pub activations: u64,
 }

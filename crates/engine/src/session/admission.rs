@@ -195,6 +195,12 @@ impl Admission<'_> {
             Request::RecoverCatalog(body) => {
                 self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::RecoverCatalog(*body)))?
             }
+            Request::ExportCatalog(_) => {
+                self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::ExportCatalog))?
+            }
+            Request::ImportCatalog(body, export) => {
+                self.manage_cluster(ControllerRequest::Cluster(ClusterRequest::ImportCatalog(*body, export.clone())))?
+            }
             Request::ChangeSettings(body) => {
                 let proto::ChangeSettings { set, if_version } = body.clone();
                 self.manage_cluster(ControllerRequest::ChangeSettings { set, if_version })?

@@ -136,6 +136,8 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
             format!("recover partition {} of topic {} from node {}", body.partition, shown(&body.topic), body.node_id)
         }
         Request::RecoverCatalog(body) if !body.dry_run => "recover the catalog from this node".to_owned(),
+        Request::ExportCatalog(_) => "export the catalog".to_owned(),
+        Request::ImportCatalog(body, _) if !body.dry_run => "import a catalog".to_owned(),
         Request::ChangeTenant(body) => format!("{} tenant {}", set_or_delete(body.delete), shown(&body.name)),
         Request::ChangeNamespace(body) => {
             format!("{} namespace {}/{}", set_or_delete(body.delete), shown(&body.tenant), shown(&body.name))

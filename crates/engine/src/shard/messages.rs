@@ -11,7 +11,7 @@ use crate::cluster::{Caller, PeerEvent};
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::courier::Ticket;
 use crate::input::Input;
-use crate::metadata::Metadata;
+use crate::metadata::{Leadership, Metadata};
 use crate::replica::Replicas;
 use crate::routing::shard_of;
 
@@ -213,6 +213,12 @@ impl Shard {
         }
         self.router.tick(&mut self.core);
         self.with_metadata(Metadata::tick);
+        while let Some(change) = self.metadata.as_mut().and_then(Metadata::leadership_change) {
+            match change {
+                Leadership::Began(term) => self.announce_leadership(CATALOG, term),
+                Leadership::Ended(term) => self.router.leaders.stepped_down(CATALOG, term),
+            }
+        }
         self.inspect_replicas();
         for command in std::mem::take(&mut self.core.reports) {
             self.tell(METADATA_SHARD, Message::OfNode(command));

@@ -158,6 +158,7 @@ impl Shard {
             }
             Input::FileDone { token, result } => self.file_done(token, result),
             Input::SecretDone { token, result } => self.secret_done(token, result),
+            Input::DatabaseDone(result) => self.with_metadata(|metadata, cx| metadata.database_done(cx, result)),
             Input::View(view) => self.apply_view(view),
             Input::Tick => {}
             Input::Stop => self.stop(),

@@ -182,7 +182,7 @@ impl Shard {
     }
 
     fn is_settled(&self) -> bool {
-        self.metadata.as_ref().is_none_or(|metadata| metadata.controller.is_settled())
+        self.metadata.as_ref().is_none_or(|metadata| metadata.controller.is_settled() && metadata.is_database_settled())
             && self.replicas.partitions.values().all(Partition::is_settled)
             && self.store.journals.is_settled(&self.core)
             && self.sessions.are_settled()

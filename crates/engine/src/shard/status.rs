@@ -10,7 +10,7 @@ use crate::api::mesh::{Message, ShardHealth};
 use crate::cluster::Peers;
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::limits::{NAMED_MAX, REPLACE_EVERY_MS};
-use crate::metadata::{Metadata, wanted_replicas};
+use crate::metadata::wanted_replicas;
 use crate::metrics::ShardMetrics;
 use crate::node_inspection::{self, NodeInspections};
 use crate::output::Output;
@@ -92,7 +92,7 @@ impl Shard {
         }
         let mut all = self.store.impairments(core, &self.replicas);
         all.extend(self.frontend.connections.impairments(core, &self.sessions));
-        all.extend(self.metadata.as_ref().and_then(Metadata::impairment));
+        all.extend(self.metadata.as_ref().and_then(|metadata| metadata.impairment(core)));
         all.extend(LeaderWatch::describe(core, &self.view, &self.awaiting_leader(), &self.unreachable()));
         all.extend(self.router.impairment(core));
         all.extend(self.metadata.iter().flat_map(|metadata| metadata.controller.growths_held_up()).take(NAMED_MAX));
@@ -116,6 +116,11 @@ impl Shard {
     /// [`CATCH_UP_MS`](crate::limits::CATCH_UP_MS) at the latest, and does not recur.
     pub fn catching_up(&self) -> Option<String> {
         self.status.catch_up.describe(&self.core)
+    }
+
+    /// Why the metadata database keeps this node from being ready.
+    pub fn awaited_database(&self) -> Option<String> {
+        self.metadata.as_ref()?.database_unreadiness(&self.core, self.status.is_ready)
     }
 
     /// Reports a view to the controller once its replicas are open. The first report makes the shard ready.

@@ -204,7 +204,10 @@ async fn ready(
     Extension(ShowDetails(details)): Extension<ShowDetails>,
 ) -> impl IntoResponse {
     let reasons: Vec<String> = match status.phase() {
-        Phase::Ready => status.shards.iter().filter_map(|shard| shard.published.load().catching_up.clone()).collect(),
+        Phase::Ready => {
+            let catching_up = status.shards.iter().filter_map(|shard| shard.published.load().catching_up.clone());
+            catching_up.chain(status.awaited_database()).collect()
+        }
         Phase::Draining => vec!["draining".to_owned()],
         Phase::Starting => missing(&status),
     };

@@ -9,6 +9,7 @@ mod file;
 mod joining_tests;
 mod listeners;
 mod memory;
+mod metadata;
 mod profile;
 mod relations;
 pub mod table;
@@ -38,8 +39,9 @@ use crate::tls::TlsFiles;
 pub use cluster::ClusterConfig;
 pub(crate) use cluster::is_loopback;
 pub use listeners::{DEFAULT_LISTENER, ListenerConfig, MAX_LISTENERS, Protocol};
+pub use metadata::Backend;
 pub use table::{Applies, LISTENER_SETTINGS, Preset, SETTINGS, Setting};
-pub use value::{Kind, Value};
+pub use value::{Kind, Secret, Value};
 pub(crate) use values::Values;
 
 /// The configuration file that is read when it is there and none is named.
@@ -130,6 +132,8 @@ pub struct Config {
     pub oidc_trusted_hosts: Vec<HostPort>,
     /// The cluster that it is part of; `None`: it stands alone.
     pub cluster: Option<ClusterConfig>,
+    /// Where the catalog's log is.
+    pub metadata: Backend,
     /// The certificate under which clients are served, if they are to speak TLS.
     pub tls: Option<TlsFiles>,
     /// Origins whose web pages may open WebSockets.
@@ -246,6 +250,7 @@ impl Config {
         relations::check(&values, &mut errors);
         cluster::derive(&mut values);
         let cluster = ClusterConfig::of(&values, &mut errors);
+        let metadata = Backend::of(&values, cluster.as_ref(), &mut errors);
         let has_certificate = values.file("tls.cert_file").is_some();
         let mut listeners = vec![ListenerConfig {
             is_internal: false,
@@ -263,8 +268,9 @@ impl Config {
             errors.sort_by(|a, b| a.place.cmp(&b.place));
             return Err(errors);
         }
-        let warnings = warnings::collect(&values, &sources.environment);
-        Ok(Config { cluster, warnings, ..Config::from_values(values, placement, listeners) })
+        let mut warnings = warnings::collect(&values, &sources.environment);
+        warnings.extend(metadata::warning(&values));
+        Ok(Config { cluster, metadata, warnings, ..Config::from_values(values, placement, listeners) })
     }
 
     /// Whether other machines can reach any of the listeners.
@@ -330,6 +336,7 @@ impl Config {
                 .filter_map(|host| HostPort::parse(host).ok())
                 .collect(),
             cluster: None,
+            metadata: Backend::Raft,
             warnings: Vec::new(),
             tls: values.tls(["tls.cert_file", "tls.key_file", "tls.client_ca_file"]),
             websocket_origins: values.list("websocket.origins"),

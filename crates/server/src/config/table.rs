@@ -5,6 +5,7 @@ use lockgate_engine::catalog_limits::{MAX_LABEL_BYTES, MAX_WEIGHT};
 use lockgate_engine::limits::JOURNAL_WRITE_BYTES_MIN;
 use lockgate_engine::settings::{Plain, SETTINGS as RUNTIME};
 
+use super::metadata;
 use super::value::Kind;
 
 const KIB: u64 = 1024;
@@ -76,7 +77,7 @@ pub fn find(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
 }
 
-const fn setting(name: &'static str, kind: Kind, preset: &'static str, help: &'static str) -> Setting {
+pub(super) const fn setting(name: &'static str, kind: Kind, preset: &'static str, help: &'static str) -> Setting {
     Setting { name, kind, preset: Preset::Text(preset), applies: Applies::Restart, flag: None, help }
 }
 
@@ -277,6 +278,9 @@ pub const SETTINGS: &[Setting] = &[
     runtime("cluster.finalize_features"),
     runtime("cluster.controllers"),
     runtime("cluster.node_timeout"),
+    metadata::BACKEND,
+    metadata::URL,
+    metadata::URL_FILE,
     runtime("placement.balance"),
     runtime("placement.moves"),
     runtime("placement.max_moves_per_node"),

@@ -48,6 +48,8 @@ pub enum Kind {
     Labels,
     /// Which processors to use.
     Cpus,
+    /// Text that is never shown; may be empty.
+    Secret,
 }
 
 /// A setting's value, checked against its [`Kind`].
@@ -69,6 +71,29 @@ pub enum Value {
     Choice(&'static str),
     /// A name that an operator gives.
     Name(String),
+    /// Text that is never shown.
+    Secret(Secret),
+}
+
+/// Text with a password in it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(String);
+
+impl Secret {
+    pub(crate) fn new(text: &str) -> Self {
+        Self(text.into())
+    }
+
+    /// The text.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+}
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if self.0.is_empty() { "" } else { "(hidden)" })
+    }
 }
 
 impl Kind {
@@ -91,6 +116,7 @@ impl Kind {
                  example.com/row, and at most {MAX_LABEL_BYTES} bytes in a name or value"
             ),
             Self::Cpus => CpuAllocation::ALLOWED.into(),
+            Self::Secret => "text, which is never shown, or empty".into(),
         }
     }
 
@@ -123,6 +149,7 @@ impl Kind {
             Self::Roles => profile::parse_roles(text).map(Value::Hosts),
             Self::Labels => profile::parse_labels(text).map(Value::Hosts),
             Self::Cpus => CpuAllocation::parse(text).map(Value::Cpus),
+            Self::Secret => Some(Value::Secret(Secret::new(text))),
         }
     }
 }
@@ -138,6 +165,7 @@ impl std::fmt::Display for Value {
             Self::Cpus(allocation) => allocation.fmt(f),
             Self::Choice(word) => f.write_str(word),
             Self::Name(name) => f.write_str(name),
+            Self::Secret(secret) => write!(f, "{secret:?}"),
         }
     }
 }

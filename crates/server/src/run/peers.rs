@@ -14,7 +14,7 @@ use super::clients::{Door, bind};
 use super::supervise::{Event, Node};
 use super::{Failure, ServerError};
 use crate::cluster_key::ClusterKey;
-use crate::config::{ClusterConfig, Config, ListenerConfig, is_loopback};
+use crate::config::{Backend, ClusterConfig, Config, ListenerConfig, is_loopback};
 use crate::data_dir::Entry;
 use crate::listen::Bound;
 use crate::peers::{Dialler, Peers};
@@ -88,6 +88,7 @@ impl Gate {
             profile: cluster.profile.clone(),
             allowed_regions: cluster.allowed_regions.clone(),
             journal_cluster: None,
+            uses_database: config.metadata != Backend::Raft,
         };
         Ok(Some(Self { socket, key, tls, nodes, listeners: ways.collect(), zone, exposure, entry: *entry, member }))
     }

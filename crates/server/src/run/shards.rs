@@ -12,12 +12,13 @@ use super::peers::Gate;
 use super::supervise::{Event, Node};
 use super::{Failure, ServerError, moving, panic_text};
 use crate::clock::{Clock, boot};
-use crate::config::{Config, IoDriver};
+use crate::config::{Backend, Config, IoDriver};
 use crate::data_dir::random;
 use crate::disk::copy_on_write;
 use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
 use crate::driver::uring::UringDriver;
+use crate::postgres::Database;
 use crate::shard_loop::inbox::{InboxSender, inbox};
 use crate::shard_loop::{self, ShardError, ShardSetup};
 
@@ -71,6 +72,13 @@ impl Node {
         let (peers, dialler) = gate.map(|gate| self.meet_others(gate, events)).transpose()?.unzip();
         (node.cluster, node.peers) = (self.data.identity.cluster, peers);
         let node = Arc::new(node);
+        let mut database = match &config.metadata {
+            Backend::Postgres(Some(url)) => Some(
+                Database::start(url.clone(), &config.placement, self.inboxes[0].clone())
+                    .map_err(ServerError::Thread)?,
+            ),
+            Backend::Postgres(None) | Backend::Raft => None,
+        };
         let clock = Clock::start();
         let mut shards: Vec<ShardBody> = Vec::new();
         for ((id, driver), inbox) in (0..config.shards).map(ShardId).zip(drivers).zip(receivers) {
@@ -96,6 +104,7 @@ impl Node {
                 inboxes: self.inboxes.clone(),
                 status: self.status.clone(),
                 dialler: dialler.clone(),
+                database: database.take(),
                 on_ready,
                 on_removed,
             };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
-use lockgate_engine::{ClusterView, FileToken, MeshFrame, PeerLink, SecretResult, SecretToken};
+use lockgate_engine::{ClusterView, FileToken, MeshFrame, PeerLink, SecretResult, SecretToken, database};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::{ConnectionId, ShardId};
@@ -53,6 +53,7 @@ pub(crate) enum Message {
         token: SecretToken,
         result: SecretResult,
     },
+    DatabaseDone(Result<database::Response, database::Failure>),
     /// A helper thread of this shard panicked.
     WorkerPanicked(String),
     /// Stop in order.

@@ -40,6 +40,7 @@ use crate::cpus::{Placement, pin};
 use crate::disk::RealDisk;
 use crate::driver::{Driver, Wake};
 use crate::peers::Dialler;
+use crate::postgres::Database;
 use crate::status::{LoopMetrics, NodeStatus, Published};
 use handler::{Deaf, EngineHandler};
 use inbox::{InboxSender, Message};
@@ -78,6 +79,8 @@ pub(crate) struct ShardSetup<D> {
     pub(crate) status: Arc<NodeStatus>,
     /// Opens connections to other nodes; `None`: there are none.
     pub(crate) dialler: Option<Dialler>,
+    /// On shard 0 of a controller with a metadata database.
+    pub(crate) database: Option<Database>,
     /// Called once, when the engine says that its replicas serve.
     pub(crate) on_ready: Box<dyn FnOnce() + Send>,
     /// Called once, with the reason, when the node was removed from its cluster.
@@ -165,6 +168,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         synced: context.journal(JournalKind::Synced).map_err(ShardError::Spawn)?,
         buffered: None,
         secrets: None,
+        database: setup.database,
         context,
         out,
         on_ready: Some(setup.on_ready),
@@ -208,6 +212,7 @@ struct ShardLoop<D> {
     buffered: Option<Worker<JournalWrite>>,
     /// Started with its first job.
     secrets: Option<Worker<(SecretToken, SecretJob)>>,
+    database: Option<Database>,
     context: WorkerContext,
     out: Vec<Output>,
     on_ready: Option<Box<dyn FnOnce() + Send>>,
@@ -363,6 +368,7 @@ impl<D: Driver> ShardLoop<D> {
                 }
                 Message::FileDone { token, result } => self.handle(now, Input::FileDone { token, result }),
                 Message::SecretDone { token, result } => self.handle(now, Input::SecretDone { token, result }),
+                Message::DatabaseDone(result) => self.handle(now, Input::DatabaseDone(result)),
                 Message::Stop => self.handle(now, Input::Stop),
                 Message::Abandon => self.driver.close_all(),
                 Message::WorkerPanicked(name) => self.failure = Some(ShardError::HelperPanicked(name)),
@@ -406,6 +412,7 @@ impl<D: Driver> ShardLoop<D> {
                     Lane::Background => self.background_lane.push(FileJob { token, op }),
                 },
                 Output::Secret { token, job } => self.work_on_secret(token, job),
+                Output::Database(request) => self.database.iter().for_each(|database| database.send(request.clone())),
                 Output::View(view) => {
                     self.peers.follow(&self.status, &view);
                     self.status.history.record(&view);
@@ -519,6 +526,7 @@ impl<D: Driver> ShardLoop<D> {
             ways_in: self.driver.ways_in(),
             impairments: self.shard.impairments(),
             catching_up: self.shard.catching_up(),
+            awaited_database: self.shard.awaited_database(),
         };
         self.status.shard(self.id).published.store(Arc::new(published));
         let end = self.clock.mono();

@@ -235,6 +235,7 @@ impl Beside {
             inboxes: Arc::new([own.clone(), others]),
             status: status.clone(),
             dialler: None,
+            database: None,
             on_removed: Box::new(drop),
             on_ready: Box::new(|| {}),
         };

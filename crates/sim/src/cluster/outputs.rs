@@ -44,6 +44,7 @@ impl Cluster {
                     self.attempt(Party::Shard(place), node.0 as usize - 1, (usize::from(shard.0), link));
                 }
                 Output::StartRefused(reason) => self.node_is_rejected(place.node, reason),
+                Output::Database(_) => unreachable!("no simulated node has a database"),
                 Output::Removed(reason) => self.node_is_removed(place.node, &reason),
                 Output::Mesh { to, frame } => {
                     let input = Input::Mesh { from: ShardId(place.shard as u16), frame };

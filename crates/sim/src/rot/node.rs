@@ -214,7 +214,7 @@ impl<'a> QuietNode<'a> {
                 self.received.extend(Frame::decode(&mut bytes, u32::MAX).ok().flatten());
                 self.input(shard, Input::Written { connection, bytes: frame.size() });
             }
-            Output::Dial { .. } | Output::StartRefused(_) | Output::Removed(_) => {
+            Output::Dial { .. } | Output::Database(_) | Output::StartRefused(_) | Output::Removed(_) => {
                 unreachable!("the node is standalone")
             }
             Output::Mesh { to, frame } => {

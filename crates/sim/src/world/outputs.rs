@@ -34,7 +34,7 @@ impl World {
                     }
                 }
                 Output::Close { connection, flush_ms } => self.close(connection.0, flush_ms),
-                Output::Dial { .. } | Output::StartRefused(_) | Output::Removed(_) => {
+                Output::Dial { .. } | Output::Database(_) | Output::StartRefused(_) | Output::Removed(_) => {
                     unreachable!("the node is standalone")
                 }
                 Output::Mesh { to, frame } => self.send_mesh(shard, usize::from(to.0), frame),

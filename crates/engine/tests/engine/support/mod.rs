@@ -419,6 +419,7 @@ impl Node {
                 let result = work_on_secret(job);
                 self.input(shard, Input::SecretDone { token, result });
             }
+            Output::Database(_) => unreachable!("no node of these tests has a database"),
             Output::Stopped => self.stopped += 1,
             Output::Log { level, about, message } => {
                 self.events.extend(about.event);

@@ -63,6 +63,25 @@ pub(super) const CLUSTER_METRICS: &[Metric] = &[
             ("recovery", |p| p.engine.cluster.resyncs[2]),
         ],
     ),
+    gauge("lockgate_metadata_database_active", "1 on the active controller of a catalog in a database.", |p| {
+        p.engine.cluster.database.is_active.into()
+    }),
+    gauge("lockgate_metadata_database_unavailable", "1 while this controller cannot use its database.", |p| {
+        p.engine.cluster.database.is_unavailable.into()
+    }),
+    gauge(
+        "lockgate_metadata_database_inconsistent",
+        "1 while this controller's database has lost rows, is damaged, or needs an import.",
+        |p| p.engine.cluster.database.is_inconsistent.into(),
+    ),
+    counter("lockgate_metadata_database_errors_total", "Failed requests to the metadata database.", |p| {
+        p.engine.cluster.database.errors
+    }),
+    counter(
+        "lockgate_metadata_database_activations_total",
+        "Times that this node became the active controller of a catalog in a database.",
+        |p| p.engine.cluster.database.activations,
+    ),
     gauge(
         "lockgate_partitions_unplaceable",
         "On the catalog leader: partitions that need a move which cannot be made.",

@@ -1,0 +1,94 @@
+//! Restoring an exported catalog into a new cluster: its access rules, runtime settings, topics and work groups.
+
+use std::sync::Arc;
+
+use lockgate_wire::{Error, ErrorKind, LogIndex, WallMs};
+use sha2::{Digest, Sha256};
+
+use crate::change::ClusterChange;
+use crate::plan::{self, NewTopic};
+use crate::work_group::WorkGroupChange;
+use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
+
+/// The SHA-256 of a snapshot, for files that hold one.
+pub fn checksum(snapshot: &[u8]) -> [u8; 32] {
+    Sha256::digest(snapshot).into()
+}
+
+/// Whether two views belong to one cluster.
+pub fn is_same_cluster(one: &ClusterView, other: &ClusterView) -> bool {
+    one.cluster_id == other.cluster_id && !one.is_foreign(other.lineage)
+}
+
+/// The commands that add the backup's contents to another cluster. They are tried on a copy, so a backup that does not
+/// fit changes nothing. Existing topics are left as they are, which lets an interrupted restore be repeated.
+pub fn plan(into: &Catalog, backup: &Catalog, limits: &TopicLimits, time: WallMs) -> Result<Vec<Command>, Error> {
+    let is_extra = |topic: &&Arc<TopicView>| !topic.is_system() && backup.view.topic_by_name(&topic.name).is_none();
+    if let Some(topic) = into.view.topics().find(is_extra) {
+        let message = format!(
+            "the export is from another cluster, and this one is in use: it has the topic {}; import into a new cluster",
+            topic.name
+        );
+        return Err(Error::new(ErrorKind::InvalidRequest, message));
+    }
+    let mut draft = Draft { catalog: into.clone(), commands: Vec::new() };
+    let change = ClusterChange::RestoreAccess(access_only(backup).snapshot().into());
+    draft.push(Command::ChangeCluster { change, time })?;
+    for topic in backup.view.topics().filter(|topic| !topic.is_system()) {
+        draft.restore_topic(topic, limits, time).map_err(|error| {
+            Error::new(error.kind, format!("topic {} cannot be restored: {}", topic.name, error.message))
+        })?;
+    }
+    draft.push(Command::ChangeSettings { set: backup.view.settings.values.clone(), if_version: None, time })?;
+    Ok(draft.commands)
+}
+
+fn access_only(backup: &Catalog) -> Catalog {
+    let mut catalog = Catalog { applied: backup.applied, ..Catalog::default() };
+    let ClusterView { version, cluster_id, nodes, access, .. } = backup.view();
+    (catalog.view.version, catalog.view.cluster_id) = (version, cluster_id);
+    (catalog.view.nodes, catalog.view.access) = (nodes, access);
+    catalog
+}
+
+struct Draft {
+    catalog: Catalog,
+    commands: Vec<Command>,
+}
+
+impl Draft {
+    fn push(&mut self, command: Command) -> Result<(), Error> {
+        self.catalog.apply(LogIndex(self.catalog.applied.0 + 1), &command)?;
+        self.commands.push(command);
+        Ok(())
+    }
+
+    fn restore_topic(&mut self, topic: &TopicView, limits: &TopicLimits, time: WallMs) -> Result<(), Error> {
+        if self.catalog.view.topic_by_name(&topic.name).is_none() {
+            let new = NewTopic {
+                name: topic.name.clone(),
+                kind: topic.kind,
+                partitions: topic.partitions.len() as u32,
+                replication_factor: topic.replication_factor,
+                settings: topic.config.own_settings(),
+            };
+            self.push(plan::create_topic(&self.catalog.view, limits, new, time)?)?;
+        }
+        let existing = self.catalog.view.topic_by_name(&topic.name).map(|topic| topic.work_groups.clone());
+        let existing = existing.unwrap_or_default();
+        let change =
+            |group: &String| WorkGroupChange { topic: topic.name.clone(), group: group.clone(), ..Default::default() };
+        // The initial group may have been deleted. A group that was added here is not.
+        for (name, _) in existing.iter().filter(|(name, own)| own.id == 0 && !topic.work_groups.contains_key(*name)) {
+            self.push(Command::ChangeWorkGroup { change: WorkGroupChange { delete: true, ..change(name) }, time })?;
+        }
+        for (name, group) in topic.work_groups.iter() {
+            let (set, paused) = (group.overrides.clone(), group.is_paused);
+            if existing.get(name).is_none_or(|own| (&own.overrides, own.is_paused) != (&set, paused)) {
+                let change = WorkGroupChange { create: true, set, paused: Some(paused), ..change(name) };
+                self.push(Command::ChangeWorkGroup { change, time })?;
+            }
+        }
+        Ok(())
+    }
+}

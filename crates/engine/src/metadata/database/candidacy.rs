@@ -1,0 +1,201 @@
+//! Deciding whether to take over a vacant database.
+//!
+//! The hash chain cannot show that a database was rolled back as a whole, by a restore or by a failover to a lagging
+//! standby. The nodes' copies can, so a candidate first asks every node for its position.
+
+use lockgate_catalog::access::{Grant, PrincipalKind};
+use lockgate_catalog::backup::is_same_cluster;
+use lockgate_catalog::change::{ClusterChange, Founders};
+use lockgate_catalog::features::{BACKENDS, MEMBERSHIP, SUPPORTED};
+use lockgate_catalog::node::NodeState;
+use lockgate_catalog::{Catalog, ClusterView, Command};
+use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId};
+
+use super::lease::{LEASE_MS, Vacancy};
+use crate::controller::METADATA_GROUP;
+use crate::limits::{PEER_PAUSE_MS_MAX, SURVEY_MS};
+use crate::metadata::operations::invalid;
+use crate::metadata::registration::registration;
+use crate::metadata::{Context, Metadata};
+use crate::output::{Level, Output};
+
+/// How long a candidate waits for the previous holder, which has most likely failed.
+const PREVIOUS_HOLDER_MS: u64 = 200;
+const REMEDY: &str = "run `lockgate cluster export` against the node with the newest catalog, and `lockgate cluster \
+                      import` against a controller";
+
+enum Verdict {
+    Wait,
+    Acquire,
+    Create(Box<Catalog>),
+    /// The database holds the catalog of another cluster.
+    Foreign(String),
+    Inconsistent(String),
+}
+
+impl Metadata {
+    pub(super) fn campaign(&mut self, cx: &mut Context<'_>) {
+        let Some(database) = &mut self.database else { return };
+        let now = cx.core.now;
+        let Some(vacancy) = database.lease.vacancy() else {
+            database.inconsistency = None;
+            if database.surveyed.take().is_some() {
+                self.heartbeats.end_survey();
+            }
+            return;
+        };
+        if cx.is_stopping || database.lease.is_writing() || database.lease.problem(now.mono).is_some() {
+            return;
+        }
+        if database.surveyed.replace(vacancy.since) != Some(vacancy.since) {
+            self.heartbeats.start_survey(now.mono);
+            if let Ok(Some(catalog)) = &vacancy.contents {
+                dial_members(cx, &catalog.view());
+            }
+        }
+        let Some(verdict) = self.vacancy().map(|vacancy| self.judge(cx, vacancy)) else { return };
+        let Some(database) = &mut self.database else { return };
+        database.inconsistency = None;
+        match verdict {
+            Verdict::Wait => {}
+            Verdict::Acquire => database.lease.acquire(now),
+            Verdict::Create(catalog) => {
+                cx.core.log(Level::Info, "the metadata database is empty; creating the cluster's catalog in it");
+                database.lease.replace(now.mono, &catalog);
+            }
+            Verdict::Foreign(why) if !cx.view.is_initialised() => cx.core.out.push(Output::StartRefused(why)),
+            Verdict::Foreign(why) | Verdict::Inconsistent(why) => database.inconsistency = Some(why),
+        }
+    }
+
+    fn vacancy(&self) -> Option<&Vacancy> {
+        self.database.as_ref()?.lease.vacancy()
+    }
+
+    fn judge(&self, cx: &Context<'_>, vacancy: &Vacancy) -> Verdict {
+        let (own, waited_ms) = (self.newest_catalog(cx).view(), cx.core.now.mono.ms_since(vacancy.since));
+        let stored = match &vacancy.contents {
+            Err(why) => return Verdict::Inconsistent(format!("the metadata database is damaged: {why}; {REMEDY}")),
+            Ok(None) => return self.judge_empty(cx, own.is_initialised(), waited_ms),
+            Ok(Some(catalog)) => catalog.view(),
+        };
+        if stored.cluster_id != cx.core.node.cluster {
+            return Verdict::Foreign(foreign(cx, &stored));
+        }
+        let behind = |node: NodeId, version: u64| {
+            Verdict::Inconsistent(format!(
+                "the metadata database has lost changes: its catalog (version {}) does not continue that of node {node} \
+                 (version {version}); metadata changes are stopped; {REMEDY}",
+                stored.version
+            ))
+        };
+        if own.is_foreign(stored.lineage) || !stored.continues(own.position()) {
+            return behind(cx.core.node.node, own.version);
+        }
+        // An import or a recovery has overruled the nodes of earlier epochs.
+        for (node, response) in self.heartbeats.responses() {
+            let is_overruled = response.position.epoch < stored.epoch;
+            if stored.is_foreign(response.lineage) || (!is_overruled && !stored.continues(response.position)) {
+                return behind(node, response.position.version);
+            }
+        }
+        let is_awaited = |node: NodeId| {
+            let status = cx.peers.as_ref().and_then(|peers| peers.status(node));
+            let down_ms =
+                status.and_then(|status| status.unreachable).map(|down| cx.core.now.mono.ms_since(down.since));
+            node != cx.core.node.node
+                && !self.heartbeats.has_responded_since(node, vacancy.since)
+                && down_ms.is_none_or(|ms| ms < PEER_PAUSE_MS_MAX)
+                && (Some(node) != vacancy.previous || waited_ms < PREVIOUS_HOLDER_MS)
+        };
+        let live = stored.nodes.iter().filter(|(_, known)| known.membership.state() == NodeState::Live);
+        let mut nodes = live.map(|(node, _)| *node).chain(cx.peers.iter().flat_map(|peers| peers.reachable()));
+        // A drained controller takes over only if no other does.
+        let defers = cx.core.is_drained && waited_ms < SURVEY_MS + LEASE_MS;
+        if defers || (waited_ms < SURVEY_MS && nodes.any(is_awaited)) { Verdict::Wait } else { Verdict::Acquire }
+    }
+
+    /// As with Raft, a cluster is created only if every founder reports that it has no catalog. The wait lets the
+    /// brokers of an existing cluster connect, whose controllers may have lost both their directories and the database.
+    fn judge_empty(&self, cx: &Context<'_>, has_catalog: bool, waited_ms: u64) -> Verdict {
+        let Some(peers) = &cx.peers else { return Verdict::Wait };
+        if has_catalog || peers.any_has_membership() {
+            return Verdict::Inconsistent(format!("the metadata database is empty, but the cluster exists; {REMEDY}"));
+        }
+        let features = peers.common_features() & SUPPORTED;
+        let is_new = peers.have_promised_nothing() && cx.core.host.replica(METADATA_GROUP).is_none();
+        if !is_new || features & BACKENDS == 0 || waited_ms < SURVEY_MS {
+            return Verdict::Wait;
+        }
+        match first_catalog(cx, features) {
+            Ok(catalog) => Verdict::Create(Box::new(catalog)),
+            Err(error) => Verdict::Foreign(format!("cannot create the cluster: {}", error.message)),
+        }
+    }
+
+    /// Checks that the database may be overwritten with a continuation of this view.
+    pub(in crate::metadata) fn check_replacement(&self, cx: &Context<'_>, view: &ClusterView) -> Result<(), Error> {
+        let Some(database) = &self.database else { return Ok(()) };
+        let retry = |message: String| Err(Error::new(ErrorKind::Recovering, message));
+        if let Some(problem) = database.unavailability(cx.core.now.mono) {
+            return retry(problem);
+        }
+        let Some(vacancy) = self.vacancy().filter(|_| !database.lease.is_writing()) else {
+            return retry("a controller is using the metadata database; retry shortly".into());
+        };
+        match vacancy.contents.iter().flatten().next().map(Catalog::view) {
+            Some(stored) if stored.cluster_id != view.cluster_id => Err(invalid(foreign(cx, &stored))),
+            Some(stored)
+                if is_same_cluster(&stored, view)
+                    && stored.version > view.version
+                    && stored.continues(view.position()) =>
+            {
+                let (stored, own) = (stored.version, view.version);
+                Err(invalid(format!(
+                    "the metadata database has a newer catalog (version {stored}) than this one ({own})"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn foreign(cx: &Context<'_>, stored: &ClusterView) -> String {
+    format!(
+        "the metadata database belongs to cluster {}, and this node to cluster {}; give each cluster its own database \
+         or schema, or correct cluster.secret_file",
+        stored.cluster_id, cx.core.node.cluster
+    )
+}
+
+/// A controller that starts with an empty directory knows the members only from the database.
+fn dial_members(cx: &mut Context<'_>, stored: &ClusterView) {
+    let Some(peers) = cx.peers.as_mut().filter(|_| stored.cluster_id == cx.core.node.cluster) else { return };
+    for (node, known) in stored.nodes.iter().filter(|(node, _)| !cx.view.nodes.contains_key(node)) {
+        peers.learn(cx.core, *node, &known.profile.peer_address);
+    }
+}
+
+/// The catalog of a new cluster, complete with this node and the administrator key.
+fn first_catalog(cx: &Context<'_>, features: u64) -> Result<Catalog, Error> {
+    let (node, time) = (&cx.core.node, cx.core.now.wall);
+    let nodes = node.peers.iter().flat_map(|peers| peers.nodes.keys()).map(|node| node.0).collect();
+    let first = [
+        Command::InitCluster { cluster_id: node.cluster, node: node.node, time },
+        Command::FinalizeFeatures { features: features & !MEMBERSHIP, time },
+        Command::ChangeCluster { change: ClusterChange::Enable(Founders { nodes }), time },
+    ];
+    let key = node.access.admin_key.as_ref().map(|key| Command::CreatePrincipal {
+        kind: PrincipalKind::ApiKey,
+        name: key.name().into(),
+        credential: key.credential(),
+        grants: Grant::all().collect(),
+        is_founding: true,
+        time,
+    });
+    let mut catalog = Catalog::default();
+    for (index, command) in (1..).zip(first.into_iter().chain(registration(cx)).chain(key)) {
+        catalog.apply(LogIndex(index), &command)?;
+    }
+    Ok(catalog)
+}

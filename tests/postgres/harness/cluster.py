@@ -1,0 +1,163 @@
+"""Clusters on either metadata backend."""
+
+import contextlib
+import json
+import re
+import shutil
+import socket
+import subprocess
+
+from support.api import unique
+from support.broker import BINARY, PEER_HOST, Broker
+from support.waiting import PATIENCE, until
+
+COMBINED = ["controller,broker"] * 3
+SEPARATE = ["controller", "controller", "broker", "broker"]
+
+
+class Node(Broker):
+    def __init__(self, directory, node_id, url, **settings):
+        super().__init__(directory, node_id=node_id, **settings)
+        self.id = node_id
+        self.use_backend(url)
+
+    def use_backend(self, url):
+        """Takes effect at the next start. Without a URL, the backend is Raft."""
+        self.env["LOCKGATE_METADATA_BACKEND"] = "postgres" if url else "raft"
+        self.env["LOCKGATE_METADATA_POSTGRES_URL"] = url or ""
+
+    def is_running(self):
+        return self.process.poll() is None
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(PATIENCE) == 0, self.log()
+
+    def start(self):
+        self.launch()
+        self.wait_ready()
+
+    def wipe(self):
+        shutil.rmtree(self.directory / "data")
+
+    def refusal(self):
+        """Starts a node that must exit with an error, and returns all its output."""
+        self.launch()
+        assert self.process.wait(PATIENCE) != 0
+        return self.log() + (self.directory / "out").read_text()
+
+    def json(self, *arguments):
+        return json.loads(self.cli("--json", *arguments))
+
+    def error(self, *arguments, **options):
+        result = self.try_cli(*arguments, **options)
+        assert result.returncode != 0, result.stdout
+        return result.stderr
+
+    def metric(self, name):
+        text = self.admin.send("GET", "/metrics").text
+        return sum(map(float, re.findall(rf"^{name}(?:{{.*}})? (\S+)$", text, re.MULTILINE)))
+
+    def probe(self, name):
+        return self.admin.send("GET", f"/v1/system/{name}")
+
+    def view(self):
+        """The node's own copy of the catalog, in summary."""
+        return self.json("cluster", "export", self.directory / unique("export"))
+
+    def topics(self):
+        return {line.split()[0].removeprefix("default/default/") for line in self.cli("topic", "list").splitlines()[1:]}
+
+    def produce(self, topic, *values):
+        self.cli("produce", topic, stdin="".join(f"{value}\n" for value in values))
+
+    def consume(self, topic):
+        return self.cli("consume", topic, "--from", "earliest").split()
+
+    def partitions_on_disk(self):
+        return {path.name for path in (self.directory / "data/partitions").glob("*")}
+
+
+class Cluster(dict):
+    """Nodes by id. With a URL the backend is PostgreSQL."""
+
+    def __init__(self, directory, roles, url, **settings):
+        directory.mkdir(exist_ok=True)
+        secret = directory / "secret"
+        subprocess.run(
+            [BINARY, "cluster", "secret", "--file", secret], check=True, capture_output=True, timeout=PATIENCE
+        )
+        with contextlib.ExitStack() as stack:
+            probes = [stack.enter_context(socket.create_server((PEER_HOST, 0))) for _ in roles]
+            peers = [f"{PEER_HOST}:{probe.getsockname()[1]}" for probe in probes]
+        self.directory, self.url, self.shared = directory, url, {"cluster_secret_file": secret, **settings}
+        self.peers = ",".join(peers)
+        for number, (peer, own) in enumerate(zip(peers, roles, strict=True), 1):
+            self.define(number, peer, own, cluster_nodes=self.peers)
+
+    def define(self, number, peer, roles, **settings):
+        settings = {"node_id": number, "peer_listen": peer, "node_roles": roles, **self.shared, **settings}
+        self[number] = Node(self.directory / f"node-{number}", url=self.url, **settings)
+        return self[number]
+
+    def __enter__(self):
+        try:
+            self.start_all()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for node in self.values():
+            node.kill()
+        for node in self.values():
+            assert not node.process or "panicked" not in node.log(), node.log()
+
+    def start_all(self):
+        for node in self.values():
+            node.launch()
+        for node in self.values():
+            node.wait_ready()
+        self.settle()
+
+    def join(self, roles, **settings):
+        with socket.create_server((PEER_HOST, 0)) as probe:
+            peer = f"{PEER_HOST}:{probe.getsockname()[1]}"
+        node = self.define(max(self) + 1, peer, roles, cluster_join=self.peers, **settings)
+        node.launch()
+        until(lambda: (node.directory / "data/identity").exists())
+        shutil.copy(self[1].directory / "data/admin-key", node.directory / "data")
+        node.wait_ready()
+        return node
+
+    def running(self):
+        return [node for node in self.values() if node.is_running()]
+
+    def settle(self):
+        """Waits until the leader hears every running node, and returns it."""
+
+        def leader():
+            response = self.running()[0].admin.send("GET", "/v1/cluster")
+            status = response.json() if response.ok else {}
+            node = self.get(status.get("catalog_leader"))
+            if not node or not node.is_running() or "backends" not in status["features"]:
+                return None
+            nodes = node.json("cluster", "status")["nodes"]
+            heard = {one["node"] for one in nodes if one["state"] == "live" and one["heartbeat_age_ms"] is not None}
+            return node if heard >= {one.id for one in self.running()} else None
+
+        return until(leader)
+
+    def sync(self):
+        """Waits until all running nodes have the same catalog version."""
+        until(lambda: len({node.view()["catalog_version"] for node in self.running()}) == 1)
+
+
+def eventually(node, *arguments):
+    """Repeats a command until it succeeds, for changes during a failover. It must be safe to repeat."""
+    until(lambda: node.try_cli(*arguments).returncode == 0)
+
+
+def create_topic(node, name, *options):
+    eventually(node, "topic", "create", name, "--if-not-exists", *options)
