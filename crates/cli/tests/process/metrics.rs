@@ -14,11 +14,11 @@ use crate::support::{Broker, Scratch, wait_until};
 
 /// What needs a machine that fails, or other settings, and where it is moved and looked at.
 const MOVED_ELSEWHERE: &[(&str, &str)] = &[
-    ("lockgate_metadata_database_active", "tests/postgres"),
-    ("lockgate_metadata_database_unavailable", "tests/postgres"),
-    ("lockgate_metadata_database_inconsistent", "tests/postgres"),
-    ("lockgate_metadata_database_errors_total", "tests/postgres"),
-    ("lockgate_metadata_database_activations_total", "tests/postgres"),
+    ("lockgate_metadata_database_active", "../../../tests/postgres/test_outages.py"),
+    ("lockgate_metadata_database_unavailable", "../../../tests/postgres/test_outages.py"),
+    ("lockgate_metadata_database_inconsistent", "../../../tests/postgres/test_lost_rows.py"),
+    ("lockgate_metadata_database_errors_total", "../../../tests/postgres/test_outages.py"),
+    ("lockgate_metadata_database_activations_total", "../../../tests/postgres/test_outages.py"),
     ("lockgate_journal_at_bound", "process/journal_bound.rs"),
     ("lockgate_disk_full", "process/full_disk.rs"),
     ("lockgate_journal_poisoned", "process/removed_files.rs"),
