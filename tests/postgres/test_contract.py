@@ -109,8 +109,7 @@ def test_an_export_restores_definitions_into_a_new_cluster(tmp_path, backend_url
         assert "--yes" in node.error("cluster", "import", file)
         assert node.json("cluster", "import", file, "--dry-run")["is_restore"]
         assert node.topics() == set()
-        for _ in range(2):
-            assert node.json("cluster", "import", file, "--yes")["topics"] == 2
+        assert node.json("cluster", "import", file, "--yes")["topics"] == 2
         assert [node.admin.get(topic)["settings"] for topic in (stream, queue)] == settings
         assert len(node.admin.items(f"{stream}/partitions")) == 3
         assert "audit" in node.cli("queue", "group", "list", "jobs")
@@ -118,5 +117,4 @@ def test_an_export_restores_definitions_into_a_new_cluster(tmp_path, backend_url
         node.cli("produce", "acme/shop/orders", key=key, stdin="a\n")
         assert node.consume("acme/shop/orders") == ["a"]
 
-        node.cli("topic", "create", "own")
         assert "in use" in node.error("cluster", "import", file, "--yes")

@@ -11,6 +11,7 @@ from harness.cluster import COMBINED, SEPARATE, Cluster, create_topic
 from harness.proxy import Proxy
 
 ACTIVE = "lockgate_metadata_database_active"
+ERRORS = "lockgate_metadata_database_errors_total"
 UNAVAILABLE = "lockgate_metadata_database_unavailable"
 # The documented bound is 3 s; the rest is for a loaded machine.
 READY_BOUND = 3 + PATIENCE / 5
@@ -106,7 +107,7 @@ def test_a_commit_with_an_unknown_outcome_is_applied_once(tmp_path, database, pr
         proxy.deliver_held()
 
         assert (database.rows_with("committed"), database.rows_with("delayed")) == (1, 2)
-        until(lambda: node.metric("lockgate_metadata_database_errors_total") >= 2)
+        until(lambda: node.metric(ERRORS) >= 2)
         node.restart()
         cluster.settle()
         assert node.topics() == {"committed"}
@@ -177,3 +178,16 @@ def test_only_a_controller_may_return_with_another_disk_and_the_earlier_process_
         broker.wipe()
         broker.launch()
         until(lambda: "has a different disk" in broker.log())
+
+
+def test_a_database_that_rejects_writes_counts_as_unavailable(tmp_path, database):
+    with Cluster(tmp_path, ["controller", "broker"], database.url()) as cluster:
+        controller = cluster[1]
+        database.sql("REVOKE UPDATE ON lockgate_head FROM lockgate")
+        until(lambda: "no longer the active controller" in controller.log())
+        errors = controller.metric(ERRORS)
+        until(lambda: controller.metric(ERRORS) >= errors + 2)
+        assert "usable again" not in controller.log()
+        assert controller.probe("ready").status_code == 503
+        database.sql("GRANT UPDATE ON lockgate_head TO lockgate")
+        create_topic(controller, "orders")

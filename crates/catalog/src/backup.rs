@@ -1,13 +1,11 @@
 //! Restoring an exported catalog into a new cluster: its access rules, runtime settings, topics and work groups.
 
-use std::sync::Arc;
-
 use lockgate_wire::{Error, ErrorKind, LogIndex, WallMs};
 use sha2::{Digest, Sha256};
 
 use crate::change::ClusterChange;
 use crate::plan::{self, NewTopic};
-use crate::work_group::WorkGroupChange;
+use crate::work_group::{self, WorkGroupChange};
 use crate::{Catalog, ClusterView, Command, TopicLimits, TopicView};
 
 /// The SHA-256 of a snapshot, for files that hold one.
@@ -21,13 +19,14 @@ pub fn is_same_cluster(one: &ClusterView, other: &ClusterView) -> bool {
 }
 
 /// The commands that add the backup's contents to another cluster. They are tried on a copy, so a backup that does not
-/// fit changes nothing. Existing topics are left as they are, which lets an interrupted restore be repeated.
+/// fit changes nothing. That cluster must have no topics, so that a wrong address cannot alter one that is in use.
 pub fn plan(into: &Catalog, backup: &Catalog, limits: &TopicLimits, time: WallMs) -> Result<Vec<Command>, Error> {
-    let is_extra = |topic: &&Arc<TopicView>| !topic.is_system() && backup.view.topic_by_name(&topic.name).is_none();
-    if let Some(topic) = into.view.topics().find(is_extra) {
+    let topic = into.view.topics().find(|topic| !topic.is_system()).map(|topic| format!("topic {}", topic.name));
+    let mut tenants = into.access().tenants.iter();
+    let tenant = tenants.find(|(name, own)| backup.access().tenants.get(*name).is_some_and(|theirs| theirs != *own));
+    if let Some(what) = topic.or(tenant.map(|(name, _)| format!("tenant {name}"))) {
         let message = format!(
-            "the export is from another cluster, and this one is in use: it has the topic {}; import into a new cluster",
-            topic.name
+            "the export is from another cluster, and this one is in use: it has the {what}; import into a new cluster"
         );
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
@@ -64,22 +63,19 @@ impl Draft {
     }
 
     fn restore_topic(&mut self, topic: &TopicView, limits: &TopicLimits, time: WallMs) -> Result<(), Error> {
-        if self.catalog.view.topic_by_name(&topic.name).is_none() {
-            let new = NewTopic {
-                name: topic.name.clone(),
-                kind: topic.kind,
-                partitions: topic.partitions.len() as u32,
-                replication_factor: topic.replication_factor,
-                settings: topic.config.own_settings(),
-            };
-            self.push(plan::create_topic(&self.catalog.view, limits, new, time)?)?;
-        }
-        let existing = self.catalog.view.topic_by_name(&topic.name).map(|topic| topic.work_groups.clone());
-        let existing = existing.unwrap_or_default();
+        let new = NewTopic {
+            name: topic.name.clone(),
+            kind: topic.kind,
+            partitions: topic.partitions.len() as u32,
+            replication_factor: topic.replication_factor,
+            settings: topic.config.own_settings(),
+        };
+        self.push(plan::create_topic(&self.catalog.view, limits, new, time)?)?;
+        let existing = work_group::initial();
         let change =
             |group: &String| WorkGroupChange { topic: topic.name.clone(), group: group.clone(), ..Default::default() };
-        // The initial group may have been deleted. A group that was added here is not.
-        for (name, _) in existing.iter().filter(|(name, own)| own.id == 0 && !topic.work_groups.contains_key(*name)) {
+        // The initial group may have been deleted.
+        for name in existing.keys().filter(|name| !topic.work_groups.contains_key(*name)) {
             self.push(Command::ChangeWorkGroup { change: WorkGroupChange { delete: true, ..change(name) }, time })?;
         }
         for (name, group) in topic.work_groups.iter() {

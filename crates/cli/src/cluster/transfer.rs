@@ -87,7 +87,8 @@ pub(super) async fn import(args: &Import, global: &Global) -> Result<(), Failure
         }
         response = cluster.import_catalog(snapshot).await?;
         let deadline = Instant::now() + SETTLE;
-        while !cluster.describe().await.is_ok_and(|status| status.catalog_leader != 0) {
+        // A restore has a leader, and may have ended an anonymous session.
+        while !response.is_restore && !cluster.describe().await.is_ok_and(|status| status.catalog_leader != 0) {
             if Instant::now() >= deadline {
                 let what = "the catalog was imported, but has no leader yet; see the controllers' logs".into();
                 return Err(Failure::Incomplete { what, unknown: false });

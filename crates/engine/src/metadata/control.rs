@@ -123,7 +123,7 @@ impl Metadata {
         if newest.is_foreign(heartbeat.lineage) {
             return response;
         }
-        if let Some(error) = heartbeat.position.and_then(|position| self.check_position(cx, position).err()) {
+        if let Some(error) = heartbeat.position.and_then(|position| self.check_position(cx, from, position).err()) {
             return proto::NodeHeartbeatOk { rejection: Some(error.to_proto()), ..response };
         }
         let Some(planner) = self.planner.as_mut().filter(|_| self.controller.leads_in().is_some()) else {
@@ -146,7 +146,12 @@ impl Metadata {
 
     /// On the leader, rejects a node that has used changes which the catalog lacks. Unless an import has overruled that
     /// node, the database has lost them, and the controller stops before it reuses their ids.
-    fn check_position(&mut self, cx: &mut Context<'_>, position: proto::CatalogPosition) -> Result<(), Error> {
+    fn check_position(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        position: proto::CatalogPosition,
+    ) -> Result<(), Error> {
         let view = self.controller.catalog().view();
         let is_overruled = position.epoch < view.epoch;
         let may_judge = self.controller.leads_in().is_some() && (is_overruled || view.has_database);
@@ -154,7 +159,7 @@ impl Metadata {
             return Ok(());
         }
         if !is_overruled {
-            self.halt();
+            self.halt(from, position);
         }
         Err(Error::new(ErrorKind::Recovering, diverged(position.version)))
     }

@@ -57,6 +57,11 @@ impl Follower {
         self.store.is_busy()
     }
 
+    /// Whether no write is in flight, and none has just failed.
+    pub(super) fn may_save(&self, now: MonoTime) -> bool {
+        !self.is_busy() && self.next_poll <= now
+    }
+
     /// Polls the leader, unless a poll to it or a write is in flight. With `accepts_copy`, it may be any node.
     pub(super) fn follow(&mut self, core: &mut Core, peers: &mut Peers, leader: NodeId, accepts_copy: bool) {
         let now = core.now.mono;
@@ -77,7 +82,7 @@ impl Follower {
     /// Takes the changes that this node's own controller has committed to a database.
     pub(super) fn follow_own(&mut self, core: &mut Core, controller: &Controller) {
         let (catalog, after) = (controller.catalog(), self.copy.catalog.applied());
-        if !controller.is_external() || self.is_busy() || catalog.applied() <= after || core.now.mono < self.next_poll {
+        if !controller.is_external() || !self.may_save(core.now.mono) || catalog.applied() <= after {
             return;
         }
         if catalog.view().continues(self.copy.catalog.view().position()) {

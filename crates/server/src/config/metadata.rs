@@ -42,6 +42,10 @@ impl Backend {
 
     fn read(values: &Values, cluster: Option<&ClusterConfig>) -> Result<Self, ConfigError> {
         let wrong = |name, problem: &str| Err(error(values, &[name], problem.into()));
+        // Even where it is not used, `config show` would print it.
+        if values.file(URL_FILE.name).is_some_and(|path| path.to_string_lossy().contains("://")) {
+            return wrong(URL_FILE.name, "this is a URL, not the path of a file; use metadata.postgres_url");
+        }
         if values.word(BACKEND.name) == "raft" {
             return Ok(Self::Raft);
         }

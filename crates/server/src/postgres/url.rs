@@ -44,7 +44,7 @@ impl UrlSource {
         let path = match self {
             Self::Text(text) => return Ok(text.reveal().to_owned()),
             Self::File(path) if path.to_string_lossy().contains("://") => {
-                return Err("this is a URL, not the path of a file; use metadata.postgres_url".into());
+                return Err("this is a URL, not the path of a file".into());
             }
             Self::File(path) => path,
         };

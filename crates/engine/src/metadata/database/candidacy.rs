@@ -44,7 +44,7 @@ impl Metadata {
             }
             return;
         };
-        if cx.is_stopping || database.lease.is_writing() || database.lease.problem(now.mono).is_some() {
+        if cx.is_stopping || !database.lease.may_write(now.mono) || now.mono < database.unfit_until {
             return;
         }
         if database.surveyed.replace(vacancy.since) != Some(vacancy.since) {
@@ -52,6 +52,11 @@ impl Metadata {
             if let Ok(Some(catalog)) = &vacancy.contents {
                 dial_members(cx, &catalog.view());
             }
+        }
+        if let Ok(Some(catalog)) = &vacancy.contents {
+            let stored = catalog.view();
+            let own = self.heartbeats.responses().filter(|(_, response)| !stored.is_foreign(response.lineage));
+            database.positions.extend(own.map(|(node, response)| (node, response.position)));
         }
         let Some(verdict) = self.vacancy().map(|vacancy| self.judge(cx, vacancy)) else { return };
         let Some(database) = &mut self.database else { return };
@@ -92,12 +97,14 @@ impl Metadata {
         if own.is_foreign(stored.lineage) || !stored.continues(own.position()) {
             return behind(cx.core.node.node, own.version);
         }
+        if let Some((node, response)) = self.heartbeats.responses().find(|(_, one)| stored.is_foreign(one.lineage)) {
+            return behind(node, response.position.version);
+        }
         // An import or a recovery has overruled the nodes of earlier epochs.
-        for (node, response) in self.heartbeats.responses() {
-            let is_overruled = response.position.epoch < stored.epoch;
-            if stored.is_foreign(response.lineage) || (!is_overruled && !stored.continues(response.position)) {
-                return behind(node, response.position.version);
-            }
+        let mut positions = self.database.iter().flat_map(|database| &database.positions);
+        if let Some((node, position)) = positions.find(|(_, one)| one.epoch >= stored.epoch && !stored.continues(**one))
+        {
+            return behind(*node, position.version);
         }
         let is_awaited = |node: NodeId| {
             let status = cx.peers.as_ref().and_then(|peers| peers.status(node));

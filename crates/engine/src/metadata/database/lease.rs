@@ -23,6 +23,9 @@ const POLL_MS: u64 = 200;
 const GIVE_UP_MS: u64 = 2 * LEASE_MS;
 /// A request that takes longer makes the database count as unavailable.
 const RESPONSE_MS: u64 = 2_000;
+/// The pause after a failed write without the lease, and how long that failure is reported although reads succeed.
+const WRITE_PAUSE_MS: u64 = 1_000;
+const WRITE_FAILURE_MS: u64 = 5_000;
 /// Contents that cannot be used are loaded again at this interval, in case they were repaired.
 const RELOAD_MS: u64 = 10_000;
 /// A snapshot replaces the rows once there are this many, or this many bytes of them.
@@ -44,6 +47,8 @@ pub(super) struct Lease {
     in_flight: Option<(Kind, MonoTime)>,
     next_request: MonoTime,
     failure: Option<Failure>,
+    /// The last failed write, until the head changes. A database with a full disk still serves reads.
+    write_failure: Option<(Failure, MonoTime)>,
     /// The rows after the snapshot, and their bytes.
     tail: (usize, usize),
 }
@@ -116,6 +121,7 @@ impl Lease {
             in_flight: None,
             next_request: MonoTime(0),
             failure: None,
+            write_failure: None,
             tail: (0, 0),
         }
     }
@@ -142,7 +148,15 @@ impl Lease {
     pub(super) fn problem(&self, now: MonoTime) -> Option<String> {
         let is_overdue = self.in_flight.is_some_and(|(_, sent)| now.ms_since(sent) >= RESPONSE_MS);
         let overdue = is_overdue.then(|| format!("it has not responded for {RESPONSE_MS} ms"));
-        self.failure.as_ref().map(|failure| failure.message.clone()).or(overdue)
+        let of_write = self.write_failure.as_ref().filter(|(_, at)| now.ms_since(*at) < WRITE_FAILURE_MS);
+        let failure = self.failure.as_ref().or(of_write.map(|(failure, _)| failure));
+        failure.map(|failure| failure.message.clone()).or(overdue)
+    }
+
+    /// Whether a candidate should attempt a write.
+    pub(super) fn may_write(&self, now: MonoTime) -> bool {
+        let is_pausing = self.write_failure.as_ref().is_some_and(|(_, at)| now.ms_since(*at) < WRITE_PAUSE_MS);
+        self.pending.is_none() && self.failure.is_none() && !is_pausing
     }
 
     /// Starts a tenure on the vacant database's catalog.
@@ -224,13 +238,16 @@ impl Lease {
         self.next_request = if self.pending.is_some() && kind != Kind::Write { now } else { now.plus_ms(POLL_MS) };
         self.failure = result.as_ref().err().cloned();
         let Ok(response) = result else {
+            if kind == Kind::Write {
+                self.write_failure = self.failure.clone().map(|failure| (failure, now));
+            }
             // The holder repeats its write. Any other write is abandoned: later reads show whether it took effect.
             let abandoned = self.pending.take_if(|pending| !matches!(pending.intent, Intent::Append))?;
             return matches!(abandoned.intent, Intent::Replace).then(|| Event::Replaced(Err(self.failure.clone())));
         };
         let is_unchanged = self.seen_at.is_some() && self.head == response.head;
         if !is_unchanged {
-            (self.head, self.seen_at) = (response.head, Some(now));
+            (self.head, self.seen_at, self.write_failure) = (response.head, Some(now), None);
         }
         if let Some(pending) = self.pending.take_if(|_| kind == Kind::Write) {
             return self.resolve(now, pending);

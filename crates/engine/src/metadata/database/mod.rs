@@ -11,14 +11,16 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use lockgate_catalog::Catalog;
 use lockgate_catalog::change::{ClusterChange, StateChange};
 use lockgate_catalog::node::NodeState;
 use lockgate_consensus::{Entry, EntryKind};
-use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Term};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, NodeId, Term, proto};
 
-use self::lease::{Activation, Event, Lease};
+use self::lease::{Activation, Event, LEASE_MS, Lease};
 use self::protocol::{Failure, Response, Row};
 pub(crate) use self::queue::Queue;
 use super::follower::store::Copy;
@@ -29,11 +31,21 @@ use crate::core::Core;
 use crate::limits::BOUND_TOLD_EVERY_MS;
 use crate::output::{Level, Output};
 
+/// How long a controller may hold the lease without being able to store the catalog.
+const ACTIVATION_MS: u64 = 2 * LEASE_MS;
+/// How long it then leaves the lease to the others.
+const UNFIT_MS: u64 = 5 * LEASE_MS;
+
 /// The state of a controller that has a database.
 pub(super) struct Database {
     lease: Lease,
     /// The lease is held, and the controller starts once this node has stored the catalog.
     activation: Option<Box<Activation>>,
+    activated_at: MonoTime,
+    /// This node is no candidate until then.
+    unfit_until: MonoTime,
+    /// The last position that each node has reported. Evidence of lost rows must outlast the node's connection.
+    positions: BTreeMap<NodeId, proto::CatalogPosition>,
     /// The term that the shard has announced.
     announced: Option<Term>,
     /// The vacancy for which the other nodes were asked for their positions.
@@ -61,6 +73,9 @@ impl Database {
         (!own.member.profile.lacks_controller_role).then(|| Self {
             lease: Lease::new(core.node.node, own.starts.first().copied().unwrap_or_default()),
             activation: None,
+            activated_at: MonoTime(0),
+            unfit_until: MonoTime(0),
+            positions: BTreeMap::new(),
             announced: None,
             surveyed: None,
             inconsistency: None,
@@ -111,7 +126,9 @@ impl Metadata {
         }
         match database.lease.completed(cx.core.now.mono, result) {
             None => {}
-            Some(Event::Activated(activation)) => database.activation = Some(activation),
+            Some(Event::Activated(activation)) => {
+                (database.activation, database.activated_at) = (Some(activation), cx.core.now.mono)
+            }
             Some(Event::Committed(rows)) => {
                 if let Some((queue, until)) = self.controller.queue().zip(database.lease.valid_until()) {
                     queue.valid_until = until;
@@ -156,7 +173,9 @@ impl Metadata {
 
     /// Storing the catalog first makes a former Raft voter delete its replica.
     fn start_controller(&mut self, cx: &mut Context<'_>) {
-        let Some(database) = self.database.as_mut().filter(|_| !self.follower.is_busy()) else { return };
+        let Some(database) = self.database.as_mut().filter(|_| self.follower.may_save(cx.core.now.mono)) else {
+            return;
+        };
         let (Some(activation), Some(valid_until)) = (&database.activation, database.lease.valid_until()) else {
             return;
         };
@@ -179,7 +198,14 @@ impl Metadata {
         let (now, own) = (cx.core.now.mono, cx.core.node.node);
         database.has_yielded &= cx.core.is_drained;
         if database.activation.is_some() {
-            if cx.is_stopping && !database.lease.is_writing() {
+            let is_stuck = now.ms_since(database.activated_at) >= ACTIVATION_MS;
+            if (cx.is_stopping || is_stuck) && !database.lease.is_writing() {
+                if is_stuck {
+                    database.unfit_until = now.plus_ms(UNFIT_MS);
+                    let message =
+                        "this controller cannot store the catalog, and leaves the lease to another; check its disk";
+                    cx.core.log(Level::Error, message);
+                }
                 database.activation = None;
                 database.lease.release(now);
             }
@@ -213,7 +239,10 @@ impl Metadata {
     }
 
     /// A node has changes that this controller's catalog lacks. The next candidacy reports that.
-    pub(super) fn halt(&mut self) {
+    pub(super) fn halt(&mut self, node: NodeId, position: proto::CatalogPosition) {
+        if let Some(database) = &mut self.database {
+            database.positions.insert(node, position);
+        }
         self.controller.queue().into_iter().for_each(Queue::abandon);
     }
 
