@@ -1,5 +1,7 @@
 //! Chooses the keys to expire or evict. Both searches continue around the table from where they stopped.
 
+use std::cmp::Reverse;
+
 use bytes::Bytes;
 use lockgate_wire::MonoTime;
 
@@ -69,8 +71,8 @@ impl Sweeper {
                 return;
             }
             let count = sample.len().div_ceil(EVICTED_PART);
-            sample.select_nth_unstable_by_key(count - 1, |item| item.last_used());
-            sample[..count].sort_unstable_by_key(|item| item.last_used());
+            sample.select_nth_unstable_by_key(count - 1, |item| Reverse(table.age(item)));
+            sample[..count].sort_unstable_by_key(|item| Reverse(table.age(item)));
             for item in &sample[..count] {
                 if wanted == 0 || !add(item, &mut space, removals) {
                     return;
@@ -87,7 +89,7 @@ fn add(item: &Item, space: &mut usize, removals: &mut Vec<Removal>) -> bool {
     let fits = removals.is_empty() || (removals.len() < MAX_REMOVALS && bytes <= *space);
     if fits {
         *space = space.saturating_sub(bytes);
-        removals.push(Removal { key: Bytes::copy_from_slice(item.key()), version: item.version });
+        removals.push(Removal { key: Bytes::copy_from_slice(item.key()), version: item.version() });
     }
     fits
 }

@@ -30,7 +30,7 @@ pub(super) fn scan(table: &Table, request: &ScanCache, time: i64) -> ScanCacheOk
         if item.expires > time && item.key().starts_with(&request.prefix) {
             let (key, value_bytes) = (Bytes::copy_from_slice(item.key()), item.value().len() as u32);
             bytes += key.len();
-            response.keys.push(CacheKey { key, version: item.version, value_bytes, ttl_ms: item.ttl_ms(time) });
+            response.keys.push(CacheKey { key, version: item.version(), value_bytes, ttl_ms: item.ttl_ms(time) });
         }
     }
     response

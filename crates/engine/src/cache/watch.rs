@@ -103,11 +103,11 @@ impl Poll {
             if *bytes >= RESPONSE_BYTES as u64 {
                 break;
             }
-            self.position = item.version;
+            self.position = item.version();
             if item.key().starts_with(&self.prefix) {
                 let value = if *kind == CacheEventKind::Put { item.shared_value() } else { Bytes::new() };
                 let key = Bytes::copy_from_slice(item.key());
-                events.push(CacheEvent { kind: *kind as i32, key, value, version: item.version });
+                events.push(CacheEvent { kind: *kind as i32, key, value, version: item.version() });
                 *bytes += item.size();
             }
         }

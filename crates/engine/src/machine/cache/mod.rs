@@ -134,7 +134,7 @@ fn execute(ops: &[CacheOp], mut one: impl FnMut(&CacheOp) -> CacheResult) -> Cac
 fn unchanged(op: &CacheOp, item: Option<&Item>) -> CacheResult {
     CacheResult {
         existed: item.is_some(),
-        version: item.map_or(0, |item| item.version),
+        version: item.map_or(0, |item| item.version()),
         value: item.filter(|_| op.return_value).map(Item::shared_value).unwrap_or_default(),
         ..CacheResult::default()
     }
@@ -150,7 +150,7 @@ struct Step<'a> {
 
 impl Step<'_> {
     fn removal(&mut self, Removal { key, version }: &Removal) {
-        if let Some(item) = self.cache.table.get(key).filter(|item| item.version == *version) {
+        if let Some(item) = self.cache.table.get(key).filter(|item| item.version() == *version) {
             self.remove(key, if item.expires <= self.time { CacheEventKind::Expire } else { CacheEventKind::Evict });
         }
     }
@@ -183,7 +183,7 @@ impl Step<'_> {
                 if matches!(op.action(), CacheAction::Incr | CacheAction::IncrDecimal) {
                     result.value = item.shared_value();
                 }
-                (self.cache.version, result.version) = (item.version, item.version);
+                (self.cache.version, result.version) = (item.version(), item.version());
                 self.effects.events.iter_mut().for_each(|events| events.push(Event { kind, item: item.clone() }));
                 self.cache.table.put(item);
             }
@@ -200,7 +200,7 @@ impl Step<'_> {
         let current = item.map_or(NEVER, |item| item.expires);
         let (version, expires) = (self.cache.version + 1, self.expiry(op, item));
         let holds = op.if_exists.is_none_or(|exists| exists == item.is_some())
-            && op.if_version.is_none_or(|version| item.is_some_and(|item| item.version == version))
+            && op.if_version.is_none_or(|version| item.is_some_and(|item| item.version() == version))
             && op.if_expires.is_none_or(|has_expiry| has_expiry == (current != NEVER))
             && (!op.if_later || expires > current)
             && (!op.if_earlier || expires < current);
@@ -210,11 +210,7 @@ impl Step<'_> {
         let stored = item.map_or(&b"0"[..], Item::value);
         let sum = match op.action() {
             CacheAction::Get | CacheAction::Delete => return item.map(|_| None).ok_or(CacheStatus::NotFound),
-            CacheAction::Touch => {
-                let mut item = item.ok_or(CacheStatus::NotFound)?.clone();
-                (item.version, item.expires) = (version, expires);
-                return Ok(Some(item));
-            }
+            CacheAction::Touch => return Ok(Some(item.ok_or(CacheStatus::NotFound)?.touched(version, expires))),
             CacheAction::Put => None,
             CacheAction::Incr => Some(add([stored, &op.value].map(parse_integer), i64::checked_add)?.to_string()),
             CacheAction::IncrDecimal => {

@@ -6,7 +6,7 @@
 use std::iter::{from_fn, once};
 
 use bytes::{Buf, Bytes, BytesMut};
-use lockgate_wire::cache::MAX_ITEM_BYTES;
+use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_KEY_BYTES};
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::Cache;
@@ -65,11 +65,14 @@ impl Cache {
                 }
                 return (self.unrestored.len() < MAX_HEADER_BYTES).then_some(());
             };
-            let bytes = key_bytes.checked_add(value_bytes).filter(|bytes| *bytes <= MAX_ITEM_BYTES as u64)?;
+            let bytes = key_bytes.saturating_add(value_bytes);
+            if key_bytes > MAX_KEY_BYTES as u64 || bytes > MAX_ITEM_BYTES as u64 {
+                return None;
+            }
             let Some((data, rest)) = rest.split_at_checked(bytes as usize) else { return Some(()) };
             let (key, value) = data.split_at(key_bytes as usize);
             let expires = if expires == 0 { NEVER } else { expires.cast_signed() };
-            self.table.restore(Item::new(key, value, version, expires));
+            self.table.restore(Item::new(key, value, version, expires), self.version);
             self.unrestored.advance(self.unrestored.len() - rest.len());
         }
     }
@@ -77,7 +80,7 @@ impl Cache {
 
 fn encode(item: &Item, stream: &mut BytesMut) {
     let expires = if item.expires == NEVER { 0 } else { item.expires.cast_unsigned() };
-    for number in [item.key().len() as u64, item.value().len() as u64, item.version, expires] {
+    for number in [item.key().len() as u64, item.value().len() as u64, item.version(), expires] {
         encode_varint(number, stream);
     }
     stream.extend_from_slice(item.key());

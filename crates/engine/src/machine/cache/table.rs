@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -16,6 +16,9 @@ use lockgate_wire::partitioner::murmur2;
 pub(crate) const NEVER: i64 = i64::MAX;
 /// What an item counts against `max_bytes` beyond its key and value. Replicas must agree on it.
 pub(crate) const ITEM_OVERHEAD_BYTES: u64 = 80;
+/// Leaves 49 bits for versions: 17 years of a million changes per second in one partition.
+const LENGTH_BITS: u32 = 15;
+const _: () = assert!(lockgate_wire::cache::MAX_KEY_BYTES < 1 << LENGTH_BITS);
 /// The most items in a page.
 const PAGE_ITEMS: usize = 256;
 /// Pages grow by this many items, since doubling would waste a third of their memory.
@@ -23,9 +26,10 @@ const GROWTH_ITEMS: usize = 16;
 /// Shorter byte strings are cheaper to copy than to share.
 const SHARED_FROM_BYTES: usize = 512;
 
-/// A logical time of access. It is a hint for the leader's eviction, and not part of the replicated state.
+/// A logical time of access. It is a hint for the leader's eviction, and not part of the replicated state. It wraps,
+/// so a key that has been idle for four billion accesses may outlive a younger one.
 #[derive(Default)]
-struct Recency(AtomicU64);
+struct Recency(AtomicU32);
 
 impl Clone for Recency {
     fn clone(&self) -> Self {
@@ -36,8 +40,8 @@ impl Clone for Recency {
 #[derive(Clone)]
 pub(crate) struct Item {
     pub(crate) hash: u32,
-    key_bytes: u32,
-    pub(crate) version: u64,
+    /// The version, above the key's length. Sharing a word saves eight bytes per key.
+    version_and_length: u64,
     pub(crate) expires: i64,
     used: Recency,
     /// The key, then the value.
@@ -50,31 +54,41 @@ impl Item {
         let (head, tail) = Arc::get_mut(&mut data).expect("it is not shared yet").split_at_mut(key.len());
         head.copy_from_slice(key);
         tail.copy_from_slice(value);
-        Self { hash: murmur2(key), key_bytes: key.len() as u32, version, expires, used: Recency::default(), data }
+        let version_and_length = version << LENGTH_BITS | key.len() as u64;
+        Self { hash: murmur2(key), version_and_length, expires, used: Recency::default(), data }
+    }
+
+    /// The same value with another version and expiry.
+    pub(crate) fn touched(&self, version: u64, expires: i64) -> Self {
+        Self { version_and_length: version << LENGTH_BITS | self.key_bytes() as u64, expires, ..self.clone() }
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version_and_length >> LENGTH_BITS
+    }
+
+    fn key_bytes(&self) -> usize {
+        (self.version_and_length % (1 << LENGTH_BITS)) as usize
     }
 
     pub(crate) fn key(&self) -> &[u8] {
-        &self.data[..self.key_bytes as usize]
+        &self.data[..self.key_bytes()]
     }
 
     pub(crate) fn value(&self) -> &[u8] {
-        &self.data[self.key_bytes as usize..]
+        &self.data[self.key_bytes()..]
     }
 
     pub(crate) fn shared_value(&self) -> Bytes {
         match self.value() {
             value if value.len() < SHARED_FROM_BYTES => Bytes::copy_from_slice(value),
-            _ => Bytes::from_owner(self.data.clone()).slice(self.key_bytes as usize..),
+            _ => Bytes::from_owner(self.data.clone()).slice(self.key_bytes()..),
         }
     }
 
     /// What it counts against `max_bytes`.
     pub(crate) fn size(&self) -> u64 {
         self.data.len() as u64 + ITEM_OVERHEAD_BYTES
-    }
-
-    pub(crate) fn last_used(&self) -> u64 {
-        self.used.0.load(Relaxed)
     }
 
     /// `None`: it does not expire.
@@ -149,9 +163,14 @@ impl Table {
     }
 
     pub(crate) fn mark_used(&self, item: &Item) {
-        let now = (self.clock.0.load(Relaxed) + 1).max(item.version);
+        let now = self.clock.0.load(Relaxed).wrapping_add(1);
         self.clock.0.store(now, Relaxed);
         item.used.0.store(now, Relaxed);
+    }
+
+    /// The accesses since an item was last used.
+    pub(crate) fn age(&self, item: &Item) -> u32 {
+        self.clock.0.load(Relaxed).wrapping_sub(item.used.0.load(Relaxed))
     }
 
     /// Inserts or replaces an item as the most recently used one.
@@ -161,9 +180,9 @@ impl Table {
     }
 
     /// Inserts an item of a snapshot, where the order of writes stands in for the order of use.
-    pub(crate) fn restore(&mut self, item: Item) {
-        item.used.0.store(item.version, Relaxed);
-        self.clock.0.fetch_max(item.version, Relaxed);
+    pub(crate) fn restore(&mut self, item: Item, newest_version: u64) {
+        item.used.0.store(item.version() as u32, Relaxed);
+        self.clock.0.store(newest_version as u32, Relaxed);
         self.insert(item);
     }
 
@@ -236,16 +255,16 @@ mod tests {
             for (version, (step, key, expires)) in (1..).zip(steps) {
                 let key = key.to_le_bytes();
                 if step == 0 {
-                    prop_assert_eq!(table.remove(&key).map(|item| item.version), model.remove(&(murmur2(&key), key)));
+                    prop_assert_eq!(table.remove(&key).map(|item| item.version()), model.remove(&(murmur2(&key), key)));
                 } else {
                     table.put(Item::new(&key, b"value", version, expires));
                     model.insert((murmur2(&key), key), version);
                 }
-                prop_assert_eq!(table.get(&key).map(|item| item.version), model.get(&(murmur2(&key), key)).copied());
+                prop_assert_eq!(table.get(&key).map(|item| item.version()), model.get(&(murmur2(&key), key)).copied());
             }
             let middle = u32::MAX / 2;
             let upper = model.range((middle, [0; 2])..).map(|(_, version)| *version);
-            prop_assert!(table.items_from(middle).map(|item| item.version).eq(upper));
+            prop_assert!(table.items_from(middle).map(|item| item.version()).eq(upper));
             prop_assert_eq!((table.len(), table.bytes()), (model.len() as u64, model.len() as u64 * 87));
             prop_assert!(table.pages().iter().all(|page| page.earliest == earliest(&page.items)));
         }

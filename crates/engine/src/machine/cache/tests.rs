@@ -40,7 +40,7 @@ fn a_snapshot_has_every_item_and_writer_whatever_their_sizes() {
     let mut copy = restored(&state);
     let items = |state: &State| -> Vec<_> {
         let items = state.cache.table.items_from(0);
-        items.map(|item| (item.key().to_vec(), item.shared_value(), item.version, item.expires)).collect()
+        items.map(|item| (item.key().to_vec(), item.shared_value(), item.version(), item.expires)).collect()
     };
     assert!(items(&copy) == items(&state) && copy.cache.table.len() == 3_004);
     let resent = apply(&mut copy, 5, writer(7, Some(1)), vec![op(CacheAction::Put, "k7", "again")]).unwrap();
