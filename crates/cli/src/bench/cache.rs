@@ -25,6 +25,8 @@ const KEY_BYTES: usize = 16;
 /// Lets a checkpoint finish, and the allocator return its memory.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 const REBUILD_TIMEOUT: Duration = Duration::from_secs(600);
+/// Written five times a second during a rebuild, well below the rate of replica moves.
+const REBUILD_STEP_BYTES: u64 = 2 << 20;
 /// The bounds of the round histogram around 10 ms and above it, in seconds.
 const ROUND_BOUNDS: [&str; 4] = ["0.0064", "0.0128", "0.0256", "0.1024"];
 
@@ -137,7 +139,9 @@ impl Cache {
                 return Err(Failure::Incomplete { what, unknown: false });
             }
             // The transfer has to finish although the partition changes.
-            Self { keys: self.keys.min(2_000), ..*self }.each_key(&cache, self.value()).await?;
+            Self { keys: self.keys.min(REBUILD_STEP_BYTES.div_ceil(self.size.into())).min(2_000), ..*self }
+                .each_key(&cache, self.value())
+                .await?;
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         tokio::time::sleep(SETTLE_TIME).await;

@@ -123,6 +123,24 @@ impl Page {
     }
 }
 
+/// Like [`slice::partition_point`], but searches outwards from a guess. Hashes are uniform, so the guess is close and few
+/// cache lines are read. It always examines the element at the result, if there is one.
+fn partition_point_near<T>(items: &[T], guess: usize, mut is_before: impl FnMut(&T) -> bool) -> usize {
+    let (mut low, mut high, mut at, mut step) = (0, items.len(), guess.min(items.len().saturating_sub(1)), 2);
+    while low < high {
+        if is_before(&items[at]) {
+            (low, at) = (at + 1, at + step);
+        } else {
+            (high, at) = (at, at.saturating_sub(step));
+        }
+        step = (2 * step).min(items.len());
+        if !(low..high).contains(&at) {
+            at = low + (high - low) / 2;
+        }
+    }
+    low
+}
+
 fn earliest(items: &[Item]) -> i64 {
     items.iter().map(|item| item.expires).min().unwrap_or(NEVER)
 }
@@ -153,8 +171,18 @@ impl Table {
     fn locate(&self, hash: u32, key: &[u8]) -> (usize, Result<usize, usize>) {
         let starts_before =
             |page: &Page| page.first_hash < hash || (page.first_hash == hash && page.items[0].key() <= key);
-        let page = self.pages.partition_point(starts_before).saturating_sub(1);
-        (page, self.pages.get(page).map_or(Err(0), |page| page.items.binary_search_by(|item| item.compare(hash, key))))
+        let guess = (u64::from(hash) * self.pages.len() as u64) >> 32;
+        let number = partition_point_near(&self.pages, guess as usize, starts_before).saturating_sub(1);
+        let Some(Page { first_hash, items, .. }) = self.pages.get(number) else { return (0, Err(0)) };
+        let span = self.pages.get(number + 1).map_or(u32::MAX, |next| next.first_hash) - first_hash;
+        let guess = u64::from(hash.saturating_sub(*first_hash)) * items.len() as u64 / (u64::from(span) + 1);
+        let mut is_found = false;
+        let at = partition_point_near(items, guess as usize, |item| {
+            let order = item.compare(hash, key);
+            is_found |= order.is_eq();
+            order.is_lt()
+        });
+        (number, if is_found { Ok(at) } else { Err(at) })
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
