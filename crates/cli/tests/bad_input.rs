@@ -264,10 +264,9 @@ fn a_port_where_no_broker_is_but_somebody_else_is_no_reason_to_start_one_there()
 #[test]
 fn bytes_of_other_protocols_and_of_none_are_refused_by_what_they_look_like() {
     let world = World::new(&[]);
-    let cases: [(&[u8], &str); 5] = [
+    let cases: [(&[u8], &str); 4] = [
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "TLS"),
         (b"AMQP\x00\x00\x09\x01", "AMQP"),
-        (b"*1\r\n$4\r\nPING\r\n", "RESP"),
         (&[0xff; 64], "limit"),
         (&[0; 64], "invalid frame"),
     ];

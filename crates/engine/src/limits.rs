@@ -299,7 +299,7 @@ pub const COPY_BYTES: usize = 4 << 20;
 /// said of each batch. A partition whose cursors and producers take more cannot be copied; the settings allow no more.
 pub const PIECE_BYTES_MAX: usize = frame::HARD_MAX_FRAME_BYTES as usize - COPY_BYTES;
 /// The state that is encoded at once: for one piece of a snapshot transfer, or in one round of a checkpoint.
-pub const STATE_PIECE_BYTES: usize = 1 << 20;
+pub const STATE_PIECE_BYTES: usize = 256 << 10;
 /// Partitions of a shard that get a piece of their log from one node at a time. The others that lag wait for their turn.
 pub const COPIES_AT_ONCE: usize = 4;
 /// Copied bytes of a partition that may be missing in its segments when its turn ends. More are written at once.

@@ -8,7 +8,7 @@ use lockgate_client::{Cache, CacheChange, CacheWatcher, Client, ClientConfig, Cr
 use serde_json::json;
 
 use crate::support::members::Members;
-use crate::support::{bound, wait_until};
+use crate::support::{Scratch, bound, wait_until};
 
 async fn open(members: &Members, node: u32) -> Cache {
     let key = std::fs::read_to_string(members.clients.file("admin-key")).ok();
@@ -125,4 +125,36 @@ fn the_commands_report_values_versions_and_misses() {
     members.fails("cache get s k", 1, "is not a cache");
     members.fails("consume c", 1, "is a cache and has no records");
     members.fails("topic alter c --partitions 2", 1, "partition count is fixed");
+}
+
+#[tokio::test]
+async fn a_full_cache_rejects_or_evicts_and_the_metrics_say_so() {
+    let scratch = Scratch::new();
+    let broker = scratch.broker_with(&[("LOCKGATE_METRICS_PER_TOPIC", "on")]);
+    scratch.run(&broker, &["topic", "create", "c", "--kind", "cache", "-c", "max_bytes=1MiB"]);
+    let client = Client::connect(ClientConfig::with_seeds([&broker.client]).unwrap()).await.unwrap();
+    let (cache, value) = (client.cache("c").await.unwrap(), vec![0; 400_000]);
+    for key in ["a", "b"] {
+        cache.put(key, value.clone()).await.unwrap();
+    }
+    assert_eq!(cache.put("c", value.clone()).await.unwrap_err().kind(), "cache_full");
+    assert!(cache.get("a").await.unwrap().is_some() && cache.get("c").await.unwrap().is_none());
+    scratch.run(&broker, &["topic", "alter", "c", "-c", "eviction=evict_lru"]);
+    let brief = PutOptions { ttl: Some(Duration::from_millis(1)), ..Default::default() };
+    cache.put_with("brief", "", brief).await.unwrap();
+    wait_until("the key expires", || broker.metric("lockgate_cache_removed_total{reason=\"expired\"}") == 1.0);
+    cache.put("c", value).await.unwrap();
+    for (series, expected) in [
+        ("lockgate_cache_removed_total{reason=\"evicted\"}", 1),
+        ("lockgate_cache_reads_total{result=\"hit\"}", 1),
+        ("lockgate_cache_reads_total{result=\"miss\"}", 1),
+        ("lockgate_cache_writes_total", 4),
+        ("lockgate_cache_rejected_total", 1),
+        ("lockgate_cache_keys", 2),
+        ("lockgate_cache_bytes", 2 * 400_081),
+        ("lockgate_topic_cache_keys{topic=\"default/default/c\"}", 2),
+    ] {
+        wait_until(series, || broker.metric(series) == f64::from(expected));
+    }
+    assert_eq!(cache.get("b").await.unwrap(), None, "it was the least recently used key");
 }

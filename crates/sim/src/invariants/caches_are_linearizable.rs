@@ -81,3 +81,32 @@ impl Invariant for CachesAreLinearizable {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::CachesAreLinearizable as This;
+    use super::*;
+    use crate::invariants::testing::{bad, good, plain};
+
+    fn invoked(client: ClientNo, call: CacheCall) -> Event {
+        Event { client, ..plain(What::Cache(CacheEvent::Invoked { key: 0, call })) }
+    }
+
+    fn returned(client: ClientNo, value: Option<i64>) -> Event {
+        Event { client, ..plain(What::Cache(CacheEvent::Returned { key: 0, value, version: 0 })) }
+    }
+
+    /// Reads by one client while another's write is in flight.
+    fn reads_during_put<const N: usize>(expires: bool, values: [Option<i64>; N]) -> impl Iterator<Item = Event> {
+        let reads = values.into_iter().flat_map(|value| [invoked(2, CacheCall::Get), returned(2, value)]);
+        [invoked(1, CacheCall::Put { value: 7, expires })].into_iter().chain(reads)
+    }
+
+    #[test]
+    fn a_stale_read_and_a_revived_key_are_found() {
+        good::<This>(reads_during_put(false, [None, Some(7), Some(7)]));
+        bad::<This>(reads_during_put(false, [Some(7), None]));
+        good::<This>(reads_during_put(true, [Some(7), None]));
+        bad::<This>(reads_during_put(true, [Some(7), None, Some(7)]));
+    }
+}

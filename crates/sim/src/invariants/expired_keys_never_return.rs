@@ -46,3 +46,27 @@ impl Invariant for ExpiredKeysNeverReturn {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::ExpiredKeysNeverReturn as This;
+    use super::*;
+    use crate::history::CacheCall;
+    use crate::invariants::testing::{bad, good, plain};
+
+    fn reads<const N: usize>(versions: [u64; N]) -> impl Iterator<Item = Event> {
+        let read = |version| {
+            [
+                CacheEvent::Invoked { key: 0, call: CacheCall::Get },
+                CacheEvent::Returned { key: 0, value: None, version },
+            ]
+        };
+        versions.into_iter().flat_map(read).map(|event| plain(What::Cache(event)))
+    }
+
+    #[test]
+    fn only_a_newer_version_may_follow_a_miss() {
+        good::<This>(reads([3, 3, 0, 5]));
+        bad::<This>(reads([3, 0, 3]));
+    }
+}
