@@ -105,6 +105,9 @@ impl Model {
             }
             Command::AddPartitions { name, partitions, placement, .. } => {
                 let topic = self.topics.get_mut(&full_name(name)?).ok_or(ErrorKind::TopicNotFound)?;
+                if topic.kind == TopicKind::Cache {
+                    return Err(ErrorKind::NotSupported);
+                }
                 if topic.growths.last().is_some_and(|(_, fences)| fences.is_empty()) {
                     return Err(ErrorKind::Overloaded);
                 }

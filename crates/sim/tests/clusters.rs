@@ -153,6 +153,7 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "a standalone node",
             "replica moves",
             "group workloads",
+            "cache workloads",
         ];
         assert!(told.split(", ").all(|one| harmless.iter().any(|name| one.ends_with(name))), "seed {seed}: {told}");
     }

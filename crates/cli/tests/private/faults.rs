@@ -25,6 +25,8 @@ struct Scenario<'a> {
     workload: Workload,
     deployment: Deployment<'a>,
     topic: String,
+    /// Requests forwarded by processes that have been stopped since.
+    forwarded_before: f64,
 }
 
 impl<'a> Scenario<'a> {
@@ -34,16 +36,21 @@ impl<'a> Scenario<'a> {
         let topic = topic_led_by(|arguments| deployment.run_as_admin(arguments), "3", |leader| leader != GATEWAY);
         let mut workload = Workload::start(&deployment.clients, &topic, &|arguments| deployment.client(arguments));
         workload.wait_for_progress("no faults");
-        Self { network, capture, workload, deployment, topic }
+        Self { network, capture, workload, deployment, topic, forwarded_before: 0.0 }
     }
 
     fn owner(&self) -> usize {
         self.deployment.settled_leader(&self.topic)
     }
 
+    fn stop(&mut self, node: usize, signal: Signal) {
+        self.forwarded_before += self.deployment.metric(node, "lockgate_forward_requests_total");
+        self.deployment.stop(node, signal);
+    }
+
     /// Kills the owner, checks that clients continue without it, restarts it and returns its successor.
     fn kill_owner(&mut self, owner: usize) -> usize {
-        self.deployment.stop(owner, Signal::KILL);
+        self.stop(owner, Signal::KILL);
         let successor = self.deployment.successor(&self.topic, owner);
         self.workload.wait_for_progress(&format!("owner {owner} killed, node {successor} leads"));
         self.deployment.start_again(owner);
@@ -51,7 +58,7 @@ impl<'a> Scenario<'a> {
     }
 
     fn restart(&mut self, node: usize, signal: Signal) {
-        self.deployment.stop(node, signal);
+        self.stop(node, signal);
         self.deployment.start_again(node);
         self.workload.wait_for_progress(&format!("node {node} restarted after {signal:?}"));
     }
@@ -84,7 +91,7 @@ impl<'a> Scenario<'a> {
         let partitions = self.workload.finish(&|arguments| self.deployment.client(arguments));
         assert_eq!(partitions, BTreeSet::from([0, 1, 2]), "partitions that received records");
         let forwarded = (1..=BROKERS).map(|node| self.deployment.metric(node, "lockgate_forward_requests_total"));
-        assert!(forwarded.sum::<f64>() > 0.0, "no request was forwarded");
+        assert!(self.forwarded_before + forwarded.sum::<f64>() > 0.0, "no request was forwarded");
 
         let packets = self.capture.finish();
         assert!(packets.find(PUBLIC_ADDRESS).is_some(), "the capture contains no topology");

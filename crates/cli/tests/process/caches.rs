@@ -90,7 +90,7 @@ async fn a_new_replica_gets_every_key_and_keeps_it_through_a_kill() {
     }
     members.run("topic alter c --replicas 3");
     wait_until("three replicas are in sync", || {
-        members.json("topic describe c")["partitions"][0]["in_sync_nodes"].as_array().unwrap().len() == 3
+        members.json("topic describe c")["partitions"][0]["in_sync"].as_array().unwrap().len() == 3
     });
     members.settle();
     let others: Vec<u32> = (1..=3).filter(|node| *node != first).collect();
