@@ -60,10 +60,9 @@ def test_separate_roles_serve_private_brokers_through_the_public_address_with_tl
     options = ["--tls-ca", "/tls/ca.crt", "--tls-cert", "/tls/tls.crt", "--tls-key", "/tls/tls.key"]
     client = release.outside_client(options=options, mounts=mounts)
 
-    assert {id: node["roles"] for id, node in client.wait_for_nodes(6).items()} == {
-        **{id: ["controller"] for id in (1, 2, 3)},
-        **{id: ["broker"] for id in (101, 1001, 1002)},
-    }
+    # Founders are listed with both roles until they have registered their own.
+    roles = {id: ["controller"] for id in (1, 2, 3)} | {id: ["broker"] for id in (101, 1001, 1002)}
+    until(lambda: {id: node["roles"] for id, node in client.wait_for_nodes(6).items()} == roles)
     client.create_topic("orders")
     client.publish_and_consume("orders")
     assert {1001, 1002} & set(client.leaders("orders"))

@@ -95,7 +95,7 @@ impl<'a> QuietNode<'a> {
         loop {
             let listed: proto::ListTopicsOk = self.ask(&proto::ListTopics { after, limit: 1_000 }, Bytes::new())?.0;
             // A queue changes by itself after a start: it trims its log and receives dead letters.
-            for topic in listed.topics.iter().filter(|topic| topic.kind() != proto::TopicKind::Queue) {
+            for topic in listed.topics.iter().filter(|topic| topic.kind() == proto::TopicKind::Stream) {
                 for partition in 0..topic.partitions {
                     let id = PartitionId { topic: topic.topic_id.into(), partition };
                     let contents = self.contents(id);
