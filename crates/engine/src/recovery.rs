@@ -19,7 +19,7 @@ use lockgate_storage::segment::{self, LogPoint, SegmentError, Segments};
 use lockgate_wire::{Generation, GroupId, LogIndex, PartitionId, ReplicaId, ShardId, Term, TopicId};
 
 pub(crate) use self::catalog::{LostCatalog, RecoveredMetadata};
-use self::catalog::{check_nothing_is_known, lose_catalog, recover_metadata};
+use self::catalog::{check_nothing_is_known, lose_catalog, recover_metadata, remove_demoted};
 pub(crate) use self::files::{Beyond, recover_files, replay_from, segment_config};
 use self::files::{is_being_copied, is_unreadable, taken_for_damage};
 use self::journals::ReadJournals;
@@ -282,6 +282,9 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
         } else {
             partitions.push(recover_partition(disk, group, &mut read)?);
         }
+    }
+    if followed.is_some() && metadata.is_none() && lost_catalog.is_none() {
+        remove_demoted(disk, &removed)?;
     }
     let mut leftover = directories(disk)?;
     // A follower's journal has no catalog, and nothing at all unless this shard has partitions.

@@ -7,13 +7,13 @@ use lockgate_catalog::{Catalog, Command};
 use lockgate_consensus::{EntryKind, RecoveredGroup};
 use lockgate_storage::checkpoint::{self, CheckpointHeader};
 use lockgate_storage::disk::{Disk, FileOp};
-use lockgate_wire::{LogIndex, PartitionId, ReplicaId, Term};
+use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, Term};
 
 use super::files::is_being_copied;
 use super::{RecoveryError, RecoveryReport, load};
 use crate::cluster::Presumed;
 use crate::config::{METADATA_DIRECTORY, NodeConfig, copying_file};
-use crate::controller::{catalog_of, metadata_replica};
+use crate::controller::{METADATA_GROUP, catalog_of, metadata_replica};
 
 pub(crate) struct RecoveredMetadata {
     pub(crate) group: RecoveredGroup,
@@ -133,6 +133,14 @@ pub(super) fn lose_catalog(
         replicas.insert(metadata_replica(node));
     }
     Ok(LostCatalog { replicas, why })
+}
+
+/// Finishes a voter's demotion that was interrupted after the journal had recorded it.
+pub(super) fn remove_demoted(disk: &dyn Disk, removed: &BTreeSet<(GroupId, ReplicaId)>) -> Result<(), RecoveryError> {
+    if last_replica(disk).is_some_and(|replica| removed.contains(&(METADATA_GROUP, replica))) {
+        FileOp::RemoveDirectory { path: METADATA_DIRECTORY.into() }.execute(disk)?;
+    }
+    Ok(())
 }
 
 /// Whose the newest checkpoint of the catalog is.
