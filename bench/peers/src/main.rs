@@ -1,8 +1,6 @@
-//! Lockgate beside brokers that people run today, on this machine, in one run: each is started alone on loopback with a
-//! directory of its own, given the same records, and ended again. Prints a table.
+//! Compares Lockgate with other brokers on this machine. Each runs alone on loopback, in a temporary directory.
 //!
-//! `cargo run --release --manifest-path bench/peers/Cargo.toml -- [--lockgate PATH] [--records N] [--size BYTES] [--in-flight N]
-//! [--prefetch N] [--only queues]`
+//! `cargo run --release --manifest-path bench/peers/Cargo.toml -- --help` lists the options.
 
 mod broker;
 mod load;
@@ -10,88 +8,145 @@ mod lockgate;
 mod nats;
 mod rabbitmq;
 mod redis;
+mod report;
+mod setup;
 
 use std::error::Error;
+use std::process::ExitCode;
+use std::time::Duration;
 
-use load::{Load, Measured};
+use clap::builder::RangedU64ValueParser;
+use clap::{Parser, ValueEnum, value_parser};
+use tokio::signal::unix::{SignalKind, signal};
+
+use load::{Limit, Load};
+use report::{Queues, Report, Row};
+use setup::{Programs, Setup};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-/// One broker with one durability, and what it did.
-struct Row {
-    broker: &'static str,
-    /// What it had done when it answered.
-    durability: &'static str,
-    published: Measured,
-    /// Records per second that one reader got; none if reading is not compared.
-    read_per_second: Option<f64>,
+/// Bounds one measurement, in case a broker stops responding.
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Compare Lockgate with other brokers. Lockgate and RabbitMQ together also compare lease and ack.
+#[derive(Parser)]
+struct Options {
+    /// Setups to measure, separated by commas; all by default
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    brokers: Vec<Setup>,
+    /// `queues` is short for --brokers lockgate,rabbitmq
+    #[arg(long, value_parser = ["queues"], conflicts_with_all = ["brokers", "no_read"])]
+    only: Option<String>,
+    /// Records per measurement
+    #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = between(1, 100_000_000))]
+    records: usize,
+    /// Measure for this long instead of a number of records
+    #[arg(long, value_name = "S", conflicts_with = "records", value_parser = value_parser!(u64).range(1..=120))]
+    seconds: Option<u64>,
+    /// Seconds of publishing before each measurement
+    #[arg(long, value_name = "S", default_value_t = 1, value_parser = value_parser!(u64).range(0..=120))]
+    warmup: u64,
+    /// Bytes per record
+    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = between(1, 1_000_000))]
+    size: usize,
+    /// Unacknowledged records; several values, separated by commas, sweep latency against throughput
+    #[arg(long, value_name = "N", default_value = "256", value_delimiter = ',', value_parser = between(1, 1000))]
+    in_flight: Vec<usize>,
+    /// Unacknowledged deliveries per queue worker
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..))]
+    prefetch: u16,
+    /// Only publish
+    #[arg(long)]
+    no_read: bool,
+    /// Print the results as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    programs: Programs,
+}
+
+fn between(min: u64, max: u64) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(min..=max)
+}
+
+impl Options {
+    fn setups(&self) -> &[Setup] {
+        match (&self.only, self.brokers.as_slice()) {
+            (Some(_), _) => &[Setup::Lockgate, Setup::Rabbitmq],
+            (None, []) => Setup::value_variants(),
+            (None, setups) => setups,
+        }
+    }
+
+    fn load(&self) -> Load {
+        Load {
+            limit: self.seconds.map_or(Limit::Records(self.records), Limit::Seconds),
+            warmup: self.warmup,
+            size: self.size,
+            in_flight: self.in_flight[0],
+            prefetch: self.prefetch,
+            read: !self.no_read,
+        }
+    }
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let mut load = Load { records: 400_000, size: 1024, in_flight: 256, prefetch: 256 };
-    let mut only_queues = false;
-    let mut lockgate = "target/release/lockgate".to_owned();
-    let mut arguments = std::env::args().skip(1);
-    while let Some(name) = arguments.next() {
-        let value = arguments.next().ok_or_else(|| format!("{name} needs a value"))?;
-        match name.as_str() {
-            "--lockgate" => lockgate = value,
-            "--records" => load.records = value.parse()?,
-            "--size" => load.size = value.parse()?,
-            "--in-flight" => load.in_flight = value.parse()?,
-            "--prefetch" => load.prefetch = value.parse()?,
-            "--only" if value == "queues" => only_queues = true,
-            _ => {
-                let options = "--lockgate, --records, --size, --in-flight, --prefetch, --only queues";
-                return Err(format!("unknown option {name} {value}: there are {options}").into());
-            }
+async fn main() -> ExitCode {
+    match run_until_signal(&Options::parse()).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
         }
     }
-    let acked_per_second = lockgate::lease_and_ack(&lockgate, load)?;
-    let rabbitmq = rabbitmq::measure(load).await?;
-    print_queues(load, acked_per_second, &rabbitmq);
-    if only_queues {
-        return Ok(());
+}
+
+/// A signal drops the running measurement, which stops its brokers.
+async fn run_until_signal(options: &Options) -> Result<()> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let report = tokio::select! {
+        report = measure(options) => report?,
+        _ = interrupt.recv() => return Err("interrupted".into()),
+        _ = terminate.recv() => return Err("terminated".into()),
+    };
+    if options.json {
+        println!("{}", report.json(options.load()));
+    } else {
+        report.print(options.load());
     }
-    let mut rows = lockgate::measure(&lockgate, load)?;
-    rows.push(nats::measure(load).await?);
-    for fsync in ["always", "everysec"] {
-        rows.push(redis::measure(load, fsync).await?);
-    }
-    rows.push(rabbitmq);
-    print(load, &rows);
     Ok(())
 }
 
-/// AMQP does not confirm acks, so RabbitMQ's time ends when the last one is sent and Lockgate's when it is durable.
-fn print_queues(load: Load, lockgate: f64, rabbitmq: &Row) {
-    let Load { records, size, prefetch, .. } = load;
-    println!("One worker leases and acks {records} queued messages of {size} bytes one by one, prefetch {prefetch}.\n");
-    println!("| broker | messages/s | first row / this |\n|---|---|---|");
-    for (broker, rate) in [("Lockgate", lockgate), (rabbitmq.broker, rabbitmq.read_per_second.unwrap_or(f64::NAN))] {
-        println!("| {broker} | {rate:.0} | {:.2} |", lockgate / rate);
+async fn measure(options: &Options) -> Result<Report> {
+    let mut report = Report::default();
+    let mut installed = Vec::new();
+    for &setup in options.setups() {
+        let (program, (product, option)) = (setup.program(&options.programs), setup.product());
+        let missing = format!("{} was not found; install {product} or name it with {option}", program.display());
+        match broker::find(program) {
+            Some(program) => installed.push((setup, program)),
+            None if setup.is_optional() => {
+                eprintln!("skipping {}: {missing}", setup.name());
+                report.skipped.push(setup);
+            }
+            None => return Err(missing.into()),
+        }
     }
-    println!();
-}
-
-/// The first row is what the others are compared with.
-fn print(load: Load, rows: &[Row]) {
-    let Load { size, in_flight, .. } = load;
-    println!(
-        "One producer, records of {size} bytes, one a request, {in_flight} in flight; one reader afterwards, which finds\nLockgate's records in batches of 64 KiB.\n"
-    );
-    println!(
-        "| broker | when it answers, the record is | records/s | first row / this | p50 | p99 | read, records/s |"
-    );
-    println!("|---|---|---|---|---|---|---|");
-    for row in rows {
-        let Row { broker, durability, published, read_per_second } = row;
-        let ratio = rows[0].published.per_second / published.per_second;
-        let read = read_per_second.map_or("–".into(), |rate| format!("{rate:.0}"));
-        println!(
-            "| {broker} | {durability} | {:.0} | {ratio:.2} | {} µs | {} µs | {read} |",
-            published.per_second, published.p50_us, published.p99_us
-        );
+    for &in_flight in &options.in_flight {
+        for &(setup, ref program) in &installed {
+            let measuring = setup.measure(program, Load { in_flight, ..options.load() });
+            let measured = tokio::time::timeout(MEASUREMENT_TIMEOUT, measuring).await;
+            let measured = measured.unwrap_or_else(|_| Err(format!("no result after {MEASUREMENT_TIMEOUT:?}").into()));
+            let measured = measured.map_err(|error| format!("{}: {error}", setup.name()))?;
+            report.rows.push(Row { setup, in_flight, measured });
+        }
     }
+    if let Some(Row { measured, .. }) = report.rows.iter().find(|row| row.setup == Setup::Rabbitmq)
+        && let Some(rabbitmq) = measured.read_per_second
+        && options.setups().contains(&Setup::Lockgate)
+    {
+        let lockgate = lockgate::lease_and_ack(&options.programs.lockgate, options.load(), measured.published.records)?;
+        report.queues = Some(Queues { lockgate, rabbitmq });
+    }
+    Ok(report)
 }

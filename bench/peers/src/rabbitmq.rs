@@ -1,5 +1,6 @@
-//! RabbitMQ with a quorum queue of one node.
+//! RabbitMQ with a quorum queue on one node.
 
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use futures_util::StreamExt;
@@ -8,32 +9,22 @@ use lapin::options::{
     QueueDeclareOptions,
 };
 use lapin::types::{AMQPValue, FieldTable};
-use lapin::{BasicProperties, Connection, ConnectionProperties};
+use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
 
-use crate::broker::{Broker, free_port};
-use crate::load::{Load, publish, rate};
-use crate::{Result, Row};
+use crate::Result;
+use crate::broker::{Broker, find, first_version, free_ports};
+use crate::load::{Load, Measured, publish, rate};
 
-/// Not the one of the path, which changes the user and leaves our process group.
-const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-/// Persistent, as AMQP 0-9-1 counts delivery modes.
+/// Debian's wrapper switches to another user and leaves the process group, so the script behind it is run instead.
+const DEBIAN_WRAPPER: &str = "/usr/sbin/rabbitmq-server";
+const DEBIAN_SCRIPT: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
+const QUEUE: &str = "records";
+/// The persistent delivery mode of AMQP 0-9-1.
 const PERSISTENT: u8 = 2;
 
-/// Publishes with confirms and consumes with acknowledgements.
-pub async fn measure(load: Load) -> Result<Row> {
-    let (port, names_port, distribution_port) = (free_port()?, free_port()?, free_port()?);
-    // The server would start one by itself, and leave it behind.
-    let _names = Broker::start("epmd", "erlang-base", names_port, |command, _| {
-        command.args(["-address", "127.0.0.1", "-port", &names_port.to_string()]);
-    })?;
-    let _broker = Broker::start(PROGRAM, "rabbitmq-server", port, |command, directory| {
-        command.env("ERL_EPMD_PORT", names_port.to_string());
-        command.env("RABBITMQ_NODENAME", format!("peers-{port}@localhost"));
-        command.env("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1").env("RABBITMQ_NODE_PORT", port.to_string());
-        command.env("RABBITMQ_DIST_PORT", distribution_port.to_string());
-        command.env("RABBITMQ_MNESIA_BASE", directory).env("RABBITMQ_LOG_BASE", directory);
-        command.env("RABBITMQ_PID_FILE", format!("{directory}/pid"));
-    })?;
+/// Publishes with confirms, then consumes with acknowledgements.
+pub async fn measure(program: &Path, load: Load) -> Result<Measured> {
+    let ([broker, _epmd], port) = start(program).await?;
     let address = format!("amqp://guest:guest@127.0.0.1:{port}/%2f");
     let connection = Connection::connect(&address, ConnectionProperties::default()).await?;
     let channel = connection.create_channel().await?;
@@ -41,23 +32,62 @@ pub async fn measure(load: Load) -> Result<Row> {
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
     let durable = QueueDeclareOptions { durable: true, ..Default::default() };
-    channel.queue_declare("records".into(), durable, arguments).await?;
+    channel.queue_declare(QUEUE, durable, arguments).await?;
     let record = vec![b'x'; load.size];
     let published = publish(load, async || {
         let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
         let options = BasicPublishOptions::default();
-        let answer = channel.basic_publish("".into(), "records".into(), options, &record, properties).await?;
-        Ok(async { Ok(answer.await.map(drop)?) })
+        let confirm = channel.basic_publish("", QUEUE, options, &record, properties).await?;
+        Ok(async { if confirm.await?.is_ack() { Ok(()) } else { Err("RabbitMQ rejected a message".into()) } })
     });
     let published = published.await?;
+    let read_per_second = if load.read { Some(consume(&channel, load, published.records).await?) } else { None };
+    // The server has no --version option, but prints a banner.
+    let log = broker.log();
+    let version = log.lines().filter_map(|line| first_version(line.split_once("  RabbitMQ ")?.1)).next();
+    Ok(Measured { version: version.ok_or_else(|| format!("no version in {log}"))?, published, read_per_second })
+}
+
+/// Returns the server and Erlang's port mapper, with the AMQP port.
+async fn start(program: &Path) -> Result<([Broker; 2], u16)> {
+    let program = if program == Path::new(DEBIAN_WRAPPER) { Path::new(DEBIAN_SCRIPT) } else { program };
+    let ports = free_ports(3)?;
+    let (port, epmd_port, distribution_port) = (ports[0], ports[1], ports[2]);
+    // A conda environment has its Erlang next to the server.
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    let beside = program.parent().map(PathBuf::from);
+    let path = std::env::join_paths(beside.into_iter().chain(std::env::split_paths(&inherited)))?;
+    let epmd = find(&program.with_file_name("epmd")).unwrap_or_else(|| "epmd".into());
+    // Otherwise the server would start a port mapper that outlives it.
+    let mut epmd = Broker::spawn(&epmd, |command, _| {
+        command.args(["-address", "127.0.0.1", "-port", &epmd_port.to_string()]);
+    })?;
+    epmd.wait_for_port(epmd_port).await?;
+    let mut broker = Broker::spawn(program, |command, directory| {
+        command.env("PATH", path).env("HOME", directory);
+        command.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", epmd_port.to_string());
+        command.env("RABBITMQ_NODENAME", format!("peers-{port}@localhost"));
+        command.env("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1").env("RABBITMQ_NODE_PORT", port.to_string());
+        command.env("RABBITMQ_DIST_PORT", distribution_port.to_string());
+        command.env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}");
+        command.env("RABBITMQ_MNESIA_BASE", directory).env("RABBITMQ_LOG_BASE", directory);
+        // Plugins would open listeners on every interface.
+        command.env("RABBITMQ_ENABLED_PLUGINS_FILE", format!("{directory}/enabled_plugins"));
+        command.env("RABBITMQ_PID_FILE", format!("{directory}/pid"));
+    })?;
+    broker.wait_for_port(port).await?;
+    Ok(([broker, epmd], port))
+}
+
+/// AMQP does not confirm acknowledgements, so the time ends when the last one is sent.
+async fn consume(channel: &Channel, load: Load, records: usize) -> Result<f64> {
     channel.basic_qos(load.prefetch, BasicQosOptions::default()).await?;
     let options = BasicConsumeOptions::default();
-    let deliveries = channel.basic_consume("records".into(), "reader".into(), options, FieldTable::default()).await?;
-    let mut deliveries = deliveries.take(load.records);
-    let begin = Instant::now();
+    let deliveries = channel.basic_consume(QUEUE, "reader", options, FieldTable::default()).await?;
+    let mut deliveries = deliveries.take(records);
+    let start = Instant::now();
     while let Some(delivery) = deliveries.next().await {
         delivery?.ack(BasicAckOptions::default()).await?;
     }
-    let read_per_second = Some(rate(load.records, begin));
-    Ok(Row { broker: "RabbitMQ quorum queue", durability: "on the device", published, read_per_second })
+    Ok(rate(records, start))
 }

@@ -1,24 +1,28 @@
-//! Redis streams with an append-only file.
+//! Redis or Valkey streams with an append-only file.
 
+use std::path::Path;
 use std::time::Instant;
 
+use redis::aio::MultiplexedConnection;
 use redis::streams::{StreamReadOptions, StreamReadReply};
 use redis::{AsyncCommands, Client};
 
-use crate::broker::{Broker, free_port};
-use crate::load::{Load, publish, rate};
-use crate::{Result, Row};
+use crate::Result;
+use crate::broker::{Broker, free_ports, version};
+use crate::load::{Load, Measured, publish, rate};
 
-/// Entries that one read asks for.
-const READ: usize = 1000;
+const STREAM: &str = "records";
+/// Entries per `XREAD`.
+const READ_COUNT: usize = 1000;
 
-/// Adds to a stream, with the file synced as `fsync` says, and reads it.
-pub async fn measure(load: Load, fsync: &str) -> Result<Row> {
-    let port = free_port()?;
-    let _broker = Broker::start("redis-server", "redis-server", port, |command, directory| {
+/// Appends to a stream with the given `appendfsync` setting, then reads it.
+pub async fn measure(program: &Path, load: Load, fsync: &str) -> Result<Measured> {
+    let port = free_ports(1)?[0];
+    let mut broker = Broker::spawn(program, |command, directory| {
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir", directory, "--save", ""]);
         command.args(["--appendonly", "yes", "--appendfsync", fsync]);
     })?;
+    broker.wait_for_port(port).await?;
     let client = Client::open(format!("redis://127.0.0.1:{port}"))?;
     let connection = client.get_multiplexed_async_connection().await?;
     let record = vec![b'x'; load.size];
@@ -26,23 +30,27 @@ pub async fn measure(load: Load, fsync: &str) -> Result<Row> {
     let published = publish(load, async || {
         let mut connection = connection.clone();
         Ok(async move {
-            let _id: String = connection.xadd("records", "*", &[("value", record)]).await?;
+            let _id: String = connection.xadd(STREAM, "*", &[("value", record)]).await?;
             Ok(())
         })
     });
     let published = published.await?;
-    let mut connection = connection.clone();
+    let read_per_second = if load.read { Some(read(connection, published.records).await?) } else { None };
+    Ok(Measured { version: version(program)?, published, read_per_second })
+}
+
+async fn read(mut connection: MultiplexedConnection, records: usize) -> Result<f64> {
     let (mut read, mut last) = (0, "0".to_owned());
-    let begin = Instant::now();
-    while read < load.records {
-        let options = StreamReadOptions::default().count(READ);
-        let reply: StreamReadReply = connection.xread_options(&["records"], &[&last], &options).await?;
-        let entries = reply.keys.into_iter().flat_map(|stream| stream.ids);
-        for entry in entries {
+    let start = Instant::now();
+    while read < records {
+        let options = StreamReadOptions::default().count(READ_COUNT.min(records - read));
+        let reply: StreamReadReply = connection.xread_options(&[STREAM], &[&last], &options).await?;
+        if reply.keys.is_empty() {
+            return Err(format!("the stream holds only {read} of {records} records").into());
+        }
+        for entry in reply.keys.into_iter().flat_map(|stream| stream.ids) {
             (read, last) = (read + 1, entry.id);
         }
     }
-    let durability = if fsync == "always" { "on the device" } else { "in memory, on the device within a second" };
-    let read_per_second = Some(rate(load.records, begin));
-    Ok(Row { broker: "Redis streams", durability, published, read_per_second })
+    Ok(rate(records, start))
 }
