@@ -1,7 +1,7 @@
 // Measures page load times on a broker with many partitions, and the cost of an open overview in publish throughput.
 // Use a release build and idle cores. The browser and the load generator share them with the broker.
 //
-//     LOCKGATE_BINARY=target/release/lockgate node tests/dashboard/bench.js [--partitions N] [--topics N]...
+//     LOCKGATE_BINARY=target/release/lockgate node tests/dashboard/bench.js [--partitions N] [--topics N]... [--json]
 
 import { parseArgs } from "node:util";
 
@@ -17,8 +17,11 @@ const { values: options } = parseArgs({
     topics: { type: "string", multiple: true, default: ["10", "10000"] },
     rounds: { type: "string", default: "5" },
     seconds: { type: "string", default: "4" },
+    json: { type: "boolean", default: false },
   },
 });
+/** With --json, standard output carries only the result. */
+const log = options.json ? console.error : console.log;
 
 const PAGES = [
   ["overview", "overview", "Healthy"],
@@ -85,29 +88,34 @@ async function compareThroughput(browser, server) {
     for (const isWatched of round % 2 ? [true, false] : [false, true])
       rates.set(isWatched, await throughput(browser, server, isWatched));
     ratios.push(rates.get(true) / rates.get(false));
-    console.log(`  records/s without ${rates.get(false).toFixed(0)}, with ${rates.get(true).toFixed(0)}`);
+    log(`  records/s without ${rates.get(false).toFixed(0)}, with ${rates.get(true).toFixed(0)}`);
   }
   const [middle, low, high] = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map((ratio) =>
     ratio.toFixed(3),
   );
-  console.log(`  publish throughput with an open overview: ${middle} × (median; ${low} to ${high})`);
+  log(`  publish throughput with an open overview: ${middle} × (median; ${low} to ${high})`);
+  return median(ratios);
 }
 
 const browser = await launchBrowser();
 try {
+  const brokers = [];
   for (const topics of options.topics.map(Number)) {
     const server = await startServer([], { LOCKGATE_SHARDS_COUNT: undefined, LOCKGATE_JOURNAL_FILE_BYTES: undefined });
-    console.log(`${topics} topics × ${await fill(server, topics)} partitions`);
+    log(`${topics} topics × ${await fill(server, topics)} partitions`);
+    const loads = {};
     for (const [name, route, text] of PAGES) {
       const times = [];
       for (let load = 0; load < LOADS; load++) times.push(await loadTime(browser, server, route, text));
-      console.log(
+      loads[name] = median(times);
+      log(
         `  ${name.padEnd(12)} ${median(times).toFixed(0).padStart(5)} ms (median; slowest ${Math.max(...times).toFixed(0)})`,
       );
     }
-    await compareThroughput(browser, server);
+    brokers.push({ topics, load_ms: loads, throughput_ratio: await compareThroughput(browser, server) });
     await server.stop();
   }
+  if (options.json) console.log(JSON.stringify({ brokers }));
 } finally {
   await browser.close();
   stopAll();

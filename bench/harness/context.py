@@ -1,0 +1,52 @@
+"""The options of a run, and the programs that groups measure with."""
+
+import json
+import os
+import subprocess
+import sys
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+from harness.process import COMMAND_SECONDS, ROOT, BenchError, output, parse_json
+
+
+@dataclass
+class Context:
+    seconds: int
+    kills: int
+
+    @cached_property
+    def lockgate(self) -> Path:
+        return binary("LOCKGATE_BINARY", "lockgate", ROOT / "Cargo.toml")
+
+    @cached_property
+    def peers_binary(self) -> Path:
+        return binary("LOCKGATE_PEERS_BINARY", "peers", ROOT / "bench/peers/Cargo.toml")
+
+    def bench(self, *arguments: object, variables: dict[str, str] | None = None) -> Any:
+        return parse_json(output([self.lockgate, "--json", "--quiet", "bench", *arguments], variables))
+
+    def peers(self, *arguments: object) -> Any:
+        return parse_json(output([self.peers_binary, "--json", "--lockgate", self.lockgate, *arguments]))
+
+    def script(self, *command: object) -> Any:
+        # The scripts exit with 1 after printing a result that misses its target.
+        return parse_json(output([*command, "--json"], {"LOCKGATE_BINARY": str(self.lockgate)}, codes=(0, 1)))
+
+
+def binary(variable: str, package: str, manifest: Path) -> Path:
+    """The binary that the variable names, or else a release build of the package."""
+    if given := os.environ.get(variable):
+        if not Path(given).is_file():
+            raise BenchError(f"{variable} is {given}, which is not a file; unset it to build {package}")
+        return Path(given).resolve()
+    build = ["cargo", "build", "--release", "--manifest-path", manifest, "--package", package, "--bin", package]
+    messages = map(json.loads, output([*build, "--message-format=json-render-diagnostics"]).splitlines())
+    return Path([message["executable"] for message in messages if message.get("executable")][-1])
+
+
+def install(need: str) -> None:
+    # This stays in the foreground process group, because sudo may ask for a password.
+    subprocess.run([ROOT / "bench/install", need], stdout=sys.stderr, check=True, timeout=COMMAND_SECONDS)

@@ -1,0 +1,101 @@
+"""Comparisons with other brokers, by bench/peers."""
+
+from collections.abc import Callable
+
+from harness.context import Context
+from harness.model import Figure, Group, Report, Row, at_least, at_most, number, per_second
+
+Reader = Callable[[Report], Figure | None]
+OPTIONAL = ("peers", "optional-peers")
+
+
+def find(report: Report, name: str) -> Report:
+    """The setup's row, or None if its optional program is missing."""
+    return None if name in report["skipped"] else {row["name"]: row for row in report["rows"]}[name]
+
+
+def compare(ours: str, theirs: str, value: Callable[[Report], float], show: Callable[[float], str]) -> Reader:
+    def read(report: Report) -> Figure | None:
+        if (peer := find(report, theirs)) is None:
+            return None
+        left, right = value(find(report, ours)), value(peer)
+        return Figure(left / right, f"{show(left)}; {peer['broker']} {peer['version']}: {show(right)}")
+
+    return read
+
+
+def throughput(ours: str, theirs: str) -> Reader:
+    return compare(ours, theirs, lambda row: row["records_per_second"], per_second)
+
+
+def p99(ours: str, theirs: str) -> Reader:
+    return compare(ours, theirs, lambda row: row["latency_us"]["p99"] / 1000, lambda value: f"{number(value)} ms")
+
+
+def reading(theirs: str) -> Reader:
+    return compare("lockgate", theirs, lambda row: row["read_per_second"], per_second)
+
+
+def lease_and_ack(report: Report) -> Figure | None:
+    if (peer := find(report, "rabbitmq")) is None:
+        return None
+    ours, theirs = report["queues"]["lockgate"], report["queues"]["rabbitmq"]
+    return Figure(ours / theirs, f"{per_second(ours)}; RabbitMQ {peer['version']}: {per_second(theirs)}")
+
+
+def sweep(context: Context) -> Report:
+    loads = ("--in-flight", "1,4,16,64,256,1000", "--seconds", 1)
+    return context.peers("--brokers", "lockgate,nats,redis,valkey", "--no-read", *loads)
+
+
+PIPELINED = Group(
+    "peers",
+    lambda context: context.peers("--brokers", "lockgate,nats,redis", "--no-read"),
+    (
+        Row("Single records, 256 in flight, against unsynced NATS", throughput("lockgate", "nats"), at_least(1.5)),
+        Row("… against Redis with `appendfsync always`", throughput("lockgate", "redis"), at_least(5)),
+        Row("… p99 against unsynced NATS", p99("lockgate", "nats"), at_most(1)),
+    ),
+    ("peers",),
+)
+LONE = Group(
+    "lone",
+    lambda context: context.peers(
+        "--brokers", "lockgate,redis", "--no-read", "--in-flight", 1, "--seconds", context.seconds
+    ),
+    (Row("One record in flight, against Redis `always`", throughput("lockgate", "redis"), at_least(1.3)),),
+    ("peers",),
+)
+SWEEP = Group("sweep", sweep, (), OPTIONAL)
+OTHERS = (
+    Group(
+        "peers-more",
+        lambda context: context.peers("--brokers", "lockgate,lockgate-producer,nats,redis,valkey"),
+        (
+            Row("Single records, 256 in flight, against Valkey `always`", throughput("lockgate", "valkey")),
+            Row("Default idempotent producer, against unsynced NATS", throughput("lockgate-producer", "nats")),
+            Row("Reading singly published records, against NATS", reading("nats")),
+            Row("… against Redis", reading("redis")),
+        ),
+        OPTIONAL,
+    ),
+    Group(
+        "peers-r3",
+        lambda context: context.peers("--brokers", "lockgate-r3,nats-r3", "--no-read"),
+        (
+            Row("Three replicas, 256 in flight, against unsynced NATS R3", throughput("lockgate-r3", "nats-r3")),
+            Row("… p99", p99("lockgate-r3", "nats-r3")),
+        ),
+        ("peers",),
+    ),
+    Group(
+        "rabbitmq",
+        lambda context: context.peers("--only", "queues"),
+        (
+            Row("Single records, 256 in flight, against a RabbitMQ quorum queue", throughput("lockgate", "rabbitmq")),
+            Row("Durable lease and ack, prefetch 256, against that queue", lease_and_ack, at_least(10)),
+        ),
+        ("optional-peers",),
+    ),
+    SWEEP,
+)

@@ -1,0 +1,58 @@
+import sys
+from xml.etree import ElementTree
+
+import pytest
+
+from harness import plot
+from harness.groups import peers, streams
+from harness.process import BenchError, output, parse_json
+
+
+def figures(group, report):
+    return [figure and figure.value for figure in (row.read(report) for row in group.rows)]
+
+
+def table(rows):
+    return {"rows": [{"work": work, "measured": "2.00 s", "ratio": ratio} for work, ratio in rows.items()]}
+
+
+def peer(name, per_second, p99, in_flight=256):
+    row = {"name": name, "broker": name.title(), "version": "1.2.3", "durability": "synced", "in_flight": in_flight}
+    return row | {"records_per_second": per_second, "latency_us": {"p50": 1000, "p99": p99}}
+
+
+def test_rows_of_bench_all_are_found_by_their_description():
+    synced = {
+        "publish, 1 KiB records in 64 KiB batches, 16 in flight, fsync always": 4,
+        "the same, against writes as large as the broker's": 0.9,
+        "the same, against direct synced writes of that size": 0.4,
+    }
+    restart = {"restart after a kill, 1000 partitions": 1.2, "the same, against the raw read": 2.6}
+    assert figures(streams.SYNCED, table(synced)) == [0.4, 4]
+    assert figures(streams.RESTART, table(restart)) == [2.6]
+    assert figures(streams.AMPLIFICATION, table({"device bytes per payload byte and replica": 2})) == [2]
+    with pytest.raises(BenchError, match="printed no row"):
+        figures(streams.RESTART, table(synced))
+
+
+def test_peer_ratios_are_lockgate_over_the_peer_and_name_its_version():
+    rows = [peer("lockgate", 90_000, 3000), peer("nats", 60_000, 6000), peer("redis", 18_000, 9000)]
+    report = {"rows": rows, "skipped": ["valkey"]}
+    assert figures(peers.PIPELINED, report) == [1.5, 5, 0.5]
+    assert peers.throughput("lockgate", "nats")(report).detail == "90,000/s; Nats 1.2.3: 60,000/s"
+    assert peers.throughput("lockgate", "valkey")(report) is None
+
+
+def test_the_plot_has_the_median_of_each_point(tmp_path):
+    runs = [{"rows": [peer("nats", rate, rate, 4), peer("nats", 10, 500, 1)]} for rate in (2000, 9000, 1000)]
+    points = [plot.Point(1, 10, 1, 0.5), plot.Point(4, 2000, 1, 2)]
+    assert plot.curves(runs) == {("nats", "Nats 1.2.3, synced"): points}
+    plot.draw(runs, tmp_path / "plot.svg")
+    assert "Nats 1.2.3, synced" in ElementTree.parse(tmp_path / "plot.svg").getroot().itertext()
+
+
+def test_a_missed_target_is_a_result_and_a_crash_is_not():
+    missed = [sys.executable, "-c", "print('installing'); print('[1]'); exit(1)"]
+    assert parse_json(output(missed, codes=(0, 1))) == [1]
+    with pytest.raises(BenchError, match="code 1: no output"):
+        output([sys.executable, "-c", "exit(1)"], codes=(0, 1))
