@@ -131,7 +131,7 @@ def test_a_replaced_controller_cannot_append(tmp_path, server, database):
             create_topic(old, "accepted")
             assert database.rows_with("fenced") == 0
             assert old.topics() == {"accepted"}
-            assert old.metric(ACTIVE) == 0
+            until(lambda: old.metric(ACTIVE) == 0)
             until(lambda: new.metric("lockgate_metadata_database_activations_total"))
 
 
