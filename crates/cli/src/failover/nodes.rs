@@ -174,6 +174,11 @@ impl Nodes {
         self.admins.iter().map(|admin| Ok(Metrics::get(*admin)?.value(name))).collect()
     }
 
+    /// The process ids of the running nodes.
+    pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
+        self.children.iter().flatten().map(Child::id)
+    }
+
     fn spawn(&mut self, number: usize) -> Result<(), Failure> {
         let child = self.command(number).and_then(|mut command| command.spawn());
         self.children[number - 1] = Some(child.map_err(Failure::io(format!("broker {number} cannot be started")))?);

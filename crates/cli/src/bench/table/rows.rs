@@ -1,5 +1,6 @@
 //! The rows of the table.
 
+mod amplification;
 mod crowd;
 mod replicas;
 mod restart;
@@ -29,7 +30,7 @@ const SEGMENTS: &str = "log";
 type Measure = fn(&Extent<'_>) -> Result<Vec<Row>, Failure>;
 
 /// In the order of the table, with the names for `--only`.
-pub(super) const ROWS: [(&str, Measure); 11] = [
+pub(super) const ROWS: [(&str, Measure); 12] = [
     ("synced", publish_synced),
     ("interval", publish_interval),
     ("single", single_records),
@@ -41,6 +42,7 @@ pub(super) const ROWS: [(&str, Measure); 11] = [
     ("sustained", sustained::measure),
     ("restart", restart::measure),
     ("replicas", replicas::measure),
+    ("amplification", amplification::measure),
 ];
 
 /// Against a loop of writes of the batch's size, and against one of writes as large as the broker's, which holds several
@@ -55,28 +57,35 @@ fn publish_synced(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
     // What one write of the journal confirms: its own bytes, and those that went straight into a segment ahead of it.
     let written = grown("lockgate_journal_bytes_total{journal=\"synced\"}") + grown(EXTERNAL_BYTES);
     let write_bytes = (written / grown("lockgate_journal_writes_total{journal=\"synced\"}").max(1.0)) as usize;
-    let against = |size: usize, work: &str| -> Result<Row, Failure> {
+    let against = |size: usize, work: &str| -> Result<(Row, f64), Failure> {
         let failed = || Failure::io("the loop of writes and syncs failed");
         let device = baseline::append_and_sync(directory(&target), size, extent.duration()).map_err(failed())?;
         let direct = baseline::direct(directory(&target), size, extent.duration()).map_err(failed())?;
-        let direct =
-            direct.map_or_else(String::new, |d| format!(", O_DIRECT+O_DSYNC: {}/s", bytes(d.bytes_per_second())));
-        Ok(Row {
+        let direct = direct.map(|direct| direct.bytes_per_second());
+        let row = Row {
             work: work.into(),
             measured: rate(&published),
             against: format!(
-                "loops of {} KiB: append + fdatasync: {}/s{direct}",
+                "loops of {} KiB: append + fdatasync: {}/s{}",
                 size.div_ceil(1024),
-                bytes(device.bytes_per_second())
+                bytes(device.bytes_per_second()),
+                direct.map_or_else(String::new, |direct| format!(", O_DIRECT+O_DSYNC: {}/s", bytes(direct)))
             ),
             ratio: published.bytes_per_second() / device.bytes_per_second(),
             budget: Budget::AtLeast(0.8),
-        })
+        };
+        Ok((row, direct.unwrap_or(f64::NAN)))
     };
-    Ok(vec![
-        against(BATCH_BYTES, "publish, 1 KiB records in 64 KiB batches, 16 in flight, fsync always")?,
-        against(write_bytes.max(1), "the same, against writes as large as the broker's")?,
-    ])
+    let (of_batch, _) = against(BATCH_BYTES, "publish, 1 KiB records in 64 KiB batches, 16 in flight, fsync always")?;
+    let (of_write, direct) = against(write_bytes.max(1), "the same, against writes as large as the broker's")?;
+    let of_direct = Row {
+        work: "the same, against direct synced writes".into(),
+        measured: rate(&published),
+        against: format!("overwrites of {} KiB: {}/s", write_bytes.div_ceil(1024), bytes(direct)),
+        ratio: published.bytes_per_second() / direct,
+        budget: Budget::AtLeast(0.7),
+    };
+    Ok(vec![of_batch, of_write, of_direct])
 }
 
 fn publish_interval(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {

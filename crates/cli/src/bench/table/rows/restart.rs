@@ -39,7 +39,7 @@ pub(super) fn measure(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
         endings.iter().try_for_each(|ending| baseline::forget_files(directory, ending)).map_err(failed())
     })?;
     let (took, [journals, segments]) = (took.as_secs_f64(), plain);
-    Ok(vec![Row {
+    let beyond = Row {
         work: format!(
             "restart after a kill, {} partitions, {} MiB published: seconds until ready, beyond a raw read",
             extent.many_partitions,
@@ -49,5 +49,13 @@ pub(super) fn measure(extent: &Extent<'_>) -> Result<Vec<Row>, Failure> {
         against: format!("raw read: journal files {journals:.2} s, segments (none full) {segments:.2} s"),
         ratio: took - journals - segments,
         budget: Budget::AtMost(2.0),
-    }])
+    };
+    let ratio = Row {
+        work: "the same, against the raw read".into(),
+        measured: beyond.measured.clone(),
+        against: format!("{:.2} s", journals + segments),
+        ratio: took / (journals + segments),
+        budget: Budget::AtMost(1.5),
+    };
+    Ok(vec![beyond, ratio])
 }
