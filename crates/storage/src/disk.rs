@@ -225,7 +225,7 @@ pub enum FileOp {
 
 /// Size of the pieces in which zeros are written. A new journal file waits for a sync of each, and what journals write meanwhile
 /// waits for one piece at most.
-pub(crate) const ZERO_CHUNK_BYTES: usize = 4 * 1024 * 1024;
+pub(crate) const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 
 impl FileOp {
     /// Carries the operation out. A read gives its bytes, everything else gives none.

@@ -3,7 +3,9 @@
 //! One instance per node, shared by all threads that touch files, because it keeps files open: whoever renames or
 //! removes must go through it, or somebody else would write on through a handle whose name has gone to another file.
 
+pub(crate) mod aligned;
 pub(crate) mod copy_on_write;
+mod direct;
 mod handles;
 #[cfg(test)]
 mod tests;
@@ -224,7 +226,11 @@ impl Disk for RealDisk {
 
     fn write(&self, path: &str, offset: u64, pieces: &[Bytes]) -> DiskResult<()> {
         let file = self.handle("write", path, true)?;
-        let written = write_all_at(&file, offset, pieces);
+        let written = if pieces.iter().map(Bytes::len).sum::<usize>() >= direct::MIN_BYTES {
+            direct::write(&file, &self.locate("write", path)?, offset, pieces)
+        } else {
+            write_all_at(&file, offset, pieces)
+        };
         self.handles.written(path);
         written.map_err(|e| error("write", path, &e))
     }

@@ -17,10 +17,10 @@ use lockgate_storage::disk::{Disk, DiskError, DiskResult, Path, parent};
 use lockgate_storage::journal::{DataWrite, JournalWrite};
 use rustix::fs::OFlags;
 
-use super::aligned::{ALIGNMENT, AlignedBuffer};
 use super::parts::{PART_BYTES, PartsWriter};
 use crate::cpus::Placement;
 use crate::data_dir::LOCK_FILE;
+use crate::disk::aligned::{ALIGNMENT, AlignedBuffer};
 use crate::disk::{DIRECT_DSYNC, RealDisk, error, is_unlinked, write_all_at};
 
 /// From this size on a write of the buffered journal goes past the page cache.

@@ -4,7 +4,6 @@
 //! journal write for all, one vectored write per connection, one wake per shard that got something. What somebody waits for
 //! comes first, and upkeep behind it. Nothing here decides, and nothing here waits for anybody but the kernel's readiness.
 
-mod aligned;
 mod handler;
 pub(crate) mod inbox;
 pub(crate) mod journal_thread;

@@ -9,8 +9,8 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::aligned::AlignedBuffer;
 use crate::cpus::Placement;
+use crate::disk::aligned::AlignedBuffer;
 
 /// How much is copied and written at a time.
 pub(super) const PART_BYTES: usize = 1 << 20;
@@ -114,7 +114,7 @@ fn parts(pieces: &[Bytes], len: usize) -> Vec<Part> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard_loop::aligned::ALIGNMENT;
+    use crate::disk::aligned::ALIGNMENT;
 
     #[test]
     fn parts_are_the_pieces_in_order_wherever_they_are_cut() {

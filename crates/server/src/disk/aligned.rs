@@ -6,10 +6,10 @@
 use bytes::Bytes;
 
 /// Alignment of memory, offset and length for direct I/O: a block of the journal, at least a block of any device.
-pub(super) const ALIGNMENT: usize = 4096;
+pub(crate) const ALIGNMENT: usize = 4096;
 
 #[derive(Default)]
-pub(super) struct AlignedBuffer {
+pub(crate) struct AlignedBuffer {
     memory: Vec<u8>,
     start: usize,
     len: usize,
@@ -17,7 +17,7 @@ pub(super) struct AlignedBuffer {
 
 impl AlignedBuffer {
     /// The pieces one after another and zeros up to `len`, which is a multiple of [`ALIGNMENT`] and not below their sum.
-    pub(super) fn fill(&mut self, pieces: &[Bytes], len: usize) -> &[u8] {
+    pub(crate) fn fill(&mut self, pieces: &[Bytes], len: usize) -> &[u8] {
         assert!(len.is_multiple_of(ALIGNMENT), "{len} bytes are not whole blocks");
         if self.memory.len() < self.start + len || self.memory.is_empty() {
             self.memory = vec![0; len + ALIGNMENT];
@@ -36,7 +36,7 @@ impl AlignedBuffer {
     }
 
     /// What it was filled with last.
-    pub(super) fn filled(&self) -> &[u8] {
+    pub(crate) fn filled(&self) -> &[u8] {
         &self.memory[self.start..self.start + self.len]
     }
 }
