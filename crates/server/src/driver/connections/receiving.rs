@@ -15,6 +15,9 @@ use crate::driver::way_in::Refused;
 /// Bytes read from one connection in a round, and frames taken from it.
 pub(in crate::driver) const MAX_CONNECTION_BYTES: usize = 256 * 1024;
 const MAX_CONNECTION_FRAMES: usize = 1024;
+/// The frames taken from a client in a round. Short rounds start the journal early and keep the client, the shard and
+/// the device busy at once; with long ones, a pipelining client's whole window moves from one to the next as a convoy.
+const MAX_CLIENT_FRAMES: usize = 32;
 /// How long its frames are taken in a round…
 const MAX_CONNECTION_TIME: Duration = Duration::from_millis(5);
 /// …which is looked at after so many.
@@ -83,6 +86,7 @@ impl<S: Socket> Connections<S> {
     ) -> bool {
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         let began = Instant::now();
+        let max_frames = if connection.listener.is_for_nodes { MAX_CONNECTION_FRAMES } else { MAX_CLIENT_FRAMES };
         loop {
             match connection.state {
                 State::Open => {}
@@ -95,7 +99,7 @@ impl<S: Socket> Connections<S> {
             }
             let is_time = *frames > 0 && frames.is_multiple_of(FRAMES_AT_ONCE);
             let is_over = is_time && began.elapsed() >= MAX_CONNECTION_TIME;
-            if *bytes >= MAX_CONNECTION_BYTES || *frames >= MAX_CONNECTION_FRAMES || is_over {
+            if *bytes >= MAX_CONNECTION_BYTES || *frames >= max_frames || is_over {
                 return true;
             }
             let limit = handler.frame_limit(id);
