@@ -25,10 +25,21 @@ pub const KAFKA: u64 = 1 << 7;
 pub const CACHES: u64 = 1 << 8;
 /// The catalog's log in a database, and imports of the catalog.
 pub const BACKENDS: u64 = 1 << 9;
+/// Staged segment frames, and the journal entries that refer to them.
+pub const WRITE_ONCE: u64 = 1 << 10;
 
 /// Every feature that this build supports.
-pub const SUPPORTED: u64 =
-    FORWARDING | PRODUCER_EVICTION | GROUPS | MEMBERSHIP | TENANTS | TOKENS | INSPECTION | KAFKA | CACHES | BACKENDS;
+pub const SUPPORTED: u64 = FORWARDING
+    | PRODUCER_EVICTION
+    | GROUPS
+    | MEMBERSHIP
+    | TENANTS
+    | TOKENS
+    | INSPECTION
+    | KAFKA
+    | CACHES
+    | BACKENDS
+    | WRITE_ONCE;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -43,6 +54,7 @@ pub fn names(features: u64) -> String {
         (KAFKA, "kafka"),
         (CACHES, "caches"),
         (BACKENDS, "backends"),
+        (WRITE_ONCE, "write once"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -98,7 +98,8 @@ fn inspect_shows_every_file_of_a_node_in_short() {
     assert!(!of_kind(&files, "checkpoint").is_empty());
     let journal = &of_kind(&files, "journal")[0]["content"];
     assert_eq!((&journal["ended"], &journal["first_sequence"]), (&Value::Bool(true), &Value::from(1)));
-    assert!(journal["records"]["entry"].as_u64().unwrap() > 70, "{journal}");
+    let entries = ["entry", "external entry"].map(|kind| journal["records"][kind].as_u64().unwrap_or(0));
+    assert!(entries.iter().sum::<u64>() > 70, "{journal}");
     assert!(journal["groups"].as_object().unwrap().len() >= 2, "the catalog and the partition: {journal}");
 
     let shown = text(&scratch, &["inspect"]);

@@ -384,6 +384,10 @@ impl Group {
         journals.append(JournalKind::Synced, draft)
     }
 
+    pub(crate) fn log(&self) -> &Log {
+        self.node.store()
+    }
+
     pub(crate) fn living(&self) -> &Living {
         &self.living
     }

@@ -338,6 +338,23 @@ impl Host {
         }
     }
 
+    /// The group's entries from an index on that were given to the journals. Applied ones may be missing.
+    pub fn entries_from(&self, group: GroupId, from: LogIndex) -> impl Iterator<Item = Entry> {
+        self.groups.get(&group).into_iter().flat_map(move |state| state.log().entries_from(from))
+    }
+
+    /// Appends the group's unapplied entries in a range to the synced journal again, with their data.
+    pub fn rewrite_entries(
+        &self,
+        group: GroupId,
+        range: RangeInclusive<LogIndex>,
+        journals: &mut impl Append,
+    ) -> Result<(), AppendRefused> {
+        self.groups
+            .get(&group)
+            .map_or(Ok(()), |state| state.living().rewrite((group, state.replica()), range, journals))
+    }
+
     /// The lowest record of a journal that a group needs; `None` when none needs any. Not to be asked while the record of
     /// a removal is not appended yet: until it is durable, the removed group's records have to stay; nor while there are
     /// [suspects](Self::suspects), which need all.

@@ -6,6 +6,7 @@
 //! majority has confirmed can be carried forward: appended once more with the same meaning.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use lockgate_storage::journal::{AppendRefused, Draft, JournalKind, RecordKind, Sequence};
@@ -166,6 +167,31 @@ impl Living {
         self.kept_bytes += weight(&written.entry);
         self.kept.push_back((journal, written));
         self.keep_few();
+    }
+
+    /// Replaces the kept entry at the same index, if there is one.
+    pub(crate) fn replace_kept(&mut self, entry: &Entry) {
+        if let Ok(at) = self.kept.binary_search_by_key(&entry.index, |(_, kept)| kept.entry.index) {
+            let old = std::mem::replace(&mut self.kept[at].1.entry, entry.clone());
+            self.kept_bytes = self.kept_bytes - weight(&old) + weight(entry);
+        }
+    }
+
+    /// Appends the kept entries of the synced journal in a range once more. Their earlier records stay needed.
+    pub(crate) fn rewrite(
+        &self,
+        (group, replica): (GroupId, ReplicaId),
+        range: RangeInclusive<LogIndex>,
+        journals: &mut impl Append,
+    ) -> Result<(), AppendRefused> {
+        let mut heads = BytesMut::new();
+        let kept =
+            self.kept.iter().filter(|(kind, kept)| *kind == JournalKind::Synced && range.contains(&kept.entry.index));
+        for (_, Written { written_in, entry }) in kept {
+            let body = record::encode_entry(&mut heads, entry.clone(), *written_in);
+            journals.append(JournalKind::Synced, Draft { group, replica, kind: record::record_kind(entry), body })?;
+        }
+        Ok(())
     }
 
     /// The engine has applied everything up to here, or is about to: it can write that down.

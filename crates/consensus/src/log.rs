@@ -115,6 +115,12 @@ impl Log {
         LogIndex(self.compacted.0 + self.entries.len() as u64)
     }
 
+    /// The entries that are here, from an index on.
+    pub(crate) fn entries_from(&self, from: LogIndex) -> impl Iterator<Item = Entry> {
+        let first = self.entries.partition_point(|entry| entry.index < from.0);
+        self.entries.range(first..).cloned().map(Entry::from_library)
+    }
+
     /// Takes entries over, whose write was just planned. What is at their indices and above goes.
     pub(crate) fn append(&mut self, entries: Vec<eraftpb::Entry>) {
         let Some(first) = entries.first() else { return };

@@ -64,6 +64,15 @@ impl RecoveredGroup {
         }
     }
 
+    /// Gives an external entry back the context and data that it was proposed with.
+    pub fn restore_external(&mut self, index: LogIndex, context: Bytes, data: Bytes) {
+        let at = self.entries.binary_search_by_key(&index, |entry| entry.index).ok();
+        if let Some(entry) = at.map(|at| &mut self.entries[at]).filter(|entry| entry.kind == EntryKind::External) {
+            *entry = Entry { kind: EntryKind::Normal, context, data, ..*entry };
+            self.living.replace_kept(entry);
+        }
+    }
+
     /// The records that recover to this group, in their order and in the fewest: for a journal that is made anew.
     pub fn into_drafts(self) -> impl Iterator<Item = Draft> {
         let end = self.last_index();
@@ -338,8 +347,8 @@ impl Replica {
         self.drop_older(index, new.written_in);
         match self.entries.entry(index) {
             Slot::Vacant(slot) => drop(slot.insert((journal, new))),
-            // The same entry again: carried forward within its journal.
-            Slot::Occupied(slot) if slot.get().1.is_same(&new) => {}
+            // The same entry again: carried forward within its journal. The later record says where its data is.
+            Slot::Occupied(mut slot) if slot.get().1.is_same(&new) => slot.get_mut().1 = new,
             Slot::Occupied(_) => {
                 return Err(ConsensusError::Conflict { group, index, written_in: new.written_in });
             }

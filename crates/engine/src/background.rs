@@ -55,6 +55,11 @@ impl<D> Background<D> {
         self.queue_up(ops, done, (false, false));
     }
 
+    /// Queues an operation that makes room and is not tried again. It overtakes work without room only if it may.
+    pub(crate) fn plan_room_once(&mut self, op: FileOp, done: D, may_overtake: bool) {
+        self.queue_up(vec![op], done, (false, may_overtake));
+    }
+
     fn queue_up(&mut self, ops: Vec<FileOp>, done: D, (again, makes_room): (bool, bool)) {
         let last = ops.len().checked_sub(1).expect("a plan has an operation");
         let mut done = Some(done);

@@ -6,6 +6,7 @@
 mod catalog;
 mod files;
 mod journals;
+mod staged;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,6 +25,7 @@ pub(crate) use self::files::{Beyond, recover_files, replay_from, segment_config}
 use self::files::{is_being_copied, is_unreadable, taken_for_damage};
 use self::journals::ReadJournals;
 pub(crate) use self::journals::read_journals;
+pub(crate) use self::staged::drop_stale;
 use crate::config::{
     METADATA_DIRECTORY, NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory,
 };
@@ -352,7 +354,7 @@ fn recover_partition(
     });
     let is_copied = matches!(beyond, Ok(Beyond::Copied));
     let files =
-        beyond.and_then(|beyond| recover_files(disk, tag.partition, &group, beyond, surveyed, &mut read.report));
+        beyond.and_then(|beyond| recover_files(disk, tag.partition, &mut group, beyond, surveyed, &mut read.report));
     let can_be_replaced = group.configuration.members().count() > 2;
     let files = files.map_err(|why| if can_be_replaced { taken_for_damage(tag.partition, why) } else { why });
     // A log with other replicas gets only what is committed. A leader that knows how far that goes can bring it to who lacks

@@ -31,8 +31,8 @@ use crate::config::{NodeConfig, partition_directory};
 use crate::controller::METADATA_SHARD;
 use crate::offline::{OfflineJournal, WriteError};
 use crate::recovery::{
-    Beyond, RecoveredMetadata, RecoveryError, RecoveryReport, Tag, read_journals, recover, recover_files, replay_from,
-    segment_config,
+    Beyond, RecoveredMetadata, RecoveryError, RecoveryReport, Tag, drop_stale, read_journals, recover, recover_files,
+    replay_from, segment_config,
 };
 use crate::refusals::assigned;
 
@@ -308,11 +308,13 @@ fn plan(
     needs_buffered: bool,
 ) -> Result<Plan, Obstacle> {
     let hopeless = |why: String| Err(Obstacle::Hopeless(why));
-    let survey = |limit| {
+    let survey = |limit| -> Result<(Survey, bool), RecoveryError> {
         let surveyed = Segments::survey(disk, segment_config(id, SEGMENT_BYTES_DEFAULT), limit);
-        surveyed.map_err(|error| RecoveryError::Segments(id, error))
+        let mut surveyed = surveyed.map_err(|error| RecoveryError::Segments(id, error))?;
+        let has_stale = drop_stale(&mut surveyed, &left, LogIndex::MAX);
+        Ok((surveyed, has_stale))
     };
-    let segments = survey(Limit::None)?;
+    let (segments, has_stale) = survey(Limit::None)?;
     let (checkpoint, rejected) = newest_checkpoint(disk, id)?;
     // The segments have everything that the checkpoint knows of, or replay has to begin before it.
     let from = replay_from(checkpoint.index, segments.end(), &checkpoint).max(Base::default().index);
@@ -344,7 +346,7 @@ fn plan(
         ));
     }
     // What the segments have beyond that goes too: there is no entry for it any more.
-    let beyond = if segments.end_index() > up_to { Some(survey(Limit::UpTo(up_to))?) } else { None };
+    let beyond = if segments.end_index() > up_to { Some(survey(Limit::UpTo(up_to))?.0) } else { None };
     if let Some(sealed) = beyond.as_ref().map(Survey::end_index).filter(|end| *end > up_to) {
         return hopeless(format!("its segments go up to entry {sealed}, but the entries after {up_to} are lost"));
     }
@@ -355,9 +357,11 @@ fn plan(
     });
     let accepted = left.accept(base, up_to);
     // As the next start has it.
-    let files = recover_files(trial, id, &left, Beyond::Cut, None, &mut RecoveryReport::default())?;
+    let files = recover_files(trial, id, &mut left, Beyond::Cut, None, &mut RecoveryReport::default())?;
     left.check(files.applied.0, files.applied.1)?;
     let accepted_buffered = (needs_buffered && left.is_marked()).then(|| left.accept_buffered());
+    // Below the accepted base, no start could tell that frames are stale.
+    let beyond = beyond.or(has_stale.then_some(segments));
     Ok(Plan { id, kept: Kept { up_to, given_up, cut }, cut: beyond, accepted, accepted_buffered })
 }
 

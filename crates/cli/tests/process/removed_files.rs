@@ -65,7 +65,7 @@ fn a_journal_file_that_is_removed_while_it_is_written_is_missed_at_the_next_star
 #[test]
 fn a_prepared_file_that_is_removed_stops_the_journal_with_the_reason_and_a_restart_recovers() {
     let (scratch, mut broker, mut publisher) = running();
-    publisher.publish_many(10, 100_000);
+    publisher.publish_many(17, 60_000);
     wait_until("a file is prepared", || {
         files(&scratch, "shards/0/journal", "").iter().any(|path| path.to_str().unwrap().contains("free-"))
     });
@@ -77,7 +77,7 @@ fn a_prepared_file_that_is_removed_stops_the_journal_with_the_reason_and_a_resta
     let mut refusal = None;
     wait_until("the journal needs its next file", || {
         // Small enough to go through the journal.
-        refusal = publisher.publish(200_000).err();
+        refusal = publisher.publish(60_000).err();
         refusal.is_some()
     });
     // What was on its way may be in the journal; what comes after it is refused, with the reason.

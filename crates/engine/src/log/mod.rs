@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use lockgate_catalog::settings::TopicConfig;
 use lockgate_storage::disk::FileOp;
-use lockgate_storage::segment::{Ahead, LogPoint, Segments, StoredBatch};
+use lockgate_storage::segment::{Ahead, LogPoint, Segments, StoredBatch, ToStage};
 use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
 
 use crate::limits::{
@@ -147,6 +147,9 @@ impl Log {
         let bytes = batch.batch.len() as u64;
         self.last_append_time = self.last_append_time.max(batch.append_time);
         self.tail_bytes += bytes;
+        if self.segments.staged_from(self.end).is_some_and(|staged| staged.end() != batch.end()) {
+            self.segments.unstage(self.end);
+        }
         self.end = batch.end_offset();
         self.unflushed_bytes += bytes;
         self.unflushed_since.get_or_insert(now);
@@ -154,6 +157,9 @@ impl Log {
         if self.has_landed() && self.end >= self.segments.end_offset() {
             self.ahead = None;
             self.note_written(self.segments.end_offset(), now);
+        }
+        if self.segments.adopt(self.end) {
+            self.note_written(self.segments.written_offset(), now);
         }
     }
 
@@ -172,7 +178,8 @@ impl Log {
         self.segments.begin_anew(start)
     }
 
-    fn unplanned(&self) -> impl Iterator<Item = &StoredBatch> {
+    /// The applied batches that have no place in the segments yet.
+    pub(crate) fn unplanned(&self) -> impl Iterator<Item = &StoredBatch> {
         behind(&self.tail, self.segments.end_offset())
     }
 
@@ -186,7 +193,7 @@ impl Log {
 
     /// Whether anything is on its way to the segments.
     pub(crate) fn is_under_way(&self) -> bool {
-        self.flush.is_some() || self.ahead.is_some()
+        self.flush.is_some() || self.ahead.is_some() || self.segments.is_stage_busy()
     }
 
     /// Whether anything is on its way ahead of the journal.
@@ -196,7 +203,7 @@ impl Log {
 
     /// Whether the journal write under way relies on what is written ahead of it.
     pub(crate) fn is_relied_on(&self) -> bool {
-        matches!(self.ahead, Some(Progress::Started(_)))
+        matches!(self.ahead, Some(Progress::Started(_))) || self.segments.is_staging()
     }
 
     /// Whether batches that are applied now were written ahead of the journal, so that no start will read them there.
@@ -231,16 +238,29 @@ impl Log {
     /// journal. What a flush is about to write is written here too: whichever is later changes nothing.
     pub(crate) fn plan_ahead(&mut self, batches: &[StoredBatch]) -> Ahead {
         let waiting: Vec<StoredBatch> = self.unplanned().cloned().collect();
-        // One that an earlier such write has made durable may still be on its way.
-        let flush = self.flush.as_ref().filter(|(end, _)| *end > self.segments.written_offset());
-        let flush = flush.map_or(&[][..], |(_, appends)| appends);
-        let ahead = self.segments.append_ahead(flush, &waiting, batches);
+        let ahead = self.segments.append_ahead(&self.unwritten_flush(), &waiting, batches);
         self.ahead = Some(Progress::Started(ahead.clone().into_appends()));
         ahead
     }
 
-    /// What was planned ahead is durable, or had no room.
-    pub(crate) fn ahead_done(&mut self, has_room: bool) {
+    /// Plans to stage batches. They continue what is staged, or else begin with the [unplanned](Self::unplanned) ones.
+    pub(crate) fn plan_stage(&mut self, batches: &[ToStage]) -> Ahead {
+        self.segments.stage(&self.unwritten_flush(), batches)
+    }
+
+    /// The appends of the flush in flight, unless an earlier write ahead of the journal has made them durable.
+    fn unwritten_flush(&self) -> Vec<FileOp> {
+        let flush = self.flush.as_ref().filter(|(end, _)| *end > self.segments.written_offset());
+        flush.map_or_else(Vec::new, |(_, appends)| appends.clone())
+    }
+
+    /// What was planned ahead, or staged, is durable or had no room.
+    pub(crate) fn ahead_done(&mut self, has_room: bool, now: MonoTime) {
+        if self.segments.is_staging() {
+            self.segments.staged(has_room);
+            self.segments.adopt(self.end);
+            return self.note_written(self.segments.written_offset(), now);
+        }
         let Some(Progress::Started(appends)) = self.ahead.take() else { return };
         self.ahead = Some(if has_room {
             self.segments.durable();

@@ -4,12 +4,13 @@
 //! record count u32, bytes u32, little endian.
 //!
 //! Batches that went straight into the segments leave in the journal, for each, where it is and its header: what a replay
-//! needs of a batch that the log has.
+//! needs of a batch that the log has. If they were staged, the replica's applied index (u64) precedes the stamps.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use lockgate_storage::segment::Place;
+use lockgate_consensus::{Entry, EntryKind};
+use lockgate_storage::segment::{Place, StoredBatch};
 use lockgate_wire::batch::HEADER_BYTES;
-use lockgate_wire::{Offset, WallMs};
+use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
 use super::cache::CacheChange;
 use super::groups::GroupChange;
@@ -18,6 +19,8 @@ use super::ledger::WorkChange;
 const BATCHES: u8 = 1;
 const COMMAND: u8 = 2;
 const EXTERNAL: u8 = 3;
+/// Needs the feature [`WRITE_ONCE`](lockgate_catalog::features::WRITE_ONCE).
+const STAGED: u8 = 4;
 /// What an external batch leaves in its entry.
 const EXTERNAL_BYTES: usize = Place::ENCODED_BYTES + HEADER_BYTES;
 /// What a batch costs in its entry beside its own bytes.
@@ -30,6 +33,14 @@ pub(crate) struct Stamp {
     pub(crate) append_time: WallMs,
     pub(crate) count: u32,
     pub(crate) bytes: u32,
+}
+
+impl Stamp {
+    /// The stamped batch as a log stores it.
+    pub(crate) fn stored(self, index: LogIndex, term: Term, batch: Bytes) -> StoredBatch {
+        let Self { base_offset, append_time, count, .. } = self;
+        StoredBatch { index, term, append_time, base_offset, count, batch }
+    }
 }
 
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
@@ -134,6 +145,26 @@ pub(crate) fn external(batches: &[External]) -> (Bytes, Bytes) {
     (context(EXTERNAL, batches.iter().map(|batch| batch.stamp)), data.freeze())
 }
 
+/// The same for batches that were staged when everything up to `applied` was applied.
+pub(crate) fn staged(applied: LogIndex, batches: &[External]) -> (Bytes, Bytes) {
+    let (context, data) = external(batches);
+    ([&[STAGED][..], &applied.0.to_le_bytes(), &context[1..]].concat().into(), data)
+}
+
+/// The applied index in the context of a staged entry.
+pub(crate) fn applied_before(context: &[u8]) -> Option<LogIndex> {
+    Some(LogIndex(u64::from_le_bytes(*context.strip_prefix(&[STAGED])?.first_chunk()?)))
+}
+
+/// The batches that an entry carries.
+pub(crate) fn stored_batches(entry: Entry) -> impl Iterator<Item = StoredBatch> {
+    let batches = match (entry.kind == EntryKind::Normal).then(|| decode(entry.context, entry.data)) {
+        Some(Ok(Content::Batches(batches))) => batches,
+        _ => Vec::new(),
+    };
+    batches.into_iter().map(move |(stamp, batch)| stamp.stored(entry.index, entry.term, batch))
+}
+
 /// The context for batches with these stamps.
 pub(crate) fn batches_context(stamps: &[Stamp]) -> Bytes {
     context(BATCHES, stamps.iter().copied())
@@ -196,7 +227,10 @@ pub(crate) fn decode(mut context: Bytes, mut data: Bytes) -> Result<Content, &'s
             }
             if data.is_empty() { Ok(Content::Batches(batches)) } else { Err("data without a stamp") }
         }
-        EXTERNAL => {
+        kind @ (EXTERNAL | STAGED) => {
+            if kind == STAGED && context.try_get_u64_le().is_err() {
+                return Err("a staged entry without its applied index");
+            }
             let stamps = stamps(context)?;
             if stamps.len() * EXTERNAL_BYTES != data.len() {
                 return Err("data locations of an invalid size");

@@ -116,6 +116,10 @@ impl Partition {
         if replica != self.replica.id || self.replica.phase != Phase::Following || is_under_way || is_fenced {
             return;
         }
+        // The leader repeats its message, so the transfer begins once the stage is empty.
+        if !self.empty_stage(core) {
+            return;
+        }
         // After an hour away thousands do.
         if core.next_transfer_log <= core.now.mono {
             core.next_transfer_log = core.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);

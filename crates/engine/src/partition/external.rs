@@ -17,7 +17,10 @@ use crate::machine::entry::{self, Content, External, Stamp};
 /// at its bound, unless that was raised.
 const MAY_WAIT_WRITES: u64 = 20;
 
-/// Whether a partition mostly gets batches that are large enough to go ahead of the journal each by itself.
+/// A batch below this part of `journal.external_min_bytes` is small, whatever accompanies it.
+pub(super) const SMALL_PART: u64 = 4;
+
+/// Whether a partition mostly gets large batches, and so many that they go ahead of the journal.
 #[derive(Default)]
 pub(super) struct Sizes {
     /// So many more large batches than others came since the journal was chosen the last time.
@@ -26,11 +29,6 @@ pub(super) struct Sizes {
 }
 
 impl Sizes {
-    /// A batch was taken.
-    pub(super) fn taken(&mut self, is_large: bool) {
-        self.surplus += if is_large { 1 } else { -1 };
-    }
-
     pub(super) fn are_large(&self) -> bool {
         self.are_large
     }
@@ -44,17 +42,17 @@ pub(crate) struct Ahead {
 }
 
 /// An entry with batches, taken apart.
-struct Large {
-    sequence: Sequence,
-    body: Vec<Bytes>,
-    index: LogIndex,
+pub(super) struct Large {
+    pub(super) sequence: Sequence,
+    pub(super) body: Vec<Bytes>,
+    pub(super) index: LogIndex,
     term: Term,
-    batches: Vec<(Stamp, Bytes)>,
+    pub(super) batches: Vec<(Stamp, Bytes)>,
 }
 
 impl Large {
     /// `None`: it has no batches.
-    fn of(sequence: Sequence, body: Vec<Bytes>) -> Option<Self> {
+    pub(super) fn of(sequence: Sequence, body: Vec<Bytes>) -> Option<Self> {
         let entry = entry_of(&body)?;
         match entry::decode(entry.context, entry.data) {
             Ok(Content::Batches(batches)) => {
@@ -64,12 +62,8 @@ impl Large {
         }
     }
 
-    fn stored(&self) -> impl Iterator<Item = StoredBatch> {
-        let (index, term) = (self.index, self.term);
-        self.batches.iter().map(move |(stamp, batch)| {
-            let Stamp { base_offset, append_time, count, .. } = *stamp;
-            StoredBatch { index, term, append_time, base_offset, count, batch: batch.clone() }
-        })
+    pub(super) fn stored(&self) -> impl Iterator<Item = StoredBatch> {
+        self.batches.iter().map(|(stamp, batch)| stamp.stored(self.index, self.term, batch.clone()))
     }
 }
 
@@ -77,7 +71,10 @@ impl Partition {
     /// Has the batches of these entries, which the next journal write brings, written ahead of it. `None`: they go into
     /// the journal.
     pub(crate) fn write_ahead(&mut self, core: &Core, entries: Vec<(Sequence, Vec<Bytes>)>) -> Option<Ahead> {
-        if !self.may_write_ahead(core) {
+        if !core.host.is_sole(self.replica.group) {
+            return self.stage(core, entries);
+        }
+        if !self.replica.is_serving() || self.log.segments.has_stage() || !self.may_bypass_journal(core) {
             return None;
         }
         let mut end = self.log.end();
@@ -108,6 +105,15 @@ impl Partition {
         Some(Ahead { bodies, data: ahead.writes })
     }
 
+    /// Counts a new batch. One that merely reaches the threshold on an idle partition is not large: with
+    /// `fsync = interval`, its producer gains more from a quick response than from the saved write.
+    pub(super) fn note_batch_size(&mut self, core: &Core, bytes: u64) {
+        let min_bytes = core.node.journal.external_min_bytes;
+        let backlog = bytes + self.pipeline.waiting_bytes() as u64 + self.pipeline.proposed_bytes();
+        let is_large = bytes >= min_bytes / SMALL_PART && backlog >= min_bytes.saturating_mul(2);
+        self.sizes.surplus += if is_large { 1 } else { -1 };
+    }
+
     /// While most batches are large, a partition with `fsync = interval` writes them as if that was `always`: once.
     /// Chosen at each look and not for each batch: the buffered journal is synced before a partition leaves it.
     pub(super) fn choose_journal(&mut self, core: &mut Core) {
@@ -126,15 +132,13 @@ impl Partition {
     }
 
     /// What was written ahead is durable, or there was no room for it and the journal has it after all.
-    pub(crate) fn ahead_done(&mut self, has_room: bool) {
-        self.log.ahead_done(has_room);
+    pub(crate) fn ahead_done(&mut self, core: &Core, has_room: bool) {
+        self.log.ahead_done(has_room, core.now.mono);
     }
 
-    fn may_write_ahead(&self, core: &Core) -> bool {
-        self.replica.is_serving()
-            // Others get their copy from memory, and could get none from here once a start has read this log.
-            && core.host.is_sole(self.replica.group)
-            && self.journal() == JournalKind::Synced
+    /// Whether the segments can take a write that the journal relies on.
+    pub(super) fn may_bypass_journal(&self, core: &Core) -> bool {
+        self.journal() == JournalKind::Synced
             && self.upkeep.leaves_logs_alone()
             && !self.log.is_written_ahead()
             && self.log.unflushed_bytes() <= MAY_WAIT_WRITES * u64::from(core.node.journal.max_write_bytes)

@@ -21,6 +21,7 @@ mod replica;
 mod scrub;
 mod serve;
 mod services;
+mod staging;
 mod transfer;
 pub(crate) mod upkeep;
 
@@ -34,7 +35,7 @@ use lockgate_catalog::view::{Assignment, TopicView};
 use lockgate_consensus::{Entry, EntryKind};
 use lockgate_storage::disk::DiskError;
 use lockgate_storage::journal::JournalKind;
-use lockgate_storage::segment::{Segments, StoredBatch};
+use lockgate_storage::segment::Segments;
 use lockgate_wire::proto::{self, CloseReason};
 use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, ReplicaId, Term, WallMs};
 
@@ -50,6 +51,7 @@ use self::readers::Readers;
 pub(crate) use self::replica::{Phase, Replica};
 use self::scrub::Damaged;
 use self::services::Services;
+use self::staging::Staging;
 use self::upkeep::Upkeep;
 use crate::api::Origin;
 use crate::core::Core;
@@ -66,6 +68,7 @@ pub(crate) struct Partition {
     /// When a batch counts as durable here.
     fsync: Fsync,
     sizes: Sizes,
+    staging: Staging,
     log: Log,
     state: State,
     clock: AppendClock,
@@ -104,6 +107,7 @@ impl Partition {
             replica: Replica::new(id, (group, replica)),
             fsync: Fsync::Always,
             sizes: Sizes::default(),
+            staging: Staging::default(),
             log,
             state,
             clock,
@@ -257,6 +261,7 @@ impl Partition {
     /// Applies one entry. Log and state each take what they do not have yet: after a restart they may have come
     /// different ways.
     fn apply(&mut self, core: &mut Core, entry: Entry) -> Result<(), String> {
+        self.check_stage(entry.index, entry.term);
         let is_new = entry.index > self.state.index;
         // What a start has to read in the journal, should there be no newer checkpoint.
         let bytes = if self.log.has_landed() { entry.context.len() } else { entry.data.len() } as u64;
@@ -312,8 +317,7 @@ impl Partition {
             return Err(format!("it starts at offset {base_offset}, but the log ends at {end}"));
         }
         self.clock.applied(append_time);
-        self.log
-            .append(StoredBatch { index, term, append_time, base_offset, count: stamp.count, batch }, core.now.mono);
+        self.log.append(stamp.stored(index, term, batch), core.now.mono);
         Ok(())
     }
 

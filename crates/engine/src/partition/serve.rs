@@ -144,7 +144,7 @@ impl Partition {
         if let Some(producer) = publish.header.producer() {
             self.state.stream.producers.take(&producer, publish.header.last_sequence(), self.pipeline.next_serial());
         }
-        self.sizes.taken(publish.batch.len() as u64 >= core.node.journal.external_min_bytes);
+        self.note_batch_size(core, publish.batch.len() as u64);
         self.pipeline.take(publish);
         if self.pipeline.waiting_bytes() >= PROPOSE_EARLY_BYTES {
             self.propose(core);

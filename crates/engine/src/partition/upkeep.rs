@@ -1,13 +1,13 @@
 //! What a partition does for itself: writing applied batches to segments, sealing, retention, checkpoints, expiry.
 
+mod retention;
+
 use bytes::Bytes;
-use lockgate_catalog::TopicKind;
-use lockgate_catalog::settings::TopicConfig;
 use lockgate_consensus::Base;
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{DiskError, DiskResult, FileOp, Path};
 use lockgate_storage::journal::Sequence;
-use lockgate_storage::segment::{LogPoint, Retention};
+use lockgate_storage::segment::LogPoint;
 use lockgate_wire::{LogIndex, MonoTime, Offset, PartitionId, Term};
 
 use super::checkpointing::Encoding;
@@ -35,6 +35,8 @@ enum Done {
     CopyingMarked,
     /// The log begins anew further on.
     BegunAnew,
+    /// Stale staged frames are gone from the files.
+    Discarded,
 }
 
 /// The state of that work.
@@ -66,6 +68,8 @@ pub(super) struct Upkeep {
     next_writing_down: MonoTime,
     /// Since when it leads, if it does.
     pub(super) leads_since: MonoTime,
+    /// Why stale staged frames could not be removed. Nothing is flushed until they are.
+    discard_error: Option<DiskError>,
     /// The journal was at its bound as the disk refused the partition's files.
     is_given_up: bool,
     /// The newest expiry of producers that was proposed, and the term: with another one it may be lost.
@@ -117,6 +121,7 @@ impl Upkeep {
             is_behind_base: false,
             next_writing_down: MonoTime::default(),
             leads_since: MonoTime::default(),
+            discard_error: None,
             is_given_up: false,
             expired_at: None,
             rolled: None,
@@ -128,7 +133,12 @@ impl Upkeep {
 
     /// Why the partition's file work stands still, if it does.
     pub(super) fn error(&self) -> Option<&DiskError> {
-        self.background.error()
+        self.background.error().or(self.discard_error.as_ref())
+    }
+
+    /// Whether the marker file of a snapshot transfer is about to be created or removed.
+    pub(super) fn changes_copying_mark(&self) -> bool {
+        self.background.has(&Done::CopyingMarked)
     }
 
     /// Whether the disk refuses the partition's files, and neither room nor other means would change that.
@@ -235,6 +245,10 @@ impl Partition {
                 self.log.flush_done(core.now.mono);
                 self.look_after_copying(core);
             }
+            Done::Discarded => {
+                self.upkeep.discard_error = result.as_ref().err().cloned();
+                self.discarded(core, result);
+            }
             Done::LogsSynced => self.logs_synced(core, result),
             Done::Sealed => {
                 self.upkeep.seals_durable = false;
@@ -305,6 +319,7 @@ impl Partition {
         }
         let is_marked = self.upkeep.mark.is_none_or(|mark| mark <= core.journals.synced.synced_sequence());
         self.upkeep.may_flush = is_marked;
+        self.look_after_stage(core);
         let how = match stopping {
             true => Flush::All,
             // What is less is flushed late in any case.
@@ -375,6 +390,7 @@ impl Partition {
     pub(crate) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
         let is_at_work = self.log.unflushed_bytes() > 0
             || self.upkeep.rolled.is_some()
+            || self.has_stage_work()
             || self.upkeep.writing_down.is_some()
             || self.upkeep.checkpoint.is_some()
             || self.copying.is_unfinished();
@@ -396,76 +412,6 @@ impl Partition {
         deadlines.into_iter().flatten().chain(self.replica.mover.deadline()).min()
     }
 
-    fn retain(&mut self, core: &mut Core) {
-        let Some((_, topic)) = &self.replica.placed else { return };
-        if !self.may_let_go() {
-            return;
-        }
-        // A queue keeps its messages until they are settled.
-        let is_queue = topic.kind == TopicKind::Queue;
-        let TopicConfig { retention_ms, retention_bytes, .. } = topic.config;
-        // What the topic keeps may have been made more: until that is known only what was purged goes.
-        let (max_age_ms, max_bytes) =
-            if core.is_behind || is_queue { (None, None) } else { (retention_ms, retention_bytes) };
-        let policy = Retention { max_age_ms, max_bytes, purged: self.log.purged() };
-        let durable = self.durable_offset(core);
-        // A seal that waits behind what has no room would keep retention from making some.
-        if self.has_no_room() && self.upkeep.background.take_back(&Done::Sealed) {
-            self.upkeep.seals_durable = false;
-            self.log.segments.seal_given_up();
-        }
-        let now = self.clock.for_ages(core.now);
-        if let Some(start) = self.log.segments.expire(now, &policy, Some(durable)) {
-            core.metrics.segments_expired += 1;
-            self.upkeep.background.plan_room(start, Done::StartMoved);
-        }
-    }
-
-    /// What the buffered journal has to make durable before files may say that they have all of the log. Also for a topic
-    /// that left it: some of what was applied may be there alone, and not be synced yet.
-    pub(super) fn durable_after(&self, core: &Core) -> Sequence {
-        match self.upkeep.mark {
-            None => Sequence(0), // What was applied is durable already.
-            Some(_) => core.journals.buffered.written_sequence(),
-        }
-    }
-
-    /// Below it everything is durable in the partition's journal. Moves on with every call.
-    fn durable_offset(&mut self, core: &Core) -> Offset {
-        let (durable, next, after) = self.upkeep.durable;
-        let reached = core.journals.buffered.synced_sequence() >= after;
-        if reached {
-            self.upkeep.durable = (next, self.log.end(), self.durable_after(core));
-        }
-        match self.upkeep.mark {
-            None => self.log.end(),
-            Some(_) if reached => next,
-            Some(_) => durable,
-        }
-    }
-
-    fn seal(&mut self, core: &Core) {
-        if self.upkeep.rolled.is_none() && self.log.segments.has_rolled() {
-            self.upkeep.rolled = Some((core.now.mono, self.durable_after(core)));
-        }
-        if let Some((since, after)) = self.upkeep.rolled
-            && (self.log.segments.closed_are_durable()
-                || core.now.mono.ms_since(since) >= core.node.limits.seal_after_ms)
-            && core.journals.buffered.synced_sequence() >= after
-            && self.may_seal(core)
-            // Behind a sync of the logs that fails, the seal's own would prove nothing.
-            && !self.upkeep.background.syncs_logs()
-            // It would wait behind what has no room, and retention for it.
-            && !self.has_no_room()
-        {
-            self.upkeep.rolled = None;
-            if let Some(ops) = self.log.segments.next_seal() {
-                self.upkeep.seals_durable = self.log.segments.closed_are_durable();
-                self.upkeep.background.plan_once(ops, Done::Sealed);
-            }
-        }
-    }
-
     fn checkpoint(&mut self, core: &Core, stopping: bool) {
         let entries = self.upkeep.entries_since_checkpoint;
         let grown = entries >= CHECKPOINT_ENTRIES || self.upkeep.bytes_since_checkpoint >= CHECKPOINT_BYTES;
@@ -481,6 +427,12 @@ impl Partition {
         let encoding = Some(Encoding::new(self.state.snapshot()));
         (self.upkeep.entries_since_checkpoint, self.upkeep.bytes_since_checkpoint) = (0, 0);
         self.upkeep.checkpoint = Some(Pending { after: self.durable_after(core), encoding, base });
+    }
+
+    pub(super) fn plan_discard(&mut self, op: FileOp) {
+        // A flush may have yet to create the file.
+        let may_overtake = !self.upkeep.background.has(&Done::Flushed);
+        self.upkeep.background.plan_room_once(op, Done::Discarded, may_overtake);
     }
 
     pub(super) fn mark_copying(&mut self, ops: Vec<FileOp>) {

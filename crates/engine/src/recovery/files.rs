@@ -8,7 +8,7 @@ use lockgate_storage::segment::{
 };
 use lockgate_wire::{LogIndex, PartitionId};
 
-use super::{RecoveredFiles, RecoveryError, RecoveryReport, load};
+use super::{RecoveredFiles, RecoveryError, RecoveryReport, load, staged};
 use crate::config::{copying_file, partition_directory};
 use crate::machine::State;
 use crate::machine::entry::{self, Content};
@@ -46,20 +46,24 @@ pub(super) fn is_being_copied(disk: &dyn Disk, directory: &str) -> Result<bool, 
 pub(crate) fn recover_files(
     disk: &dyn Disk,
     id: PartitionId,
-    group: &RecoveredGroup,
+    group: &mut RecoveredGroup,
     beyond: Beyond,
     surveyed: Option<Survey>,
     report: &mut RecoveryReport,
 ) -> Result<RecoveredFiles, RecoveryError> {
     let directory = partition_directory(id);
     let last = group.last_index();
-    let survey = survey(disk, id, group, beyond, surveyed)?;
+    let mut survey = survey(disk, id, group, beyond, surveyed)?;
     let loaded = load(disk, &directory, report)?;
     let state = match &loaded.checkpoint {
         Some((header, chunks)) => State::from_chunks(header, chunks)
             .ok_or_else(|| RecoveryError::Malformed(format!("partition {id}: its checkpoint cannot be read")))?,
         None => State::default(),
     };
+    // A snapshot transfer begins with an empty stage.
+    if beyond != Beyond::Copied {
+        staged::restore(disk, &mut survey, group, state.index).map_err(|error| RecoveryError::Segments(id, error))?;
+    }
     let files = survey.end_index().max(state.index);
     if files > last && beyond != Beyond::Copied {
         return Err(RecoveryError::JournalBehind { partition: id, files, journal: last });
@@ -105,8 +109,17 @@ fn survey(
 ) -> Result<Survey, RecoveryError> {
     let damaged = |error| RecoveryError::Segments(id, error);
     let last = group.last_index();
+    let without_stale = |mut survey: Survey| {
+        if beyond != Beyond::Copied {
+            staged::drop_stale(&mut survey, group, last);
+        }
+        survey
+    };
     // Entries that nobody lived to refer to are found only now, when the journal was read to its end.
-    let survey = match surveyed.filter(|survey| survey.end_index() <= last && beyond != Beyond::Copied) {
+    let survey = match surveyed
+        .map(without_stale)
+        .filter(|survey| survey.end_index() <= last && beyond != Beyond::Copied)
+    {
         Some(survey) => survey,
         None => {
             let limit = match beyond {
@@ -114,7 +127,7 @@ fn survey(
                 Beyond::Damage => Limit::AheadUpTo(last),
                 Beyond::Copied => Limit::None,
             };
-            Segments::survey(disk, segment_config(id, SEGMENT_BYTES_DEFAULT), limit).map_err(damaged)?
+            without_stale(Segments::survey(disk, segment_config(id, SEGMENT_BYTES_DEFAULT), limit).map_err(damaged)?)
         }
     };
     for entry in group.entries.iter().filter(|entry| entry.kind == EntryKind::External) {

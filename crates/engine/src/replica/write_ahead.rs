@@ -40,7 +40,10 @@ impl Replicas {
         let entries: Vec<(Sequence, Vec<Bytes>)> = due.map(|record| (record.sequence, record.body.to_vec())).collect();
         let Some(ahead) = partition.write_ahead(core, entries) else { return };
         core.journals.synced.put_elsewhere(ahead.bodies, ahead.data);
-        core.host.went_external(group);
+        // Staged entries may stay uncommitted for long, and have to be carried forward then.
+        if core.host.is_sole(group) {
+            core.host.went_external(group);
+        }
         self.written_ahead.partitions.push(partition.id);
     }
 
@@ -49,7 +52,7 @@ impl Replicas {
         let WrittenAhead { partitions, deleted } = std::mem::take(&mut self.written_ahead);
         let is_full = core.journals.synced.is_without_room(result);
         if result.is_ok() || is_full {
-            partitions.into_iter().for_each(|id| self.with(id, |partition| partition.ahead_done(!is_full)));
+            partitions.into_iter().for_each(|id| self.with(id, |partition| partition.ahead_done(core, !is_full)));
         }
         // The journal still has to record their removal.
         self.deleted.extend(deleted.into_iter().map(|id| (id, None)));

@@ -47,6 +47,8 @@ fn filled() -> Rig {
         let mut config = member(number, 3, 1);
         config.scrub = ScrubSettings { bytes_per_second: 8 << 20, every_ms: 1_000 };
         config.limits.tail_bytes_per_shard = 0;
+        // The kinds of damage assume frames without padding.
+        config.journal.external_min_bytes = u64::MAX;
         config.limits.seal_after_ms = 100;
         config
     });

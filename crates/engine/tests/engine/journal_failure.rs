@@ -6,7 +6,7 @@ use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::{ConnectionId, ErrorKind};
 
-use crate::support::{Cluster, FaultyDisk, Node, Rig, batch, config, publish, publish_at};
+use crate::support::{Cluster, FaultyDisk, Node, Rig, batch, config, member, publish, publish_at};
 
 const EIO: i32 = 5;
 
@@ -92,6 +92,7 @@ fn with_full_disk() -> (Node, ConnectionId, u64) {
     let mut config = config(1);
     config.journal.file_bytes = 1 << 20;
     config.journal.max_write_bytes = 512 << 10;
+    config.journal.external_min_bytes = 256 << 10;
     let mut node = Node::start(FaultyDisk::default(), config);
     let c = node.connect(0);
     let topic = node.create_topic(c, "orders", 1, &[("max_batch_bytes", "300KiB")]);
@@ -236,6 +237,7 @@ fn records_that_wait_for_a_journal_file_are_answered_when_there_is_room() {
     let mut config = config(1);
     config.journal.file_bytes = 1 << 20;
     config.journal.max_write_bytes = 512 << 10;
+    config.journal.external_min_bytes = 256 << 10;
     let mut node = Node::start(FaultyDisk::default(), config);
     let c = node.connect(0);
     let topic = node.create_topic(c, "orders", 1, &[("max_batch_bytes", "300KiB")]);
@@ -318,7 +320,15 @@ fn others_lead_what_a_node_led_whose_disk_does_not_answer_and_it_comes_back_by_i
 
 #[test]
 fn others_lead_what_a_node_led_whose_disk_writes_over_what_is_there_and_makes_no_new_files() {
-    let mut rig = Rig::new(Cluster::new(3, 1), 1);
+    let configs = (0..3).map(|number| {
+        let mut config = member(number, 3, 1);
+        // The batches have to fill the journal's files.
+        config.journal.external_min_bytes = u64::MAX;
+        config
+    });
+    let mut cluster = Cluster::of(configs.collect());
+    cluster.until_ready();
+    let mut rig = Rig::new(cluster, 1);
     let stuck = rig.leader(0, 0);
     let by = (stuck + 1) % 3;
     let (connection, topic, value) = (rig.connections[stuck], rig.topic, "x".repeat(500_000));

@@ -47,6 +47,7 @@ mod scenarios;
 mod scrub;
 mod sessions;
 mod settings;
+mod staging;
 mod stop;
 mod streams;
 mod support;

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use lockgate_wire::Offset;
 use lockgate_wire::batch::BatchHeader;
 
-use super::frame::{Frame, HEADER_BYTES, encode_header, frame_bytes};
+use super::frame::{Frame, HEADER_BYTES, VERSION, encode_header, frame_bytes};
 use super::read::Position;
 use super::retention::is_older;
 use super::summary::Segment;
@@ -37,9 +37,9 @@ impl Segments {
                 ops.push(FileOp::Write { path, offset: segment.bytes, pieces: Vec::new() });
             }
             let Some(FileOp::Write { pieces, .. }) = ops.last_mut() else { unreachable!("only writes are planned") };
-            headers.extend_from_slice(&encode_header(batch, false));
+            headers.extend_from_slice(&encode_header(batch, VERSION));
             pieces.extend([headers.split().freeze(), batch.batch.clone()]);
-            segment.add(&written_frame(batch, max_timestamp, false), self.config.index_interval_bytes);
+            segment.add(&written_frame(batch, max_timestamp, VERSION), self.config.index_interval_bytes);
         }
         if let Some(last) = self.segments.back()
             && !ops.is_empty()
@@ -58,6 +58,7 @@ impl Segments {
 
     pub(super) fn assert_continues(&self, batch: &StoredBatch) {
         let end = self.end();
+        assert!(!self.has_stage(), "staged frames occupy the end of the files");
         assert!(batch.count > 0 && u32::try_from(batch.batch.len()).is_ok(), "a batch has records and a u32 size");
         assert_eq!(batch.base_offset, end.offset, "a batch begins where the log ends");
         assert!(
@@ -73,12 +74,15 @@ impl Segments {
     /// Time is what the log says, not a clock: so what is copied or comes from the journal is divided too. Where nothing is
     /// appended no segment has to end, as [`Segments::expire`] takes the last one as it is.
     pub(super) fn needs_new_segment(&self, batch: &StoredBatch) -> bool {
-        self.segments.back().is_none_or(|last| {
-            let full = last.bytes.saturating_add(frame_bytes(batch)) > self.config.segment_bytes;
-            let since = last.first_append_time.unwrap_or(batch.append_time);
-            let old = self.config.segment_ms.is_some_and(|ms| is_older(since, batch.append_time, ms));
-            last.sealed || self.is_going(last) || (full || old) && last.last_index != batch.index
-        })
+        self.segments.back().is_none_or(|last| self.is_closed_to(last, batch))
+    }
+
+    /// Whether the batch has to begin a new segment after this one.
+    pub(super) fn is_closed_to(&self, last: &Segment, batch: &StoredBatch) -> bool {
+        let full = last.bytes.saturating_add(frame_bytes(batch)) > self.config.segment_bytes;
+        let since = last.first_append_time.unwrap_or(batch.append_time);
+        let old = self.config.segment_ms.is_some_and(|ms| is_older(since, batch.append_time, ms));
+        last.sealed || self.is_going(last) || (full || old) && last.last_index != batch.index
     }
 }
 
@@ -88,13 +92,13 @@ pub(super) fn max_timestamp(batch: &StoredBatch) -> i64 {
 }
 
 /// What the segments take account of when this batch is appended.
-pub(super) fn written_frame(batch: &StoredBatch, max_timestamp: i64, is_ahead: bool) -> Frame {
+pub(super) fn written_frame(batch: &StoredBatch, max_timestamp: i64, version: u8) -> Frame {
     let StoredBatch { index, term, append_time, base_offset, count, .. } = *batch;
     Frame {
         batch: StoredBatch { index, term, append_time, base_offset, count, batch: Bytes::new() },
         bytes: HEADER_BYTES + batch.batch.len(),
         max_timestamp,
         crc: 0,
-        is_ahead,
+        version,
     }
 }

@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use lockgate_wire::Offset;
 
 use super::append::{max_timestamp, written_frame};
-use super::frame::{HEADER_BYTES, encode_header};
+use super::frame::{HEADER_BYTES, VERSION, VERSION_AHEAD, encode_header};
 use super::read::Position;
 use super::summary::Segment;
 use super::{Segments, StoredBatch, log_path};
@@ -104,13 +104,14 @@ impl Segments {
                 let path = log_path(&self.config.directory, segment.base);
                 writes.push(DataWrite { path, offset: segment.bytes, pieces: Vec::new(), bytes: 0, is_whole, is_new });
             }
-            let header = encode_header(batch, is_ahead);
+            let version = if is_ahead { VERSION_AHEAD } else { VERSION };
+            let header = encode_header(batch, version);
             let crc = get_u32(&header, 0);
             headers.extend_from_slice(&header);
             let write = writes.last_mut().expect("one was added for the segment");
             write.pieces.extend([headers.split().freeze(), batch.batch.clone()]);
             let byte = segment.bytes;
-            segment.add(&written_frame(batch, max_timestamp(batch), is_ahead), self.config.index_interval_bytes);
+            segment.add(&written_frame(batch, max_timestamp(batch), version), self.config.index_interval_bytes);
             let bytes = segment.bytes - byte;
             write.bytes += bytes as usize;
             if is_ahead {
@@ -141,7 +142,7 @@ impl Segments {
     }
 
     /// The logs that have something that is not durable, but for the one that `batch` goes to.
-    fn syncs_before(&self, batch: &StoredBatch) -> Vec<DataWrite> {
+    pub(super) fn syncs_before(&self, batch: &StoredBatch) -> Vec<DataWrite> {
         let goes_on = !self.needs_new_segment(batch);
         let others = self.segments.len() - usize::from(goes_on);
         let behind = self.segments.iter().take(others).filter(|segment| segment.durable_bytes < segment.bytes);
@@ -158,7 +159,7 @@ impl Segments {
 }
 
 /// An append once more, this time to be durable.
-fn again(append: &FileOp) -> Option<DataWrite> {
+pub(super) fn again(append: &FileOp) -> Option<DataWrite> {
     let FileOp::Write { path, offset, pieces } = append else { return None };
     let bytes = pieces.iter().map(Bytes::len).sum();
     let (path, pieces) = (path.clone(), pieces.clone());
@@ -166,7 +167,7 @@ fn again(append: &FileOp) -> Option<DataWrite> {
 }
 
 /// Ends a segment's write with zeros at the end of a block.
-fn fill_block(segment: Option<&mut Segment>, writes: &mut [DataWrite]) {
+pub(super) fn fill_block(segment: Option<&mut Segment>, writes: &mut [DataWrite]) {
     let (Some(segment), Some(write)) = (segment, writes.last_mut()) else { return };
     segment.fill_block();
     let bytes = write.bytes.next_multiple_of(BLOCK_BYTES);

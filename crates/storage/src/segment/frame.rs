@@ -13,7 +13,8 @@
 //!
 //! The version says whether the journal had the batch before: 1, it had; 2, the frame was written *ahead* of its journal
 //! record, which refers to it. Frames written ahead begin at a block and end with zeros up to the next one, the *filler*:
-//! what is durable and in no other place shares no block with what is written later.
+//! what is durable and in no other place shares no block with what is written later. Version 3 is version 2 for
+//! a replicated partition: the frame was *staged* before it was committed, and only the journal knows whether it counts.
 
 use bytes::Bytes;
 use lockgate_wire::batch::{BatchHeader, HEADER_BYTES as BATCH_HEADER_BYTES};
@@ -29,8 +30,10 @@ pub(super) const HEADER_BYTES: usize = 48;
 pub(super) const MIN_FRAME_BYTES: usize = HEADER_BYTES + BATCH_HEADER_BYTES;
 /// The version of a batch that the journal had before.
 pub(super) const VERSION: u8 = 1;
-/// The version of a batch that is written ahead of its journal record, and the latest that is known.
+/// The version of a batch that is written ahead of its journal record.
 pub(super) const VERSION_AHEAD: u8 = 2;
+/// The same for a batch that may never be committed. It is the latest known version.
+pub(super) const VERSION_STAGED: u8 = 3;
 /// First byte of a batch that its own checksum covers.
 const BATCH_CRC_FROM: usize = 21;
 const MAGIC: [u8; 3] = *b"LGF";
@@ -45,8 +48,18 @@ pub(super) struct Frame {
     pub(super) max_timestamp: i64,
     /// The header's checksum, which goes over the batch's: it stands for all of the frame.
     pub(super) crc: u32,
+    pub(super) version: u8,
+}
+
+impl Frame {
     /// Whether it was written ahead of its journal record.
-    pub(super) is_ahead: bool,
+    pub(super) fn is_ahead(&self) -> bool {
+        self.version != VERSION
+    }
+
+    pub(super) fn without_payload(&self) -> Self {
+        Self { batch: StoredBatch { batch: Bytes::new(), ..self.batch }, ..*self }
+    }
 }
 
 /// Why there is no frame at the front of some bytes.
@@ -79,10 +92,10 @@ pub(super) fn filler(bytes: &[u8], position: u64, fault: Fault, is_end: bool) ->
 }
 
 /// The header of a batch's frame.
-pub(super) fn encode_header(batch: &StoredBatch, is_ahead: bool) -> [u8; HEADER_BYTES] {
+pub(super) fn encode_header(batch: &StoredBatch, version: u8) -> [u8; HEADER_BYTES] {
     let mut h = [0; HEADER_BYTES];
     h[4..7].copy_from_slice(&MAGIC);
-    h[7] = if is_ahead { VERSION_AHEAD } else { VERSION };
+    h[7] = version;
     h[8..16].copy_from_slice(&batch.index.0.to_le_bytes());
     h[16..24].copy_from_slice(&batch.term.0.to_le_bytes());
     h[24..32].copy_from_slice(&batch.append_time.0.to_le_bytes());
@@ -111,9 +124,9 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Frame, Fault> {
     if get_u32(header, 0) != header_crc(header, &bytes[HEADER_BYTES..]) {
         return Err(Fault::Bad("the frame header's checksum does not match"));
     }
-    let is_ahead = header[7] == VERSION_AHEAD;
-    if !is_ahead && header[7] != VERSION {
-        return Err(Fault::Version(header[7]));
+    let version = header[7];
+    if !(VERSION..=VERSION_STAGED).contains(&version) {
+        return Err(Fault::Version(version));
     }
     let (base_offset, count, size) = (get_u64(header, 32), get_u32(header, 40), get_u32(header, 44) as usize);
     if count == 0 || size < BATCH_HEADER_BYTES || base_offset > i64::MAX as u64 - u64::from(count) {
@@ -140,5 +153,5 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Frame, Fault> {
         batch,
     };
     let crc = get_u32(header, 0);
-    Ok(Frame { batch, bytes: whole, max_timestamp: batch_header.max_timestamp, crc, is_ahead })
+    Ok(Frame { batch, bytes: whole, max_timestamp: batch_header.max_timestamp, crc, version })
 }

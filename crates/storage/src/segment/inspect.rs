@@ -3,7 +3,7 @@
 
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
-use super::frame::{self, Fault, VERSION_AHEAD};
+use super::frame::{self, Fault, VERSION_STAGED};
 use super::{LogPoint, index, start};
 use crate::disk::{Disk, DiskResult};
 
@@ -104,7 +104,7 @@ pub fn frames(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(FrameFacts)) ->
             Fault::Incomplete(_) => Some("the file ends within a frame".to_owned()),
             Fault::Bad(reason) => Some(reason.to_owned()),
             Fault::Version(found) => {
-                Some(format!("it has format version {found}, this release supports {VERSION_AHEAD}"))
+                Some(format!("it has format version {found}, this release supports {VERSION_STAGED}"))
             }
         };
         return Ok(LogEnd { position, fault });
@@ -122,7 +122,7 @@ fn facts(frame: &frame::Frame, position: u64) -> FrameFacts {
         base_offset: batch.base_offset,
         count: batch.count,
         max_timestamp: frame.max_timestamp,
-        is_ahead: frame.is_ahead,
+        is_ahead: frame.is_ahead(),
     }
 }
 

@@ -22,6 +22,7 @@ mod read;
 mod retention;
 mod scrub;
 mod seal;
+mod staging;
 mod start;
 mod summary;
 #[cfg(test)]
@@ -39,6 +40,8 @@ pub use open::{Cut, Limit, OpenReport, Survey, sealed_end};
 pub use read::{Parsed, Position};
 pub use retention::Retention;
 pub use scrub::{Damage, Scrub, ScrubPlace, Scrubbed};
+use staging::Stage;
+pub use staging::ToStage;
 use summary::Segment;
 
 /// Default distance of two entries of a segment's index.
@@ -79,6 +82,11 @@ impl StoredBatch {
     /// The offset after its last record.
     pub fn end_offset(&self) -> Offset {
         self.base_offset.plus(u64::from(self.count))
+    }
+
+    /// The place after its last record.
+    pub fn end(&self) -> LogPoint {
+        LogPoint { offset: self.end_offset(), index: self.index, term: self.term }
     }
 }
 
@@ -159,6 +167,7 @@ pub struct Segments {
     in_flight: Option<Maintenance>,
     /// A sync of a log failed: what it held may never reach the device, so nothing is sealed until the next open.
     sync_failed: bool,
+    stage: Stage,
 }
 
 /// A plan that excludes others of its kind until it is confirmed.

@@ -3,13 +3,17 @@
 //! First everything is looked at and nothing is changed; only when the outcome is known to be sound is the tail cut and
 //! what does not belong removed. Sound means: no fault lies before a sealed segment.
 
+mod unconfirmed;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use lockgate_wire::{LogIndex, Offset};
 
+use self::unconfirmed::Unconfirmed;
 use super::external::Place;
-use super::frame::{self, Fault, Frame, VERSION_AHEAD};
+use super::frame::{self, Fault, Frame, VERSION_STAGED};
 use super::read::Position;
+use super::staging::{Stage, StagedFrame};
 use super::summary::Segment;
 use super::{LogPoint, SegmentConfig, SegmentError, Segments, index, index_path, log_path, start};
 use crate::disk::{Disk, FileOp, Path};
@@ -104,7 +108,7 @@ impl Limit {
     fn excludes(self, frame: &Frame) -> Option<&'static str> {
         match self {
             Self::UpTo(last) if frame.batch.index > last => Some("an entry that the journal does not have"),
-            Self::AheadUpTo(last) if frame.is_ahead && frame.batch.index > last => {
+            Self::AheadUpTo(last) if frame.is_ahead() && frame.batch.index > last => {
                 Some("it was written ahead of a journal record that was never written")
             }
             _ => None,
@@ -121,6 +125,9 @@ pub struct Survey {
     found: VecDeque<Segment>,
     /// Frames of unsealed segments that were written ahead, by offset.
     ahead: BTreeMap<Offset, Place>,
+    unconfirmed: Unconfirmed,
+    /// Frames behind `found` that stay in the files.
+    staged: VecDeque<StagedFrame>,
     report: OpenReport,
 }
 
@@ -177,8 +184,10 @@ impl Survey {
                 made => made?,
             }
         }
-        tidy(disk, &self.config.directory, &self.files, &self.found, &mut self.report)?;
-        Ok((Segments::with(self.config, self.start, self.found), self.report))
+        tidy(disk, &self.config.directory, &self.files, &self.kept(), &mut self.report)?;
+        let mut segments = Segments::with(self.config, self.start, self.found);
+        segments.stage.frames = self.staged;
+        Ok((segments, self.report))
     }
 }
 
@@ -204,6 +213,8 @@ impl Segments {
             start: LogPoint::default(),
             found: VecDeque::new(),
             ahead: BTreeMap::new(),
+            unconfirmed: Unconfirmed::default(),
+            staged: VecDeque::new(),
             report: OpenReport::default(),
             files,
             config,
@@ -245,6 +256,7 @@ impl Segments {
             synced: start,
             in_flight: None,
             sync_failed: false,
+            stage: Stage::default(),
         };
         segments.advance_synced();
         segments
@@ -351,11 +363,14 @@ impl Survey {
                 break;
             }
             let (segment, fault) = match sealed.remove(&base) {
-                Some(segment) => (segment, None),
+                Some(segment) => {
+                    self.unconfirmed.confirm();
+                    (segment, None)
+                }
                 None => {
                     // Its sync may have failed in an earlier process: what is believed here is sealed one day.
                     disk.forget_cached(&path)?;
-                    let scan = scan(disk, &self.config, &path, file_bytes, (end, limit))?;
+                    let scan = scan(disk, &self.config, &path, file_bytes, (end, limit), &mut self.unconfirmed)?;
                     self.report.scanned += 1;
                     self.report.scanned_bytes += scan.segment.bytes;
                     self.ahead.extend(scan.ahead);
@@ -421,6 +436,7 @@ fn scan(
     path: &Path,
     file_bytes: u64,
     (previous, limit): (LogPoint, Limit),
+    unconfirmed: &mut Unconfirmed,
 ) -> Result<Scan, SegmentError> {
     let mut segment = Segment::new(previous.offset);
     let mut ahead = Vec::new();
@@ -434,8 +450,10 @@ fn scan(
                 Ok(frame) => match limit.excludes(&frame) {
                     Some(why) => break Fault::Bad(why),
                     None if follows(&frame, end) => {
-                        if frame.is_ahead {
-                            ahead.push((frame.batch.base_offset, place(&segment, &frame)));
+                        let place = place(&segment, &frame);
+                        unconfirmed.scanned(end, &segment, &frame, place);
+                        if frame.is_ahead() {
+                            ahead.push((frame.batch.base_offset, place));
                         }
                         drop(rest.split_to(frame.bytes));
                         segment.add(&frame, config.index_interval_bytes);
@@ -451,6 +469,7 @@ fn scan(
                 Some(len) if len <= rest.len() => {
                     drop(rest.split_to(len));
                     segment.fill_block();
+                    unconfirmed.padded(&segment);
                 }
                 Some(len) => break Fault::Incomplete(len),
                 None => break fault,
@@ -465,7 +484,7 @@ fn scan(
             Fault::Incomplete(_) => Some("the file ends within a frame"),
             Fault::Bad(reason) => Some(reason),
             Fault::Version(found) => {
-                return Err(SegmentError::UnknownVersion { path: path.clone(), found, known: VERSION_AHEAD });
+                return Err(SegmentError::UnknownVersion { path: path.clone(), found, known: VERSION_STAGED });
             }
         };
     };

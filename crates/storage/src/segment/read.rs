@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use lockgate_wire::Offset;
 
-use super::frame::{self, Fault, VERSION_AHEAD};
+use super::frame::{self, Fault, VERSION_STAGED};
 use super::summary::Segment;
 use super::{SegmentError, Segments, StoredBatch, log_path};
 use crate::disk::FileOp;
@@ -134,7 +134,7 @@ impl Segments {
             Fault::Version(found) => Err(SegmentError::UnknownVersion {
                 path: log_path(&self.config.directory, at.segment),
                 found,
-                known: VERSION_AHEAD,
+                known: VERSION_STAGED,
             }),
             Fault::Bad(reason) => Err(self.damage(at, 0, reason)),
         }

@@ -37,7 +37,8 @@ impl Segments {
         for (gone, segment) in self.segments.iter().enumerate() {
             kept_bytes -= segment.bytes;
             let needed = keep_from.is_some_and(|offset| segment.end > offset);
-            let in_writing = self.written_bytes(segment) < segment.bytes;
+            let is_staged_on = gone + 1 == self.segments.len() && self.has_stage();
+            let in_writing = self.written_bytes(segment) < segment.bytes || is_staged_on;
             let too_old = policy.max_age_ms.is_some_and(|max| is_older(segment.max_append_time, now, max));
             let too_much = policy.max_bytes.is_some_and(|max| kept_bytes >= max) && gone + 1 < self.segments.len();
             let is_purged = segment.end <= policy.purged;
@@ -58,6 +59,7 @@ impl Segments {
     /// If the place is not behind the end, or a plan is in flight.
     pub fn begin_anew(&mut self, start: LogPoint) -> Vec<FileOp> {
         assert!(start.offset > self.end_offset() && self.in_flight.is_none() && self.unwritten.is_empty());
+        assert!(!self.has_stage(), "the journal may refer to staged frames");
         let directory = &self.config.directory;
         let files = |segment: &Segment| [log_path(directory, segment.base), index_path(directory, segment.base)];
         let paths: Vec<Path> = self.segments.iter().flat_map(files).collect();

@@ -59,6 +59,11 @@ impl Segment {
         }
     }
 
+    /// A copy without the sparse index.
+    pub(super) fn without_marks(&self) -> Self {
+        Self { marks: Vec::new(), ..*self }
+    }
+
     /// Takes account of a frame at the segment's end.
     pub(super) fn add(&mut self, frame: &Frame, index_interval_bytes: u32) {
         let batch = &frame.batch;

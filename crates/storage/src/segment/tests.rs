@@ -7,6 +7,7 @@ mod power_loss;
 mod reading;
 mod retaining;
 mod scrubbing;
+mod staging;
 
 use bytes::Bytes;
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};

@@ -179,7 +179,7 @@ fn entries_that_go_back_or_end_elsewhere_than_sealed_are_damage() {
         let frame = StoredBatch { index: LogIndex(wrong), ..frames[number].clone() };
         let from = frames[..number].iter().map(frame::frame_bytes).sum::<u64>() as usize;
         log.change(&file(Offset(0), "log"), |bytes| {
-            bytes.splice(from..from + frame::HEADER_BYTES, frame::encode_header(&frame, false));
+            bytes.splice(from..from + frame::HEADER_BYTES, frame::encode_header(&frame, frame::VERSION));
         });
         assert_eq!(log.read_all().len(), 30, "a reader takes it");
         let found = log.pass(1 << 20);

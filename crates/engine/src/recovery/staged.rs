@@ -1,0 +1,65 @@
+//! Staged frames at startup. The journal decides which are committed, which stay staged, and which are stale.
+
+use std::collections::BTreeMap;
+
+use lockgate_consensus::{Entry, EntryKind, RecoveredGroup};
+use lockgate_storage::disk::Disk;
+use lockgate_storage::segment::{SegmentError, StoredBatch, Survey};
+use lockgate_wire::LogIndex;
+
+use crate::machine::entry::{self, Stamp};
+
+/// Drops the unconfirmed frames from the first whose entry was replaced or is above `last`. Returns whether there was one.
+///
+/// Frames below the base are not compared: a base is recorded only while the files have no stale frames.
+pub(crate) fn drop_stale(survey: &mut Survey, group: &RecoveredGroup, last: LogIndex) -> bool {
+    let is_stale = |batch: &StoredBatch| {
+        let logged = match batch.index.cmp(&group.base.index) {
+            std::cmp::Ordering::Less => None,
+            std::cmp::Ordering::Equal => Some(group.base.term),
+            std::cmp::Ordering::Greater => entry_at(group, batch.index).map(|entry| entry.term),
+        };
+        // An entry is forgotten while the journal is read only if the log has no batch there, or a confirmed one.
+        !(group.kept_from..=last).contains(&batch.index) || logged.is_some_and(|term| term != batch.term)
+    };
+    let first = survey.unconfirmed().position(is_stale);
+    first.inspect(|count| survey.keep_unconfirmed(*count)).is_some()
+}
+
+/// Ends the log at the last entry that is known to be committed. Later entries that the journal refers to stay staged,
+/// and get their data back in `group`, since Raft may still apply them or send them to other replicas.
+pub(super) fn restore(
+    disk: &dyn Disk,
+    survey: &mut Survey,
+    group: &mut RecoveredGroup,
+    checkpoint: LogIndex,
+) -> Result<(), SegmentError> {
+    let is_external = |entry: &&Entry| entry.kind == EntryKind::External;
+    let hints = group.entries.iter().filter(is_external).filter_map(|entry| entry::applied_before(&entry.context));
+    let known = [group.commit, group.base.index, checkpoint, survey.confirmed_end().index];
+    let committed = hints.chain(known).max().unwrap_or_default();
+    let is_needed =
+        |batch: &StoredBatch| batch.index <= committed || entry_at(group, batch.index).filter(is_external).is_some();
+    let needed = survey.unconfirmed().rposition(is_needed).map_or(0, |last| last + 1);
+    survey.keep_unconfirmed(needed);
+
+    let adopted = survey.unconfirmed().take_while(|batch| batch.index <= committed).count();
+    let mut staged: BTreeMap<LogIndex, Vec<StoredBatch>> = BTreeMap::new();
+    for batch in survey.stage_after(disk, adopted)? {
+        staged.entry(batch.index).or_default().push(batch);
+    }
+    for (index, batches) in staged {
+        let (context, data) = entry::copied(batches.iter().map(stamp), batches.iter().map(|batch| &batch.batch));
+        group.restore_external(index, context, data);
+    }
+    Ok(())
+}
+
+fn entry_at(group: &RecoveredGroup, index: LogIndex) -> Option<&Entry> {
+    group.entries.binary_search_by_key(&index, |entry| entry.index).ok().map(|at| &group.entries[at])
+}
+
+fn stamp(stored: &StoredBatch) -> Stamp {
+    let StoredBatch { base_offset, append_time, count, ref batch, .. } = *stored;
+    Stamp { base_offset, append_time, count, bytes: batch.len() as u32 }
+}
