@@ -30,10 +30,11 @@ export function h(selector, first, ...rest) {
   return { tag, props, children: flatten(hasProps ? rest : [/** @type {Child} */ (first), rest]) };
 }
 
-/** @param {Child} child @returns {(VNode | string)[]} */
-function flatten(child) {
-  if (Array.isArray(child)) return child.flatMap(flatten);
-  return [typeof child === "number" ? String(child) : /** @type {VNode | string} */ (child) || ""];
+/** @param {Child} child @param {(VNode | string)[]} [leaves] */
+function flatten(child, leaves = []) {
+  if (Array.isArray(child)) for (const one of child) flatten(one, leaves);
+  else leaves.push(typeof child === "number" ? String(child) : /** @type {VNode | string} */ (child) || "");
+  return leaves;
 }
 
 /** Draws a view into an element, and again at every redraw. @param {Element} root @param {View} view */
@@ -60,6 +61,13 @@ export function redraw() {
 
 /** @param {Element} parent @param {(VNode | string)[]} children */
 function patchChildren(parent, children) {
+  // New elements and those with only a text are the majority, and need no matching.
+  const first = parent.firstChild;
+  if (!first) return children.forEach((child) => parent.appendChild(patch(undefined, child)));
+  if (children.length === 1 && typeof children[0] === "string" && first instanceof Text && !first.nextSibling) {
+    patch(first, children[0]);
+    return;
+  }
   /** @type {(child: VNode | string | undefined, position: () => number) => string} */
   const identify = (child, position) => {
     if (typeof child !== "object") return `text ${position()}`;
@@ -73,6 +81,7 @@ function patchChildren(parent, children) {
     return patch(old && stale.delete(old) ? old : undefined, child);
   });
   stale.forEach((node) => node.remove());
+  /** @type {ChildNode | null} */
   let next = parent.firstChild;
   for (const node of nodes) {
     if (node === next) next = node.nextSibling;

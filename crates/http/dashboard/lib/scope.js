@@ -6,6 +6,7 @@ import { redraw } from "./dom.js";
 /** A slow request is repeated less often: the pause is this many times its duration, up to the maximum. */
 const BACKOFF = 5;
 const MAX_PAUSE_MS = 60_000;
+const LIST_REDRAW_MS = 500;
 const ROW_REQUESTS = 3;
 const ROW_REDRAW_MS = 200;
 const ROWS_CACHED = 200;
@@ -73,9 +74,14 @@ export class Scope {
    * @param {number} intervalMs @param {string} path @returns {Resource<any[]>}
    */
   list(intervalMs, path) {
+    let drawnAt = -Infinity;
     /** @param {unknown[]} data */
     const onPartial = (data) => {
-      if (!resource.data || resource.isPartial) Object.assign(resource, { data, isPartial: true });
+      if (resource.data && !resource.isPartial) return;
+      Object.assign(resource, { data, isPartial: true });
+      // A redraw delays the responses behind it, so pages that arrive in quick succession share one.
+      if (performance.now() - drawnAt < LIST_REDRAW_MS) return;
+      drawnAt = performance.now();
       redraw();
     };
     /** @type {Resource<any[]>} */
