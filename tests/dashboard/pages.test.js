@@ -89,6 +89,18 @@ test("a page keeps its data and says so while the server does not respond", asyn
   await until("the error to go", async () => (await page.getByRole("alert").count()) === 0);
 });
 
+test("a page whose code fails to load says so, and Retry loads it", async (t) => {
+  const page = await open(t, "groups", { expected: /ERR_FAILED/ });
+  await page.route("**/pages/settings.js", (route) => route.abort());
+  await page.reload();
+  await shown(page, "Consumer groups");
+  await page.visit("settings");
+  await shown(page, "This page could not be loaded");
+  await page.unroute("**/pages/settings.js");
+  await click(page, "Retry");
+  await shown(page, "log.level");
+});
+
 test("rates and percentiles come from differences, without nodes that restarted", () => {
   const reading = (node, incarnation, time_ms, published_records, publish_latencies) => ({
     node,

@@ -6,21 +6,9 @@ import { shortName } from "./lib/format.js";
 import { identity, isDevelopmentMode, may } from "./lib/identity.js";
 import { currentRoute, href } from "./lib/route.js";
 import { Scope, asError } from "./lib/scope.js";
-import { accessPage } from "./pages/access.js";
-import { cachePage } from "./pages/cache.js";
-import { cachesPage } from "./pages/caches.js";
-import { clusterPage } from "./pages/cluster.js";
-import { connectionsPage } from "./pages/connections.js";
-import { groupPage, groupsPage } from "./pages/groups.js";
 import { loginPage } from "./pages/login.js";
-import { overviewPage } from "./pages/overview.js";
-import { queuePage } from "./pages/queue.js";
-import { queuesPage } from "./pages/queues.js";
-import { settingsPage } from "./pages/settings.js";
-import { tenantPage } from "./pages/tenants.js";
-import { topicPage } from "./pages/topic.js";
-import { topicsPage } from "./pages/topics.js";
 import { closeDialogs } from "./ui/dialog.js";
+import { LazyPage } from "./ui/lazy.js";
 import { badge, button, loaded, switcher } from "./ui/widgets.js";
 
 /** @import { View } from "./lib/dom.js" */
@@ -30,62 +18,84 @@ import { badge, button, loaded, switcher } from "./ui/widgets.js";
  * @property {string} id
  * @property {string} label
  * @property {string} icon An SVG path.
- * @property {(scope: Scope) => View} page
- * @property {(scope: Scope, name: string) => View} [detail] The page of one of its objects.
+ * @property {LazyPage} page
+ * @property {LazyPage} [detail] The page of one of its objects.
  * @property {() => boolean} [isOffered]
  */
 
 const IDENTITY_INTERVAL_MS = 30_000;
+const PRELOAD_DELAY_MS = 3000;
 
 /** @type {Section[]} */
 const SECTIONS = [
-  { id: "overview", label: "Overview", page: overviewPage, isOffered: may.viewCluster, icon: "M2 10h4l2-6 4 12 2-6h4" },
+  {
+    id: "overview",
+    label: "Overview",
+    page: new LazyPage(async () => (await import("./pages/overview.js")).overviewPage),
+    isOffered: may.viewCluster,
+    icon: "M2 10h4l2-6 4 12 2-6h4",
+  },
   {
     id: "cluster",
     label: "Cluster",
-    page: clusterPage,
+    page: new LazyPage(async () => (await import("./pages/cluster.js")).clusterPage),
     isOffered: may.viewCluster,
     icon: "M7.5 2.5h5v5h-5zM2 12.5h5v5H2zM13 12.5h5v5h-5zM10 7.5V10M4.5 12.5V10h11v2.5",
   },
   {
     id: "topics",
     label: "Topics",
-    page: topicsPage,
-    detail: topicPage,
+    page: new LazyPage(async () => (await import("./pages/topics.js")).topicsPage),
+    detail: new LazyPage(async () => (await import("./pages/topic.js")).topicPage),
     icon: "m10 3 8 4-8 4-8-4zM2 10.5l8 4 8-4M2 14l8 4 8-4",
   },
-  { id: "queues", label: "Queues", page: queuesPage, detail: queuePage, icon: "M3 5v10M7 5v10M11 5v10M15 7l3 3-3 3" },
-  { id: "caches", label: "Caches", page: cachesPage, detail: cachePage, icon: "M11 2 4 11.5h5.5L9 18l7-9.5h-5.5z" },
+  {
+    id: "queues",
+    label: "Queues",
+    page: new LazyPage(async () => (await import("./pages/queues.js")).queuesPage),
+    detail: new LazyPage(async () => (await import("./pages/queue.js")).queuePage),
+    icon: "M3 5v10M7 5v10M11 5v10M15 7l3 3-3 3",
+  },
+  {
+    id: "caches",
+    label: "Caches",
+    page: new LazyPage(async () => (await import("./pages/caches.js")).cachesPage),
+    detail: new LazyPage(async () => (await import("./pages/cache.js")).cachePage),
+    icon: "M11 2 4 11.5h5.5L9 18l7-9.5h-5.5z",
+  },
   {
     id: "groups",
     label: "Consumer groups",
-    page: groupsPage,
-    detail: groupPage,
+    page: new LazyPage(async () => (await import("./pages/groups.js")).groupsPage),
+    detail: new LazyPage(async () => (await import("./pages/groups.js")).groupPage),
     icon: "M2 10h16M6 10l5-6h7M6 10l5 6h7",
   },
   {
     id: "connections",
     label: "Connections",
-    page: connectionsPage,
+    page: new LazyPage(async () => (await import("./pages/connections.js")).connectionsPage),
     isOffered: may.viewCluster,
     icon: "M3 6h14l-3-3M17 14H3l3 3",
   },
   {
     id: "access",
     label: "Access",
-    page: accessPage,
-    detail: tenantPage,
+    page: new LazyPage(async () => (await import("./pages/access.js")).accessPage),
+    detail: new LazyPage(async () => (await import("./pages/tenants.js")).tenantPage),
     isOffered: () => may.viewCluster() || may.manageTenant(),
     icon: "M4 9h12v8H4zM7 9V6a3 3 0 0 1 6 0v3M10 12v2",
   },
   {
     id: "settings",
     label: "Settings",
-    page: settingsPage,
+    page: new LazyPage(async () => (await import("./pages/settings.js")).settingsPage),
     isOffered: may.viewCluster,
     icon: "M3 5h14M3 10h14M3 15h14M7 3v4M13 8v4M8 13v4",
   },
 ];
+
+/** @param {Section} section @param {string} name */
+const pageOf = (section, name) => (name && section.detail) || section.page;
 
 let isMenuOpen = false;
 /** Set while the user has to sign in. @type {View | undefined} */
@@ -166,7 +176,7 @@ function session(scope) {
     if (!requested) history.replaceState(null, "", href(open.id));
     const start = (/** @type {Scope} */ page) => {
       document.title = `${shortName(name) || open.label} · Lockgate`;
-      return name && open.detail ? open.detail(page, name) : open.page(page);
+      return pageOf(open, name).start(page, name);
     };
     return h(
       "div.shell",
@@ -191,6 +201,14 @@ addEventListener("hashchange", ({ oldURL, newURL }) => {
   }
   redraw();
 });
+
+// The first page loads while the credentials are checked. The others follow soon, so that navigation needs no more
+// code from a node that has since stopped or been upgraded.
+const first = currentRoute();
+pageOf(SECTIONS.find(({ id }) => id === first.section) ?? SECTIONS[0], first.name).load();
+setTimeout(() => {
+  for (const { page, detail } of SECTIONS) [page, detail].forEach((one) => one?.load());
+}, PRELOAD_DELAY_MS);
 
 const show = switcher(new Scope());
 mount(/** @type {HTMLElement} */ (document.getElementById("app")), () =>
