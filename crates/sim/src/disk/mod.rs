@@ -335,7 +335,7 @@ impl Disk for SimDisk {
             result = result.and(Err(full("write", path)));
         }
         let mut at = offset;
-        for piece in pieces {
+        for piece in pieces.iter().filter(|piece| !piece.is_empty()) {
             let part = piece.slice(..(piece.len() as u64).min(left) as usize);
             if part.is_empty() {
                 break;
