@@ -6,7 +6,7 @@
 //
 // Node 22 or later; Node 20 needs --experimental-websocket. A page's origin must be in the broker's `websocket.origins`.
 // Any broker of a cluster will do: the client follows redirects to the partition's leader. It does not authenticate.
-// See docs/protocol.md and crates/wire/proto/lockgate.proto.
+// See docs/reference/protocol.md and crates/wire/proto/lockgate.proto.
 
 const [HELLO, TOPOLOGY, PUBLISH, FETCH] = [1, 16, 32, 55];
 const ERROR = 3;

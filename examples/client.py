@@ -5,7 +5,7 @@
     python3 examples/client.py 127.0.0.1:7400 orders "10 apples"
 
 Any broker of a cluster will do: the client follows redirects to the partition's leader. It supports neither TLS nor
-authentication. See docs/protocol.md and crates/wire/proto/lockgate.proto.
+authentication. See docs/reference/protocol.md and crates/wire/proto/lockgate.proto.
 """
 
 import socket

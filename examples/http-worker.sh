@@ -5,7 +5,7 @@
 #   lockgate queue create jobs
 #   examples/http-worker.sh http://127.0.0.1:7480/v1/tenants/default/namespaces/default/topics/jobs/groups/default cat
 #
-# LOCKGATE_API_KEY holds an API key or a token, if the broker requires one. See docs/http-api.md.
+# LOCKGATE_API_KEY holds an API key or a token, if the broker requires one. See docs/clients/http-api.md.
 set -euo pipefail
 
 if (($# < 2)); then

@@ -92,7 +92,7 @@ if [[ -z $file ]]; then
     file=$work/text
     # A release archive has no sources.
     shopt -s nullglob
-    cat README.md docs/*.md crates/*/src/*.rs |
+    cat README.md docs/*/*.md crates/*/src/*.rs |
         awk -v n=$default_lines '{ text[NR] = $0 } END { for (i = 0; i < n; i++) print text[i % NR + 1] }' >"$file"
 fi
 # Line numbers make every record unique and restore the order across partitions.

@@ -1,1 +1,1 @@
-"""Runs the benchmarks and writes their results to docs/performance.md."""
+"""Runs the benchmarks and writes their results to docs/reference/performance.md."""

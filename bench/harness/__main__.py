@@ -1,4 +1,4 @@
-"""Runs the benchmarks and rewrites the table and the plot in docs/performance.md, after every run of a group."""
+"""Runs the benchmarks and rewrites the table and plot in docs/reference/performance.md after each run of a group."""
 
 import argparse
 import os
@@ -15,7 +15,7 @@ from harness.groups import GROUPS, SWEEP, TARGETS
 from harness.model import Group, Report
 from harness.process import ROOT, BenchError
 
-PAGE = ROOT / "docs/performance.md"
+PAGE = ROOT / "docs/reference/performance.md"
 # A missing key or an unparsable value means that a benchmark's output has changed.
 FAILURES = (BenchError, OSError, subprocess.SubprocessError, LookupError, ValueError, TypeError, ZeroDivisionError)
 

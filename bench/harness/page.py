@@ -1,4 +1,4 @@
-"""The generated sections of docs/performance.md, which is the only store of results."""
+"""The generated sections of docs/reference/performance.md, which is the only store of results."""
 
 import math
 import statistics

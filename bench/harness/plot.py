@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.model import Report
 
-IMAGE = "images/latency-throughput.svg"
+IMAGE = "../images/latency-throughput.svg"
 # Colours that remain distinct with colour blindness, and a marker for each.
 STYLES = {"lockgate": ("#0072b2", "o"), "nats": ("#d55e00", "s"), "redis": ("#009e73", "^"), "valkey": ("#cc79a7", "D")}
 

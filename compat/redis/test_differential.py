@@ -23,7 +23,7 @@ def exchange(connection, commands):
 
 
 def is_known_difference(command, ours, theirs):
-    """The errors that docs/redis.md lists as different from Redis's."""
+    """The errors that docs/clients/redis.md lists as different from Redis's."""
     if not isinstance(ours, Error):
         return False
     match command[0].upper():

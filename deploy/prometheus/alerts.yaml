@@ -1,4 +1,4 @@
-# Alert rules for Lockgate; docs/metrics.md explains the conditions. Scrape all nodes of a cluster in one job.
+# Alert rules for Lockgate; docs/reference/metrics.md explains the conditions. Scrape all nodes of a cluster in one job.
 # Free disk space and memory need rules from your host monitoring.
 groups:
   - name: lockgate-critical

@@ -1,4 +1,4 @@
-# docs/kubernetes.md in the Lockgate repository describes layouts, upgrades and scaling.
+# docs/operations/kubernetes.md in the Lockgate repository describes layouts, upgrades and scaling.
 
 image:
   # Build deploy/Dockerfile and push it to your registry.
@@ -87,7 +87,8 @@ controllers:
   nodeSelector: {}
   tolerations: []
 
-# Server settings for every node, as in docs/configuration.md. Example: {log.format: json, journal.max_bytes: 2GiB}
+# Server settings for every node, as in docs/reference/configuration.md.
+# Example: {log.format: json, journal.max_bytes: 2GiB}
 settings: {}
 
 # The client Service.
