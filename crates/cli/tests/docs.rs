@@ -21,14 +21,14 @@ fn the_protocol_page_lists_every_error_with_its_code_and_advice() {
         .iter()
         .map(|kind| (kind.name().to_owned(), vec![kind.code().to_string(), advice(kind.advice()).to_owned()]))
         .collect();
-    assert_eq!(table("docs/protocol.md", "errors", 2), expected);
+    assert_eq!(table("docs/reference/protocol.md", "errors", 2), expected);
 }
 
 #[test]
 fn the_protocol_page_lists_every_operation_with_its_number() {
     let expected: BTreeMap<String, Vec<String>> =
         Op::ALL.iter().map(|op| (op.name().to_owned(), vec![op.number().to_string()])).collect();
-    assert_eq!(table("docs/protocol.md", "operations", 1), expected);
+    assert_eq!(table("docs/reference/protocol.md", "operations", 1), expected);
 }
 
 #[test]
@@ -42,14 +42,14 @@ fn the_protocol_page_states_the_limits_of_frames() {
     ]
     .map(|(name, bytes)| (name.to_owned(), vec![bytes.to_string()]))
     .into();
-    assert_eq!(table("docs/protocol.md", "frame limits", 1), expected);
+    assert_eq!(table("docs/reference/protocol.md", "frame limits", 1), expected);
 }
 
 #[test]
 fn the_configuration_page_has_the_servers_settings_as_the_binary_prints_them() {
     let printed = Command::new(env!("CARGO_BIN_EXE_lockgate")).args(["config", "docs"]).output().unwrap();
     assert!(printed.status.success(), "{printed:?}");
-    holds("docs/configuration.md", "server settings", &String::from_utf8(printed.stdout).unwrap());
+    holds("docs/reference/configuration.md", "server settings", &String::from_utf8(printed.stdout).unwrap());
 }
 
 #[test]
@@ -60,19 +60,19 @@ fn the_configuration_page_has_the_settings_of_topics() {
         let (name, kinds, default) = (setting.name, kinds.join(", "), setting.default);
         let _ = writeln!(text, "| `{name}` | {kinds} | `{default}` | {} | {} |", setting.bounds(), setting.description);
     }
-    holds("docs/configuration.md", "topic settings", &text);
+    holds("docs/reference/configuration.md", "topic settings", &text);
 }
 
 #[test]
 fn the_metrics_page_has_every_metric() {
-    holds("docs/metrics.md", "metrics", &documentation());
+    holds("docs/reference/metrics.md", "metrics", &documentation());
 }
 
 #[test]
 fn every_metric_that_a_page_speaks_of_exists() {
     let mut named = 0;
-    for page in pages().iter().filter(|page| page.parent() == Some(&root().join("docs"))) {
-        let text = fs::read_to_string(page).unwrap();
+    for page in manual() {
+        let text = fs::read_to_string(&page).unwrap();
         let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
         let is_crate = |name: &str| root().join("crates").join(name).exists();
         let names = words.filter(|word| word.strip_prefix("lockgate_").is_some_and(|rest| !is_crate(rest)));
@@ -97,7 +97,7 @@ fn every_case_from_the_field_is_held_by_tests_that_exist() {
 
 #[test]
 fn every_message_of_the_troubleshooting_page_is_held_by_tests_that_use_its_words() {
-    let page = fs::read_to_string(root().join("docs/troubleshooting.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/operations/troubleshooting.md")).unwrap();
     let mut told: Vec<String> = Vec::new();
     for heading in ["Startup messages", "Runtime messages"] {
         let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
@@ -112,7 +112,7 @@ fn every_message_of_the_troubleshooting_page_is_held_by_tests_that_use_its_words
         .filter_map(|(what, names)| Some((what.strip_prefix('`')?.strip_suffix('`')?.to_owned(), names)));
     let held: BTreeMap<String, Vec<String>> = held.collect();
     let named: Vec<String> = held.keys().cloned().collect();
-    assert_eq!(told, named, "messages of docs/troubleshooting.md, and those of crates/cli/tests/README.md");
+    assert_eq!(told, named, "messages of docs/operations/troubleshooting.md, and those of crates/cli/tests/README.md");
 
     let sources: Vec<String> = sources().iter().map(|text| spoken(text)).collect();
     let mut wrong = String::new();
@@ -263,13 +263,21 @@ fn anchors(page: &Path) -> impl Iterator<Item = String> {
 /// All pages of the repository that people read.
 fn pages() -> Vec<PathBuf> {
     let mut pages: Vec<PathBuf> = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root().join(name)).into();
-    for folder in ["docs", "docs/internals"] {
-        let entries = fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().path());
-        pages.extend(entries.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
-    }
+    pages.extend(manual());
     pages
 }
 
-fn root() -> PathBuf {
+/// The pages in all sections of `docs/`, sorted.
+pub(crate) fn manual() -> Vec<PathBuf> {
+    let entries = |folder: PathBuf| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let mut pages: Vec<PathBuf> = entries(root().join("docs"))
+        .flat_map(|path| if path.is_dir() { entries(path).collect() } else { vec![path] })
+        .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+        .collect();
+    pages.sort();
+    pages
+}
+
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
 }

@@ -182,15 +182,18 @@ fn every_crate_takes_lints_and_third_party_versions_from_the_workspace() {
 fn every_dependency_has_its_line_in_the_docs_and_every_line_its_dependency() {
     let workspace: BTreeSet<String> =
         workspace_dependencies().into_iter().filter(|name| !name.starts_with("lockgate-")).collect();
-    let page = read(&root().join("docs/dependencies.md"));
+    let page = read(&root().join("docs/reference/dependencies.md"));
     let mut documented = BTreeSet::new();
     for row in page.lines().filter_map(|line| line.strip_prefix("| `")) {
         let (name, rest) = row.split_once('`').expect("a name in a table's row ends with a backtick");
         let reason = rest.trim_start_matches([' ', '|']).split('|').next().unwrap_or_default().trim();
-        assert!(reason.len() >= 20, "docs/dependencies.md: {name} needs its reason, not {reason:?}");
-        assert!(documented.insert(name.to_owned()), "docs/dependencies.md names {name} twice");
+        assert!(reason.len() >= 20, "docs/reference/dependencies.md: {name} needs its reason, not {reason:?}");
+        assert!(documented.insert(name.to_owned()), "docs/reference/dependencies.md names {name} twice");
     }
-    assert_eq!(workspace, documented, "[workspace.dependencies] of Cargo.toml, and the rows of docs/dependencies.md");
+    assert_eq!(
+        workspace, documented,
+        "[workspace.dependencies] of Cargo.toml, and the rows of docs/reference/dependencies.md"
+    );
 }
 
 #[test]

@@ -5,13 +5,14 @@
 //! of what may be printed. Loopback's usual address is replaced by one that nobody else uses.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use crate::docs::{manual, root};
 use crate::support::{LOCKGATE, Scratch, bound, shown};
 
 /// What a newcomer reads first, in this order.
-const FIRST: [&str; 3] = ["README.md", "docs/quick-start.md", "docs/cluster.md"];
+const FIRST: [&str; 3] = ["README.md", "docs/guide/quick-start.md", "docs/operations/cluster.md"];
 
 /// Ends what a page left running, and stops at the first command that fails.
 const PROLOGUE: &str = "set -eu -o pipefail -m\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n";
@@ -45,12 +46,9 @@ fn commands(page: &str) -> Vec<String> {
 
 /// All pages, those together that share a shell.
 fn tours() -> Vec<Vec<PathBuf>> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let first = FIRST.map(|page| root.join(page)).to_vec();
-    let docs = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
-    let mut others: Vec<PathBuf> = docs.filter(|path| path.extension().is_some_and(|end| end == "md")).collect();
+    let first = FIRST.map(|page| root().join(page)).to_vec();
+    let mut others = manual();
     others.retain(|page| !first.contains(page));
-    others.sort();
     std::iter::once(first).chain(others.into_iter().map(|page| vec![page])).collect()
 }
 

@@ -37,5 +37,5 @@ pub use crate::work::{SettleError, WorkerConfig, WorkerReport};
 
 /// The examples of the documentation compile.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/rust-client.md")]
+#[doc = include_str!("../../../docs/clients/rust-client.md")]
 struct Page;

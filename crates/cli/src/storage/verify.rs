@@ -90,7 +90,7 @@ fn sealed_damage(
 fn verdict(rehearsal: &Rehearsal, reading: &Reading) -> (&'static str, &'static str) {
     let mut reports = rehearsal.shards.iter().filter_map(|shard| shard.report.as_ref());
     if !reading.damage.is_empty() || rehearsal.shards.iter().any(|shard| !shard.refused.is_empty()) {
-        ("damaged", "some data cannot be served; see docs/backup-and-repair.md")
+        ("damaged", "some data cannot be served; see docs/operations/backup-and-repair.md")
     } else if rehearsal.identity.is_none() {
         ("empty", "there is no data to verify")
     } else if !reading.findings.is_empty()

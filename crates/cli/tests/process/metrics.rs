@@ -1,4 +1,4 @@
-//! Every metric that docs/metrics.md names is moved: here, or by another test that looks at it.
+//! Every metric that docs/reference/metrics.md names is moved: here, or by another test that looks at it.
 
 use std::collections::BTreeSet;
 use std::fs;

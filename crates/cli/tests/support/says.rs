@@ -1,5 +1,6 @@
-//! Messages as docs/troubleshooting.md writes them, looked for in what a broker said: `…` and capital letters stand for what
-//! differs, and ` …` at the end for more or nothing. A test that uses the page's words holds the page and the broker together.
+//! Messages as docs/operations/troubleshooting.md writes them, looked for in what a broker said: `…` and
+//! capital letters stand for what differs, and ` …` at the end for more or nothing. A test that uses the page's words
+//! holds the page and the broker together.
 
 /// A part of a message.
 #[derive(Clone, Copy)]

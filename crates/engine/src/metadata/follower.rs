@@ -217,6 +217,7 @@ impl Follower {
 pub(super) fn diverged(version: u64) -> String {
     format!(
         "the leader's catalog lacks changes that this node has used (version {version}), so this node keeps its own copy \
-         and its data; the metadata database lost rows, or a stale export was imported: see \"Lost rows\" in docs/postgres.md"
+         and its data; the metadata database lost rows, or a stale export was imported: see \"Lost rows\" in \
+         docs/operations/postgres.md"
     )
 }
