@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use lockgate_storage::disk::{DiskError, DiskResult, FileOp};
+use lockgate_storage::journal::Sequence;
 use lockgate_wire::MonoTime;
 
 use crate::core::{Core, FileOwner};
@@ -18,6 +19,22 @@ pub(crate) struct Background<D> {
     queue: VecDeque<Planned<D>>,
     in_flight: bool,
     retry_at: Option<MonoTime>,
+    barrier: Option<JournalBarrier>,
+}
+
+/// Waits until the synced journal durably records the replicas that were removed so far.
+#[derive(Default)]
+struct JournalBarrier {
+    /// The last record that has to be durable, once the removals are appended.
+    until: Option<Sequence>,
+}
+
+impl JournalBarrier {
+    fn is_passed(&mut self, core: &Core) -> bool {
+        let journal = &core.journals.synced;
+        let last = Sequence(journal.next_sequence().0 - 1);
+        !core.host.has_unwritten_removals() && *self.until.get_or_insert(last) <= journal.synced_sequence()
+    }
 }
 
 struct Planned<D> {
@@ -36,13 +53,19 @@ struct Planned<D> {
 
 impl<D> Background<D> {
     pub(crate) fn new(owner: FileOwner) -> Self {
-        Self { owner, queue: VecDeque::new(), in_flight: false, retry_at: None }
+        Self { owner, queue: VecDeque::new(), in_flight: false, retry_at: None, barrier: None }
     }
 
     /// Queues a plan; `done` comes back when all of it is carried out, however often it takes. An empty plan is not
     /// allowed.
     pub(crate) fn plan(&mut self, ops: Vec<FileOp>, done: D) {
         self.queue_up(ops, done, (true, false));
+    }
+
+    /// Starts no further operation until the journal durably records the removal of the owner's replica. That removal must
+    /// precede the next [`Self::run`].
+    pub(crate) fn wait_for_removal(&mut self) {
+        self.barrier = Some(JournalBarrier::default());
     }
 
     /// Queues an operation that makes room, and needs nothing of what was planned before it.
@@ -123,7 +146,8 @@ impl<D> Background<D> {
 
     /// Starts the front operation unless it is under way or waits for its next try.
     pub(crate) fn run(&mut self, core: &mut Core) {
-        if self.in_flight {
+        self.barrier.take_if(|barrier| barrier.is_passed(core));
+        if self.in_flight || self.barrier.is_some() {
             return;
         }
         self.let_room_go_first();

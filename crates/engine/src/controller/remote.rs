@@ -197,8 +197,9 @@ impl Controller {
         (self.entries_since_checkpoint, self.is_written_down, self.is_behind_base) = (0, false, false);
         let directory: lockgate_storage::disk::Path = METADATA_DIRECTORY.into();
         let make = FileOp::CreateDirectory { path: directory.clone() };
+        // A journal that still has the old replica needs its checkpoints, and a restart would report them as lost.
+        self.background.wait_for_removal();
         self.background.plan(vec![FileOp::RemoveDirectory { path: directory }, make], Done::Made);
-        self.background.run(core);
         true
     }
 

@@ -249,7 +249,9 @@ impl Shard {
         let is_append = matches!(envelope.message, Raft::Append { .. });
         let is_snapshot = matches!(envelope.message, Raft::Snapshot { .. });
         let is_from_leader = is_append || is_snapshot || matches!(envelope.message, Raft::Heartbeat { .. });
-        if is_from_leader && self.core.host.replica(envelope.group) != Some(envelope.to) {
+        // The journals may have ended or failed. The leader addresses the new replica again after the restart.
+        let may_start_replica = !self.shutdown.has_begun() && !self.core.host.is_poisoned();
+        if is_from_leader && may_start_replica && self.core.host.replica(envelope.group) != Some(envelope.to) {
             if is_catalog {
                 self.with_metadata(|metadata, cx| metadata.addressed_as(cx, envelope.to));
             } else if let Some(discarded) = self.replicas.addressed_as(&mut self.core, &self.view, &envelope) {
