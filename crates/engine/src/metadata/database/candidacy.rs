@@ -2,6 +2,9 @@
 //!
 //! The hash chain cannot show that a database was rolled back as a whole, by a restore or by a failover to a lagging
 //! standby. The nodes' copies can, so a candidate first asks every node for its position.
+//!
+//! A node is also ahead if another controller has taken over since the candidate's last read. A loss is therefore
+//! reported only once a later read has found the database unchanged.
 
 use lockgate_catalog::access::{Grant, PrincipalKind};
 use lockgate_catalog::backup::is_same_cluster;
@@ -48,6 +51,7 @@ impl Metadata {
             return;
         }
         if database.surveyed.replace(vacancy.since) != Some(vacancy.since) {
+            database.suspected_at = None;
             self.heartbeats.start_survey(now.mono);
             if let Ok(Some(catalog)) = &vacancy.contents {
                 dial_members(cx, &catalog.view());
@@ -61,6 +65,11 @@ impl Metadata {
         let Some(verdict) = self.vacancy().map(|vacancy| self.judge(cx, vacancy)) else { return };
         let Some(database) = &mut self.database else { return };
         database.inconsistency = None;
+        let is_suspect = matches!(verdict, Verdict::Inconsistent(_));
+        database.suspected_at = is_suspect.then(|| database.suspected_at.unwrap_or(now.mono));
+        if database.suspected_at.is_some_and(|at| !database.lease.is_confirmed_after(at)) {
+            return;
+        }
         match verdict {
             Verdict::Wait => {}
             Verdict::Acquire => database.lease.acquire(now),

@@ -40,6 +40,8 @@ pub(super) struct Lease {
     head: Option<Head>,
     /// Since when it has been that; `None` before the first response.
     seen_at: Option<MonoTime>,
+    /// When the last request that returned it was sent.
+    confirmed_at: MonoTime,
     /// The id of this process's last tenure.
     tenure: u64,
     /// The write that is being attempted.
@@ -116,6 +118,7 @@ impl Lease {
             state: State::Standby,
             head: None,
             seen_at: None,
+            confirmed_at: MonoTime(0),
             tenure: seed,
             pending: None,
             in_flight: None,
@@ -142,6 +145,11 @@ impl Lease {
 
     pub(super) fn has_responded(&self) -> bool {
         self.seen_at.is_some()
+    }
+
+    /// Whether a request that was sent after that time has returned the current head.
+    pub(super) fn is_confirmed_after(&self, time: MonoTime) -> bool {
+        self.confirmed_at > time
     }
 
     /// Why the database cannot be used at the moment.
@@ -234,7 +242,7 @@ impl Lease {
 
     /// Handles the result of the request in flight.
     pub(super) fn completed(&mut self, now: MonoTime, result: Result<Response, Failure>) -> Option<Event> {
-        let (kind, _) = self.in_flight.take()?;
+        let (kind, sent) = self.in_flight.take()?;
         self.next_request = if self.pending.is_some() && kind != Kind::Write { now } else { now.plus_ms(POLL_MS) };
         self.failure = result.as_ref().err().cloned();
         let Ok(response) = result else {
@@ -245,6 +253,7 @@ impl Lease {
             let abandoned = self.pending.take_if(|pending| !matches!(pending.intent, Intent::Append))?;
             return matches!(abandoned.intent, Intent::Replace).then(|| Event::Replaced(Err(self.failure.clone())));
         };
+        self.confirmed_at = sent;
         let is_unchanged = self.seen_at.is_some() && self.head == response.head;
         if !is_unchanged {
             (self.head, self.seen_at, self.write_failure) = (response.head, Some(now), None);

@@ -50,6 +50,8 @@ pub(super) struct Database {
     announced: Option<Term>,
     /// The vacancy for which the other nodes were asked for their positions.
     surveyed: Option<MonoTime>,
+    /// Since when the vacant database has seemed inconsistent.
+    suspected_at: Option<MonoTime>,
     /// Why the database's catalog must not be continued.
     inconsistency: Option<String>,
     /// The import or recovery that is being written, with its response.
@@ -78,6 +80,7 @@ impl Database {
             positions: BTreeMap::new(),
             announced: None,
             surveyed: None,
+            suspected_at: None,
             inconsistency: None,
             replacing: None,
             has_yielded: false,
