@@ -1,9 +1,13 @@
 """A database that has lost rows stops metadata changes, and costs no data."""
 
+from pathlib import Path
+
 import pytest
-from support.waiting import until
+from support.waiting import PATIENCE, until
 
 from harness.cluster import SEPARATE, Cluster, create_topic
+from harness.postgres import Database
+from harness.proxy import Proxy
 
 INCONSISTENT = "lockgate_metadata_database_inconsistent"
 
@@ -148,3 +152,27 @@ def test_cluster_recover_continues_from_a_controllers_copy(tmp_path, database):
         create_topic(broker, "later")
         assert database.rows_with("later") == 1
         assert broker.consume("new") == ["a"]
+
+
+def test_a_candidate_that_another_has_overtaken_reports_no_loss(
+    tmp_path: Path, database: Database, proxy: Proxy
+) -> None:
+    cluster = Cluster(tmp_path, ["controller", "controller", "broker"], database.url())
+    slow, fast = cluster[1], cluster[2]
+    slow.use_backend(database.url(proxy.port))
+    with cluster:
+        # A drained controller loads a vacant database, but waits before it takes over.
+        fast.cli("node", "drain", slow.id)
+        until(lambda: fast.metric("lockgate_metadata_database_active"))
+        cluster.sync()
+        proxy.pause_after(b"UNION ALL")
+        fast.stop()
+        assert proxy.sprung.wait(PATIENCE)
+
+        # It learns of the next tenure from its peers, before it can read the database again.
+        fast.start()
+        create_topic(fast, "orders")
+        until(lambda: slow.metric("lockgate_metadata_database_errors_total"))
+        proxy.flowing.set()
+        create_topic(slow, "later")
+        assert "has lost changes" not in slow.log()

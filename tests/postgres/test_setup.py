@@ -30,8 +30,10 @@ def run(*arguments, **variables):
         (lambda db: db.url() + "?sslmode=require", "set sslrootcert"),
         (lambda db: db.url() + "?sslrootcert=absent.pem", "cannot be read"),
         (lambda db: db.url(host="localhost") + f"?sslrootcert={db.server.certificate}", "must name the URL's host"),
+        (lambda db: db.url() + "?target_session_attrs=standby", "must be primary or read-write"),
+        (lambda db: db.url() + "?sslcert=client.crt", "both sslcert and sslkey"),
     ],
-    ids=["password", "database", "at-sign", "scheme", "sslmode", "untrusted", "ca-file", "host-name"],
+    ids=["password", "database", "at-sign", "scheme", "sslmode", "untrusted", "ca-file", "host-name", "standby", "key"],
 )
 def test_a_wrong_url_stops_the_start_without_showing_the_password(tmp_path, database, url, message):
     node = Cluster(tmp_path, SOLE, url(database), log_level="debug")[1]

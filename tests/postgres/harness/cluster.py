@@ -6,6 +6,7 @@ import re
 import shutil
 import socket
 import subprocess
+from pathlib import Path
 
 from support.api import unique
 from support.broker import BINARY, PEER_HOST, Broker
@@ -161,3 +162,12 @@ def eventually(node, *arguments):
 
 def create_topic(node, name, *options):
     eventually(node, "topic", "create", name, "--if-not-exists", *options)
+
+
+def refusal(directory: Path, url: str) -> str:
+    """The output of a new node that must fail to start with this URL."""
+    node = Cluster(directory / unique("refused"), ["controller,broker"], url)[1]
+    try:
+        return node.refusal()
+    finally:
+        node.kill()

@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 from support.api import unique
@@ -15,6 +16,8 @@ from support.certificates import self_signed
 from support.waiting import PATIENCE, until
 
 PASSWORD = "correct-horse-battery"
+# A role that logs in with a client certificate.
+CERTIFIED = "certified"
 TABLES = ("lockgate_head", "lockgate_log", "lockgate_snapshot")
 
 
@@ -38,6 +41,30 @@ class Server:
         result = self.psql(statement, database)
         assert result.returncode == 0, result.stderr
         return result.stdout.strip()
+
+    def install(self, file: Path) -> Path:
+        """Returns a copy of the file that only the server can read."""
+        copy = Path(shutil.copy(file, self.directory / unique(file.name)))
+        copy.chmod(0o600)
+        if account := unprivileged():
+            shutil.chown(copy, account["user"], account["group"])
+        return copy
+
+    @contextlib.contextmanager
+    def configured(self, **settings: object) -> Iterator[None]:
+        """Changes settings of the running server until the block ends."""
+        before = {name: self.sql(f"SHOW {name}") for name in settings}
+        try:
+            self._reload({name: str(value) for name, value in settings.items()})
+            yield
+        finally:
+            self._reload(before)
+
+    def _reload(self, settings: dict[str, str]) -> None:
+        for name, value in settings.items():
+            self.sql(f"ALTER SYSTEM SET {name} = '{value}'")
+        self.sql("SELECT pg_reload_conf()")
+        until(lambda: all(self.sql(f"SHOW {name}") == value for name, value in settings.items()))
 
     def create_database(self):
         name = unique("db").replace("-", "_")
@@ -85,7 +112,12 @@ def start_server():
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
         settings = {"port": port, "listen_addresses": "127.0.0.1", "unix_socket_directories": directory}
-        settings |= {"ssl": "on", "ssl_cert_file": certificate, "ssl_key_file": key, "shared_buffers": "16MB"}
+        settings |= {"ssl": "on", "shared_buffers": "16MB"}
+        # Settings on the command line could not be changed later.
+        with (directory / "data/postgresql.conf").open("a") as file:
+            file.write(f"ssl_cert_file = '{certificate}'\nssl_key_file = '{key}'\n")
+        rules = directory / "data/pg_hba.conf"
+        rules.write_text(f"hostssl all {CERTIFIED} 127.0.0.1/32 cert\n{rules.read_text()}")
         command = ["postgres", "-D", "data", *(f"--{name}={value}" for name, value in settings.items())]
         with (directory / "log").open("w") as log:
             process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log, **account)
@@ -98,6 +130,7 @@ def start_server():
 
             until(is_up)
             server.sql(f"CREATE ROLE lockgate LOGIN PASSWORD '{PASSWORD}'")
+            server.sql(f"CREATE ROLE {CERTIFIED} LOGIN IN ROLE lockgate")
             yield server
         finally:
             process.send_signal(signal.SIGQUIT)

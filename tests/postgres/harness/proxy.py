@@ -21,12 +21,15 @@ class Proxy:
         self.mode, self.sockets, self.trap = "open", [], None
         self.sprung = threading.Event()
         self.held = None
+        self.flowing = threading.Event()
+        self.flowing.set()
 
     def __enter__(self):
         threading.Thread(target=self._accept, daemon=True).start()
         return self
 
     def __exit__(self, *_):
+        self.flowing.set()
         close(self.listener, *self.sockets)
         for one in (self.listener, *self.sockets):
             one.close()
@@ -55,6 +58,11 @@ class Proxy:
         """The next request with these bytes disconnects its client, and waits for `deliver_held`."""
         self.sprung.clear()
         self.trap = (marker, "hold")
+
+    def pause_after(self, marker: bytes) -> None:
+        """The requests after the next one with these bytes wait until `flowing` is set."""
+        self.sprung.clear()
+        self.trap = (marker, "pause")
 
     def deliver_held(self):
         server, request = self.held
@@ -88,9 +96,14 @@ class Proxy:
     def _requests(self, client, server, trapped):
         with contextlib.suppress(OSError):
             for data in self._read(client):
+                self.flowing.wait()
                 if self.trap and self.trap[0] in data:
                     (_, action), self.trap = self.trap, None
-                    trapped.set()
+                    if action == "pause":
+                        self.flowing.clear()
+                        self.sprung.set()
+                    else:
+                        trapped.set()
                     if action == "hold":
                         self.held = (server, data)
                         close(client)
@@ -103,6 +116,8 @@ class Proxy:
         with contextlib.suppress(OSError):
             for data in self._read(server):
                 if trapped.is_set():
+                    if b"COMMIT" not in data:
+                        continue
                     self.sprung.set()
                     break
                 client.sendall(data)

@@ -1,73 +1,74 @@
-//! Connecting to PostgreSQL, and describing its errors.
+//! One connection, on which every statement runs in a transaction with its own settings.
+//!
+//! Nothing is set or prepared for the session: behind a pooler, each transaction may run in a different one, which
+//! other clients use next.
 
-use std::error::Error as _;
-use std::fs::File;
-use std::io;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lockgate_engine::database::Failure;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
+use futures_util::future::join3;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
-use tokio_postgres::Client;
-use tokio_postgres::config::{SslMode, TargetSessionAttrs};
-use tokio_postgres::error::SqlState;
+use tokio_postgres::error::DbError;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{AsyncMessage, Client, Config, Row};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::schema;
-use super::statements::Prepared;
-use super::url::{Url, UrlSource};
+use super::error::Error;
 
-/// For the TCP connection to one host.
-const HOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// For each host's whole handshake, and again for the schema.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_CA_BYTES: u64 = 4 << 20;
+pub(super) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
-/// An open connection, which is closed when it is dropped.
+/// An open connection, which is closed when it is dropped. It must be dropped after an error.
 pub(super) struct Connection {
     pub(super) client: Client,
     pub(super) address: String,
-    pub(super) prepared: Prepared,
+    /// The server has reported a commit as successful without waiting for its standby.
+    has_skipped_standby: Arc<AtomicBool>,
     driver: JoinHandle<()>,
 }
 
-/// Why a request failed.
-pub(super) enum Error {
-    Postgres(tokio_postgres::Error),
-    Timeout(Duration),
-    /// The settings or the database's set-up are wrong.
-    Setup(String),
-}
-
 impl Connection {
-    pub(super) async fn open(source: &UrlSource) -> Result<Self, Failure> {
-        let mut url = source.parse().map_err(|message| Failure { message, is_misconfigured: true })?;
-        let (address, tls) = (url.address(), tls(&url));
-        let tls = tls.map_err(|why| Error::Setup(why).at(&address))?;
-        let config = url.config.target_session_attrs(TargetSessionAttrs::ReadWrite);
-        if config.get_application_name().is_none() {
-            config.application_name("lockgate");
-        }
-        if config.get_connect_timeout().is_none() {
-            config.connect_timeout(HOST_TIMEOUT);
-        }
-        let limit = CONNECT_TIMEOUT * config.get_hosts().len() as u32;
-        let connected = within(limit, async { Ok(config.connect(tls).await?) }).await;
-        let (client, driver) = connected.map_err(|error| error.at(&address))?;
-        // Its error reaches the client's next request.
-        Ok(Self { client, address, prepared: Prepared::new(), driver: tokio::spawn(async { drop(driver.await) }) })
+    pub(super) async fn open(config: &Config, tls: MakeRustlsConnect, address: &str) -> Result<Self, Error> {
+        let (client, mut messages) = config.connect(tls).await?;
+        let has_skipped_standby = Arc::new(AtomicBool::new(false));
+        let flag = has_skipped_standby.clone();
+        // An error ends the task, and reaches the client's next request.
+        let driver = tokio::spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|cx| messages.poll_message(cx)).await {
+                if matches!(&message, AsyncMessage::Notice(notice) if is_cancelled_replication_wait(notice)) {
+                    flag.store(true, Ordering::Relaxed);
+                }
+            }
+        });
+        Ok(Self { client, address: address.into(), has_skipped_standby, driver })
     }
 
-    /// Connects, sets the session up, and creates or migrates the tables.
-    pub(super) async fn open_for_catalog(source: &UrlSource) -> Result<Self, Failure> {
-        let connection = Self::open(source).await?;
-        let prepared = within(CONNECT_TIMEOUT, schema::prepare(&connection.client)).await;
-        prepared.map_err(|error| error.at(&connection.address))?;
-        Ok(connection)
+    /// Runs a statement and commits it durably. `limit` is the caller's deadline.
+    ///
+    /// All three steps are sent together, so the transaction does not wait for a round trip while it holds a lock.
+    pub(super) async fn transact(
+        &self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+        limit: Duration,
+    ) -> Result<Vec<Row>, Error> {
+        let (client, begin) = (&self.client, begin(limit));
+        // The library sends requests in the order in which they are first polled.
+        let (begun, rows, committed) = join3(
+            client.batch_execute(&begin),
+            client.query_typed(statement, parameters),
+            client.batch_execute("COMMIT"),
+        )
+        .await;
+        // The warning precedes the response to the commit.
+        if self.has_skipped_standby.load(Ordering::Relaxed) {
+            return Err(Error::Unreplicated);
+        }
+        begun?;
+        let rows = rows?;
+        committed?;
+        Ok(rows)
     }
 }
 
@@ -78,73 +79,22 @@ impl Drop for Connection {
     }
 }
 
-pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    timeout(limit, work).await.unwrap_or(Err(Error::Timeout(limit)))
+/// Starts a transaction whose commit is durable whatever the role's defaults are. The timeouts end it if its client
+/// has given up after `limit`.
+pub(super) fn begin(limit: Duration) -> String {
+    format!(
+        "BEGIN ISOLATION LEVEL READ COMMITTED;
+         SET LOCAL lock_timeout = '2s';
+         SET LOCAL statement_timeout = '60s';
+         SET LOCAL idle_in_transaction_session_timeout = {};
+         SET LOCAL client_min_messages = warning;
+         SELECT set_config('synchronous_commit', 'on', true)
+         WHERE current_setting('synchronous_commit') <> 'remote_apply'",
+        limit.as_millis()
+    )
 }
 
-fn tls(url: &Url) -> Result<MakeRustlsConnect, String> {
-    let mut roots = RootCertStore::empty();
-    match &url.ca_file {
-        _ if url.config.get_ssl_mode() == SslMode::Disable => {}
-        None => drop(roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs)),
-        Some(path) => {
-            let pem = File::open(path).and_then(|file| lockgate_wire::text::read_pem(file, MAX_CA_BYTES));
-            let pem = pem.map_err(|error| format!("sslrootcert {} cannot be read: {error}", path.display()))?;
-            if roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten()).0 == 0 {
-                return Err(format!("sslrootcert {} has no PEM certificate", path.display()));
-            }
-        }
-    }
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see the server's provider")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?;
-    Ok(MakeRustlsConnect::new(builder.with_root_certificates(roots).with_no_client_auth()))
-}
-
-impl From<tokio_postgres::Error> for Error {
-    fn from(error: tokio_postgres::Error) -> Self {
-        Self::Postgres(error)
-    }
-}
-
-impl Error {
-    /// The failure of a request to the database at this address.
-    pub(super) fn at(self, address: &str) -> Failure {
-        let (why, is_misconfigured) = match self {
-            Self::Timeout(limit) => (format!("no response within {} s", limit.as_secs()), false),
-            Self::Setup(why) => (why, true),
-            Self::Postgres(error) => {
-                let why = match (error.as_db_error(), error.source()) {
-                    // The error's detail may quote a row.
-                    (Some(reported), _) => reported.message().to_owned(),
-                    (None, Some(cause)) => format!("{error}: {cause}"),
-                    (None, None) => error.to_string(),
-                };
-                remedy(&error, &why).map_or((why.clone(), false), |remedy| (format!("{why}; {remedy}"), true))
-            }
-        };
-        Failure { message: format!("PostgreSQL at {address}: {why}"), is_misconfigured }
-    }
-}
-
-/// The remedy for an error that does not pass by itself.
-fn remedy(error: &tokio_postgres::Error, text: &str) -> Option<&'static str> {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>()?.get_ref());
-    let is_untrusted =
-        matches!(cause.and_then(|cause| cause.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)));
-    Some(match error.code().cloned() {
-        Some(SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION) => {
-            "check the user and password in the URL, and the server's pg_hba.conf"
-        }
-        Some(SqlState::INVALID_CATALOG_NAME) => "create the database, or correct its name in the URL",
-        Some(SqlState::INSUFFICIENT_PRIVILEGE | SqlState::INVALID_SCHEMA_NAME) => {
-            "the user must be able to create tables in the first schema of its search_path"
-        }
-        None if is_untrusted => "the server's certificate must name the URL's host; set sslrootcert to its CA's file",
-        // The library has no codes for these.
-        None if text.contains("server does not support TLS") => "enable TLS there, or add sslmode=disable to the URL",
-        None if text.contains("password missing") => "add the password to the URL",
-        _ => return None,
-    })
+/// That warning has no code of its own, and its text is translated.
+fn is_cancelled_replication_wait(notice: &DbError) -> bool {
+    notice.file() == Some("syncrep.c") || notice.routine() == Some("SyncRepWaitForLSN")
 }

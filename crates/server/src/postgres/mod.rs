@@ -1,9 +1,13 @@
 //! The metadata database: a thread that executes the engine's requests on one PostgreSQL connection.
 
 mod connection;
+mod connector;
+mod error;
 mod schema;
 mod statements;
+mod tls;
 mod url;
+mod verifier;
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,9 +15,10 @@ use std::time::Duration;
 
 use lockgate_engine::database::{Failure, Request, Response};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 
 use self::connection::Connection;
+use self::connector::Connector;
+use self::error::{Error, within};
 pub use self::schema::ScratchSchema;
 pub use self::url::UrlSource;
 use crate::cpus::Placement;
@@ -36,9 +41,9 @@ impl Database {
         let (sender, mut requests) = mpsc::channel(1);
         placement.spawn_helper(THREAD.into(), move || {
             let serve = async {
-                let mut connection = None;
+                let (mut connector, mut connection) = (Connector::new(source), None);
                 while let Some(request) = requests.recv().await {
-                    inbox.send(Message::DatabaseDone(execute(&source, &mut connection, &request).await));
+                    inbox.send(Message::DatabaseDone(execute(&mut connector, &mut connection, &request).await));
                 }
             };
             if catch_unwind(AssertUnwindSafe(|| runtime.block_on(serve))).is_err() {
@@ -56,15 +61,29 @@ impl Database {
 }
 
 /// A connection is kept only after a success.
-async fn execute(source: &UrlSource, kept: &mut Option<Connection>, request: &Request) -> Result<Response, Failure> {
-    let mut connection = match kept.take().filter(|connection| !connection.client.is_closed()) {
+async fn execute(
+    connector: &mut Connector,
+    kept: &mut Option<Connection>,
+    request: &Request,
+) -> Result<Response, Failure> {
+    let open = kept.take().filter(|connection| !connection.client.is_closed());
+    let is_new = open.is_none();
+    let connection = match open {
         Some(connection) => connection,
-        None => Connection::open_for_catalog(source).await?,
+        None => connector.connect().await?,
     };
     let limit = time_limit(request);
-    let response = timeout(limit, statements::execute(&connection.client, &mut connection.prepared, request)).await;
-    let response = response.unwrap_or(Err(connection::Error::Timeout(limit)));
-    let response = response.map_err(|error| error.at(&connection.address))?;
+    let work = async {
+        if is_new {
+            within(schema::PREPARE_TIMEOUT, schema::prepare(&connection)).await?;
+        }
+        within(limit, statements::execute(&connection, request, limit)).await
+    };
+    let result = work.await;
+    if matches!(result, Err(Error::Timeout(_))) {
+        connector.demote_host();
+    }
+    let response = result.map_err(|error| error.at(&connection.address))?;
     *kept = Some(connection);
     Ok(response)
 }

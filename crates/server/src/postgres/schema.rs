@@ -1,11 +1,13 @@
-//! The tables, their migrations, and the session settings that durability depends on.
+//! The tables and their migrations.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio_postgres::Client;
 
-use super::connection::{Connection, Error, within};
+use super::connection::{Connection, begin};
+use super::connector::Connector;
+use super::error::{Error, within};
 use super::url::{UrlSource, split_query};
 use crate::config::Secret;
 use crate::data_dir::random;
@@ -41,17 +43,8 @@ const MIGRATIONS: [&str; 1] = ["
 pub(super) const VERSION: i32 = MIGRATIONS.len() as i32;
 /// The advisory lock under which one controller at a time migrates: "lockgate" in ASCII.
 const MIGRATION_LOCK: i64 = 0x6c6f_636b_6761_7465;
+pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(5);
 const SCRATCH_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The timeouts end statements whose client has given up. A commit must be durable whatever the role's default is.
-const SESSION: &str = "
-    SET lock_timeout = '2s';
-    SET statement_timeout = '60s';
-    SET idle_in_transaction_session_timeout = '5s';
-    SET default_transaction_isolation = 'read committed';
-    SELECT set_config('synchronous_commit', 'on', false)
-    WHERE current_setting('synchronous_commit') IN ('off', 'local', 'remote_write');
-";
 
 const FACTS: &str = "
     SELECT to_regclass('lockgate_schema') IS NOT NULL,
@@ -61,10 +54,11 @@ const FACTS: &str = "
 
 static HAS_WARNED: AtomicBool = AtomicBool::new(false);
 
-/// Sets the session up, and brings the schema to [`VERSION`].
-pub(super) async fn prepare(client: &Client) -> Result<(), Error> {
-    client.batch_execute(SESSION).await?;
-    let facts = client.query_one(FACTS, &[]).await?;
+/// Brings the schema to [`VERSION`]. A connection that is dropped after an error rolls the transaction back.
+pub(super) async fn prepare(connection: &Connection) -> Result<(), Error> {
+    let client = &connection.client;
+    client.batch_execute(&begin(PREPARE_TIMEOUT)).await?;
+    let facts = client.query_typed_one(FACTS, &[]).await?;
     let risks = [(facts.try_get(1)?, "has fsync = off"), (facts.try_get(2)?, "replicates asynchronously")];
     if let Some((_, risk)) = risks.iter().find(|(applies, _)| *applies)
         && !HAS_WARNED.swap(true, Ordering::Relaxed)
@@ -72,11 +66,10 @@ pub(super) async fn prepare(client: &Client) -> Result<(), Error> {
         tracing::warn!("the metadata database {risk}, so a crash or failover can lose rows and require an import");
     }
     if facts.try_get(0)? && version(client).await? >= VERSION {
-        return Ok(());
+        return Ok(client.batch_execute("COMMIT").await?);
     }
-    // A connection that is dropped rolls the transaction back.
-    let begin = format!(
-        "BEGIN; SELECT pg_advisory_xact_lock({MIGRATION_LOCK});
+    let create = format!(
+        "SELECT pg_advisory_xact_lock({MIGRATION_LOCK});
          CREATE TABLE IF NOT EXISTS lockgate_schema (
              singleton boolean PRIMARY KEY DEFAULT true CHECK (singleton),
              version integer NOT NULL,
@@ -84,7 +77,7 @@ pub(super) async fn prepare(client: &Client) -> Result<(), Error> {
          );
          INSERT INTO lockgate_schema VALUES (true, 0, 0) ON CONFLICT DO NOTHING"
     );
-    client.batch_execute(&begin).await?;
+    client.batch_execute(&create).await?;
     let found = version(client).await?;
     for (number, migration) in (1..).zip(MIGRATIONS).filter(|(number, _)| *number > found) {
         client.batch_execute(&format!("{migration} UPDATE lockgate_schema SET version = {number}")).await?;
@@ -97,7 +90,7 @@ pub(super) async fn prepare(client: &Client) -> Result<(), Error> {
 }
 
 async fn version(client: &Client) -> Result<i32, Error> {
-    Ok(client.query_one("SELECT coalesce(max(version), 0) FROM lockgate_schema", &[]).await?.try_get(0)?)
+    Ok(client.query_typed_one("SELECT coalesce(max(version), 0) FROM lockgate_schema", &[]).await?.try_get(0)?)
 }
 
 /// Checks that this build can use a schema.
@@ -139,7 +132,7 @@ impl ScratchSchema {
 }
 
 async fn run(source: &UrlSource, statement: &str) -> Result<(), String> {
-    let connection = Connection::open(source).await.map_err(|failure| failure.message)?;
+    let connection = Connector::new(source.clone()).connect().await.map_err(|failure| failure.message)?;
     let done = within(SCRATCH_TIMEOUT, async { Ok(connection.client.batch_execute(statement).await?) }).await;
     done.map_err(|error| error.at(&connection.address).message)
 }

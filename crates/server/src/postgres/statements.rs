@@ -1,14 +1,13 @@
-//! Each request as one SQL statement. No transaction stays open across the network, so a controller that is cut off
-//! holds no lock.
+//! Each request as one SQL statement.
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use lockgate_engine::database::{Hash, Head, Request, Response, Row, Snapshot, Write};
-use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Statement};
+use tokio_postgres::types::Type;
 
-use super::connection::Error;
+use super::connection::{Connection, Parameter};
+use super::error::Error;
 use super::schema;
 
 const READ: &str = "
@@ -43,25 +42,35 @@ const REPLACE_SNAPSHOT: &str = "
     )
 ";
 
-type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
-
-/// A connection's prepared writes, by their text. There are four at most.
-pub(super) type Prepared = HashMap<String, Statement>;
-
-pub(super) async fn execute(client: &Client, prepared: &mut Prepared, request: &Request) -> Result<Response, Error> {
+/// `limit` is the caller's deadline.
+pub(super) async fn execute(connection: &Connection, request: &Request, limit: Duration) -> Result<Response, Error> {
     match request {
-        Request::Read => read(client, READ).await,
-        Request::Load => read(client, &LOAD).await,
-        Request::Write(write) if swap(client, prepared, write).await? => {
-            Ok(Response { head: Some(write.head), ..Response::default() })
-        }
-        Request::Write(_) => read(client, READ).await,
+        Request::Read => read(connection, READ, limit).await,
+        Request::Load => read(connection, &LOAD, limit).await,
+        Request::Write(write) => commit(connection, write, limit).await,
     }
 }
 
-async fn read(client: &Client, statement: &str) -> Result<Response, Error> {
+/// Returns the write's head only once a commit of it has waited for the synchronous standby.
+async fn commit(connection: &Connection, write: &Write, limit: Duration) -> Result<Response, Error> {
+    if swap(connection, write, limit).await? {
+        return Ok(Response { head: Some(write.head), ..Response::default() });
+    }
+    let found = read(connection, READ, limit).await?;
+    if found.head == Some(write.head) {
+        // An earlier attempt took effect, but its wait for the standby may have been interrupted. The standby receives
+        // commits in order, so rewriting the head waits for that attempt too.
+        let barrier = Write { expected: found.head, head: write.head, rows: Vec::new(), snapshot: None };
+        if !swap(connection, &barrier, limit).await? {
+            return Err(Error::Unreplicated);
+        }
+    }
+    Ok(found)
+}
+
+async fn read(connection: &Connection, statement: &str, limit: Duration) -> Result<Response, Error> {
     let (mut response, mut versions) = (Response::default(), (0, 0));
-    for row in client.query_typed(statement, &[]).await? {
+    for row in connection.transact(statement, &[], limit).await? {
         let number = |column: &str| row.try_get(column).map(i64::cast_unsigned);
         let data = || row.try_get::<_, Vec<u8>>("data").map(Into::into);
         let kind: &str = row.try_get("kind")?;
@@ -85,7 +94,7 @@ async fn read(client: &Client, statement: &str) -> Result<Response, Error> {
 }
 
 /// Returns whether the head was the expected one, and everything is committed.
-async fn swap(client: &Client, prepared: &mut Prepared, write: &Write) -> Result<bool, Error> {
+async fn swap(connection: &Connection, write: &Write, limit: Duration) -> Result<bool, Error> {
     let Write { expected, head, rows, snapshot } = write;
     let old = expected.unwrap_or_default();
     let new = [head.epoch, head.node.into(), head.holder, head.writes, head.index].map(u64::cast_signed);
@@ -117,12 +126,7 @@ async fn swap(client: &Client, prepared: &mut Prepared, write: &Write) -> Result
         None => format!("{INSERT_HEAD} WHERE {IS_COMPATIBLE} ON CONFLICT DO NOTHING"),
     };
     let text = format!("WITH swapped AS ({swap} RETURNING true), {contents} SELECT FROM swapped");
-    let (values, types): (Vec<_>, Vec<_>) = parameters.into_iter().unzip();
-    if !prepared.contains_key(&text) {
-        prepared.insert(text.clone(), client.prepare_typed(&text, &types).await?);
-    }
-    // The rows are complete only once the server reports that it is ready again, which is after the commit.
-    Ok(!client.query(&prepared[&text], &values).await?.is_empty())
+    Ok(!connection.transact(&text, &parameters, limit).await?.is_empty())
 }
 
 fn bigint(value: &i64) -> Parameter<'_> {
