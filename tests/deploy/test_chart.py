@@ -136,6 +136,13 @@ def test_only_controllers_get_the_database_url_and_only_brokers_a_claim():
         assert any("persistentVolumeClaim" in volume for volume in volumes) == (name not in CONTROLLERS)
 
 
+def test_only_controllers_get_the_databases_client_certificate() -> None:
+    metadata = {"backend": "postgres", "postgres": {"secretName": "database", "clientSecretName": "database-client"}}
+    for name, pod in pods(render({**DISKLESS, "metadata": metadata})).items():
+        paths = [mount["mountPath"] for mount in pod["spec"]["containers"][0]["volumeMounts"]]
+        assert ("/etc/lockgate/postgres-client" in paths) == (name in CONTROLLERS)
+
+
 def test_the_longest_name_fits_a_stateful_set():
     assert max(map(len, render(SEPARATE, "a" * 32)["StatefulSet"])) == 52
     assert "at most 41" in chart.template(SEPARATE, "a" * 33).stderr
@@ -171,6 +178,9 @@ BAD_VALUES = [
     ({"settings": {"metadata.postgres_url": "postgres://db"}}, "use the values under metadata"),
     ({**DISKLESS, "metadata": {"backend": "raft"}}, "controllers.storage.persistent is false"),
     ({"metadata": DISKLESS["metadata"], "brokers": {"storage": {"persistent": False}}}, "brokers.storage.persistent"),
+    ({"cluster": {"removedNodes": ["broker-4"]}}, "removedNodes"),
+    ({"podDisruptionBudget": {"rollingUpdates": True}}, "needs Kubernetes 1.30 or later"),
+    ({"podDisruptionBudget": {"rollingUpdates": True, "enabled": False}}, "set podDisruptionBudget.enabled"),
     ({"fullnameOverride": "1st"}, "must start with a letter"),
 ]
 

@@ -23,6 +23,9 @@ cluster:
   founders: 3
   # Set to false once the cluster runs, so that founders with empty volumes can never create a second one.
   bootstrap: true
+  # Ids of nodes that `lockgate node remove` has removed. Without an entry here, an upgrade deletes at most one pod, and
+  # only one that is not ready.
+  removedNodes: []
 
 metadata:
   # Where the catalog is kept: raft or postgres.
@@ -33,6 +36,8 @@ metadata:
     key: url
     # An existing Secret whose ca.crt is mounted at /etc/lockgate/postgres-ca/ca.crt, for sslrootcert in the URL.
     caSecretName: ""
+    # An existing Secret whose tls.crt and tls.key are mounted in /etc/lockgate/postgres-client, for sslcert and sslkey.
+    clientSecretName: ""
 
 # Public brokers: the endpoints of the client Service. Node ids start at 1, or at 101 with dedicated controllers.
 brokers:
@@ -142,6 +147,9 @@ zoneLabel: topology.kubernetes.io/zone
 # Lets evictions take one broker and one controller at a time.
 podDisruptionBudget:
   enabled: true
+  # Makes rolling updates obey the budgets too, through a ValidatingAdmissionPolicy. Recommended, but it needs
+  # Kubernetes 1.30 and the permission to create that cluster-scoped resource.
+  rollingUpdates: false
 
 # Restricts the peer port to this release's pods, and closes the client port of private brokers and controllers.
 networkPolicy:

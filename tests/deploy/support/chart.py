@@ -16,9 +16,9 @@ def template(values, release="lockgate", version=OLDEST_KUBERNETES):
     return attempt("helm", "template", release, CHART, *options, input=json.dumps(values))
 
 
-def render(values, release="lockgate"):
+def render(values, release="lockgate", version=OLDEST_KUBERNETES):
     """Returns the manifests by kind and name."""
-    result = template(values, release)
+    result = template(values, release, version)
     assert result.returncode == 0, result.stderr
     manifests = {}
     for manifest in filter(None, yaml.safe_load_all(result.stdout)):

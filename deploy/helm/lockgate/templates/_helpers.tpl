@@ -50,6 +50,11 @@ lockgate/pool: broker
 {{- toJson $pools -}}
 {{- end -}}
 
+{{/* The components with a disruption budget. Public and private brokers replicate the same partitions, and share one. */}}
+{{- define "lockgate.components" -}}
+{{- ternary (list "broker" "controller") (list "broker") (gt (int .Values.controllers.replicas) 0) | toJson -}}
+{{- end -}}
+
 {{/*
 The peer addresses that a node starts with: the founders or, after bootstrap, the first three pods of each pool.
 Scaling beyond those leaves the list unchanged, and so restarts no pod.
@@ -89,6 +94,7 @@ the listed keys: a database's Secrets can also hold its CA's private key.
 {{- $postgres := $values.metadata.postgres -}}
 {{- $_ := set $all "postgres" (dict "name" $postgres.secretName "keys" (list $postgres.key)) -}}
 {{- $_ = set $all "postgres-ca" (dict "name" $postgres.caSecretName "keys" (list "ca.crt")) -}}
+{{- $_ = set $all "postgres-client" (dict "name" $postgres.clientSecretName "keys" $pair) -}}
 {{- end -}}
 {{- range $volume, $secret := $all -}}
 {{- if not $secret.name }}{{ $_ := unset $all $volume }}{{ end -}}

@@ -89,6 +89,9 @@ env:
   - name: POD_INDEX
     valueFrom:
       fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+  {{- /* Not in the configuration file, where an older image would reject it. */}}
+  - name: LOCKGATE_PRINT_ADMIN_KEY
+    value: "off"
   {{- if not $values.cluster.bootstrap }}
   - name: LOCKGATE_CLUSTER_JOIN
     value: {{ include "lockgate.seeds" $root }}

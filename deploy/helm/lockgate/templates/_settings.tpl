@@ -17,7 +17,7 @@
 {{- include "lockgate.flatten" (dict "from" .pool.settings "into" $settings "prefix" "") -}}
 
 {{- $managed := dict
-  "^(data_dir|listen|admin\\.listen|peer\\.listen|node\\.id|broker\\.peer_advertise)$" "remove it"
+  "^(data_dir|listen|admin\\.listen|peer\\.listen|node\\.id|print_admin_key|broker\\.peer_advertise)$" "remove it"
   "^(node\\.roles|broker\\.visibility)$" "use controllers.replicas and privateBrokers.replicas"
   "^cluster\\.(nodes|join|secret_file)$" "use the values under cluster"
   "^metadata\\.(backend|postgres_url|postgres_url_file)$" "use the values under metadata"

@@ -38,6 +38,14 @@
 {{- if and $values.tls.client.requireClientCertificate (not $values.tls.client.secretName) -}}
 {{- fail "tls.client.requireClientCertificate needs TLS; set tls.client.secretName" -}}
 {{- end -}}
+{{- if $values.podDisruptionBudget.rollingUpdates -}}
+{{- if not $values.podDisruptionBudget.enabled -}}
+{{- fail "podDisruptionBudget.rollingUpdates needs the budgets; set podDisruptionBudget.enabled" -}}
+{{- end -}}
+{{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version -}}
+{{- fail (printf "podDisruptionBudget.rollingUpdates needs Kubernetes 1.30 or later, not %s; use updateStrategy=OnDelete instead" .Capabilities.KubeVersion.Version) -}}
+{{- end -}}
+{{- end -}}
 {{- if $values.metrics.podMonitor.enabled -}}
 {{- if not (or $values.metrics.tokenSecretName $values.metrics.public) -}}
 {{- fail "the PodMonitor's scrapes would get 401; set metrics.tokenSecretName or metrics.public" -}}

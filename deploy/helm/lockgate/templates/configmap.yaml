@@ -1,4 +1,5 @@
 {{- include "lockgate.validate" . -}}
+{{- include "lockgate.validateUpgrade" . -}}
 {{- $pools := include "lockgate.pools" . | fromJsonArray -}}
 apiVersion: v1
 kind: ConfigMap

@@ -1,6 +1,5 @@
 {{- if .Values.podDisruptionBudget.enabled }}
-{{- /* Public and private brokers replicate the same partitions, so they share one budget. */}}
-{{- range ternary (list "broker" "controller") (list "broker") (gt (int .Values.controllers.replicas) 0) }}
+{{- range include "lockgate.components" . | fromJsonArray }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -9,13 +9,15 @@ metadata:
   labels:
     {{- include "lockgate.labels" $ | nindent 4 }}
     app.kubernetes.io/component: {{ .component }}
+  annotations:
+    checksum/rollout: {{ include "lockgate.rolloutChecksum" (dict "root" $ "pool" $pool) | quote }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ int .replicas }}
   # A pod's ordinal is its node id.
   ordinals:
     start: {{ int .firstId }}
-  # No founder is ready until all have started.
+  # No founder is ready until all have started, and a pod that is down must not keep others from being recreated.
   podManagementPolicy: Parallel
   updateStrategy:
     type: {{ .updateStrategy }}
