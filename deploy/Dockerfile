@@ -26,7 +26,8 @@ COPY LICENSE /usr/share/doc/lockgate/LICENSE
 USER 10001:10001
 ENV LOCKGATE_DATA_DIR=/var/lib/lockgate/data \
     LOCKGATE_LISTEN=0.0.0.0:7400 \
-    LOCKGATE_ADMIN_LISTEN=0.0.0.0:7480
+    LOCKGATE_ADMIN_LISTEN=0.0.0.0:7480 \
+    LOCKGATE_PRINT_ADMIN_KEY=off
 VOLUME /var/lib/lockgate
 EXPOSE 7400 7401 7480
 HEALTHCHECK --interval=5s --timeout=3s --start-period=5m \

@@ -1,7 +1,9 @@
 //! `lockgate server`: a broker until it is told to stop by SIGINT or SIGTERM.
 
 use std::fs;
-use std::io;
+use std::io::{self, IsTerminal as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::FileTypeExt as _;
 
 use clap::Args;
 use lockgate_server::data_dir::ADMIN_KEY_FILE;
@@ -91,16 +93,27 @@ pub(crate) fn run(args: ServerArgs, global: &Global) -> Result<(), Failure> {
     let data_dir = config.data_dir.display().to_string();
     let key_file = config.data_dir.join(ADMIN_KEY_FILE);
     let is_first_start = !key_file.exists();
+    let prints_key = config.print_admin_key.unwrap_or_else(is_output_terminal_or_pipe);
     let scheme = if config.admin_tls.is_some() { "https" } else { "http" };
     let ready = |Addresses { client, admin, .. }: Addresses| {
         // Nobody may read it: a server that serves does not end for that.
         drop(output::line(format!("lockgate is ready: clients {client}, admin {scheme}://{admin}, data {data_dir}")));
         if is_first_start && let Ok(key) = fs::read_to_string(&key_file) {
             let file = key_file.display();
-            drop(output::line(format!("admin API key (shown once, stored in {file}): {}", key.trim())));
+            drop(output::line(if prints_key {
+                format!("admin API key (shown once, stored in {file}): {}", key.trim())
+            } else {
+                format!("admin API key is stored in {file}")
+            }));
         }
     };
     lockgate_server::run(config, ready).map_err(Failure::Server)
+}
+
+/// A file or the journal's socket is a log. Programs that start a broker read the key from a pipe.
+fn is_output_terminal_or_pipe() -> bool {
+    let metadata = io::stdout().as_fd().try_clone_to_owned().and_then(|output| fs::File::from(output).metadata());
+    io::stdout().is_terminal() || metadata.is_ok_and(|metadata| metadata.file_type().is_fifo())
 }
 
 /// Maps the global options to settings, and rejects those that only a client can use.

@@ -171,6 +171,13 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
 /// Every setting of a node, but those of [further listeners](LISTENER_SETTINGS).
 pub const SETTINGS: &[Setting] = &[
     with_flag("--data-dir", setting("data_dir", Kind::Directory, "./lockgate-data", "The node's data directory.")),
+    setting(
+        "print_admin_key",
+        Kind::Plain(Plain::Choice(&["auto", "off", "on"])),
+        "auto",
+        "Whether the first start prints the administrator key; auto prints it to a terminal or a pipe, but not to a \
+         file or the systemd journal.",
+    ),
     with_flag(
         "--listen",
         setting(
