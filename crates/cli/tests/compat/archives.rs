@@ -1,4 +1,4 @@
-//! Data directories written by the released version open with nothing lost.
+//! Data directories written by the released versions open with nothing lost.
 //!
 //! The brokers that wrote them were restarted gracefully once and finally killed. `standalone.tar.xz` holds `data/`;
 //! `cluster.tar.xz` holds `node-1` to `node-3` and the cluster secret. Both include the expected results.
@@ -8,40 +8,42 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::fixture;
+use super::{Release, services};
 use crate::support::bootstrap::{self, NodeOptions};
 use crate::support::members::{Member, Members};
 use crate::support::{Broker, LOCKGATE, Scratch, shown};
 
 /// The archived brokers have a user, so they require authentication.
-const AS_ADMIN: [&str; 2] = ["--api-key-file", "admin-key"];
+pub(super) const AS_ADMIN: [&str; 2] = ["--api-key-file", "admin-key"];
 
-fn unpack(archive: &str, data_directory: &str) -> Scratch {
+fn unpack(release: Release, archive: &str, data_directory: &str) -> Scratch {
+    println!("{}", release.fixture(archive).display());
     let scratch = Scratch::new();
     let mut tar = Command::new("tar");
-    let output = tar.args(["--no-same-owner", "-xJf"]).arg(fixture(archive)).current_dir(scratch.path()).output();
+    let output =
+        tar.args(["--no-same-owner", "-xJf"]).arg(release.fixture(archive)).current_dir(scratch.path()).output();
     let output = output.unwrap();
     assert!(output.status.success(), "cannot unpack {archive} (needs xz-utils): {}", shown(&output));
     fs::copy(scratch.file(data_directory).join("admin-key"), scratch.file("admin-key")).unwrap();
     scratch
 }
 
-fn read(scratch: &Scratch, name: &str) -> String {
+pub(super) fn read(scratch: &Scratch, name: &str) -> String {
     fs::read_to_string(scratch.file(name)).unwrap()
 }
 
 /// Parses JSON lines and orders them by position, because a reader interleaves partitions arbitrarily.
-fn records(lines: &str) -> Vec<Value> {
+pub(super) fn records(lines: &str) -> Vec<Value> {
     let mut records: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     records.sort_by_key(|record| (record["partition"].as_u64(), record["offset"].as_u64()));
     records
 }
 
-fn run(scratch: &Scratch, broker: &Broker, arguments: &[&str]) -> String {
+pub(super) fn run(scratch: &Scratch, broker: &Broker, arguments: &[&str]) -> String {
     scratch.run(broker, &[arguments, &AS_ADMIN].concat())
 }
 
-fn json(scratch: &Scratch, broker: &Broker, arguments: &[&str]) -> Value {
+pub(super) fn json(scratch: &Scratch, broker: &Broker, arguments: &[&str]) -> Value {
     serde_json::from_str(&run(scratch, broker, &[arguments, &["--json"]].concat())).unwrap()
 }
 
@@ -90,7 +92,7 @@ fn assert_reader_login(archive: &Scratch, broker: &Broker) {
     assert_eq!(reader.map(|user| &user["grants"]), Some(&json!(["subscribe:topic:*/*/*"])), "{users}");
 }
 
-fn assert_contents(archive: &Scratch, broker: &Broker) {
+fn assert_contents(release: Release, archive: &Scratch, broker: &Broker) {
     assert_topic_hashes(archive, broker);
     assert_orders(archive, broker);
     assert_reader_login(archive, broker);
@@ -100,6 +102,9 @@ fn assert_contents(archive: &Scratch, broker: &Broker) {
     assert_eq!(run(archive, broker, &["settings", "get", "scrub.every"]).trim(), "3d");
     let gone = archive.lockgate(broker, &["topic", "describe", "gone", "--json"]).args(AS_ADMIN).output().unwrap();
     assert!(!gone.status.success() && shown(&gone).contains("topic_not_found"), "{}", shown(&gone));
+    if release >= Release::Second {
+        services::assert_contents(archive, broker);
+    }
 }
 
 fn publish_one(archive: &Scratch, broker: &Broker) {
@@ -113,11 +118,10 @@ fn assert_published(archive: &Scratch, broker: &Broker) {
     assert!(orders.lines().any(|line| line == "after the upgrade"));
 }
 
-#[test]
-fn a_released_standalone_directory_opens_with_nothing_lost_and_accepts_writes() {
-    let archive = unpack("standalone.tar.xz", "data");
+fn open_standalone(release: Release) {
+    let archive = unpack(release, "standalone.tar.xz", "data");
     let mut broker = archive.broker_with(&[("LOCKGATE_SHARDS_COUNT", "2")]);
-    assert_contents(&archive, &broker);
+    assert_contents(release, &archive, &broker);
 
     publish_one(&archive, &broker);
     broker.kill();
@@ -125,8 +129,8 @@ fn a_released_standalone_directory_opens_with_nothing_lost_and_accepts_writes() 
 }
 
 /// The archive, and its three nodes running.
-fn released_cluster() -> (Scratch, [Scratch; 3], Vec<Broker>) {
-    let archive = unpack("cluster.tar.xz", "node-1");
+fn released_cluster(release: Release) -> (Scratch, [Scratch; 3], Vec<Broker>) {
+    let archive = unpack(release, "cluster.tar.xz", "node-1");
     let nodes: [Scratch; 3] = std::array::from_fn(|_| Scratch::new());
     for (id, node) in (1..).zip(&nodes) {
         fs::rename(archive.file(&format!("node-{id}")), node.file("data")).unwrap();
@@ -135,19 +139,17 @@ fn released_cluster() -> (Scratch, [Scratch; 3], Vec<Broker>) {
     (archive, nodes, brokers)
 }
 
-#[test]
-fn released_cluster_directories_open_with_nothing_lost_and_accept_writes() {
-    let (archive, _nodes, mut brokers) = released_cluster();
-    assert_contents(&archive, &brokers[0]);
+fn open_cluster(release: Release) {
+    let (archive, _nodes, mut brokers) = released_cluster(release);
+    assert_contents(release, &archive, &brokers[0]);
 
     publish_one(&archive, &brokers[0]);
     brokers[0].kill();
     assert_published(&archive, &brokers[1]);
 }
 
-#[test]
-fn a_released_cluster_grows_and_then_loses_all_its_founders_with_nothing_lost() {
-    let (archive, nodes, brokers) = released_cluster();
+fn replace_founders(release: Release) {
+    let (archive, nodes, brokers) = released_cluster(release);
     let mut members = Members::new(read(&archive, "secret"));
     fs::copy(archive.file("admin-key"), members.clients.file("admin-key")).unwrap();
     members.nodes.extend((1..).zip(nodes.into_iter().zip(brokers).map(|(scratch, broker)| Member { broker, scratch })));
@@ -155,7 +157,22 @@ fn a_released_cluster_grows_and_then_loses_all_its_founders_with_nothing_lost() 
     for id in 1..=3 {
         members.remove(id);
     }
-    assert_contents(&archive, members.broker(4));
+    assert_contents(release, &archive, members.broker(4));
     publish_one(&archive, members.broker(5));
     assert_published(&archive, members.broker(6));
+}
+
+#[test]
+fn a_released_standalone_directory_opens_with_nothing_lost_and_accepts_writes() {
+    Release::ALL.into_iter().for_each(open_standalone);
+}
+
+#[test]
+fn released_cluster_directories_open_with_nothing_lost_and_accept_writes() {
+    Release::ALL.into_iter().for_each(open_cluster);
+}
+
+#[test]
+fn a_released_cluster_grows_and_then_loses_all_its_founders_with_nothing_lost() {
+    Release::ALL.into_iter().for_each(replace_founders);
 }

@@ -1,7 +1,9 @@
-//! Released names keep working: commands, flags, settings, metrics, JSON fields, error kinds and operation numbers.
+//! Released names keep working: commands, flags, settings, metrics, JSON fields, HTTP routes, error kinds and operation
+//! numbers.
 //!
-//! New names may be added freely. `interface.txt` is the inventory of the released binary. To regenerate it, set
-//! `LOCKGATE_RELEASED_BINARY` and `UPDATE_FIXTURES=1` and run `./test -p lockgate compat::interface --run-ignored only`.
+//! New names may be added freely. `interface.txt` is the inventory of a released binary. To write the latest release's,
+//! set `LOCKGATE_RELEASED_BINARY` and `UPDATE_FIXTURES=1` and run
+//! `./test -p lockgate compat::interface --run-ignored only`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +12,7 @@ use lockgate_wire::ErrorKind;
 use lockgate_wire::op::Op;
 use serde_json::Value;
 
-use super::fixture;
+use super::Release;
 use crate::support::{Broker, LOCKGATE, Scratch, launch, released_binary, shown};
 
 /// Commands whose `--json` output is pinned. They run in this order against a new standalone broker.
@@ -40,6 +42,52 @@ const JSON_COMMANDS: &[&str] = &[
     "topic delete t",
 ];
 
+/// The same for the commands of the second release. They run after the others.
+const SECOND_JSON_COMMANDS: &[&str] = &[
+    "whoami",
+    "cluster status",
+    "tenant create shop",
+    "tenant alter shop --description text",
+    "namespace create shop/eu",
+    "namespace list shop",
+    "tenant list",
+    "role create shop/writers --grant publish:topic:shop/*/*",
+    "role list",
+    "role delete shop/writers",
+    "namespace delete shop/eu",
+    "tenant delete shop",
+    "queue create dead",
+    "queue create q --set dead_letter=dead",
+    "topic describe q",
+    "queue put q --file input --key k --header h=v",
+    "queue peek q",
+    "queue stats q",
+    "queue pause q",
+    "queue resume q",
+    "queue group create q other",
+    "queue group list q",
+    "queue take q --max 1 --wait 60",
+    "queue redrive dead",
+    "queue purge q --group other",
+    "queue group delete q other",
+    "topic create c --kind cache",
+    "topic describe c",
+    "cache put c key 1",
+    "cache incr c key",
+    "cache touch c key --ttl 1d",
+    "cache get c key",
+    "cache keys c",
+    "cache stats c",
+    "cache del c key",
+    "topic create s",
+    "produce s --file input",
+    "consume s --group g",
+    "group list",
+    "group describe g",
+    "group reset g --to earliest",
+    "group delete g",
+];
+
 /// The public names of a binary, one per entry.
 struct Inventory<'a> {
     binary: &'a str,
@@ -48,14 +96,24 @@ struct Inventory<'a> {
 }
 
 impl<'a> Inventory<'a> {
-    fn of(binary: &'a str) -> BTreeSet<String> {
+    /// Starts with the commands and their flags, which need no broker.
+    fn new(binary: &'a str) -> Self {
         let mut inventory = Self { binary, scratch: Scratch::new(), names: BTreeSet::new() };
         inventory.add_command(&[]);
-        inventory.add_settings();
-        let broker = launch(&inventory.scratch, &[binary], &[]).wait_ready();
-        inventory.add_json_fields(&broker);
-        inventory.add_metrics(&broker);
-        inventory.names
+        inventory
+    }
+
+    /// Adds every other kind of name that `release` has.
+    fn complete(mut self, release: Release) -> BTreeSet<String> {
+        self.add_settings();
+        let broker = launch(&self.scratch, &[self.binary], &[]).wait_ready();
+        self.add_json_fields(&broker, JSON_COMMANDS);
+        if release >= Release::Second {
+            self.add_json_fields(&broker, SECOND_JSON_COMMANDS);
+            self.add_http_api(&broker);
+        }
+        self.add_metrics(&broker);
+        self.names
     }
 
     fn stdout(&self, arguments: &[&str]) -> String {
@@ -96,9 +154,9 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    fn add_json_fields(&mut self, broker: &Broker) {
+    fn add_json_fields(&mut self, broker: &Broker, commands: &[&str]) {
         fs::write(self.scratch.file("input"), "a line that is also a password\n").unwrap();
-        for command in JSON_COMMANDS {
+        for command in commands {
             let mut process = self.scratch.program(self.binary);
             process.args(command.split(' ')).args(["--json", "--server", &broker.client]);
             let output = process.args(["--api-key-file", "data/admin-key"]).output().unwrap();
@@ -108,7 +166,7 @@ impl<'a> Inventory<'a> {
             self.add_fields(&format!("json {command}: "), &value);
 
             let kind = match *command {
-                "topic describe t" => "topic-setting",
+                "topic describe t" | "topic describe q" | "topic describe c" => "topic-setting",
                 "settings list" => "runtime-setting",
                 _ => continue,
             };
@@ -131,6 +189,32 @@ impl<'a> Inventory<'a> {
         }
     }
 
+    /// Adds the routes with their parameters, and the fields and enumeration values of the request and response types.
+    fn add_http_api(&mut self, broker: &Broker) {
+        let description: Value = serde_json::from_str(&broker.get("/v1/openapi.json").1).unwrap();
+        for (path, methods) in description["paths"].as_object().unwrap() {
+            for (method, operation) in methods.as_object().unwrap() {
+                let route = format!("{} {path}", method.to_uppercase());
+                let parameters = operation["parameters"].as_array().into_iter().flatten();
+                let parameters = parameters.filter(|parameter| parameter["in"] == "query");
+                self.names.extend(parameters.map(|one| format!("parameter {route} {}", one["name"].as_str().unwrap())));
+                self.names.insert(format!("route {route}"));
+            }
+        }
+        for (name, schema) in description["components"]["schemas"].as_object().unwrap() {
+            self.add_schema(name, schema);
+        }
+    }
+
+    fn add_schema(&mut self, name: &str, schema: &Value) {
+        let fields = schema["properties"].as_object().into_iter().flatten();
+        self.names.extend(fields.map(|(field, _)| format!("http-field {name}.{field}")));
+        let values = schema["enum"].as_array().into_iter().flatten();
+        self.names.extend(values.map(|value| format!("http-value {name} {value}")));
+        let parts = ["allOf", "oneOf"].into_iter().filter_map(|combination| schema[combination].as_array());
+        parts.flatten().for_each(|part| self.add_schema(name, part));
+    }
+
     /// Adds each metric with its type, and the names of its labels.
     fn add_metrics(&mut self, broker: &Broker) {
         for line in broker.get("/metrics").1.lines() {
@@ -144,21 +228,23 @@ impl<'a> Inventory<'a> {
     }
 }
 
-fn pinned(file: &str) -> BTreeSet<String> {
-    let text = fs::read_to_string(fixture(file)).unwrap();
+fn pinned(release: Release, file: &str) -> BTreeSet<String> {
+    let text = fs::read_to_string(release.fixture(file)).unwrap();
     text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
 fn assert_still_present(file: &str, current: &BTreeSet<String>) {
-    let released = pinned(file);
-    assert!(!released.is_empty(), "{file} is empty");
-    let missing: Vec<&String> = released.difference(current).collect();
-    assert!(missing.is_empty(), "released names were removed or changed: {missing:#?}");
+    for release in Release::ALL {
+        let released = pinned(release, file);
+        assert!(!released.is_empty(), "{file} of {release:?} is empty");
+        let missing: Vec<&String> = released.difference(current).collect();
+        assert!(missing.is_empty(), "names of {release:?} were removed or changed: {missing:#?}");
+    }
 }
 
 #[test]
-fn released_commands_flags_settings_metrics_and_json_fields_still_exist() {
-    assert_still_present("interface.txt", &Inventory::of(LOCKGATE));
+fn released_commands_flags_settings_metrics_json_fields_and_routes_still_exist() {
+    assert_still_present("interface.txt", &Inventory::new(LOCKGATE).complete(Release::LATEST));
 }
 
 #[test]
@@ -171,10 +257,16 @@ fn released_operation_numbers_and_error_kinds_are_unchanged() {
 #[test]
 #[ignore = "needs LOCKGATE_RELEASED_BINARY; run by `.ci/soak upgrade`"]
 fn the_pinned_inventory_matches_the_released_binary() {
-    let names = Inventory::of(&released_binary().expect("LOCKGATE_RELEASED_BINARY is not set"));
+    let binary = released_binary().expect("LOCKGATE_RELEASED_BINARY is not set");
+    let inventory = Inventory::new(&binary);
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
         let header = "# Generated from the released binary; see ../interface.rs.\n".to_owned();
-        fs::write(fixture("interface.txt"), names.iter().fold(header, |text, name| text + name + "\n")).unwrap();
+        let text = inventory.complete(Release::LATEST).iter().fold(header, |text, name| text + name + "\n");
+        return fs::write(Release::LATEST.fixture("interface.txt"), text).unwrap();
     }
-    assert_eq!(pinned("interface.txt"), names);
+    // The releases have the same version number, so a binary is recognized by its commands.
+    let release =
+        Release::ALL.into_iter().find(|release| inventory.names.is_subset(&pinned(*release, "interface.txt")));
+    let release = release.expect("the binary has commands or flags that no release has");
+    assert_eq!(pinned(release, "interface.txt"), inventory.complete(release));
 }

@@ -1,4 +1,4 @@
-//! A rolling upgrade from the released version under load, with the released CLI as the client.
+//! A rolling upgrade from a released version under load, with that release's CLI as the client.
 
 use rustix::process::Signal;
 use serde_json::Value;

@@ -149,7 +149,7 @@ pub(crate) fn launch(scratch: &Scratch, launcher: &[&str], settings: &[(&str, &s
     Starting::spawn(scratch, "0", launcher.iter().map(|word| (*word).to_owned()).collect(), settings)
 }
 
-/// The absolute path of the last release's binary, if `LOCKGATE_RELEASED_BINARY` names one.
+/// The absolute path of a released binary, if `LOCKGATE_RELEASED_BINARY` names one.
 pub(crate) fn released_binary() -> Option<String> {
     std::env::var("LOCKGATE_RELEASED_BINARY").ok().filter(|path| !path.is_empty())
 }

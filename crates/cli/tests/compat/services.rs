@@ -1,0 +1,106 @@
+//! The queues, the cache, the consumer group and the role in the archives of the second release.
+//!
+//! A delayed job and a key's time to live end on fixed dates, so their expected state depends on the current date.
+
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+
+use super::archives::{AS_ADMIN, json, read, records, run};
+use crate::support::{Broker, Scratch, shown};
+
+const DAY_MS: i64 = 24 * 3_600_000;
+/// When the archives were written: 2026-12-26, to within a minute.
+const WRITTEN_MS: i64 = 1_798_304_280_000;
+const JOB_DUE_MS: i64 = WRITTEN_MS + 365 * DAY_MS;
+const KEY_EXPIRES_MS: i64 = WRITTEN_MS + 3_000 * DAY_MS;
+
+/// Whether a deadline has passed; `None` within a day of it, when both outcomes are accepted.
+fn has_passed(deadline_ms: i64) -> Option<bool> {
+    let since_ms = now_ms() - deadline_ms;
+    (since_ms.abs() > DAY_MS).then_some(since_ms > 0)
+}
+
+fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
+}
+
+fn value(message: &Value) -> &str {
+    message["value"].as_str().unwrap()
+}
+
+/// Consumes the queues.
+pub(super) fn assert_contents(archive: &Scratch, broker: &Broker) {
+    assert_queues(archive, broker);
+    assert_cache(archive, broker);
+
+    let expected: Value = serde_json::from_str(&read(archive, "group.json")).unwrap();
+    let offsets = |group: &Value| -> Vec<Value> {
+        let partitions = group["partitions"].as_array().unwrap().iter();
+        partitions.map(|one| json!([one["topic"], one["partition"], one["offset"]])).collect()
+    };
+    assert_eq!(offsets(&json(archive, broker, &["group", "describe", "audit"])), offsets(&expected));
+
+    let roles = json(archive, broker, &["role", "list"]);
+    let role = roles.as_array().unwrap().iter().find(|role| role["name"] == "shop/writers");
+    assert_eq!(role.map(|role| &role["grants"]), Some(&json!(["publish:topic:shop/*/*"])), "{roles}");
+    let tenants = json(archive, broker, &["tenant", "list"]);
+    let is_shop = |tenant: &Value| tenant["name"] == "shop" && tenant["registered"] == true;
+    assert!(tenants.as_array().unwrap().iter().any(is_shop), "{tenants}");
+}
+
+fn assert_queues(archive: &Scratch, broker: &Broker) {
+    let peek = |queue| records(&run(archive, broker, &["queue", "peek", queue, "--json"]));
+    let take = |queue, count: usize| {
+        records(&run(archive, broker, &["queue", "take", queue, "--max", &count.to_string(), "--wait", "60", "--json"]))
+    };
+    let settings = json(archive, broker, &["topic", "describe", "jobs"])["settings"].clone();
+    let is_key_ordered = |setting: &Value| setting["name"] == "ordering" && setting["value"] == "key";
+    assert!(settings.as_array().unwrap().iter().any(is_key_ordered), "{settings}");
+
+    let unsettled = peek("jobs");
+    assert_eq!(unsettled.len(), 76, "{unsettled:?}");
+    let later = unsettled.iter().find(|job| value(job) == "later").expect("the delayed job is lost");
+    let is_due = has_passed(JOB_DUE_MS);
+    assert!(is_due != Some(false) || later["state"] == "delayed", "{later}");
+    let mut jobs = take("jobs", 75 + usize::from(is_due == Some(true)));
+    if is_due == Some(false) {
+        assert_eq!(peek("jobs").iter().map(value).collect::<Vec<_>>(), ["later"]);
+    } else if is_due.is_none() && jobs.iter().any(|job| value(job) == "later") {
+        jobs.extend(take("jobs", 1));
+    }
+    jobs.retain(|job| value(job) != "later");
+    assert_eq!(jobs.iter().map(value).collect::<BTreeSet<_>>().len(), 75, "{jobs:?}");
+    let attempts = |attempt: u64| jobs.iter().filter(|job| job["attempt"] == attempt).count();
+    assert_eq!((attempts(1), attempts(2)), (70, 5), "{jobs:?}");
+
+    assert_eq!(peek("dead").len(), 5);
+    let (dead, expected) = (take("dead", 5), read(archive, "dead"));
+    assert_eq!(dead.iter().map(value).collect::<BTreeSet<_>>(), expected.lines().collect());
+}
+
+fn assert_cache(archive: &Scratch, broker: &Broker) {
+    let get = |key| {
+        let output =
+            archive.lockgate(broker, &["cache", "get", "cache", key, "--json"]).args(AS_ADMIN).output().unwrap();
+        assert!(output.status.success() || shown(&output).contains("key_not_found"), "{key}: {}", shown(&output));
+        output.status.success().then(|| serde_json::from_slice::<Value>(&output.stdout).unwrap())
+    };
+    for (key, expected) in [("before", "1"), ("counter", "42")] {
+        let entry = get(key).expect(key);
+        assert_eq!((value(&entry), &entry["ttl_ms"]), (expected, &Value::Null), "{key}");
+    }
+    assert_eq!(get("deleted"), None);
+    match (get("expiring"), has_passed(KEY_EXPIRES_MS)) {
+        (Some(entry), Some(false) | None) => {
+            assert_eq!(value(&entry), "größe");
+            // A broker's time never goes back, so on an earlier date it counts from the time in the archive.
+            let expires_ms = now_ms().max(WRITTEN_MS) + entry["ttl_ms"].as_i64().unwrap();
+            assert!(expires_ms > KEY_EXPIRES_MS - DAY_MS, "{entry}");
+            assert!(now_ms() < WRITTEN_MS || expires_ms < KEY_EXPIRES_MS + DAY_MS, "{entry}");
+        }
+        (None, Some(true) | None) => {}
+        (entry, has_expired) => panic!("found {entry:?}, but whether it has expired is {has_expired:?}"),
+    }
+}
