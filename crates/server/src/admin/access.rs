@@ -14,10 +14,11 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
-use lockgate_http::{Api, Peer, is_local_host};
+use lockgate_http::{Peer, is_local_host};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
+use super::api_thread::ApiHandle;
 use super::{EVENTS_PATH, LIVE_PATH, METRICS_PATH, READY_PATH, STARTING_PATH};
 use crate::config::Config;
 use crate::run::ServerError;
@@ -77,7 +78,7 @@ fn read_token(file: &Path) -> io::Result<[u8; 32]> {
 
 /// Middleware that enforces the policy. Routes are protected unless they are listed here.
 pub(super) async fn enforce(
-    State((access, api)): State<(Access, Api)>,
+    State((access, api)): State<(Access, ApiHandle)>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     mut request: Request,
     next: Next,
@@ -122,7 +123,7 @@ pub(super) async fn enforce(
 }
 
 /// Ends an event stream when its credential has expired or lost its permission. Keep-alives are checked too.
-fn while_authorized(events: Body, api: Api, headers: HeaderMap, peer: Peer) -> Body {
+fn while_authorized(events: Body, api: ApiHandle, headers: HeaderMap, peer: Peer) -> Body {
     let viewer = Arc::new((api, headers, peer));
     let checked = events.into_data_stream().ready_chunks(EVENTS_PER_CHECK).take_while(move |_| {
         let viewer = viewer.clone();

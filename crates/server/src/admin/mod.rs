@@ -1,8 +1,9 @@
-//! The admin thread: the HTTP API, probes and metrics, reports to a collector, and the process's signals.
+//! The admin thread: the admin port's connections, probes and metrics, reports to a collector, and the process's signals.
 //! Nothing on the hot path waits for it; it reads what shards publish.
 
 pub(crate) mod access;
 mod api_node;
+mod api_thread;
 mod bounded;
 mod following;
 pub mod metrics;
@@ -35,6 +36,7 @@ use tokio::time::timeout;
 
 use self::access::{Access, ShowDetails};
 use self::api_node::ApiNode;
+use self::api_thread::{ApiHandle, ApiThread};
 use self::bounded::{Bounded, MIN_CONNECTIONS};
 use self::telemetry::Telemetry;
 use crate::config::Config;
@@ -82,6 +84,7 @@ impl AdminSettings {
 /// The admin thread.
 pub(crate) struct Admin {
     node: Arc<ApiNode>,
+    api_thread: ApiThread,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
@@ -111,6 +114,8 @@ impl Admin {
         let (stop, stopped) = oneshot::channel();
         let (node, is_local) = (Arc::new(ApiNode::new(status.clone())), matches!(status.admin_access, Access::Local));
         let api = Api::new(node.clone(), lockgate_http::Settings { node: id, is_local, trusted_providers });
+        let api_thread = ApiThread::start(api)?;
+        let api = api_thread.handle.clone();
         let thread = std::thread::Builder::new().name("admin".into()).spawn(move || {
             runtime.block_on(async {
                 if let Some((mut interrupt, mut terminate, mut hangup, on_signal)) = signals {
@@ -128,7 +133,6 @@ impl Admin {
                 let Certificates { clients, nodes, admin } = status.certificates.clone();
                 // Only a tapped listener gives handlers its own address type as `ConnectInfo`.
                 let listener = Bounded::new(listener, admin.clone(), max_connections).tap_io(|_| {});
-                tokio::spawn(api.clone().maintain());
                 for certificate in clients.into_iter().chain(nodes).chain(admin) {
                     tokio::spawn(watch(certificate));
                 }
@@ -151,7 +155,7 @@ impl Admin {
             // Neither the name of a collector that is still looked up nor a certificate that is still read is waited for.
             runtime.shutdown_background();
         })?;
-        Ok(Self { node, stop, thread })
+        Ok(Self { node, api_thread, stop, thread })
     }
 
     /// Lets the HTTP API reach the shards.
@@ -166,6 +170,7 @@ impl Admin {
         if self.thread.join().is_err() {
             tracing::error!("the admin thread panicked");
         }
+        self.api_thread.stop();
     }
 }
 
@@ -181,7 +186,7 @@ async fn watch(certificate: Arc<Certificate>) {
     }
 }
 
-fn routes(status: Arc<NodeStatus>, api: Api) -> Router {
+fn routes(status: Arc<NodeStatus>, api: ApiHandle) -> Router {
     Router::new()
         .route(LIVE_PATH, get(|| async { answer(StatusCode::OK, r#"{"live":true}"#.into()) }))
         .route(READY_PATH, get(ready))

@@ -55,6 +55,26 @@ fn a_page_whose_name_leads_here_reads_nothing() {
 }
 
 #[test]
+fn probes_are_served_while_the_api_is_busy() {
+    let (admin, _, address) = start(1);
+    let ((occupy, occupied), (release, released)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel::<()>());
+    let api = admin.api_thread.handle.clone();
+    let busy = std::thread::spawn(move || {
+        let work = api.run(async move { occupy.send(()).map(|()| released.recv()) });
+        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work).is_some()
+    });
+    occupied.recv().unwrap();
+    let request = std::thread::spawn(move || get(address, "/v1/openapi.json").0);
+    for (path, code) in [(LIVE_PATH, 200), (READY_PATH, 503), (STARTING_PATH, 503), (METRICS_PATH, 200)] {
+        assert_eq!(get(address, path).0, code, "{path}");
+    }
+    assert!(!request.is_finished(), "the API's handlers run on the thread that is busy");
+    drop(release);
+    assert_eq!((busy.join().unwrap(), request.join().unwrap()), (true, 200));
+    admin.stop();
+}
+
+#[test]
 fn probes_tell_a_nodes_life() {
     let (admin, status, address) = start(2);
     assert_eq!(get(address, "/v1/system/live"), (200, r#"{"live":true}"#.into()));

@@ -1,0 +1,81 @@
+//! The thread that runs the HTTP API's handlers and their native sessions.
+//!
+//! A handler may compute for long without yielding, as when it parses a large body or lists a large catalog. The admin
+//! thread keeps the connections and serves the probes itself, so a probe never waits for a handler.
+
+use std::io;
+use std::thread::JoinHandle;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use lockgate_http::{Api, Peer};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+/// Owns the thread, which also ends if this is dropped.
+pub(super) struct ApiThread {
+    pub(super) handle: ApiHandle,
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+/// The API for callers on other threads. Each connection has at most one request there.
+#[derive(Clone)]
+pub(super) struct ApiHandle {
+    api: Api,
+    runtime: Handle,
+}
+
+impl ApiThread {
+    pub(super) fn start(api: Api) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let handle = ApiHandle { api: api.clone(), runtime: runtime.handle().clone() };
+        let (stop, stopped) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("http-api".into()).spawn(move || {
+            runtime.spawn(api.maintain());
+            runtime.block_on(stopped).unwrap_or_default();
+            // The lookup of an identity provider's name must not delay the shutdown.
+            runtime.shutdown_background();
+        })?;
+        Ok(Self { handle, stop, thread })
+    }
+
+    pub(super) fn stop(self) {
+        drop(self.stop);
+        if self.thread.join().is_err() {
+            tracing::error!("the HTTP API's thread panicked");
+        }
+    }
+}
+
+impl ApiHandle {
+    /// The routes of the API and the dashboard.
+    pub(super) fn router(&self) -> Router {
+        let forward = async |State(handle): State<Self>, request: Request, next: Next| {
+            handle.run(next.run(request)).await.unwrap_or_else(aborted)
+        };
+        self.api.router().layer(from_fn_with_state(self.clone(), forward))
+    }
+
+    /// See [`Api::check_viewer`].
+    pub(super) async fn check_viewer(&self, headers: &HeaderMap, peer: &Peer) -> Result<(), Response> {
+        let (api, headers, peer) = (self.api.clone(), headers.clone(), peer.clone());
+        self.run(async move { api.check_viewer(&headers, &peer).await }).await.unwrap_or_else(|| Err(aborted()))
+    }
+
+    /// Runs `work` on the API's thread; `None` if it did not complete. Dropping the future cancels the work, which is
+    /// how a long poll ends when its client disconnects.
+    pub(super) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+        let mut task = JoinSet::new();
+        task.spawn_on(work, &self.runtime);
+        task.join_next().await?.ok()
+    }
+}
+
+fn aborted() -> Response {
+    (StatusCode::INTERNAL_SERVER_ERROR, "the request was aborted; see the node's log\n").into_response()
+}
