@@ -9,6 +9,9 @@ use lockgate_wire::{Error, ErrorKind};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+/// A parser's message may quote the input.
+const MESSAGE_CHARS: usize = 500;
+
 pub(crate) type Result<T> = std::result::Result<T, ApiError>;
 
 /// The body of every error response.
@@ -87,6 +90,18 @@ pub(crate) fn bounded(name: &str, value: u32, range: std::ops::RangeInclusive<u3
     let (min, max) = range.into_inner();
     let error = Error::new(ErrorKind::InvalidRequest, format!("{name} is {value}; allowed: {min} to {max}"));
     Err(error.with_limit(max.into()).into())
+}
+
+/// The error for a count above its limit.
+pub(crate) fn too_many(what: &str, count: usize, max: usize) -> ApiError {
+    let message = format!("the request has {count} {what}; send at most {max} at a time");
+    Error::new(ErrorKind::InvalidRequest, message).with_limit(max as u64).into()
+}
+
+/// The error for a part of a request that cannot be parsed.
+pub(crate) fn malformed(part: &str, error: impl ToString) -> ApiError {
+    let why: String = error.to_string().chars().take(MESSAGE_CHARS).collect();
+    ApiError::invalid(format!("invalid {part}: {why}"))
 }
 
 impl From<Error> for ApiError {

@@ -14,15 +14,20 @@ use lockgate_wire::{Error, ErrorKind};
 use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::Api;
-use crate::error::{ApiError, Result};
+use crate::counts::{MAX_ITEMS, MAX_TOTAL_ITEMS, count_items};
+use crate::error::{ApiError, Result, malformed, too_many};
+use crate::{Api, BODY_BYTES_IN_FLIGHT};
 
 /// The largest body, unless a route allows more.
-const BODY_BYTES: usize = 64 << 10;
+pub(crate) const BODY_BYTES: usize = 64 << 10;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// A parser's message may quote the input.
-const MESSAGE_CHARS: usize = 500;
+/// What an array's item is assumed to take in memory, apart from its text.
+const ITEM_BYTES: usize = 256;
+/// The parameters of a query, counting repeated ones.
+const MAX_PARAMETERS: usize = 100;
+
+const _: () = assert!(MAX_TOTAL_ITEMS * ITEM_BYTES <= BODY_BYTES_IN_FLIGHT / 4, "any body fits an idle node");
 
 pub(crate) struct Path<T>(pub(crate) T);
 
@@ -41,16 +46,24 @@ impl<T: DeserializeOwned> FromRequestParts<Api> for Query<T> {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self> {
-        let query = serde_html_form::Deserializer::from_bytes(parts.uri.query().unwrap_or_default().as_bytes());
+        let query = parts.uri.query().unwrap_or_default();
+        let count = query.split('&').filter(|parameter| !parameter.is_empty()).count();
+        if count > MAX_PARAMETERS {
+            return Err(too_many("query parameters", count, MAX_PARAMETERS));
+        }
+        let query = serde_html_form::Deserializer::from_bytes(query.as_bytes());
         serde_path_to_error::deserialize(query).map(Self).map_err(|error| malformed("query", error))
     }
 }
 
-/// A JSON body of at most `MAX` bytes; no body counts as `{}`. A handler of large bodies keeps the second field, which
-/// is their share of the node's memory, until it is done.
-pub(crate) struct Body<T, const MAX: usize = BODY_BYTES>(pub(crate) T, pub(crate) Option<OwnedSemaphorePermit>);
+/// A JSON body of at most `MAX` bytes, with at most `ITEMS` items in any array or object; no body counts as `{}`. A
+/// handler keeps the second field, which is the body's share of the node's memory, until it is done.
+pub(crate) struct Body<T, const MAX: usize = BODY_BYTES, const ITEMS: usize = MAX_ITEMS>(
+    pub(crate) T,
+    pub(crate) [Option<OwnedSemaphorePermit>; 2],
+);
 
-impl<T: DeserializeOwned, const MAX: usize> FromRequest<Api> for Body<T, MAX> {
+impl<T: DeserializeOwned, const MAX: usize, const ITEMS: usize> FromRequest<Api> for Body<T, MAX, ITEMS> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, api: &Api) -> Result<Self> {
@@ -59,11 +72,7 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<Api> for Body<T, MAX> {
         if let Some(bytes) = declared.filter(|bytes| *bytes > MAX as u64) {
             return Err(too_large(&format!("has {bytes} bytes"), MAX));
         }
-        let bytes = declared.map_or(MAX, |bytes| bytes as usize);
-        let reserve = || api.0.body_bytes.clone().try_acquire_many_owned(bytes as u32);
-        let permit = (bytes > BODY_BYTES).then(reserve).transpose();
-        let permit =
-            permit.map_err(|_| ApiError::new(ErrorKind::Overloaded, "too many large requests; retry shortly"))?;
+        let for_text = reserve(api, declared.map_or(MAX, |bytes| bytes as usize))?;
         let slow = |_| ApiError::http(408, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
         let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, MAX)).await.map_err(slow)?;
         let body = body.map_err(|_| too_large("is incomplete or too long", MAX))?;
@@ -78,10 +87,12 @@ impl<T: DeserializeOwned, const MAX: usize> FromRequest<Api> for Body<T, MAX> {
             ));
         }
         let text = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&body);
-        let mut json = serde_json::Deserializer::from_slice(if text.is_empty() { b"{}" } else { text });
+        let text = if text.is_empty() { b"{}" } else { text };
+        let for_items = reserve(api, count_items(text, ITEMS)? * ITEM_BYTES)?;
+        let mut json = serde_json::Deserializer::from_slice(text);
         let value = serde_path_to_error::deserialize(&mut json).map_err(|error| malformed("body", error))?;
         json.end().map_err(|error| malformed("body", error))?;
-        Ok(Self(value, permit))
+        Ok(Self(value, [for_text, for_items]))
     }
 }
 
@@ -99,9 +110,10 @@ pub(crate) async fn close_after_unread_body(mut request: Request, next: Next) ->
     response
 }
 
-fn malformed(part: &str, error: impl ToString) -> ApiError {
-    let why: String = error.to_string().chars().take(MESSAGE_CHARS).collect();
-    ApiError::invalid(format!("invalid {part}: {why}"))
+/// Takes a share of the node's memory for request bodies. A small one needs none.
+fn reserve(api: &Api, bytes: usize) -> Result<Option<OwnedSemaphorePermit>> {
+    let permit = (bytes > BODY_BYTES).then(|| api.0.body_bytes.clone().try_acquire_many_owned(bytes as u32));
+    permit.transpose().map_err(|_| ApiError::new(ErrorKind::Overloaded, "too many large requests; retry shortly"))
 }
 
 fn too_large(problem: &str, max: usize) -> ApiError {

@@ -7,6 +7,7 @@
 #[macro_use]
 mod json;
 
+mod counts;
 mod dashboard;
 mod error;
 mod extract;
@@ -39,7 +40,7 @@ use crate::error::ApiError;
 use crate::session::Pool;
 use crate::token::provider_keys::ProviderKeys;
 
-/// Request bodies that are held at once.
+/// The memory of the request bodies that are held at once, including their parsed items.
 const BODY_BYTES_IN_FLIGHT: usize = 256 << 20;
 
 /// What the API needs of the node that serves it.

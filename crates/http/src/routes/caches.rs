@@ -16,7 +16,7 @@ use utoipa_axum::routes;
 use super::record::{MAX_RESPONSE_BYTES, decode, encode};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
-use crate::extract::{Body, Path, Query};
+use crate::extract::{BODY_BYTES, Body, Path, Query};
 use crate::session::Session;
 
 /// The largest value in base64, and a little more.
@@ -278,7 +278,7 @@ async fn delete_cache_entry(
 async fn get_cache_entries(
     session: Session,
     Path(path): Path<TopicPath>,
-    Body(get, _): Body<CacheGet>,
+    Body(get, _): Body<CacheGet, BODY_BYTES, MAX_KEYS>,
 ) -> Result<Json<CacheItems>> {
     bounded("the number of keys", (get.keys.len() + get.keys_base64.len()) as u32, 0..=MAX_KEYS as u32)?;
     let binary = get.keys_base64.into_iter().map(|key| required("key", None, Some(key)));
@@ -363,7 +363,8 @@ impl Follower {
     fn new(cache: &Cache, after: Option<&str>) -> Result<Self> {
         let count = cache.topic().partitions as usize;
         let parse = |text: &str| {
-            let positions: Vec<Option<u64>> = text.split('.').map(|position| position.parse().ok()).collect();
+            let positions: Vec<Option<u64>> =
+                text.splitn(count + 1, '.').map(|position| position.parse().ok()).collect();
             let is_valid = positions.len() == count && positions.iter().all(Option::is_some);
             if is_valid { Ok(positions) } else { Err(invalid_position(text)) }
         };

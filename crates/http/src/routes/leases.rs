@@ -167,12 +167,14 @@ impl Leasing<'_> {
 
     /// Asks one partition after the other, so that no more is leased than was requested.
     async fn take_ready(&mut self) -> Result<()> {
-        let (mut is_any_available, deadline) = (false, Instant::now() + CANCEL_TIMEOUT);
+        let (mut is_any_available, mut is_any_unavailable, deadline) = (false, false, Instant::now() + CANCEL_TIMEOUT);
         for &partition in &self.partitions {
             let max_messages = self.request.max_messages.saturating_sub(self.messages.len() as u32);
             let bytes: usize = self.messages.iter().map(|message| message.record.size()).sum();
-            // Partitions without a leader must not add up their timeouts.
-            if max_messages == 0 || bytes >= MAX_RESPONSE_BYTES || (is_any_available && Instant::now() > deadline) {
+            // Partitions without a leader must not add up their timeouts. Otherwise the search continues until it finds
+            // a message, however many partitions are empty.
+            let may_end = !self.messages.is_empty() || (is_any_available && is_any_unavailable);
+            if max_messages == 0 || bytes >= MAX_RESPONSE_BYTES || (may_end && Instant::now() > deadline) {
                 break;
             }
             if Instant::now() > deadline + TIMEOUT {
@@ -181,6 +183,7 @@ impl Leasing<'_> {
             let request = proto::Lease { partition, max_messages, ..self.request.clone() };
             let leased = if_available(self.partitions.len(), lease_from(self.session, request)).await?;
             is_any_available |= leased.is_some();
+            is_any_unavailable |= leased.is_none();
             self.messages.extend(leased.into_iter().flatten());
         }
         if is_any_available { Ok(()) } else { Err(ApiError::http(503, "no partition of the topic is available")) }

@@ -30,6 +30,7 @@ body! {
         value: Option<String>,
         value_base64: Option<String>,
         #[serde(default)]
+        #[schema(max_items = 10000)]
         headers: Vec<Header>,
         /// Default: chosen by the key, or at random.
         partition: Option<u32>,

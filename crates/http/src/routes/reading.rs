@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::Json;
 use futures_util::stream::{self, StreamExt};
+use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_client::{ClientError, Fetched, Start, Topic};
 use lockgate_wire::Offset;
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode, split};
@@ -13,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::record::{MAX_RESPONSE_BYTES, Record};
 use super::{MAX_WAIT_MS, PAGE, Routes, TopicPath};
-use crate::error::{ApiError, Result, bounded};
+use crate::error::{ApiError, Result, bounded, too_many};
 use crate::extract::{Path, Query};
 use crate::random;
 use crate::session::{Session, TIMEOUT};
@@ -77,6 +78,10 @@ pub(super) fn parse_start(text: &str) -> Result<Start> {
 }
 
 fn parse_positions(text: &str) -> Result<BTreeMap<u32, Offset>> {
+    let (count, max) = (text.split_terminator(',').count(), MAX_PARTITIONS_PER_TOPIC as usize);
+    if count > max {
+        return Err(too_many("positions", count, max));
+    }
     let parse = |entry: &str| {
         entry
             .split_once(':')
@@ -205,17 +210,15 @@ impl Scan {
 
     /// Waits for a record in any partition. Returns whether no fetch is left waiting in the session.
     async fn wait(&mut self, session: &Session, wait: Duration) -> Result<bool> {
-        // More partitions than can wait at once take turns.
-        let turns = self.ranges.len().div_ceil(CONCURRENCY) as u32;
-        let (topic, wait_each) = (self.topic.clone(), wait / turns);
+        let topic = self.topic.clone();
         let fetches = stream::iter(self.ranges.clone()).map(|(partition, (position, _))| {
             let topic = &topic;
-            async move { (partition, session.fetch(topic, partition, position, 1, wait_each).await) }
+            async move { (partition, session.fetch(topic, partition, position, 1, wait).await) }
         });
         let mut left = self.ranges.len();
-        let mut fetches = std::pin::pin!(
-            fetches.buffer_unordered(CONCURRENCY).take_until(tokio::time::sleep(wait + PARTITION_TIMEOUT))
-        );
+        // All partitions wait at once; the default of `limits.unanswered_requests` allows that for any topic.
+        let mut fetches =
+            std::pin::pin!(fetches.buffer_unordered(left).take_until(tokio::time::sleep(wait + PARTITION_TIMEOUT)));
         while self.records.is_empty() {
             let (partition, fetched) = tokio::select! {
                 next = fetches.next() => if let Some(next) = next { next } else { break },
@@ -255,7 +258,7 @@ impl Scan {
                 }
             }
             self.drop_oldest();
-            // A small compressed batch can take long to decode, and this thread also serves the probes.
+            // A small compressed batch can take long to decode, and other requests share this thread.
             tokio::task::yield_now().await;
         }
         self.ranges.insert(partition, (if self.is_full() { position } else { fetched.next_offset.max(position) }, end));
