@@ -15,6 +15,7 @@ mod failover;
 mod groups;
 mod house;
 mod kill;
+mod limits;
 mod membership;
 mod options;
 mod orderly;

@@ -1,5 +1,6 @@
 //! Every bound of a shard, by name, with what happens at it.
 
+use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_wire::frame;
 
 mod cluster;
@@ -114,8 +115,9 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             connections_per_shard: 10_000,
-            subscriptions_per_session: 1_000,
-            unanswered_requests: 1_000,
+            subscriptions_per_session: 4 * MAX_PARTITIONS_PER_TOPIC,
+            // A cache watcher has a long poll in every partition, and a connection at this limit is not read.
+            unanswered_requests: 2 * MAX_PARTITIONS_PER_TOPIC,
             unanswered_bytes: 64 << 20,
             publish_bytes_per_shard: 512 << 20,
             max_frame_bytes: frame::DEFAULT_MAX_FRAME_BYTES,

@@ -18,8 +18,9 @@ const REPORT_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Outages(BTreeMap<u32, oneshot::Sender<()>>);
 
 impl Outages {
+    /// A new reason replaces the previous one, whose task then ends without reporting a recovery.
     pub(super) fn begin(&mut self, global: &Global, partition: u32, error: &impl Display) {
-        if global.quiet || self.0.contains_key(&partition) {
+        if global.quiet {
             return;
         }
         let (end, ended) = oneshot::channel();

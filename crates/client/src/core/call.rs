@@ -1,7 +1,8 @@
 //! Calls: one request, one answer, with retries in between as far as that is safe.
 //!
 //! A call keeps one request id over all its attempts, so that every attempt is the same bytes. What may be sent again
-//! after an unknown outcome is the caller's word ([`Resend`]); a `retry` answer always may.
+//! after an unknown outcome is the caller's word ([`Resend`]); a `retry` answer may, unless it reports a
+//! limit that waiting does not lift.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lockgate_wire::error::Advice;
 use lockgate_wire::op::Body;
-use lockgate_wire::{Error, Frame, FrameKind, MonoTime, Op, OutFrame, PartitionId};
+use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op, OutFrame, PartitionId};
 
 use super::context::{Context, Owner, is_about_leader};
 use super::ids::{CallId, ProducerKey, ReaderKey, Way};
@@ -217,18 +218,21 @@ impl Calls {
         }
         let error =
             Error::from_proto(frame.message().map_err(|error| format!("cannot decode an error response: {error}"))?);
-        let again = match (error.advice(), call.resend) {
+        // A queue drains by itself. The counts of topics, grants, cursors and the like stay until they are reduced.
+        let is_at_limit = error.kind == ErrorKind::LimitReached && call.op != Op::Publish;
+        let advice = if is_at_limit { Advice::Terminal } else { error.advice() };
+        let again = match (advice, call.resend) {
             (Advice::Retry | Advice::Redirect, _) | (Advice::Unknown, Resend::Safe | Resend::Repeatable) => true,
             (Advice::Unknown, Resend::Never) | (Advice::Terminal, _) => false,
         };
         if again && !call.is_abandoned {
-            if error.advice() == Advice::Unknown {
+            if advice == Advice::Unknown {
                 call.leave_unanswered();
             }
             call.again(context, id, error);
             return Ok(None);
         }
-        let error = match error.advice() {
+        let error = match advice {
             Advice::Terminal if call.maybe_applied => {
                 let last = format!("an earlier attempt got no response, and the last attempt failed: {error}");
                 ClientError::OutcomeUnknown { last }

@@ -26,6 +26,7 @@ mod retry;
 mod silence;
 mod stats;
 mod subscriber;
+mod subscription_limit;
 #[cfg(test)]
 mod tests;
 mod timers;

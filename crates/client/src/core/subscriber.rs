@@ -47,6 +47,16 @@ pub(super) trait Subscriber {
     fn is_failed(&self) -> bool;
 }
 
+/// Joins the reasons why partitions are unavailable. A wide topic would otherwise repeat one a thousand times.
+pub(super) fn summarize(mut reasons: impl Iterator<Item = String>) -> String {
+    const NAMED_MAX: usize = 8;
+    let named = reasons.by_ref().take(NAMED_MAX).collect::<Vec<_>>().join("; ");
+    match reasons.count() {
+        0 => named,
+        more => format!("{named}; and {more} more"),
+    }
+}
+
 /// The readers and workers of a client. They share one key space.
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {

@@ -12,6 +12,9 @@ use crate::core::Resend;
 use crate::error::ClientError;
 
 const POLL_TIME: Duration = Duration::from_secs(10);
+/// The watcher of a cache with more partitions gets its own connections. It has a long poll in every partition, and a
+/// broker stops reading from a connection that has too many requests in flight.
+const SHARED_PARTITIONS_MAX: u32 = 16;
 
 /// What a [`CacheWatcher`] reports.
 #[derive(Clone, PartialEq, Debug)]
@@ -41,11 +44,18 @@ pub struct CacheWatcher {
 
 impl Cache {
     /// Watches the keys with this prefix. Every change after this returns is reported, or covered by a resync.
+    /// The watcher of a cache with more than 16 partitions opens its own connections.
     pub async fn watch(&self, prefix: impl AsRef<[u8]>) -> Result<CacheWatcher, ClientError> {
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
-        let mut watcher = CacheWatcher { cache: self.clone(), prefix, polls: JoinSet::new(), ready: VecDeque::new() };
+        let mut cache = self.clone();
+        if self.topic().partitions > SHARED_PARTITIONS_MAX {
+            cache.client = self.client.beside().await?;
+            // The new client learns the leaders from this.
+            cache.client.topology(&self.topic().name).await?;
+        }
+        let mut watcher = CacheWatcher { cache, prefix, polls: JoinSet::new(), ready: VecDeque::new() };
         for partition in 0..self.topic().partitions {
-            let start = self.changes(partition, watcher.prefix.clone(), None, Duration::ZERO).await?;
+            let start = watcher.cache.changes(partition, watcher.prefix.clone(), None, Duration::ZERO).await?;
             watcher.poll(partition, start.position);
         }
         Ok(watcher)

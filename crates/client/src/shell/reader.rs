@@ -30,6 +30,7 @@ pub enum Item {
         offset: Offset,
     },
     /// The partition is temporarily unavailable. The reader resumes automatically after the last record it received.
+    /// It is emitted again during an outage if a broker's subscription limit becomes the reason.
     PartitionLost {
         /// The partition.
         partition: u32,

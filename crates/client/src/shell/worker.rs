@@ -93,8 +93,8 @@ impl Worker {
     ///
     /// # Errors
     /// An error ends the worker: [`ClientError::NotFound`] if the topic was deleted, [`ClientError::Refused`] if the
-    /// group was deleted or a permission was revoked, [`ClientError::Closed`]. An unavailable partition is not an error;
-    /// the worker resubscribes automatically.
+    /// group was deleted, a permission was revoked or a broker's subscription limit has held for `call_timeout`,
+    /// [`ClientError::Closed`]. An unavailable partition is not an error; the worker resubscribes automatically.
     pub async fn next(&mut self) -> Option<Result<Message, ClientError>> {
         // A caller that always finds a message must let the connection's tasks run.
         tokio::task::consume_budget().await;

@@ -108,9 +108,10 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         "limits.subscriptions_per_session",
         // The answer to a list of all of them fits a frame.
         count(10_000),
-        "1000",
+        "4096",
         limits.subscriptions_per_session: u32,
-        "Maximum subscriptions per session; further subscriptions are rejected."
+        "Maximum subscriptions per session; a reader or worker has one for each partition. Further subscriptions are \
+         rejected."
     ),
     number!(
         "limits.topics_per_request",

@@ -259,7 +259,9 @@ fn a_session_has_so_many_subscriptions_and_no_more() {
 
 #[test]
 fn a_thousand_subscriptions_of_one_session_are_served() {
-    let mut node = Node::new(2);
+    let mut config = config(2);
+    config.limits.subscriptions_per_session = 1_000;
+    let mut node = Node::start(FaultyDisk::default(), config);
     let c = node.connect(0);
     let topic = node.create_topic(c, "orders", 1_001, &[]);
     for partition in 0..1_000 {

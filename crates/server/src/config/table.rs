@@ -513,8 +513,9 @@ pub const SETTINGS: &[Setting] = &[
     setting(
         "limits.unanswered_requests",
         count(1, 100_000),
-        "1000",
-        "Maximum in-flight requests per connection; at the limit, the broker stops reading from the connection.",
+        "2048",
+        "Maximum in-flight requests per connection; at the limit, the broker stops reading from the connection. A \
+         cache watcher or an HTTP long poll has one for each partition.",
     ),
     setting(
         "limits.unanswered_bytes",

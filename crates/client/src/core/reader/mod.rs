@@ -19,7 +19,8 @@ pub use self::partition::CREDIT_MADE_WHOLE_AFTER_MS;
 use self::partition::Partition;
 use super::context::Context;
 use super::ids::{ReaderKey, Way};
-use super::subscriber::Subscriber;
+use super::subscriber::{Subscriber, summarize};
+use super::subscription_limit::{OPENING_GRACE_MS, SubscriptionLimit};
 use super::timers::{Alarm, TimerKey};
 use super::{Output, Topic, milliseconds};
 use crate::config::{ReaderConfig, Start};
@@ -85,6 +86,7 @@ struct Opening {
     alarm: Alarm,
     /// Where the caller wants to begin.
     from: Start,
+    limit: SubscriptionLimit,
 }
 
 /// The result of taking from a reader.
@@ -129,7 +131,8 @@ impl Reader {
             partitions.map(|(number, place)| Partition::new(*number, place, config.from.for_partition(*number)));
         let started = context.now.mono;
         let deadline = started.plus_ms(milliseconds(timeout));
-        let mut opening = Opening { started, deadline, alarm: Alarm::default(), from: config.from.clone() };
+        let (from, limit) = (config.from.clone(), SubscriptionLimit::default());
+        let mut opening = Opening { started, deadline, alarm: Alarm::default(), from, limit };
         opening.alarm.arm(&mut context.timers, TimerKey::Opening(key), opening.deadline);
         let mut reader = Self {
             partitions: partitions.collect(),
@@ -326,7 +329,13 @@ impl Subscriber for Reader {
 
     /// The answer to a Subscribe. `Err` if it breaks the protocol.
     fn answered(&mut self, context: &mut Context, place: u32, frame: &Frame) -> Result<(), String> {
-        self.partitions[place as usize].answered(context, &self.terms, frame, &mut self.scratch)?;
+        let partition = &mut self.partitions[place as usize];
+        partition.answered(context, &self.terms, frame, &mut self.scratch)?;
+        if let Some(opening) = &mut self.opening
+            && let Some(error) = opening.limit.check(context.now.mono, frame, OPENING_GRACE_MS)
+        {
+            self.queue.push_back(Taken::Failed { partition: partition.number, error });
+        }
         self.take_in(context);
         Ok(())
     }
@@ -352,6 +361,10 @@ impl Subscriber for Reader {
     ) -> Result<(), String> {
         let partition = &mut self.partitions[place as usize];
         let result = partition.delivered(context, &self.terms, deliver, frame.payload.clone(), &mut self.scratch);
+        // A partition that reaches its end frees its subscription for another one.
+        if let Some(opening) = self.opening.as_mut().filter(|_| self.terms.stop_at_end) {
+            opening.limit.progressed();
+        }
         self.take_in(context);
         result
     }
@@ -375,7 +388,7 @@ impl Subscriber for Reader {
             Some(last) => format!("partition {}: {last}", partition.number),
             None => format!("partition {}: no response", partition.number),
         });
-        let last = missing.collect::<Vec<_>>().join("; ");
+        let last = summarize(missing);
         self.opening = None;
         context.output(Output::ReaderOpened {
             reader: self.terms.key,

@@ -59,6 +59,8 @@ pub(super) struct Partition {
     window_bytes: u64,
     /// The caller was told of the loss and not yet of the recovery.
     lost: bool,
+    /// The caller knows that a broker's limit is the reason.
+    is_limit_reported: bool,
     end_told: bool,
     /// Items about losses and recoveries that are not taken.
     pub(super) status_queued: u32,
@@ -100,6 +102,7 @@ impl Partition {
             queued_bytes: 0,
             window_bytes: 0,
             lost: false,
+            is_limit_reported: false,
             end_told: false,
             status_queued: 0,
             backoff: Backoff::default(),
@@ -509,11 +512,12 @@ impl Partition {
             return self.subscribe(context, terms);
         };
         self.pause(context, terms, Some(&error));
-        self.tell_lost(context, terms, error.to_string(), items);
-        // Only the caller can do something about it, and of a partition that the topic was given since nobody else would hear.
-        if error.kind == ErrorKind::LimitReached {
+        // Only the caller can lift a limit, so it is reported even for a new partition, or after another reason.
+        if error.kind == ErrorKind::LimitReached && !self.is_limit_reported && self.status_queued < MAX_QUEUED_STATUS {
+            (self.lost, self.is_limit_reported) = (false, true);
             self.tell_silent(error.to_string(), items);
         }
+        self.tell_lost(context, terms, error.to_string(), items);
     }
 
     /// Leaves a subscription that went wrong, to begin it again at the position.
@@ -540,6 +544,7 @@ impl Partition {
         if let Some(link) = self.at.and_then(|way| context.brokers.link(way)?.id()) {
             self.tell_state(context, terms, SubscriptionState::Active { link });
         }
+        self.is_limit_reported = false;
         if std::mem::take(&mut self.lost) {
             self.status_queued += 1;
             items.push(Taken::Recovered { partition: self.number });

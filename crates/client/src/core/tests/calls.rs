@@ -27,14 +27,14 @@ fn a_retry_answer_is_tried_again_after_a_pause_as_the_same_bytes() {
 }
 
 #[test]
-fn only_terminal_ends_at_once() {
+fn only_a_terminal_error_or_a_limit_ends_a_call_at_once() {
     for kind in ErrorKind::ALL {
         let mut world = World::connected();
         let link = world.link();
         let call = read_call(&mut world, TIMEOUT);
         let asked = world.next_sent(Op::ListTopics).unwrap();
         world.refuse(link, &asked, &error(*kind));
-        let terminal = kind.advice() == lockgate_wire::error::Advice::Terminal;
+        let terminal = kind.advice() == lockgate_wire::error::Advice::Terminal || *kind == ErrorKind::LimitReached;
         assert_eq!(world.calls.contains_key(&call), terminal, "{kind:?}");
     }
 }

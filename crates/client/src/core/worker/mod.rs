@@ -19,7 +19,8 @@ use self::settles::{Completed, Waiter};
 use super::call::Calls;
 use super::context::Context;
 use super::ids::{CallId, ReaderKey, Way};
-use super::subscriber::Subscriber;
+use super::subscriber::{Subscriber, summarize};
+use super::subscription_limit::{OPENING_GRACE_MS, SubscriptionLimit};
 use super::timers::{Alarm, TimerKey};
 use super::{Output, Topic, milliseconds};
 use crate::error::ClientError;
@@ -84,6 +85,7 @@ pub(super) struct Worker {
     /// The partitions that may have messages, served round robin.
     ready: VecDeque<u32>,
     phase: Phase,
+    limit: SubscriptionLimit,
     /// The application is waiting for a change.
     is_watched: bool,
     report: WorkerReport,
@@ -109,6 +111,7 @@ impl Worker {
             terms,
             ready: VecDeque::new(),
             phase: Phase::Opening(alarm),
+            limit: SubscriptionLimit::default(),
             is_watched: false,
             report: WorkerReport::default(),
         };
@@ -274,7 +277,14 @@ impl Subscriber for Worker {
     }
 
     fn answered(&mut self, context: &mut Context, place: u32, frame: &Frame) -> Result<(), String> {
-        self.update(context, place, |partition, context, terms| partition.answered(context, terms, frame))
+        self.update(context, place, |partition, context, terms| partition.answered(context, terms, frame))?;
+        // An open worker still serves its other partitions, and a failover may have caused the limit only briefly.
+        let is_opening = matches!(self.phase, Phase::Opening(_));
+        let grace_ms = if is_opening { OPENING_GRACE_MS } else { milliseconds(self.terms.timeout) };
+        if let Some(error) = self.limit.check(context.now.mono, frame, grace_ms) {
+            self.end(context, Some(error));
+        }
+        Ok(())
     }
 
     fn shut(&mut self, context: &mut Context, reason: &ClientError) {
@@ -310,7 +320,7 @@ impl Subscriber for Worker {
     }
 
     fn tick_opening(&mut self, context: &mut Context) -> bool {
-        let last = self.unavailable().collect::<Vec<_>>().join("; ");
+        let last = summarize(self.unavailable());
         self.end(context, Some(ClientError::Unavailable { after: self.terms.timeout, last }));
         true
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use lockgate_wire::{Now, Offset, PartitionId};
+use lockgate_wire::{ErrorKind, Now, Offset, PartitionId};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::session::Session;
@@ -32,8 +32,16 @@ struct Feed {
     opening: Option<oneshot::Receiver<Result<(), ClientError>>>,
     /// A batch behind a fence that the group has not passed. The reader's credit bounds what queues up after it.
     held: Option<Chunk>,
-    /// The application was told that the partition could not be opened.
-    is_unavailable: bool,
+    /// Set once the application was told that the partition could not be opened.
+    outage: Option<Outage>,
+}
+
+/// Why a partition could not be opened.
+#[derive(Clone, Copy, PartialEq)]
+enum Outage {
+    Timeout,
+    /// The session is at a broker's subscription limit.
+    Limit,
 }
 
 /// See the module.
@@ -103,8 +111,8 @@ impl Feeds {
         let (opened, opening) = oneshot::channel();
         state.opened.insert(key, opened);
         state.ready.insert(key, Arc::clone(&self.session.ready));
-        let is_unavailable = previous.is_some_and(|feed| feed.is_unavailable);
-        self.feeds.insert(id, Feed { key, opening: Some(opening), held: None, is_unavailable });
+        let outage = previous.and_then(|feed| feed.outage);
+        self.feeds.insert(id, Feed { key, opening: Some(opening), held: None, outage });
         Ok(())
     }
 
@@ -136,14 +144,13 @@ impl Feeds {
     ) -> Result<Polled, ClientError> {
         let partitions = self.feeds.len();
         let Some(feed) = self.feeds.get_mut(&id) else { return Ok(Polled::Empty) };
-        let was_unavailable = feed.is_unavailable;
         let polled = match feed.poll(state, now, member, id) {
             // The topic was expanded after the partition's end was fixed, and the group waits for the rest.
             Ok(Polled::Drained) if member.assignment().is_before_fence(id) => Polled::Empty,
-            Err(ClientError::Unavailable { .. }) if was_unavailable => Polled::Empty,
-            Err(ClientError::Unavailable { last, .. }) => {
-                feed.is_unavailable = true;
-                Polled::Item(GroupItem::Unavailable { partition: member.assignment().name_of(id), error: last })
+            Err(ClientError::Unavailable { last, .. }) => feed.unavailable(member, id, Outage::Timeout, last),
+            // The member stays, because its share shrinks when others join.
+            Err(ClientError::Refused(error)) if error.kind == ErrorKind::LimitReached => {
+                feed.unavailable(member, id, Outage::Limit, error.to_string())
             }
             Err(ClientError::OffsetOutOfRange { earliest, .. })
                 if self.config.skip_deleted && member.assignment().position(id) < Some(earliest) =>
@@ -173,7 +180,7 @@ impl Feed {
             }
             self.opening = None;
             state.core.start_positions(self.key).into_values().for_each(|start| member.started(id, start));
-            if std::mem::take(&mut self.is_unavailable) {
+            if self.outage.take().is_some() {
                 return Ok(Polled::Item(GroupItem::Recovered(member.assignment().name_of(id))));
             }
         }
@@ -200,6 +207,14 @@ impl Feed {
                 if taken == Take::Empty { Polled::Empty } else { Polled::Drained }
             }
         })
+    }
+
+    /// Reports an outage, unless the application knows of it already.
+    fn unavailable(&mut self, member: &Membership, id: PartitionId, outage: Outage, error: String) -> Polled {
+        if self.outage.replace(outage) == Some(outage) {
+            return Polled::Empty;
+        }
+        Polled::Item(GroupItem::Unavailable { partition: member.assignment().name_of(id), error })
     }
 
     fn admit(&mut self, member: &mut Membership, id: PartitionId, chunk: Chunk) -> Polled {

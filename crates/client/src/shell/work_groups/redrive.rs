@@ -126,7 +126,12 @@ impl Mover<'_> {
         let batch::Record { key, value, mut headers, timestamp_ms } = record;
         headers.retain(|kept| !header::is_reserved(&kept.name));
         let record = Record { key, value, headers, timestamp_ms: Some(timestamp_ms) };
-        match source.producer.send(record.with_header(header::GROUP, group)).await {
+        let mut sent = source.producer.send(record.clone().with_header(header::GROUP, group)).await;
+        // A message of the maximum size has no space for the header, which a source with one group does not need.
+        if matches!(sent, Err(ClientError::RecordTooLarge { .. })) && source.groups.len() == 1 {
+            sent = source.producer.send(record).await;
+        }
+        match sent {
             Err(ClientError::RecordTooLarge { .. }) => Ok(None),
             result => result.map(Some),
         }
