@@ -89,11 +89,12 @@ impl<'a> Draft<'a> {
         self.plan.under_replicated += usize::from(running < replication_factor);
         self.plan.moves_in_flight += usize::from(assignment.movement.is_some());
         // A move without a majority makes no progress, and must not hold up others.
-        if let Some(movement) = assignment.movement.filter(|_| partition.has_majority()) {
+        if let Some(movement) = assignment.movement {
             for placed in &assignment.replicas {
-                if placed.node.0 == movement.to || removing == Some(placed.replica.0) {
-                    let node = self.nodes.position(placed.node);
-                    self.nodes[node].moves += 1;
+                let (at, is_leaving) = (self.nodes.position(placed.node), removing == Some(placed.replica.0));
+                match partition.has_majority() {
+                    true => self.nodes[at].moves += usize::from(is_leaving || placed.node.0 == movement.to),
+                    false => self.nodes[at].stuck += usize::from(is_leaving),
                 }
             }
         }

@@ -33,6 +33,8 @@ pub(crate) struct Node {
     pub(crate) load: Load,
     /// Moves to or from it that count for pacing.
     pub(crate) moves: usize,
+    /// Replicas that are to leave it, in moves that cannot complete. They keep their places.
+    pub(crate) stuck: usize,
     weight: u64,
     /// `SCALE` divided by the weight.
     unit: u64,
@@ -41,7 +43,7 @@ pub(crate) struct Node {
 impl Node {
     /// Whether it may get replicas and preferred leaders.
     pub(crate) fn is_eligible(&self) -> bool {
-        self.is_serving && self.load.replicas < self.max_replicas
+        self.is_serving && self.load.replicas + self.stuck < self.max_replicas
     }
 
     /// What its `count`th replica or leader adds to the sum of count² / weight over all nodes. Balancing only ever
@@ -99,6 +101,7 @@ impl Nodes {
                 max_replicas: max_replicas(known),
                 load: view.load(id),
                 moves: 0,
+                stuck: 0,
                 weight,
                 unit: SCALE / weight,
             });

@@ -6,7 +6,6 @@ use lockgate_catalog::Command;
 use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_wire::NodeId;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use crate::harness::{Cluster, TIME, assert_even, in_zone, nodes_of};
 
@@ -79,9 +78,36 @@ fn histories() -> impl Strategy<Value = Vec<(Event, u32)>> {
     prop::collection::vec((event(), any::<u32>()), 1..40)
 }
 
+#[test]
+fn a_node_that_a_stalled_move_keeps_full_is_no_target() {
+    let join = |zone| (Event::Join { zone }, 0);
+    let configure = |zone, weight, max_replicas, pick| (Event::Configure { zone, weight, max_replicas }, pick);
+    let work = || (Event::Work { rounds: 1 }, 0);
+    let mut cluster = play(vec![
+        join(0),
+        (Event::Create { partitions: 9, factor: 2 }, 0),
+        configure(0, 129, 0, 479210779),
+        join(0),
+        join(0),
+        work(),
+        (Event::Intend(NodeIntent::Drain), 3019254572),
+        (Event::Fail, 634955439),
+        join(3),
+        (Event::Fail, 2175911665),
+        (Event::Create { partitions: 21, factor: 3 }, 0),
+        configure(0, 1, 0, 3715357472),
+        (Event::Replicate(3), 0),
+        configure(0, 65, 15, 1913039381),
+        work(),
+        configure(0, 1, 0, 2797356),
+        configure(3, 1, 0, 984652905),
+    ]);
+    let plan = cluster.settle();
+    assert!(!plan.has_work && plan.moves_in_flight > 0, "{plan:?}");
+}
+
 proptest! {
-    // The seed is fixed because of a known defect: after rare histories, a plan without moves still reports work.
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(200) })]
+    #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
     fn every_history_settles_and_reports_what_it_cannot_repair(history in histories()) {

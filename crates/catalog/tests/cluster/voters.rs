@@ -5,7 +5,7 @@ use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_catalog::voters;
 use lockgate_wire::NodeId;
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, in_zone};
 
 /// The next change while node 1 leads.
 fn next(cluster: &Cluster, max: usize) -> Option<ClusterChange> {
@@ -98,4 +98,45 @@ fn a_promotion_whose_node_fails_is_given_up_for_another_candidate() {
     assert_eq!(next(&cluster, 3), None);
     cluster.set_state(2, NodeState::Dead);
     assert_eq!(settle(&mut cluster, 3), [Demote(2), Promote(3), Promote(4)]);
+}
+
+#[test]
+fn a_voter_that_is_down_keeps_its_vote_until_it_has_a_successor() {
+    for nodes in [3, 5] {
+        let mut cluster = settled(nodes, 5);
+        cluster.expire(2);
+        assert_eq!(next(&cluster, 5), None, "{nodes} nodes");
+        cluster.join([9]);
+        assert_eq!(settle(&mut cluster, 5), [Promote(9), Demote(2)]);
+    }
+}
+
+#[test]
+fn one_of_three_voters_is_removed_only_after_a_restarting_or_drained_follower_has_succeeded_it() {
+    let mut cluster = settled(4, 5);
+    cluster.set_state(4, NodeState::Dead);
+    cluster.set_intent(2, NodeIntent::Remove).unwrap();
+    assert_eq!(next(&cluster, 5), None);
+    cluster.restart(4, |_| ());
+    cluster.set_intent(4, NodeIntent::Drain).unwrap();
+    assert_eq!(settle(&mut cluster, 5), [Promote(4), Demote(2)]);
+}
+
+#[test]
+fn voters_spread_over_zones_that_are_added_later() {
+    for (zones, max, expected) in [
+        ("aaabbcc", 5, "aabbc"),
+        ("aaaaabbcc", 5, "aabbc"),
+        ("aaabc", 3, "abc"),
+        ("aaab", 5, "aab"),
+        ("aabc", 5, "abc"),
+    ] {
+        let mut cluster = Cluster::of(1);
+        for (id, zone) in (1..).zip(zones.chars()) {
+            cluster.register(id, &in_zone(id, &zone.to_string())).unwrap();
+            settle(&mut cluster, max);
+        }
+        let spread: String = cluster.voters().into_iter().map(|voter| cluster.known(voter).zone).collect();
+        assert_eq!(spread, expected, "nodes in the zones {zones}");
+    }
 }
