@@ -56,6 +56,12 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no public broker"
           description: Clients cannot reach the cluster. Start or resume a public broker.
+      - alert: LockgateDataSetAside
+        expr: lockgate_replicas_set_aside > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has acknowledged data that the cluster may have lost"
+          description: Other replicas were rolled back. Save it with `lockgate storage export`.
       - alert: LockgateMetadataDatabaseInconsistent
         expr: lockgate_metadata_database_inconsistent > 0
         labels: { severity: critical }
@@ -179,6 +185,12 @@ groups:
         annotations:
           summary: A segment sync failed on {{ $labels.instance }}
           description: Check the device, then restart the broker once.
+      - alert: LockgateClockSkewed
+        expr: lockgate_clock_skew_seconds > 60
+        labels: { severity: warning }
+        annotations:
+          summary: A partition's time on {{ $labels.instance }} is far from the wall clock
+          description: Check the clocks of all brokers.
       - alert: LockgateSegmentDamaged
         expr: lockgate_scrub_damaged_places > 0
         labels: { severity: warning }

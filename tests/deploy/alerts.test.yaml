@@ -40,6 +40,8 @@ tests:
       - { series: 'lockgate_work_messages{job="DeadLetterBacklog",state="dead"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_group_unowned_partitions{job="GroupPartitionsUnowned"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_partitions_unsynced{job="SegmentSyncFailed"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_replicas_set_aside{job="DataSetAside"}', values: 0x9 1x29 0x40 }
+      - { series: 'lockgate_clock_skew_seconds{job="ClockSkewed"}', values: 0x9 7200x29 0x40 }
       - { series: 'lockgate_scrub_damaged_places{job="SegmentDamaged"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_recovery_findings{job="JournalDamaged",kind="damage"}', values: 0x9 1x29 0x40 }
       - { series: 'lockgate_file_failures_total{job="FileOperationsFailing"}', values: 0x9 1x70 }
@@ -73,6 +75,8 @@ tests:
           - { labels: '{alertname="LockgateMetadataStale",job="MetadataStale"}', value: 1 }
           - { labels: '{alertname="LockgateForwardingRejected",job="ForwardingRejected"}', value: 1 }
           - { labels: '{alertname="LockgateSegmentSyncFailed",job="SegmentSyncFailed"}', value: 1 }
+          - { labels: '{alertname="LockgateDataSetAside",job="DataSetAside"}', value: 1 }
+          - { labels: '{alertname="LockgateClockSkewed",job="ClockSkewed"}', value: 1 }
           - { labels: '{alertname="LockgateSegmentDamaged",job="SegmentDamaged"}', value: 1 }
           - { labels: '{alertname="LockgateJournalDamaged",job="JournalDamaged"}', value: 1 }
           - { labels: '{alertname="LockgateFileOperationsFailing",job="FileOperationsFailing"}', value: 1 }

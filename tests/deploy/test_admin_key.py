@@ -45,13 +45,8 @@ def prints_key(directory: Path, kind: str, environment: dict[str, str]) -> bool:
     return (directory / "data/admin-key").read_bytes().strip() in output
 
 
-@pytest.mark.parametrize(("kind", "expected"), [("terminal", True), ("pipe", True), ("file", False), ("socket", False)])
-def test_by_default_the_key_goes_to_no_file_or_journal(tmp_path: Path, kind: str, expected: bool) -> None:
-    assert prints_key(tmp_path, kind, {}) == expected
-
-
-def test_the_key_is_printed_to_a_file_on_request(tmp_path: Path) -> None:
-    assert prints_key(tmp_path, "file", {"LOCKGATE_PRINT_ADMIN_KEY": "on"})
+def test_the_key_is_printed_by_default(tmp_path: Path) -> None:
+    assert prints_key(tmp_path, "file", {})
 
 
 @pytest.mark.parametrize("kind", ["pipe", "terminal"])
@@ -68,4 +63,4 @@ def test_the_chart_never_prints_the_key_whatever_the_image(tmp_path: Path) -> No
 def test_the_systemd_unit_never_prints_the_key(tmp_path: Path) -> None:
     lines = (DEPLOY / "systemd" / "lockgate.service").read_text().splitlines()
     variables = [line.split("=", 2)[1:] for line in lines if line.startswith("Environment=")]
-    assert not prints_key(tmp_path, "pipe", dict(variables))
+    assert not prints_key(tmp_path, "socket", dict(variables))

@@ -54,11 +54,14 @@ pub enum ClusterChange {
     /// Adds the access rules of this snapshot, which is from another cluster.
     #[prost(bytes = "vec", tag = "13")]
     RestoreAccess(Vec<u8>),
+    /// The catalog is a copy, and now belongs to the cluster with this id. Finalizes [`CLONES`](crate::features::CLONES).
+    #[prost(bytes = "vec", tag = "14")]
+    Separate(Vec<u8>),
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct StoredChange {
-    #[prost(oneof = "ClusterChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "ClusterChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub(crate) change: Option<ClusterChange>,
 }
 
@@ -157,7 +160,7 @@ pub struct PartitionChange {
     #[prost(uint64, tag = "3")]
     generation: u64,
     /// Always present in a decoded command.
-    #[prost(oneof = "Step", tags = "4, 5, 6, 7, 8")]
+    #[prost(oneof = "Step", tags = "4, 5, 6, 7, 8, 9")]
     pub step: Option<Step>,
 }
 
@@ -179,6 +182,9 @@ pub enum Step {
     /// Continues with the replica on this node alone.
     #[prost(uint32, tag = "8")]
     Recover(u32),
+    /// Fences every replica, and continues with an empty one on this node. Requires [`GIVE_UP`](crate::features::GIVE_UP).
+    #[prost(uint32, tag = "9")]
+    GiveUp(u32),
 }
 
 /// See [`Step::Start`]. If the source is the preferred leader, the target succeeds it.

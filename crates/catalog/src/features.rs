@@ -27,6 +27,12 @@ pub const CACHES: u64 = 1 << 8;
 pub const BACKENDS: u64 = 1 << 9;
 /// Staged segment frames, and the journal entries that refer to them.
 pub const WRITE_ONCE: u64 = 1 << 10;
+/// The command that separates a clone from its source. It finalizes this itself: older builds refuse cloned directories.
+pub const CLONES: u64 = 1 << 11;
+/// Restarting a lost partition empty.
+pub const GIVE_UP: u64 = 1 << 12;
+/// The log entry that records how far a queue's time is from the wall clock.
+pub const CLOCK_OFFSETS: u64 = 1 << 13;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -39,7 +45,10 @@ pub const SUPPORTED: u64 = FORWARDING
     | KAFKA
     | CACHES
     | BACKENDS
-    | WRITE_ONCE;
+    | WRITE_ONCE
+    | CLONES
+    | GIVE_UP
+    | CLOCK_OFFSETS;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -55,6 +64,9 @@ pub fn names(features: u64) -> String {
         (CACHES, "caches"),
         (BACKENDS, "backends"),
         (WRITE_ONCE, "write once"),
+        (CLONES, "clones"),
+        (GIVE_UP, "give up"),
+        (CLOCK_OFFSETS, "clock offsets"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

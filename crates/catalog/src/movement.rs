@@ -39,6 +39,9 @@ pub struct Recovery {
     /// All other replicas up to this id are fenced.
     #[prost(uint64, tag = "2")]
     pub fence: u64,
+    /// If the partition was given up, its generation then. The survivor is a new, empty replica in that case.
+    #[prost(uint64, optional, tag = "3")]
+    pub given_up_in: Option<u64>,
 }
 
 impl Recovery {
@@ -84,6 +87,11 @@ impl Assignment {
     /// The node of a replica.
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         self.replicas.iter().find(|placed| placed.replica == replica).map(|placed| placed.node)
+    }
+
+    /// Whether this is the empty replica with which a partition that was given up continues.
+    pub fn restarts_with(&self, replica: ReplicaId) -> bool {
+        self.recovery.is_some_and(|recovery| recovery.given_up_in.is_some() && recovery.survivor == replica.0)
     }
 
     /// Whether a recovery has excluded this replica. Its log may have diverged.

@@ -1,6 +1,7 @@
 //! What the catalog records about a node's part in the cluster. These types are also their stored form.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 pub use lockgate_wire::proto::{NodeIntent, NodeState};
 use lockgate_wire::{NodeId, ReplicaId};
@@ -129,6 +130,15 @@ impl ClusterView {
     /// The nodes that have the broker role and are not being removed.
     pub fn lasting_brokers(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().filter(|(_, known)| known.is_lasting_broker()).map(|(node, _)| *node)
+    }
+
+    /// Removes every node's client and peer addresses. In a clone they lead to the cluster that it was copied from.
+    pub fn forget_addresses(&mut self) {
+        for known in Arc::make_mut(&mut self.nodes).values_mut() {
+            known.listeners.values_mut().for_each(Vec::clear);
+            known.profile.peer_address.clear();
+        }
+        self.presumed.iter_mut().for_each(|presumed| Arc::make_mut(presumed).forget_addresses());
     }
 
     /// Whether the node with this disk was removed.

@@ -1,9 +1,6 @@
 //! `lockgate server`: a broker until it is told to stop by SIGINT or SIGTERM.
 
-use std::fs;
-use std::io::{self, IsTerminal as _};
-use std::os::fd::AsFd as _;
-use std::os::unix::fs::FileTypeExt as _;
+use std::{fs, io};
 
 use clap::Args;
 use lockgate_server::data_dir::ADMIN_KEY_FILE;
@@ -93,7 +90,7 @@ pub(crate) fn run(args: ServerArgs, global: &Global) -> Result<(), Failure> {
     let data_dir = config.data_dir.display().to_string();
     let key_file = config.data_dir.join(ADMIN_KEY_FILE);
     let is_first_start = !key_file.exists();
-    let prints_key = config.print_admin_key.unwrap_or_else(is_output_terminal_or_pipe);
+    let prints_key = config.print_admin_key;
     let scheme = if config.admin_tls.is_some() { "https" } else { "http" };
     let ready = |Addresses { client, admin, .. }: Addresses| {
         // Nobody may read it: a server that serves does not end for that.
@@ -108,12 +105,6 @@ pub(crate) fn run(args: ServerArgs, global: &Global) -> Result<(), Failure> {
         }
     };
     lockgate_server::run(config, ready).map_err(Failure::Server)
-}
-
-/// A file or the journal's socket is a log. Programs that start a broker read the key from a pipe.
-fn is_output_terminal_or_pipe() -> bool {
-    let metadata = io::stdout().as_fd().try_clone_to_owned().and_then(|output| fs::File::from(output).metadata());
-    io::stdout().is_terminal() || metadata.is_ok_and(|metadata| metadata.file_type().is_fifo())
 }
 
 /// Maps the global options to settings, and rejects those that only a client can use.

@@ -8,6 +8,7 @@ mod config;
 pub mod core;
 mod error;
 mod group;
+mod health;
 mod record;
 mod shell;
 mod work;
@@ -22,6 +23,7 @@ pub use crate::config::{
 pub use crate::core::{CloseReport, Stats, Topic};
 pub use crate::error::{ClientError, ConnectAttempt};
 pub use crate::group::{GroupConfig, GroupItem, TopicPartition};
+pub use crate::health::{Health, Problem, Severity};
 pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
 pub use crate::shell::{
     Access, Admin, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,

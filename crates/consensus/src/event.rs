@@ -65,6 +65,9 @@ pub enum Event {
     },
     /// This replica lost something that it had vouched for. It takes no part any more, and where others have that
     /// after no start either; another one under a new id has to take its place.
+    ///
+    /// After [`Damage::Overwritten`] it may be the leader that lost data. The replica then only withdraws, so that a restart
+    /// still opens it, until the engine has preserved its data and calls [`Host::lose`](crate::Host::lose).
     Damaged {
         /// The group.
         group: GroupId,

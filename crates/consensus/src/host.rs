@@ -315,6 +315,13 @@ impl Host {
         self.groups.get_mut(&group).map(|state| state.mark_buffered(journals)).transpose()
     }
 
+    /// Lets a restart know how far the group's log is committed, for groups whose files do not show that.
+    pub fn record_commit(&mut self, group: GroupId, journals: &mut impl Append) {
+        if let Some(state) = self.groups.get_mut(&group) {
+            state.record_commit(journals);
+        }
+    }
+
     /// The engine's files have the group's log up to `base`, and what it made, durably: a start needs no earlier entry.
     pub fn mark_base(&mut self, group: GroupId, base: Base, journals: &mut impl Append) -> Result<(), AppendRefused> {
         self.groups.get_mut(&group).map_or(Ok(()), |state| state.mark_base(base, journals))

@@ -101,8 +101,10 @@ pub struct MemberSettings {
     pub profile: NodeProfile,
     /// The regions, besides its own, to which it forwards and redirects clients; empty: all.
     pub allowed_regions: BTreeSet<String>,
-    /// The cluster id in its journals, if it had another one as a standalone node.
+    /// The cluster id in its journals, if it had another one as a standalone node or before it was cloned.
     pub journal_cluster: Option<Uid>,
+    /// Its data directory was copied from another cluster.
+    pub is_clone: bool,
     /// Whether `metadata.backend` is a database. Such a node never leads the catalog through Raft.
     pub uses_database: bool,
 }
@@ -219,6 +221,12 @@ pub(crate) const PARTITIONS_DIRECTORY: &str = "partitions";
 impl NodeConfig {
     pub(crate) fn is_private(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.exposure.is_private)
+    }
+
+    /// Whether this node is a clone, and the view still describes the cluster that it was copied from.
+    pub(crate) fn is_source_view(&self, view: &crate::ClusterView) -> bool {
+        let is_clone = self.peers.as_ref().is_some_and(|peers| peers.member.is_clone);
+        is_clone && view.is_initialised() && view.cluster_id != self.cluster
     }
 
     pub(crate) fn uses_database(&self) -> bool {

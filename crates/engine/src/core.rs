@@ -107,6 +107,10 @@ pub(crate) enum FileOwner {
     Catalog,
     /// The stored view of the catalog's follower.
     Follower,
+    /// Moving contradicted data aside.
+    SetAside,
+    /// Checking whether the operator has removed such data.
+    SetAsideCheck,
     /// A deleted partition's directory.
     Deletion,
 }

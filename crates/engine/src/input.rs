@@ -18,6 +18,11 @@ use crate::secrets::{SecretResult, SecretToken};
 /// One fact from the world.
 #[derive(Debug)]
 pub enum Input {
+    /// The server could not accept a client's connection, or closed it at once. Not reported for every one.
+    ConnectionRejected {
+        /// The limit that was reached.
+        why: String,
+    },
     /// A connection was given to this shard; no byte of it has been read. `peer` is its address, for logs.
     ConnectionOpened {
         /// Chosen by the server, never reused.

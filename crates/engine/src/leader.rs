@@ -4,12 +4,13 @@
 use lockgate_catalog::view::TopicView;
 use lockgate_consensus::ProposeError;
 use lockgate_storage::journal::{JournalKind, Purpose};
-use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, PartitionId, Term};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, PartitionId, Term, WallMs};
 
 use crate::core::{Core, journal_slot};
 use crate::log::Log;
 use crate::machine::State;
 use crate::machine::entry::{self, Change};
+use crate::partition::clock::offset_ms;
 
 /// How soon a rejected proposal is repeated.
 pub(crate) const PROPOSE_AGAIN_MS: u64 = 20;
@@ -35,6 +36,11 @@ impl Leader<'_> {
     /// When the partition time is expected to reach `time`.
     pub(crate) fn when(&self, time: i64) -> MonoTime {
         self.now().plus_ms(time.saturating_sub(self.time).max(0).cast_unsigned())
+    }
+
+    /// What converts a client's wall-clock time to partition time now.
+    pub(crate) fn clock_offset_ms(&self) -> i64 {
+        offset_ms(WallMs(self.time), self.core.now.wall)
     }
 
     /// The offset after the last applied record.

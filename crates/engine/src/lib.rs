@@ -38,6 +38,7 @@ mod replica;
 mod routing;
 mod secrets;
 mod session;
+pub mod set_aside;
 pub mod settings;
 mod shard;
 mod store;

@@ -374,6 +374,10 @@ pub const FENCE_TOLD_EVERY_MS: u64 = 500;
 pub const TOPICS_FOLLOWED: usize = 1_000;
 /// Bytes of such topics that clients are told of in a round. Whoever comes later has a turn in the next one.
 pub const LEADERS_TOLD_BYTES: usize = 4 << 20;
+/// How long health reports show a rejected connection. The server reports rejections at shorter intervals.
+pub const REJECTION_REPORTED_MS: u64 = 15_000;
+/// Health reports show a follower that has been out of sync for this long.
+pub const LAG_REPORTED_AFTER_MS: u64 = 4_000;
 /// How often connections are looked over for heartbeats and stalls.
 pub const SWEEP_EVERY_MS: u64 = 100;
 /// A shard that comes this late to it was away itself, asleep with its machine or stopped, and clients on the same machine with it: that

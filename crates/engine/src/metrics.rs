@@ -181,6 +181,10 @@ pub struct ShardMetrics {
     pub journal_at_bound: u64,
     /// Gauge: partitions whose segments' sync failed, so that the journal keeps its files until a restart.
     pub partitions_unsynced: u64,
+    /// Gauge: contradicted replicas whose data waits for the operator.
+    pub replicas_set_aside: u64,
+    /// Gauge: the largest difference between the wall clock and the time of a partition that is led here.
+    pub clock_skew_ms: u64,
     /// Gauge: 1 when files wait for room on the disk.
     pub disk_full: u64,
     /// Gauge: 1 when the disk has not finished a write of a journal for long.

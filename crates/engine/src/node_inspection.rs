@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lockgate_catalog::features::INSPECTION;
-use lockgate_wire::proto::{InspectNode, InspectNodeOk};
+use lockgate_wire::proto::{InspectNode, InspectNodeOk, Severity};
 use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame};
 use prost::Message as _;
 
@@ -104,13 +104,15 @@ impl NodeInspections {
 pub(crate) fn part(
     core: &Core,
     sessions: &Sessions,
-    impairments: Vec<String>,
+    impairments: Vec<(Severity, String)>,
     max_connections: usize,
 ) -> InspectNodeOk {
     let metrics = &core.metrics;
     let mut latencies = Latencies::default();
     [&metrics.publish_quorum, &metrics.publish_leader].into_iter().for_each(|part| latencies.add(part));
     let (connections, connection_count) = sessions.describe(max_connections);
+    let (severities, impairments) =
+        impairments.into_iter().map(|(severity, message)| (severity as i32, message)).unzip();
     InspectNodeOk {
         node_id: core.node.node.0,
         incarnation: core.node.incarnation,
@@ -125,6 +127,7 @@ pub(crate) fn part(
         latency_bounds_us: LATENCY_BOUNDS_US.into(),
         publish_latencies: latencies.buckets.into(),
         impairments,
+        severities,
         connection_count,
         connections,
     }
@@ -141,6 +144,7 @@ fn merge(mut sum: InspectNodeOk, other: InspectNodeOk) -> InspectNodeOk {
     sum.connection_count += other.connection_count;
     sum.publish_latencies.iter_mut().zip(other.publish_latencies).for_each(|(sum, other)| *sum += other);
     sum.impairments.extend(other.impairments);
+    sum.severities.extend(other.severities);
     sum.connections.extend(other.connections);
     sum
 }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use lockgate_catalog::view::CATALOG;
 use lockgate_consensus::{Configuration, ConsensusError, RecoveredGroup, SuspectGroup};
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{Disk, DiskError, FileOp};
@@ -25,7 +26,7 @@ pub(crate) use self::files::{Beyond, recover_files, replay_from, segment_config}
 use self::files::{is_being_copied, is_unreadable, taken_for_damage};
 use self::journals::ReadJournals;
 pub(crate) use self::journals::read_journals;
-pub(crate) use self::staged::drop_stale;
+pub(crate) use self::staged::{drop_stale, forget_replaced};
 use crate::config::{
     METADATA_DIRECTORY, NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory,
 };
@@ -35,6 +36,7 @@ use crate::metadata::follower::store;
 use crate::partition::loss::Found;
 use crate::refusals::UNLESS_OTHERS_HAVE_IT;
 use crate::routing::shard_of;
+use crate::set_aside;
 
 /// What a shard starts with.
 pub struct RecoveredShard {
@@ -53,6 +55,8 @@ pub struct RecoveredShard {
     pub(crate) doubts: Doubts,
     /// Partition directories of this shard that no replica belongs to, and whether they have data.
     pub(crate) leftover: BTreeMap<PartitionId, bool>,
+    /// The contradicted data of this shard's partitions.
+    pub(crate) set_aside: Vec<set_aside::Report>,
     /// What was found and decided, for the log.
     pub report: RecoveryReport,
 }
@@ -256,6 +260,8 @@ impl Tag {
 
 /// Reads what `disk` has of a shard and decides what it starts with.
 pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<RecoveredShard, RecoveryError> {
+    let home = |id| if id == CATALOG { METADATA_SHARD } else { shard_of(id, node.shards) };
+    let set_aside = set_aside::recover(disk, |id| home(id) == shard)?;
     let mut read = read_journals(disk, node, shard)?;
     let (of_catalog, suspects): (Vec<_>, Vec<_>) =
         read.take_suspects().into_iter().partition(|suspect| suspect.group == METADATA_GROUP);
@@ -331,6 +337,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
         removed,
         doubts: read.synced.doubts,
         leftover,
+        set_aside,
         report: read.report,
     })
 }

@@ -31,8 +31,8 @@ use crate::config::{NodeConfig, partition_directory};
 use crate::controller::METADATA_SHARD;
 use crate::offline::{OfflineJournal, WriteError};
 use crate::recovery::{
-    Beyond, RecoveredMetadata, RecoveryError, RecoveryReport, Tag, drop_stale, read_journals, recover, recover_files,
-    replay_from, segment_config,
+    Beyond, RecoveredMetadata, RecoveryError, RecoveryReport, Tag, drop_stale, forget_replaced, read_journals, recover,
+    recover_files, replay_from, segment_config,
 };
 use crate::refusals::assigned;
 
@@ -308,13 +308,13 @@ fn plan(
     needs_buffered: bool,
 ) -> Result<Plan, Obstacle> {
     let hopeless = |why: String| Err(Obstacle::Hopeless(why));
-    let survey = |limit| -> Result<(Survey, bool), RecoveryError> {
+    let survey = |limit| {
         let surveyed = Segments::survey(disk, segment_config(id, SEGMENT_BYTES_DEFAULT), limit);
-        let mut surveyed = surveyed.map_err(|error| RecoveryError::Segments(id, error))?;
-        let has_stale = drop_stale(&mut surveyed, &left, LogIndex::MAX);
-        Ok((surveyed, has_stale))
+        surveyed.map_err(|error| RecoveryError::Segments(id, error))
     };
-    let (segments, has_stale) = survey(Limit::None)?;
+    let mut segments = survey(Limit::None)?;
+    forget_replaced(&segments, &mut left);
+    let has_stale = drop_stale(&mut segments, &left, LogIndex::MAX);
     let (checkpoint, rejected) = newest_checkpoint(disk, id)?;
     // The segments have everything that the checkpoint knows of, or replay has to begin before it.
     let from = replay_from(checkpoint.index, segments.end(), &checkpoint).max(Base::default().index);
@@ -346,7 +346,10 @@ fn plan(
         ));
     }
     // What the segments have beyond that goes too: there is no entry for it any more.
-    let beyond = if segments.end_index() > up_to { Some(survey(Limit::UpTo(up_to))?.0) } else { None };
+    let mut beyond = if segments.end_index() > up_to { Some(survey(Limit::UpTo(up_to))?) } else { None };
+    if let Some(kept) = &mut beyond {
+        drop_stale(kept, &left, LogIndex::MAX);
+    }
     if let Some(sealed) = beyond.as_ref().map(Survey::end_index).filter(|end| *end > up_to) {
         return hopeless(format!("its segments go up to entry {sealed}, but the entries after {up_to} are lost"));
     }

@@ -35,4 +35,5 @@ pub use disk::RealDisk;
 pub use driver::decoders;
 pub use lockgate_engine::limits::DESCRIBED_ITEMS;
 pub use lockgate_engine::node::state_name;
+pub use lockgate_engine::set_aside;
 pub use run::{Addresses, Failure, Server, ServerError, run};

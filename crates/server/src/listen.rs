@@ -186,7 +186,13 @@ impl Entrance {
         self.status.connections_refused.fetch_add(1, Ordering::Relaxed);
         if let Some(more) = refused.permit() {
             tracing::warn!(more, %peer, "connection rejected: {why}");
+            self.report(why.to_owned());
         }
+    }
+
+    /// Makes a rejection part of the node's health. If the inbox is full, the next report follows soon enough.
+    fn report(&self, why: String) {
+        drop(self.inboxes[0].try_send(Message::Rejected(why)));
     }
 
     /// No shard gets another connection once this returns.
@@ -284,6 +290,7 @@ impl Accepting {
                     self.entrance.status.accept_failures.fetch_add(1, Ordering::Relaxed);
                     if let Some(more) = self.failed.permit() {
                         tracing::error!(more, "cannot accept connections: {error}; retrying every {PAUSE:?}");
+                        self.entrance.report(format!("cannot accept connections: {error}"));
                     }
                     return Some(PAUSE);
                 }

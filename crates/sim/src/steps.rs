@@ -24,6 +24,7 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, who: Who, input: &Input) 
         Input::DialFailed { link: PeerLink { node, .. }, why } => {
             trace.step(at, who, "< no peer", &[u64::from(node.0)], format_args!("node {node}: {why}"));
         }
+        Input::ConnectionRejected { why } => trace.step(at, who, "< rejected", &[], format_args!("{why}")),
         Input::ConnectionClosed { connection } => {
             trace.step(at, who, "< closed", &[connection.0], format_args!("c{connection}"));
         }

@@ -61,7 +61,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// What searches found once, and what was wrong. Clients, faults and topics were added since: these seeds have the nodes and partitions that
 /// they had, and other runs.
-const FOUND: [(u64, &str); 26] = [
+const FOUND: [(u64, &str); 32] = [
     (
         16,
         "a deleted topic's partition began again by an older catalog, as the journal had let go of the record that it was removed",
@@ -81,6 +81,12 @@ const FOUND: [(u64, &str); 26] = [
     (456, "a shard that had stopped took a new topic's partition for a failed one"),
     (528, "after such a move a leader's entries contradicted those that they replaced, and the node did not start"),
     (567, "a replica that had everything never got its vote, as the leader changed and nobody wrote to its partition"),
+    (5007, "a catalog entry that was committed but not yet stored was taken for a contradiction"),
+    (5288, "a cancelled move could never end after a node was lost, and its partition could not be recovered"),
+    (
+        6643,
+        "replicas that a lost catalog change had deleted were not reported, so their partition never counted as stalled",
+    ),
     (114235187170, "a journal had lost the replica that took another one's place, and the node took it for that one"),
     (130667844839, "a replica that had copied its log and ended then went by the members with which the group began"),
     (146209970923, "a deleted topic's files were gone before the journal said so, and the next start missed them"),
@@ -91,6 +97,9 @@ const FOUND: [(u64, &str); 26] = [
     (180944599495, "in a journal's last file, what no majority had confirmed was not carried forward and kept it full"),
     (181950849891, "a copy's mark went while the log's start was ahead of the journal, which a start took for damage"),
     (229436016402, "a re-elected controller issued producer ids below those that a partition had evicted"),
+    (296213619170, "the only survivor of a partition was in a snapshot transfer, and nothing could continue it"),
+    (301883104810, "a node that was shutting down started a replica of the catalog after its journals had ended"),
+    (301883105028, "the catalog's checkpoints were deleted before the journal had recorded its replica's removal"),
 ];
 
 #[test]

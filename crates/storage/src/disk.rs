@@ -211,6 +211,18 @@ pub enum FileOp {
         /// Its name from now on.
         to: Path,
     },
+    /// Fails if the path names no file. A read would not, while the file is still open.
+    Exists {
+        /// The file.
+        path: Path,
+    },
+    /// Syncs the files of a directory and moves them into another, durably. It can be repeated after a failure or a crash.
+    MoveFiles {
+        /// The source. One that is not there is no failure.
+        from: Path,
+        /// The target, which exists.
+        to: Path,
+    },
     /// Removes files in this order, then makes that durable. Files that are not there are no failure.
     Remove {
         /// The files, all of one directory.
@@ -250,6 +262,8 @@ impl FileOp {
                 disk.rename(from, to)?;
                 disk.sync_directory(parent(to))?;
             }
+            Self::Exists { path } => _ = disk.size(path)?,
+            Self::MoveFiles { from, to } => move_files(disk, from, to)?,
             Self::Remove { paths } => {
                 for path in paths {
                     unless_missing(disk.remove(path))?;
@@ -278,6 +292,20 @@ fn unless_missing(result: DiskResult<()>) -> DiskResult<()> {
         Err(error) if error.is_missing() => Ok(()),
         other => other,
     }
+}
+
+fn move_files(disk: &dyn Disk, from: &str, to: &str) -> DiskResult<()> {
+    let entries = match disk.list(from) {
+        Err(error) if error.is_missing() => return Ok(()),
+        entries => entries?,
+    };
+    for Entry { name, .. } in entries.iter().filter(|entry| !entry.is_directory) {
+        let source = format!("{from}/{name}");
+        disk.sync(&source)?;
+        disk.rename(&source, &format!("{to}/{name}"))?;
+    }
+    disk.sync_directory(to)?;
+    disk.sync_directory(from)
 }
 
 fn replace(disk: &dyn Disk, path: &str, pieces: &[Bytes]) -> DiskResult<()> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{Error, ErrorKind, NodeId, Uid, WallMs};
 
+use crate::features::CLONES;
 use crate::limits::{MAX_LISTENERS, MAX_NODES, MAX_ZONE_BYTES};
 use crate::{Catalog, NodeView, Outcome};
 
@@ -25,6 +26,18 @@ impl Catalog {
         self.view.cluster_id = cluster_id;
         Arc::make_mut(&mut self.view.nodes).insert(node, NodeView { registered: time, ..NodeView::default() });
         Ok(Outcome::ClusterInitialised)
+    }
+
+    /// Gives a cloned catalog its own id. Its nodes then register their new addresses.
+    pub(super) fn separate(&mut self, cluster_id: &[u8]) -> Result<(), Error> {
+        let cluster_id = cluster_id.try_into().map(Uid).unwrap_or_default();
+        if cluster_id == Uid::default() || cluster_id == self.view.cluster_id {
+            return Err(Error::new(ErrorKind::InvalidRequest, "a clone needs a new, valid cluster id"));
+        }
+        self.view.cluster_id = cluster_id;
+        self.view.features |= CLONES;
+        self.view.forget_addresses();
+        Ok(())
     }
 
     /// A node says how it is reached. A node that is known has the disk that it had, and neither an older start nor a copy speaks for it.

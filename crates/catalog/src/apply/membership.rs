@@ -26,6 +26,7 @@ impl Catalog {
                 Ok(())
             }
             ClusterChange::RestoreAccess(snapshot) => self.restore_access(snapshot),
+            ClusterChange::Separate(cluster_id) => self.separate(cluster_id),
             _ if !self.view.has_features(MEMBERSHIP) => {
                 Err(invalid("the feature \"membership\" is not enabled".into()))
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use lockgate_wire::{Error, ErrorKind, Generation, NodeId, ReplicaId, TopicId, WallMs};
+use lockgate_wire::{Error, ErrorKind, Generation, NodeId, Offset, ReplicaId, TopicId, WallMs};
 
 use super::membership::invalid;
 use crate::change::{PartitionChange, ReplicationChange, StartMove, Step};
@@ -44,6 +44,11 @@ impl Catalog {
             next.generation = Generation(current.generation.0 + 1);
             let topic = topics.entry(id.topic).or_insert_with(|| TopicView { version, ..TopicView::clone(topic) });
             topic.partitions[id.partition as usize] = Arc::new(next);
+            if matches!(step, Step::GiveUp(_)) {
+                // Readers of later partitions would wait for offsets that this one no longer has.
+                let fences = topic.growths.iter_mut().filter_map(|growth| growth.fences.get_mut(id.partition as usize));
+                fences.for_each(|fence| *fence = Offset(0));
+            }
         }
         if topics.is_empty() {
             let message = "the partition has changed meanwhile; check `lockgate cluster status` and retry";
@@ -65,13 +70,23 @@ impl Catalog {
                 next.preferred_leader = NodeId(node);
             }
             Step::Recover(node) => {
-                let (node, replica) = (NodeId(node), current.replica_on(NodeId(node))?);
-                next.recovery = Some(Recovery { survivor: replica.0, fence: self.ids.replicas });
-                (next.replicas, next.preferred_leader) = (vec![ReplicaPlacement { node, replica }], node);
-                (next.movement, next.joining) = (None, None);
+                self.continue_alone(&mut next, NodeId(node), current.replica_on(NodeId(node))?, None)
+            }
+            Step::GiveUp(node) => {
+                let (node, mut ids) = (NodeId(node), self.ids);
+                self.view.nodes.get(&node)?;
+                let replica = ids.replica().ok()?;
+                self.ids = ids;
+                self.continue_alone(&mut next, node, replica, Some(current.generation.0));
             }
         }
         Some(next)
+    }
+
+    fn continue_alone(&self, next: &mut Assignment, node: NodeId, replica: ReplicaId, given_up_in: Option<u64>) {
+        next.recovery = Some(Recovery { survivor: replica.0, fence: self.ids.replicas, given_up_in });
+        (next.replicas, next.preferred_leader) = (vec![ReplicaPlacement { node, replica }], node);
+        (next.movement, next.joining) = (None, None);
     }
 
     fn start_move(&mut self, next: &mut Assignment, start: StartMove, time: WallMs) -> Option<()> {

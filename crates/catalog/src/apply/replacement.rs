@@ -131,7 +131,8 @@ impl Catalog {
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         Err(format!(
             "the remaining replicas do not form a majority for some partitions of the topics {}{more}; if the node's \
-             data is lost, delete these topics first",
+             data is lost, run `lockgate cluster recover` first, with --give-up for partitions that have no other \
+             replica, or delete these topics first",
             named.join(", ")
         ))
     }

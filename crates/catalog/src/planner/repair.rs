@@ -271,7 +271,10 @@ fn no_target(draft: &Draft, partition: usize, from: Option<usize>) -> String {
 
 fn no_majority(draft: &Draft, partition: usize) -> String {
     let state = &draft.partitions[partition];
-    let remedy = if state.voting == 0 { "delete the topic" } else { "run `lockgate cluster recover`" };
+    let remedy = match state.voting {
+        0 => "restart it empty with `lockgate cluster recover --give-up --topic T --partition P`",
+        _ => "run `lockgate cluster recover`",
+    };
     format!(
         "{} of its {} replicas are available, and a move needs a majority; start the nodes that are down or, if their \
          data is lost, {remedy}",

@@ -14,6 +14,7 @@ use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_SCAN_KEYS};
 use lockgate_wire::{Error, ErrorKind};
 use serde_json::json;
 
+pub(crate) use self::view::with as with_bytes;
 use crate::args::Global;
 use crate::connect::connect;
 use crate::failure::Failure;

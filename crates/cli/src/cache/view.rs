@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::{escape, output};
 
 /// Adds bytes as text, or under a name with the suffix `_base64`.
-fn with(mut object: Value, name: &str, bytes: &[u8]) -> Value {
+pub(crate) fn with(mut object: Value, name: &str, bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => object[name] = text.into(),
         Err(_) => object[format!("{name}_base64")] = to_base64(bytes).into(),

@@ -13,7 +13,9 @@ use std::time::Duration;
 use clap::Subcommand;
 use lockgate_wire::proto::{NodeState, NodeStatus};
 
+pub(crate) use self::secret::parse_cluster;
 use self::selection::Selection;
+pub(crate) use self::transfer::export_text;
 pub(crate) use self::view::{eligibility, ids, short};
 use crate::args::Global;
 use crate::connect::{self, connect};
@@ -56,8 +58,8 @@ pub(crate) fn run(command: ClusterCommand, global: &Global) -> Result<(), Failur
 }
 
 async fn status(global: &Global) -> Result<(), Failure> {
-    let status = connect(global).await?.admin().cluster().describe().await?;
-    output::print(global, || view::status_text(&status), || view::status_json(&status))
+    let health = connect(global).await?.admin().cluster().health().await?;
+    output::print(global, || view::status_text(&health), || view::status_json(&health))
 }
 
 fn is_down(node: &NodeStatus) -> bool {

@@ -32,6 +32,9 @@ const LISTED: usize = lockgate_server::DESCRIBED_ITEMS;
 pub(crate) struct Recover {
     #[command(flatten)]
     selection: Selection,
+    /// Restart the topic's partitions that have no surviving replica, empty; their data is lost for good
+    #[arg(long, requires = "topic")]
+    give_up: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -47,8 +50,16 @@ struct Report {
     partitions: Vec<StalledPartition>,
     /// Stalled partitions without a survivor.
     hopeless: Vec<StalledPartition>,
+    /// Those that restart empty instead.
+    given_up: Vec<StalledPartition>,
     /// The nodes that the operator has to deal with.
     down: Vec<u32>,
+}
+
+impl Report {
+    fn has_partitions(&self) -> bool {
+        !self.partitions.is_empty() || !self.given_up.is_empty()
+    }
 }
 
 pub(super) async fn run(args: &Recover, global: &Global) -> Result<(), Failure> {
@@ -79,19 +90,27 @@ pub(super) async fn run(args: &Recover, global: &Global) -> Result<(), Failure> 
         let stalled = std::mem::take(&mut status.stalled_partitions).into_iter();
         let selected = stalled.filter(|one| args.selection.contains(&one.topic, one.partition));
         let new = selected.filter(|one| seen.insert((one.topic.clone(), one.partition)));
-        let (hopeless, mut viable): (Vec<_>, Vec<_>) = new.partition(|one| one.survivors.is_empty());
-        report.hopeless.extend(hopeless);
+        let (mut lost, mut viable): (Vec<_>, Vec<_>) = new.partition(|one| one.survivors.is_empty());
+        if !args.give_up {
+            report.hopeless.append(&mut lost);
+        }
+        let question = format!("Give up {}?", count(lost.len() as u64, "partition"));
+        let gives_up = !lost.is_empty() && agree(args, global, &give_up_risk(&lost), &question)?;
+        for one in lost.iter().filter(|_| gives_up) {
+            cluster.give_up_partition(one).await?;
+        }
+        report.given_up.append(&mut lost);
         let question = format!("Recover {}?", count(viable.len() as u64, "partition"));
         let is_agreed = !viable.is_empty() && agree(args, global, &partition_risk(&viable), &question)?;
         for one in viable.iter().filter(|_| is_agreed) {
             cluster.recover_partition(one, one.survivors[0].node_id).await?;
         }
         report.partitions.append(&mut viable);
-        if !is_agreed || !is_full {
+        if !(is_agreed || gives_up) || !is_full {
             break;
         }
     }
-    if !args.dry_run && !report.partitions.is_empty() {
+    if !args.dry_run && report.has_partitions() {
         // The survivors elect themselves.
         status = watch(&cluster, SETTLE, is_complete).await?;
     }
@@ -101,7 +120,8 @@ pub(super) async fn run(args: &Recover, global: &Global) -> Result<(), Failure> 
         return Ok(());
     }
     let what = format!(
-        "no replica survives of {}; bring back one of their nodes, or delete their topics",
+        "no replica survives of {}; bring back one of their nodes, restart them empty with --give-up --topic T, or \
+         delete their topics",
         count(report.hopeless.len() as u64, "partition")
     );
     Err(Failure::Incomplete { what, unknown: false })
@@ -195,6 +215,15 @@ fn partition_risk(stalled: &[StalledPartition]) -> String {
     )
 }
 
+fn give_up_risk(lost: &[StalledPartition]) -> String {
+    format!(
+        "No replica of these partitions is available. Each can restart empty on another broker.\n\
+         All of their records, keys and cursors will be lost, and offsets start again at 0.\n\
+         The old replicas will be fenced, and delete their data if they return.\n\n{}",
+        view::stalled_table(lost)
+    )
+}
+
 fn print(args: &Recover, global: &Global, report: &Report) -> Result<(), Failure> {
     let json = || {
         let catalog = report.catalog.as_ref().map(|catalog| {
@@ -203,7 +232,7 @@ fn print(args: &Recover, global: &Global, report: &Report) -> Result<(), Failure
         let list = |stalled: &[StalledPartition]| stalled.iter().map(view::stalled_json).collect::<Value>();
         json!({
             "dry_run": args.dry_run, "catalog": catalog, "partitions": list(&report.partitions),
-            "unrecoverable": list(&report.hopeless), "down_nodes": report.down,
+            "unrecoverable": list(&report.hopeless), "given_up": list(&report.given_up), "down_nodes": report.down,
         })
     };
     output::print(global, || summary(args, report), json)
@@ -214,7 +243,7 @@ fn summary(args: &Recover, report: &Report) -> String {
     if !report.hopeless.is_empty() {
         lines.push(format!("These partitions cannot be recovered:\n{}\n", view::stalled_table(&report.hopeless)));
     }
-    if report.catalog.is_none() && report.partitions.is_empty() {
+    if report.catalog.is_none() && !report.has_partitions() {
         lines.push("nothing to recover: the catalog has a leader, and no stalled partition has a survivor".into());
     } else if args.dry_run {
         lines.push("dry run: nothing was changed".into());
@@ -226,6 +255,7 @@ fn summary(args: &Recover, report: &Report) -> String {
             report.catalog.as_ref().map(|catalog| format!("recovered the catalog on node {}", catalog.node_id)),
         );
         lines.push(format!("recovered {}", count(report.partitions.len() as u64, "partition")));
+        lines.extend(args.give_up.then(|| format!("gave up {}", count(report.given_up.len() as u64, "partition"))));
         if !report.down.is_empty() {
             lines.push(format!(
                 "\nnext, for each node that is down ({}):\n  \

@@ -24,7 +24,7 @@ pub(crate) struct Secret {
     cluster: Option<Uid>,
 }
 
-fn parse_cluster(text: &str) -> Result<Uid, String> {
+pub(crate) fn parse_cluster(text: &str) -> Result<Uid, String> {
     Uid::parse(text).ok_or_else(|| "a cluster id has 32 hexadecimal digits".into())
 }
 

@@ -56,13 +56,9 @@ pub(super) async fn export(args: &Export, global: &Global) -> Result<(), Failure
     // If there is a leader, the node responds once it has caught up. An export must also work without one.
     drop(cluster.describe().await);
     let (response, snapshot) = cluster.export_catalog().await?;
-    let catalog = decode(&snapshot).map_err(Failure::io("reading the broker's catalog"))?;
-    let mut contents = summary(&catalog);
-    contents["format"] = FORMAT.into();
-    contents["sha256"] = hex_checksum(&snapshot).into();
-    contents["snapshot"] = BASE64_STANDARD.encode(&snapshot).into();
+    let (catalog, text) = export_text(&snapshot).map_err(Failure::io("reading the broker's catalog"))?;
     let (name, node) = (args.file.display(), response.node_id);
-    write(&args.file, &format!("{contents:#}\n")).map_err(Failure::io(format!("writing the export to {name}")))?;
+    write(&args.file, &text).map_err(Failure::io(format!("writing the export to {name}")))?;
     let newer = Some(response.newer_node).filter(|node| *node != 0);
     if let Some(newer) = newer {
         output::complain(format!("warning: node {newer} has a newer catalog than node {node}; export from there"));
@@ -70,6 +66,16 @@ pub(super) async fn export(args: &Export, global: &Global) -> Result<(), Failure
     let mut result = summary(&catalog);
     (result["file"], result["node_id"], result["newer_node"]) = (name.to_string().into(), node.into(), newer.into());
     output::confirm(global, || format!("exported {} from node {node} to {name}", describe(&catalog)), || result)
+}
+
+/// The catalog in a snapshot, and the contents of its export file.
+pub(crate) fn export_text(snapshot: &[u8]) -> io::Result<(Catalog, String)> {
+    let catalog = decode(snapshot)?;
+    let mut contents = summary(&catalog);
+    contents["format"] = FORMAT.into();
+    contents["sha256"] = hex_checksum(snapshot).into();
+    contents["snapshot"] = BASE64_STANDARD.encode(snapshot).into();
+    Ok((catalog, format!("{contents:#}\n")))
 }
 
 pub(super) async fn import(args: &Import, global: &Global) -> Result<(), Failure> {

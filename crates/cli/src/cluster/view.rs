@@ -1,14 +1,17 @@
 //! A cluster's status and its moves, as text and as JSON.
 
+use lockgate_client::{Health, Problem, Severity};
 use lockgate_wire::TopicName;
-use lockgate_wire::proto::{DescribeClusterOk, MoveReason, NodeStatus, ReplicaMove, StalledPartition};
+use lockgate_wire::proto::{DescribeClusterOk, MoveReason, NodeState, NodeStatus, ReplicaMove, StalledPartition};
 use serde_json::{Value, json};
 
+use crate::escape;
 use crate::node::{intent_name, membership, state_name};
 use crate::output::{self, count};
 use crate::time::time_text;
 
-pub(super) fn status_text(status: &DescribeClusterOk) -> String {
+pub(super) fn status_text(health: &Health) -> String {
+    let status = &health.cluster;
     let catalog = match status.catalog_leader {
         0 => format!("no leader; this is the view of node {}", status.answered_by),
         leader => format!("led by node {leader}"),
@@ -18,13 +21,13 @@ pub(super) fn status_text(status: &DescribeClusterOk) -> String {
         format!(
             "cluster: {}\ncatalog: {catalog}, {}, version {}\npartitions: {}; {} leaderless, {} under-replicated, {} \
              unplaceable\nmoves: {}",
-            health(status),
+            verdict(health),
             if voters == 0 { "in a database".into() } else { count(voters, "voter") },
             status.catalog_version,
             status.partitions,
             status.leaderless,
             status.under_replicated,
-            status.unplaceable,
+            if status.catalog_leader == 0 { "unknown".into() } else { status.unplaceable.to_string() },
             moves_summary(status),
         ),
         output::table(["NODE", "STATE", "CATALOG", "HEARTBEAT", "LEADS", "HOLDS", "PLACEMENT"], node_rows(status)),
@@ -36,16 +39,26 @@ pub(super) fn status_text(status: &DescribeClusterOk) -> String {
             stalled_table(&status.stalled_partitions)
         ));
     }
+    if !health.problems.is_empty() {
+        let line = |one: &Problem| format!("\n  {}: {}", severity_name(one.severity), escape::message(&one.message));
+        parts.push(format!("problems:{}", health.problems.iter().map(line).collect::<String>()));
+    }
     parts.join("\n\n")
 }
 
-fn health(status: &DescribeClusterOk) -> &'static str {
-    if status.catalog_leader == 0 || status.leaderless > 0 {
-        "unavailable"
-    } else if status.under_replicated > 0 || status.unplaceable > 0 || status.nodes.iter().any(super::is_down) {
-        "degraded"
-    } else {
-        "healthy"
+fn verdict(health: &Health) -> &'static str {
+    match health.severity() {
+        Some(Severity::Critical) => "unavailable",
+        Some(Severity::Warning) => "degraded",
+        Some(Severity::Notice) | None => "healthy",
+    }
+}
+
+fn severity_name(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Critical => "critical",
+        Severity::Warning => "warning",
+        Severity::Notice => "notice",
     }
 }
 
@@ -58,7 +71,7 @@ fn node_rows(status: &DescribeClusterOk) -> impl Iterator<Item = [String; 7]> {
         };
         [
             node.node_id.to_string(),
-            membership(node.state(), node.intent()),
+            membership(known_state(node), node.intent()),
             catalog.into(),
             node.heartbeat_age_ms.map_or("unknown".into(), |ms| format!("{:.1} s ago", ms as f64 / 1e3)),
             node.leads.to_string(),
@@ -66,6 +79,10 @@ fn node_rows(status: &DescribeClusterOk) -> impl Iterator<Item = [String; 7]> {
             eligibility(node),
         ]
     })
+}
+
+fn known_state(node: &NodeStatus) -> Option<NodeState> {
+    (!node.is_state_unknown).then(|| node.state())
 }
 
 pub(crate) fn eligibility(node: &NodeStatus) -> String {
@@ -79,10 +96,14 @@ pub(crate) fn eligibility(node: &NodeStatus) -> String {
     text
 }
 
-pub(super) fn status_json(status: &DescribeClusterOk) -> Value {
+pub(super) fn status_json(health: &Health) -> Value {
+    let status = &health.cluster;
+    let problems = health.problems.iter().map(|one| {
+        json!({ "severity": severity_name(one.severity), "message": one.message, "node": one.node, "topic": one.topic })
+    });
     let nodes = status.nodes.iter().map(|node| {
         json!({
-            "node": node.node_id, "state": state_name(node.state()), "intent": intent_name(node.intent()),
+            "node": node.node_id, "state": state_name(known_state(node)), "intent": intent_name(node.intent()),
             "voter": node.is_voter, "heartbeat_age_ms": node.heartbeat_age_ms, "eligible": node.ineligible.is_empty(),
             "ineligible_reasons": node.ineligible, "cannot_reach": node.cannot_reach, "leads": node.leads,
             "holds": node.holds, "preferred": node.preferred, "leads_alone": node.leads_alone,
@@ -90,7 +111,8 @@ pub(super) fn status_json(status: &DescribeClusterOk) -> Value {
         })
     });
     json!({
-        "health": health(status), "settled": status.is_settled, "answered_by": status.answered_by,
+        "health": verdict(health), "problems": problems.collect::<Value>(),
+        "settled": status.is_settled, "answered_by": status.answered_by,
         "catalog_leader": node_json(status.catalog_leader), "catalog_version": status.catalog_version,
         "features": status.features, "nodes": nodes.collect::<Value>(), "partitions": status.partitions,
         "leaderless": status.leaderless, "under_replicated": status.under_replicated, "unplaceable": status.unplaceable,

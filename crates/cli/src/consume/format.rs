@@ -92,11 +92,17 @@ pub(crate) fn write_with(
             out.write_all(b"\n")
         }
         Format::Json => {
-            json(out, topic, record, members)?;
+            json(out, key_partition(topic, record), record, members)?;
             out.write_all(b"\n")
         }
         Format::Template(template) => template.write(out, &topic.name, record),
     }
+}
+
+/// Writes a record of an unknown topic as a line of JSON.
+pub(crate) fn write_json(out: &mut impl Write, record: &ReceivedRecord) -> io::Result<()> {
+    json(out, None, record, format_args!(""))?;
+    out.write_all(b"\n")
 }
 
 /// The current partition of the record's key, if a partition expansion has moved the key since the record was written.
@@ -114,10 +120,15 @@ fn key_partition(topic: &Topic, record: &ReceivedRecord) -> Option<u32> {
 }
 
 /// One object, its members in this order.
-fn json(out: &mut impl Write, topic: &Topic, record: &ReceivedRecord, members: fmt::Arguments<'_>) -> io::Result<()> {
+fn json(
+    out: &mut impl Write,
+    key_partition: Option<u32>,
+    record: &ReceivedRecord,
+    members: fmt::Arguments<'_>,
+) -> io::Result<()> {
     let ReceivedRecord { partition, offset, timestamp_ms, .. } = record;
     write!(out, r#"{{"partition":{partition},"offset":{offset},"timestamp":{timestamp_ms},{members}"#)?;
-    if let Some(current) = key_partition(topic, record) {
+    if let Some(current) = key_partition {
         write!(out, r#""key_partition":{current},"#)?;
     }
     member(out, "key", record.key.as_ref())?;

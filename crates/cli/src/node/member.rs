@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lockgate_client::Admin;
-pub(crate) use lockgate_server::state_name;
 use lockgate_wire::proto::{NodeIntent, NodeState, NodeStatus, NodeSummary};
 use serde_json::{Value, json};
 
@@ -31,10 +30,18 @@ pub(crate) fn intent_name(intent: NodeIntent) -> &'static str {
     }
 }
 
-pub(crate) fn membership(state: NodeState, intent: NodeIntent) -> String {
+pub(crate) fn state_name(state: Option<NodeState>) -> &'static str {
+    state.map_or("unknown", lockgate_server::state_name)
+}
+
+fn known_state(node: &NodeSummary) -> Option<NodeState> {
+    (!node.is_state_unknown).then(|| node.state())
+}
+
+pub(crate) fn membership(state: Option<NodeState>, intent: NodeIntent) -> String {
     match (state, intent) {
-        (NodeState::Draining, NodeIntent::Remove) => "removing".into(),
-        (_, NodeIntent::Serve) | (NodeState::Draining, _) => state_name(state).into(),
+        (Some(NodeState::Draining), NodeIntent::Remove) => "removing".into(),
+        (_, NodeIntent::Serve) | (Some(NodeState::Draining), _) => state_name(state).into(),
         (_, NodeIntent::Drain) => format!("{} (drained)", state_name(state)),
         (_, NodeIntent::Remove) => format!("{} (removing)", state_name(state)),
     }
@@ -48,7 +55,7 @@ fn is_known(node: &NodeSummary) -> bool {
 /// The roles and the membership.
 pub(super) fn columns(node: &NodeSummary) -> [String; 2] {
     match is_known(node) {
-        true => [node.roles.join(","), membership(node.state(), node.intent())],
+        true => [node.roles.join(","), membership(known_state(node), node.intent())],
         false => ["unknown".into(), "unknown".into()],
     }
 }
@@ -80,7 +87,7 @@ pub(super) fn text(node: &NodeSummary, status: Option<&NodeStatus>) -> String {
 pub(super) fn json(node: &NodeSummary, status: Option<&NodeStatus>) -> [(&'static str, Value); 11] {
     let known = |value: Value| if is_known(node) { value } else { Value::Null };
     [
-        ("state", known(json!(state_name(node.state())))),
+        ("state", known(json!(state_name(known_state(node))))),
         ("state_since_ms", json!(Some(node.state_since_ms).filter(|ms| *ms != 0))),
         ("intent", known(json!(intent_name(node.intent())))),
         ("roles", known(json!(node.roles))),

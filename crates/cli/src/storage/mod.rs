@@ -1,5 +1,7 @@
-//! `lockgate storage`: what is in a data directory, without a broker. Only `repair` changes anything.
+//! `lockgate storage`: what is in a data directory, without a broker. Only `repair` and `clone` change anything.
 
+mod clone;
+mod export;
 mod inspect;
 mod repair;
 mod tree;
@@ -21,6 +23,10 @@ pub(crate) enum StorageCommand {
     Verify(verify::Verify),
     /// Discard the lost parts of a damaged journal, so that its partitions serve the remaining data
     Repair(repair::Repair),
+    /// Make a copy of a node's data directory a member of a separate cluster, to try a restore
+    Clone(clone::CloneArgs),
+    /// List or print acknowledged data that this node has set aside because its leaders lack it
+    Export(export::Export),
 }
 
 /// Which data directory, and how.
@@ -58,5 +64,7 @@ pub(crate) fn run(command: StorageCommand, global: &Global) -> Result<(), Failur
         StorageCommand::Inspect(args) => inspect::run(&args, global),
         StorageCommand::Verify(args) => verify::run(&args, global),
         StorageCommand::Repair(args) => repair::run(&args, global),
+        StorageCommand::Clone(args) => clone::run(&args, global),
+        StorageCommand::Export(args) => export::run(&args, global),
     }
 }

@@ -2,7 +2,9 @@
 
 mod credentials;
 mod growth;
+mod health;
 mod joining;
 mod placement;
 mod recovery;
 mod roles;
+mod snapshots;

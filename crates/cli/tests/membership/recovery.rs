@@ -91,3 +91,24 @@ fn one_partition_is_recovered_after_confirmation_and_its_fenced_replicas_rejoin_
     members.kill(2);
     assert_eq!(members.run("consume t"), "before\nafter\n");
 }
+
+#[test]
+fn a_lost_partition_is_given_up_so_that_its_node_can_be_removed() {
+    let mut members = Members::of(3);
+    members.run("topic create t --partitions 3 --replicas 1");
+    (0..3).for_each(|partition| members.produce(&format!("t --partition {partition}"), &format!("{partition}\n")));
+    let lost = members.replicas("t").iter().position(|nodes| nodes == &[3]).unwrap();
+    members.kill(3);
+    members.until("it is stalled", |status| status["stalled_partitions"].as_array().unwrap().len() == 1);
+    members.fails("cluster recover --yes", 1, "--give-up");
+    members.fails("cluster recover --give-up --topic t", 2, "will be lost");
+    assert!(
+        members.run(&format!("cluster recover --give-up --topic t --partition {lost} --yes")).contains("gave up 1")
+    );
+    members.run("node remove 3 --wait --timeout 60");
+    members.produce(&format!("t --partition {lost}"), "new\n");
+    for partition in 0..3 {
+        let expected = if partition == lost { "new\n".to_owned() } else { format!("{partition}\n") };
+        assert_eq!(members.run(&format!("consume t --partition {partition}")), expected);
+    }
+}

@@ -1,11 +1,21 @@
 //! Administration of a cluster's membership, replica moves and disaster recovery.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use lockgate_wire::ErrorKind;
 use lockgate_wire::proto::{self, NodeIntent};
+use tokio::task::JoinSet;
 
 use super::client::Client;
 use crate::core::Resend;
 use crate::error::ClientError;
+use crate::health::{Health, Reports, Severity};
+
+/// How long a node may take to report its health.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Nodes that are inspected at a time.
+const INSPECTIONS: usize = 64;
 
 /// Manages a cluster's nodes and the placement of its replicas. Created cheaply by
 /// [`Admin::cluster`](crate::Admin::cluster).
@@ -29,6 +39,18 @@ impl ClusterAdmin {
     /// Returns the state of the nodes, the moves in flight, and the partitions that are stalled or unplaceable.
     pub async fn describe(&self) -> Result<proto::DescribeClusterOk, ClientError> {
         self.client.call(&proto::DescribeCluster {}, Resend::Safe).await
+    }
+
+    /// Returns what needs an operator's attention, from the cluster's description and a report of every reachable node.
+    pub async fn health(&self) -> Result<Health, ClientError> {
+        let (cluster, nodes) = (self.describe().await?, self.client.admin().nodes().await?.nodes);
+        let mut reports = Reports::new();
+        let reachable: Vec<u32> = nodes.iter().filter(|node| node.is_reached).map(|node| node.node_id).collect();
+        for some in reachable.chunks(INSPECTIONS) {
+            let inspections: JoinSet<_> = some.iter().map(|node| inspect(self.client.clone(), *node)).collect();
+            reports.extend(inspections.join_all().await);
+        }
+        Ok(Health::assess(cluster, &nodes, &reports))
     }
 
     /// Makes a node transfer its leaderships and accept no new replicas, until it is resumed. Its replicas stay.
@@ -84,8 +106,19 @@ impl ClusterAdmin {
     /// Continues a stalled partition from its surviving replica on this node, and fences the others. **Acknowledged
     /// records may be lost.** Rejected if the partition has changed since it was described.
     pub async fn recover_partition(&self, stalled: &proto::StalledPartition, node_id: u32) -> Result<(), ClientError> {
+        self.recover(stalled, Some(node_id)).await
+    }
+
+    /// Restarts a stalled partition that has no survivor, empty and on another broker. **All of its data is lost**, also
+    /// if one of its nodes returns. Rejected if the partition has changed since it was described.
+    pub async fn give_up_partition(&self, stalled: &proto::StalledPartition) -> Result<(), ClientError> {
+        self.recover(stalled, None).await
+    }
+
+    async fn recover(&self, stalled: &proto::StalledPartition, survivor: Option<u32>) -> Result<(), ClientError> {
         let (topic, partition, generation) = (stalled.topic.clone(), stalled.partition, stalled.generation);
-        let recover = proto::RecoverPartition { topic, partition, generation, node_id };
+        let (node_id, give_up) = (survivor.unwrap_or(0), survivor.is_none());
+        let recover = proto::RecoverPartition { topic, partition, generation, node_id, give_up };
         self.client.call::<_, proto::RecoverPartitionOk>(&recover, Resend::Never).await.map(drop)
     }
 
@@ -116,4 +149,16 @@ impl ClusterAdmin {
     pub async fn import_catalog(&self, export: Bytes) -> Result<proto::ImportCatalogOk, ClientError> {
         Ok(self.client.call_with(&proto::ImportCatalog { dry_run: false }, Some(export), Resend::Never).await?.0)
     }
+}
+
+async fn inspect(client: Client, node_id: u32) -> (u32, Result<proto::InspectNodeOk, (Severity, String)>) {
+    let report =
+        client.request(&proto::InspectNode { node_id, max_connections: 0 }, INSPECTION_TIMEOUT, Resend::Safe).await;
+    let problem = |error: ClientError| {
+        // Expected until an upgrade is finalized.
+        let is_unsupported =
+            [ErrorKind::NotSupported, ErrorKind::UnknownOp].map(ErrorKind::name).contains(&error.kind());
+        (if is_unsupported { Severity::Notice } else { Severity::Warning }, error.to_string())
+    };
+    (node_id, report.map(|(report, _)| report).map_err(problem))
 }

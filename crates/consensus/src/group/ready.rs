@@ -179,6 +179,20 @@ impl Group {
         Ok(self.living.bootstrap)
     }
 
+    /// Records how far the log is committed, if that has advanced and the journal has room. Nothing waits for the record.
+    pub(crate) fn record_commit(&mut self, journals: &mut impl Append) {
+        let state = HardState { commit: self.delivered, ..self.living.ballot };
+        let is_due = !self.is_retired && self.is_written() && state.commit > self.living.ballot.commit;
+        if !is_due || !journals.has_room(JournalKind::Synced) {
+            return;
+        }
+        let body = record::encode_hard_state(state);
+        let draft = Draft { group: self.id, replica: self.replica, kind: RecordKind::HardState, body };
+        if let Ok(sequence) = journals.append(JournalKind::Synced, draft) {
+            (self.living.ballot, self.living.hard_state) = (state, sequence);
+        }
+    }
+
     /// Appends what a ready holds to the journals, and its entries to the log.
     fn write(&mut self, ready: &mut Ready, journals: &mut impl Append) -> Result<InFlight, AppendRefused> {
         let mut in_flight = InFlight { number: ready.number(), ..InFlight::default() };

@@ -114,6 +114,13 @@ impl Group {
                 if self.leads == Some(*term) && self.node.raft.prs().get(from.0).is_some() {
                     peers.heard_of_room(*from, *has_room);
                 }
+                // An earlier process has led in this term too, and this one was rolled back. Equal terms no longer imply equal
+                // entries, so a new term has to begin: its first entry reveals the conflict.
+                if *vouched > last && self.leads == Some(*term) {
+                    let before = self.end();
+                    self.step_down();
+                    self.stepped(before);
+                }
                 return Ok(*vouched <= last || *term > own);
             }
             Message::Refused { after, hint, .. } if self.leads == Some(*term) => {
@@ -132,11 +139,12 @@ impl Group {
     fn check_committed(&self, after: Position, entries: &[LogEntry]) -> Result<(), Damage> {
         let log = &self.node.raft.raft_log;
         // Also behind a snapshot that is not written yet.
-        let known = log.first_index() - 1..=log.committed;
+        let oldest = log.first_index() - 1;
         let terms = std::iter::once(after.term).chain(entries.iter().map(|entry| entry.term));
-        for (index, theirs) in (after.index.0..).zip(terms).take_while(|(index, _)| index <= known.end()) {
-            let ours = Term(log.term(index).unwrap_or_default());
-            if known.contains(&index) && ours != theirs {
+        for (index, theirs) in (after.index.0..).zip(terms).take_while(|(index, _)| *index <= log.committed) {
+            let ours = Term(log.term(index.max(oldest)).unwrap_or_default());
+            // Terms never fall along a log, so that of the oldest known entry bounds the earlier ones.
+            if theirs > ours || (index >= oldest && theirs != ours) {
                 return Err(Damage::Overwritten { index: LogIndex(index), ours, theirs });
             }
         }
@@ -263,7 +271,7 @@ impl Group {
     /// Takes no part any more: it cannot say what it has.
     pub(super) fn retire(&mut self, damage: Damage) {
         self.peers.get_or_insert_default().damage = Some(damage);
-        self.lose();
+        if matches!(damage, Damage::Overwritten { .. }) { self.withdraw() } else { self.lose() }
     }
 
     /// Takes no part any more, now or after a start, as others have what this replica lost: with its vote a majority could choose a log

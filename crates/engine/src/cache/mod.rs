@@ -3,6 +3,7 @@
 
 mod removals;
 mod scan;
+mod wall_time;
 mod watch;
 
 use std::collections::VecDeque;
@@ -13,6 +14,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use prost::Message;
 
 use self::removals::Sweeper;
+use self::wall_time::{to_partition_time, to_wall_time};
 use self::watch::Watchers;
 use crate::api::{CacheRequest, Origin};
 use crate::core::Core;
@@ -53,12 +55,14 @@ pub(crate) struct CacheLeader {
 impl CacheLeader {
     pub(crate) fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: CacheRequest) {
         match request {
-            CacheRequest::Execute(ops, writer) => {
+            CacheRequest::Execute(mut ops, writer) => {
+                let offset_ms = cx.clock_offset_ms();
+                to_partition_time(&mut ops, offset_ms);
                 let batch = Batch { ops, writer };
                 let is_write = batch.ops.iter().any(CacheOp::is_write);
                 if !is_write && let Some(response) = cx.state.cache.read(&batch.ops, cx.time) {
                     cx.core.metrics.cache.count(&batch.ops, &response);
-                    return cx.core.answer(origin, response);
+                    return cx.core.answer(origin, to_wall_time(response, offset_ms));
                 }
                 self.waiting.push_back((origin, batch));
             }
@@ -128,7 +132,7 @@ impl CacheLeader {
         let origins = self.proposed.pop_front_if(|proposed| proposed.index == index).map(|proposed| proposed.origins);
         for (origin, outcome) in origins.into_iter().flatten().zip(effects.outcomes) {
             match outcome {
-                Ok(response) => cx.core.answer(origin, response),
+                Ok(response) => cx.core.answer(origin, to_wall_time(response, cx.clock_offset_ms())),
                 Err(error) => cx.core.refuse(origin, &error),
             }
         }

@@ -5,6 +5,7 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{Error, ErrorKind, HostPort, NodeId, proto};
 
 use super::directory::is_seed;
+use super::duplicates::DUPLICATE;
 use super::link::Link;
 use super::{PeerEvent, Peers, replication};
 use crate::controller::METADATA_SHARD;
@@ -88,15 +89,18 @@ impl Peers {
     }
 }
 
-/// Stops this node if a peer's rejection is final: an authenticated peer knows that it was removed, or a seed refuses a
-/// node that was never a member.
+/// Stops this node if a peer's rejection is final: an authenticated peer knows that it was removed or is running already,
+/// or a seed refuses a node that was never a member.
 pub(super) fn stop_if_final(core: &mut Core, link: &Link, error: &Error, is_new: bool) {
     if core.shard != METADATA_SHARD {
         return;
     }
+    let is_refused = matches!(error.kind, ErrorKind::Forbidden | ErrorKind::Unauthenticated);
     if error.kind == ErrorKind::MemberFenced && link.has_identified() {
         core.removed(error.message.clone());
-    } else if is_new && is_seed(link.node) && matches!(error.kind, ErrorKind::Forbidden | ErrorKind::Unauthenticated) {
+    } else if error.kind == DUPLICATE && link.has_identified() {
+        core.out.push(Output::StartRefused(error.message.clone()));
+    } else if is_new && is_seed(link.node) && is_refused && error.details.retry_after_ms.is_none() {
         let reason = format!("cannot join the cluster through {}: {}", link.address(), error.message);
         core.out.push(Output::StartRefused(reason));
     }

@@ -73,6 +73,8 @@ struct Up {
     unwritten_bytes: usize,
     last_received: MonoTime,
     last_ping: MonoTime,
+    /// When the last ping that got a response was sent.
+    confirmed: MonoTime,
     /// The node has announced its shutdown.
     is_draining: bool,
 }
@@ -141,6 +143,11 @@ impl Link {
     /// Whether the link is up, and the node is not shutting down.
     pub(super) fn is_serving(&self) -> bool {
         matches!(&self.state, State::Up(up) if !up.is_draining)
+    }
+
+    /// Whether the peer has responded to a ping that was sent after this time.
+    pub(super) fn has_responded_since(&self, since: MonoTime) -> bool {
+        matches!(&self.state, State::Up(up) if up.confirmed > since)
     }
 
     pub(super) fn connection(&self) -> Option<ConnectionId> {
@@ -302,6 +309,7 @@ impl Link {
                     unwritten_bytes: 0,
                     last_received: now,
                     last_ping: now,
+                    confirmed: MonoTime(0),
                     is_draining: false,
                 });
                 (self.backoff_ms, self.unreachable) = (PEER_PAUSE_MS, None);
@@ -316,6 +324,9 @@ impl Link {
             State::Up(up) => {
                 up.last_received = now;
                 up.is_draining |= frame.op() == Some(Op::GoingAway);
+                if frame.op() == Some(Op::Ping) && frame.kind == FrameKind::Response {
+                    up.confirmed = MonoTime(frame.request_id);
+                }
                 decode_event(self.node, frame)
             }
         }
@@ -358,7 +369,8 @@ impl Link {
             State::Up(up) if up.last_ping.plus_ms(PEER_PING_MS) <= now => {
                 up.last_ping = now;
                 let connection = up.connection;
-                core.out.push(Output::Send { connection, frame: OutFrame::request(3, &proto::Ping {}) });
+                // The response returns the id, and so the time of sending.
+                core.out.push(Output::Send { connection, frame: OutFrame::request(now.0.max(1), &proto::Ping {}) });
             }
             _ => {}
         }

@@ -7,6 +7,7 @@
 
 mod directory;
 mod discovery;
+mod duplicates;
 mod event;
 mod handshake;
 mod inbound;
@@ -22,10 +23,11 @@ use lockgate_catalog::Catalog;
 use lockgate_catalog::view::{ClusterView, catalog_replica_parts};
 use lockgate_wire::proto::LinkClass;
 use lockgate_wire::replication::{Envelope, Message};
-use lockgate_wire::{ConnectionId, Error, Frame, LogIndex, MonoTime, NodeId, OutFrame, ReplicaId, Term, proto};
+use lockgate_wire::{ConnectionId, Error, Frame, LogIndex, MonoTime, NodeId, Op, OutFrame, ReplicaId, Term, proto};
 
 use self::directory::{Directory, is_seed};
 use self::discovery::stop_if_final;
+use self::duplicates::{Duplicates, allow_replacement};
 pub(crate) use self::event::{Caller, PeerEvent};
 pub(crate) use self::handshake::removal_reason;
 use self::handshake::{Handshake, check_removed};
@@ -45,6 +47,7 @@ use crate::output::{About, Level, Output, PeerLink, Standing};
 pub(crate) struct Peers {
     handshake: Handshake,
     directory: Directory,
+    duplicates: Duplicates,
     next_seeding: MonoTime,
     links: BTreeMap<PeerLink, Link>,
     /// Connections that other nodes have dialled.
@@ -87,6 +90,7 @@ impl Peers {
             handshake: Handshake::new(core, settings.clone(), seed),
             links: directory.nodes().into_iter().map(link).collect(),
             directory,
+            duplicates: Duplicates::default(),
             next_seeding: core.now.mono,
             inbound: BTreeMap::new(),
             presumed: None,
@@ -296,9 +300,18 @@ impl Peers {
         let presumed = presumed.as_deref().or(view.presumed.as_deref());
         let view = presumed.unwrap_or(view);
         let is_new = !view.is_initialised();
+        if let Err(error) = self.check_duplicate(core.now.mono, view, connection) {
+            self.inbound.remove(&connection);
+            reject(core, connection, &error);
+            return None;
+        }
         if let Some(inbound) = self.inbound.get_mut(&connection) {
             let was_authenticated = inbound.node().is_some();
-            let event = inbound.frame(core, (view, &mut self.handshake), connection, frame);
+            let hello = (frame.op() == Some(Op::PeerHello)).then(|| frame.message::<proto::PeerHello>().ok()?.from);
+            let mut event = inbound.frame(core, (view, &mut self.handshake), connection, frame);
+            if let (Err(error), Some(new)) = (&mut event, hello.flatten()) {
+                allow_replacement(view, &new, self.links.get(&replication(NodeId(new.node_id))), error);
+            }
             if let Some(node) = inbound.node().filter(|_| !was_authenticated && inbound.class == LinkClass::Replication)
             {
                 // A member may be newer than this view, or have a new address. One that is still joining is not dialled.
@@ -332,6 +345,15 @@ impl Peers {
                 abort(core, link, error)
             }
         }
+    }
+
+    /// Checks a peer that is about to complete its handshake. By then it has authenticated this node, so it can trust a
+    /// final rejection.
+    fn check_duplicate(&mut self, now: MonoTime, view: &ClusterView, connection: ConnectionId) -> Result<(), Error> {
+        let pending = self.inbound.get(&connection).filter(|inbound| inbound.node().is_none());
+        let Some(new) = pending.and_then(Inbound::identity) else { return Ok(()) };
+        let others = self.inbound.values().filter_map(|inbound| inbound.node().and(inbound.identity()));
+        self.duplicates.check((now, view), new, self.links.get(&replication(NodeId(new.node_id))), others)
     }
 
     /// Reports whether a reachable peer has also connected to this node. If not, messages from its replicas do not

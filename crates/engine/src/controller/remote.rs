@@ -17,7 +17,6 @@ use super::checkpoints::note;
 use super::waiting::{Waiting, patience_ms, withdraws};
 use super::{Controller, Done, METADATA_GROUP, Wanted};
 use crate::api::ControllerRequest;
-use crate::api::NO_LEADER_ADVICE;
 use crate::api::{Origin, Outcome};
 use crate::cluster::Peers;
 use crate::config::{METADATA_DIRECTORY, copying_file};
@@ -323,6 +322,7 @@ pub(super) fn tell_refusal(core: &mut Core, error: &Error) {
 }
 
 pub(super) fn no_controller() -> Error {
-    let message = format!("the catalog leader is unreachable from this broker; {NO_LEADER_ADVICE}");
+    let message = "the catalog leader is unreachable from this broker; retry shortly, and if this persists, `lockgate \
+                   cluster status` shows the cause";
     Error::new(ErrorKind::LeaderUnknown, message)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, OutFrame, proto};
 
+use super::rejections::Rejections;
 use crate::api::SessionKey;
 use crate::core::Core;
 use crate::limits::{
@@ -22,6 +23,7 @@ pub(crate) struct Connections {
     next_sweep: MonoTime,
     /// When the log may next report blocked publishers.
     next_warning: MonoTime,
+    rejections: Rejections,
 }
 
 struct Connection {
@@ -98,11 +100,20 @@ impl Connections {
         sessions.attach(SessionKey::direct(id), Session::new(core, address, listener));
         let max = core.node.limits.connections_per_shard;
         if self.open.len() > max as usize {
-            let message =
-                format!("the shard is at its limit of {max} connections (limits.connections_per_shard); retry later");
-            let error = Error::new(ErrorKind::LimitReached, message).with_limit(max.into());
+            let why = format!("the shard is at its limit of {max} connections (limits.connections_per_shard)");
+            let error = Error::new(ErrorKind::LimitReached, format!("{why}; retry later")).with_limit(max.into());
             sessions.abort(core, SessionKey::direct(id), &error);
+            self.rejections.record(now, why);
         }
+    }
+
+    /// The server has rejected a connection before it reached a shard.
+    pub(crate) fn rejected(&mut self, core: &Core, why: String) {
+        self.rejections.record(core.now.mono, why);
+    }
+
+    pub(crate) fn recent_rejection(&self, core: &Core) -> Option<String> {
+        self.rejections.impairment(core)
     }
 
     /// The connection is gone. Returns whether it was a client's.
@@ -174,6 +185,7 @@ impl Connections {
         }
         let was_suspended = now.ms_since(self.next_sweep) >= AWAY_MS;
         self.next_sweep = now.plus_ms(SWEEP_EVERY_MS);
+        self.rejections.expire(now);
         let mut expired = Vec::new();
         // Both are ordered by connection id, and every direct session has a connection.
         for ((id, connection), (key, session)) in self.open.iter_mut().zip(sessions.iter_mut()) {
@@ -246,7 +258,7 @@ impl Connections {
     }
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {
-        (!self.open.is_empty()).then_some(self.next_sweep)
+        (!self.open.is_empty() || self.rejections.is_recent()).then_some(self.next_sweep)
     }
 
     pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {

@@ -6,6 +6,7 @@
 mod connections;
 mod egress;
 pub(crate) mod native;
+mod rejections;
 mod tunnels;
 
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op};

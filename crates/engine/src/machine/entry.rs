@@ -13,6 +13,7 @@ use lockgate_wire::batch::HEADER_BYTES;
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
 use super::cache::CacheChange;
+use super::clock_offsets::ClockChange;
 use super::groups::GroupChange;
 use super::ledger::WorkChange;
 
@@ -46,7 +47,7 @@ impl Stamp {
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub(crate) change: Option<Change>,
 }
 
@@ -78,6 +79,9 @@ pub(crate) enum Change {
     /// Needs the feature [`CACHES`](lockgate_catalog::features::CACHES).
     #[prost(message, tag = "10")]
     Cache(CacheChange),
+    /// Needs the feature [`CLOCK_OFFSETS`](lockgate_catalog::features::CLOCK_OFFSETS).
+    #[prost(message, tag = "11")]
+    Clock(ClockChange),
 }
 
 /// Evicts the producers that were last seen before this time and have a lower id.
@@ -163,6 +167,15 @@ pub(crate) fn stored_batches(entry: Entry) -> impl Iterator<Item = StoredBatch> 
         _ => Vec::new(),
     };
     batches.into_iter().map(move |(stamp, batch)| stamp.stored(entry.index, entry.term, batch))
+}
+
+/// The stamp of an entry's first batch, if it has one.
+pub(crate) fn first_stamp(context: Bytes, data: Bytes) -> Option<Stamp> {
+    match decode(context, data).ok()? {
+        Content::Batches(batches) => batches.first().map(|(stamp, _)| *stamp),
+        Content::External(batches) => batches.first().map(|batch| batch.stamp),
+        Content::Command(_) => None,
+    }
 }
 
 /// The context for batches with these stamps.

@@ -5,6 +5,7 @@
 //! same state. What only a leader needs, such as leases and heartbeats, is in [`crate::work`] and [`crate::coordinator`].
 
 pub(crate) mod cache;
+pub(crate) mod clock_offsets;
 pub(crate) mod cursors;
 pub(crate) mod entry;
 pub(crate) mod groups;
@@ -18,6 +19,7 @@ use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::{Error, LogIndex, Offset, ProducerId, Term, WallMs, proto};
 
 use self::cache::{Cache, CacheChange, Effects};
+use self::clock_offsets::ClockOffsets;
 use self::cursors::{Cursors, Position};
 use self::entry::{Boot, Change, Stamp};
 use self::groups::Groups;
@@ -52,6 +54,7 @@ pub(crate) struct Stream {
     /// The machine boot in which records were last acknowledged before they were synced; 0: none were.
     pub(crate) boot: u64,
     pub(crate) loss: Option<PossibleLoss>,
+    pub(crate) clock_offsets: ClockOffsets,
 }
 
 /// Acknowledged records may be missing, and later ones may have their offsets.
@@ -108,6 +111,7 @@ impl State {
                 stream.append_time = stream.append_time.max(WallMs(change.time_ms));
                 self.work.apply(change);
             }
+            Change::Clock(change) => stream.clock_offsets.apply(end, *change),
             Change::Group(change) => return self.groups.apply(change),
             Change::Cache(change) => self.apply_to_cache(change, &mut Effects::default()),
         }

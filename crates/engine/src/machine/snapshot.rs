@@ -15,6 +15,7 @@ use lockgate_wire::{Offset, ProducerId, Term, WallMs};
 use prost::Message;
 
 use super::cache::CacheItem;
+use super::clock_offsets::ClockOffset;
 use super::cursors::Position;
 use super::groups::{Group, Groups, Member};
 use super::ledger::{Failure, Ledger, Progress};
@@ -51,6 +52,8 @@ struct Chunk {
     groups: Vec<GroupItem>,
     #[prost(message, repeated, tag = "12")]
     cache: Vec<CacheItem>,
+    #[prost(message, repeated, tag = "13")]
+    clock_offsets: Vec<ClockOffset>,
 }
 
 /// A part of a ledger.
@@ -195,6 +198,7 @@ impl State {
         stream.boot = stream.boot.max(chunk.boot);
         stream.loss = chunk.loss.map(possible_loss).or(stream.loss);
         stream.producers.evicted_up_to = stream.producers.evicted_up_to.max(chunk.evicted_up_to.map(ProducerId));
+        stream.clock_offsets.0.extend(chunk.clock_offsets);
         for item in chunk.producers {
             let epoch = i16::try_from(item.epoch).ok()?;
             let batches = item.batches.into_iter().map(remembered).collect();
@@ -220,7 +224,9 @@ fn stream_items(stream: &Stream) -> impl Iterator<Item = Chunk> + use<> {
         let cursor = CursorItem { name, offset: position.offset.0, committed_ms: position.committed.0 };
         Chunk { cursors: vec![cursor], ..Chunk::default() }
     });
-    producers.chain(cursors).chain([Chunk {
+    let offsets = in_parts(stream.clock_offsets.0.clone().into_iter());
+    let offsets = offsets.map(|clock_offsets| Chunk { clock_offsets, ..Chunk::default() });
+    producers.chain(cursors).chain(offsets).chain([Chunk {
         append_time_ms: stream.append_time.0,
         purged: stream.purged.0,
         fence_version: stream.fence.version,

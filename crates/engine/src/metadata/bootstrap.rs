@@ -17,7 +17,7 @@ use super::database::Database;
 use super::follower::Follower;
 use super::follower::store::Recovered;
 use super::producer_ids::LocalProducerIds;
-use super::{Context, Metadata};
+use super::{Context, Metadata, clone};
 use crate::cluster::{Peers, Presumed};
 use crate::controller::{Controller, METADATA_GROUP, metadata_replica};
 use crate::core::Core;
@@ -47,7 +47,9 @@ impl Metadata {
                 peers.mark_as_member();
             }
             // The first view may need an election, and that needs links.
-            peers.presumed_view().into_iter().for_each(|view| drop(peers.follow_view(core, &view)));
+            if let Some(view) = peers.presumed_view().map(|view| clone::isolate(&core.node, view)) {
+                peers.follow_view(core, &view);
+            }
         }
         Self {
             controller,

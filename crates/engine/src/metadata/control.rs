@@ -206,7 +206,12 @@ impl Metadata {
             ClusterRequest::CancelMoves(request) => operations::cancel_moves(&view, &request),
             ClusterRequest::RecoverPartition(request) => {
                 let reports = planner.map(|planner| planner.liveness.leaderless(cx.core.now.mono, &view));
-                operations::recover_partition(&view, &reports.unwrap_or_default(), &request)
+                let seen = planner.map(|planner| planner.liveness.observations(cx.core, &view));
+                operations::recover_partition(
+                    &view,
+                    (&reports.unwrap_or_default(), &seen.unwrap_or_default()),
+                    &request,
+                )
             }
         };
         let time = cx.core.now.wall;

@@ -122,8 +122,13 @@ impl Heartbeats {
     /// The leader, if it has responded to one of the last two heartbeats.
     pub(super) fn leader(&self, cx: &Context<'_>) -> Option<NodeId> {
         let (leader, response) = self.confirmed?;
-        let has_resigned = self.responses.get(&leader).is_some_and(|last| last.leader != Some(leader));
-        (is_recent(cx, response) && cx.is_reachable(leader) && !has_resigned).then_some(leader)
+        (is_recent(cx, response) && cx.is_reachable(leader) && !self.has_resigned(leader)).then_some(leader)
+    }
+
+    /// Whether this node responded as the leader and has since denied it. A leader does not announce that it steps down.
+    pub(super) fn has_resigned(&self, node: NodeId) -> bool {
+        self.confirmed.is_some_and(|(leader, _)| leader == node)
+            && self.responses.get(&node).is_some_and(|last| last.leader != Some(node))
     }
 
     /// A peer's response to one of the last two heartbeats.

@@ -1,6 +1,7 @@
 //! The node's part in the catalog: its replica, its registration, and requests for the controller. Lives on shard 0.
 
 mod bootstrap;
+mod clone;
 mod control;
 pub(crate) mod database;
 mod feed;
@@ -49,6 +50,7 @@ pub(crate) use self::report::redact;
 use crate::api::mesh::ShardHealth;
 use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, Response, not_enabled};
 use crate::cluster::Peers;
+use crate::config::NodeConfig;
 use crate::controller::{Controller, METADATA_GROUP, OF_NODE};
 use crate::core::Core;
 use crate::limits::CONTROLLER_OVERDUE_MS;
@@ -268,6 +270,13 @@ impl Metadata {
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
         self.bootstrap(cx);
         let is_leader = self.controller.leads_in().is_some();
+        if is_leader
+            && !self.controller.is_reconciling()
+            && let Some(change) = clone::separation(&cx.core.node, cx.view)
+        {
+            // It is proposed again in the next round if this fails.
+            drop(self.controller.reconcile(cx.core, change));
+        }
         let commands = [self.registration.finalization(cx, is_leader), self.registration.due(cx)];
         commands.iter().flatten().for_each(|command| self.report(cx, command));
         self.tick_membership(cx);
@@ -275,7 +284,11 @@ impl Metadata {
     }
 
     /// The catalog's new view, if there is one.
-    pub(crate) fn new_view(&mut self, peers: Option<&mut Peers>) -> Option<Arc<ClusterView>> {
+    pub(crate) fn new_view(&mut self, node: &NodeConfig, peers: Option<&mut Peers>) -> Option<Arc<ClusterView>> {
+        self.unpublished_view(peers).map(|view| clone::isolate(node, view))
+    }
+
+    fn unpublished_view(&mut self, peers: Option<&mut Peers>) -> Option<Arc<ClusterView>> {
         let presumed = peers.as_deref().and_then(Peers::presumed_view);
         let Some(view) = self.follower.new_view(self.controller.begun_before()) else {
             return self.controller.new_view(presumed);

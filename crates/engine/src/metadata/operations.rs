@@ -1,13 +1,15 @@
 //! Operators' requests about nodes and placement: each is checked against the newest view and becomes one change.
 
 use lockgate_catalog::change::{ClusterChange, IntentChange, PartitionChange, ReplicationChange, Step};
+use lockgate_catalog::features::GIVE_UP;
 use lockgate_catalog::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR};
 use lockgate_catalog::node::NodeIntent;
+use lockgate_catalog::planner::{Observations, ineligibility};
 use lockgate_catalog::view::{Assignment, ClusterView, TopicView};
 use lockgate_wire::{Error, ErrorKind, NodeId, proto};
 
 use super::liveness::{Leaderless, survivors};
-use crate::api::Response;
+use crate::api::{Response, not_enabled};
 use crate::routing::topology::find_topic;
 
 /// The change, if one is needed, and the response for when it is applied.
@@ -71,7 +73,7 @@ pub(super) fn cancel_moves(view: &ClusterView, request: &proto::CancelMoves) -> 
 
 pub(super) fn recover_partition(
     view: &ClusterView,
-    reports: &Leaderless,
+    (reports, seen): (&Leaderless, &Observations),
     request: &proto::RecoverPartition,
 ) -> Planned {
     let assignment = find_partition(view, &request.topic, request.partition)?;
@@ -86,12 +88,31 @@ pub(super) fn recover_partition(
             "{name} is not stalled: it has a leader, or enough running replicas to elect one"
         )));
     };
-    if !survivors.iter().any(|survivor| survivor.node_id == request.node_id) {
-        let node = request.node_id;
-        return Err(invalid(format!("node {node} has no intact replica of {name}; see `lockgate cluster status`")));
-    }
-    let change = PartitionChange::new(assignment, Step::Recover(request.node_id));
+    let step = match (request.give_up, survivors.first()) {
+        (true, None) => Step::GiveUp(empty_replica_node(view, seen, assignment, &name)?.0),
+        (true, Some(proto::Survivor { node_id, .. })) => {
+            return Err(invalid(format!("node {node_id} has an intact replica of {name}; recover it from there")));
+        }
+        _ if survivors.iter().any(|survivor| survivor.node_id == request.node_id) => Step::Recover(request.node_id),
+        _ => {
+            let node = request.node_id;
+            return Err(invalid(format!("node {node} has no intact replica of {name}; see `lockgate cluster status`")));
+        }
+    };
+    let change = PartitionChange::new(assignment, step);
     Ok((Some(ClusterChange::of_partitions([change])), proto::RecoverPartitionOk {}.into()))
+}
+
+/// The broker on which a partition that is given up restarts.
+fn empty_replica_node(view: &ClusterView, seen: &Observations, lost: &Assignment, name: &str) -> Result<NodeId, Error> {
+    if !view.has_features(GIVE_UP) {
+        return Err(not_enabled(GIVE_UP, ErrorKind::NotSupported));
+    }
+    let is_eligible = |node: &NodeId| ineligibility(view, seen, *node, view.load(*node).held).is_empty();
+    let rank = |node: &NodeId| (lost.replica_on(*node).is_some(), view.load(*node).held);
+    view.lasting_brokers().filter(is_eligible).min_by_key(rank).ok_or_else(|| {
+        invalid(format!("no broker can take {name} (see `lockgate cluster status`); add one, or delete the topic"))
+    })
 }
 
 fn find_partition<'a>(view: &'a ClusterView, topic: &str, partition: u32) -> Result<&'a Assignment, Error> {

@@ -104,7 +104,13 @@ impl Queries<'_> {
         let configured =
             config.peers.iter().flat_map(|peers| peers.nodes.keys()).filter(|_| self.view.founders.is_empty());
         let nodes: BTreeSet<NodeId> = self.view.nodes.keys().chain(configured).copied().collect();
-        let summary = |node| self.node(node, loads.get(&node).copied().unwrap_or_default());
+        let has_leader = self.peers.is_none() || self.leaders.of(CATALOG).is_some();
+        let summary = |node| {
+            let summary = self.node(node, loads.get(&node).copied().unwrap_or_default());
+            let is_contradicted =
+                self.view.nodes.get(&node).is_some_and(|known| known.is_running() != summary.is_reached);
+            proto::NodeSummary { is_state_unknown: !has_leader && is_contradicted, ..summary }
+        };
         let mut nodes: Vec<_> = nodes.into_iter().map(summary).collect();
         if !config.is_internal(&self.listener.name) && nodes.iter().any(|node| node.is_private) {
             nodes.iter_mut().for_each(|node| self.redact(node));

@@ -10,7 +10,7 @@ use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, Term, proto};
 
 use super::follower::store::Copy;
 use super::operations::invalid;
-use super::{Context, Metadata};
+use super::{Context, Metadata, clone};
 use crate::api::{Origin, Response};
 use crate::controller::METADATA_GROUP;
 use crate::limits::{RECOVER_AFTER_MS, RECOVERY_INDEXES, RECOVERY_TERMS};
@@ -65,7 +65,11 @@ impl Metadata {
         self.check_replacement(cx, &before)?;
         let index = applied.checked_add(RECOVERY_INDEXES).filter(|index| *index < CATALOG_INDEX_MAX);
         let index = index.ok_or_else(|| invalid("the catalog has run out of log indexes".into()))?;
-        catalog.apply(LogIndex(index), &Command::ChangeCluster { change, time: cx.core.now.wall })?;
+        let time = cx.core.now.wall;
+        if let Some(change) = clone::separation(&cx.core.node, &before) {
+            catalog.apply(LogIndex(index - 1), &Command::ChangeCluster { change, time })?;
+        }
+        catalog.apply(LogIndex(index), &Command::ChangeCluster { change, time })?;
         if is_dry_run {
             cx.core.reply(origin, Ok(response));
         } else if self.database.is_some() {

@@ -102,7 +102,7 @@ impl Registration {
 /// The registration for a heartbeat, if the view lacks it or shows this node as stopped.
 pub(super) fn registration(cx: &Context<'_>) -> Option<Command> {
     let node = &cx.core.node;
-    let settings = node.peers.as_ref().filter(|_| !cx.is_stopping)?;
+    let settings = node.peers.as_ref().filter(|_| !cx.is_stopping && !node.is_source_view(cx.view))?;
     let mut own = NodeView {
         disk: settings.disk,
         incarnation: node.incarnation,
@@ -123,7 +123,7 @@ pub(super) fn registration(cx: &Context<'_>) -> Option<Command> {
 fn missing(core: &Core, view: &ClusterView) -> Option<Command> {
     let node = &core.node;
     let settings = node.peers.as_ref().filter(|_| !node.is_private() || view.has_features(FORWARDING))?;
-    if settings.nodes.is_empty() || node.uses_database() || view.has_features(MEMBERSHIP) {
+    if settings.nodes.is_empty() || node.uses_database() || view.has_features(MEMBERSHIP) || node.is_source_view(view) {
         return None;
     }
     let start = settings.starts.first().copied().unwrap_or_default();

@@ -37,8 +37,14 @@ pub(super) fn describe(
         features: features::names(view.features).split_terminator(", ").map(str::to_owned).collect(),
         partitions: view.partition_count() as u32,
         moves_paused: core.node.limits.cluster.moves_paused,
+        has_database: view.has_database,
         is_settled: planner.map_or(is_leader, |planner| planner.is_settled(core, view)),
         ..Default::default()
+    };
+    // Without a leader, the catalog's states are as old as the outage.
+    let is_running = |node: NodeId| match is_leader {
+        true => view.nodes.get(&node).is_some_and(NodeView::is_running),
+        false => cx.is_reachable(node),
     };
     let reports = planner.map(|planner| planner.liveness.leaderless(core.now.mono, view));
     for (topic, assignment) in view.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one))) {
@@ -46,8 +52,9 @@ pub(super) fn describe(
         let leader = if cx.peers.is_some() { cx.leaders.of(assignment.partition) } else { Some(own) };
         let leader = leader.filter(|_| stalled.is_none());
         count(&mut nodes, assignment, leader);
-        let lasting = assignment.wanted().filter(|placed| assignment.adding() != Some(placed.replica));
-        let running = lasting.filter(|placed| view.nodes.get(&placed.node).is_some_and(NodeView::is_running)).count();
+        let is_copying = |replica| [assignment.adding(), assignment.joining].contains(&Some(replica));
+        let running =
+            assignment.wanted().filter(|placed| !is_copying(placed.replica) && is_running(placed.node)).count();
         all.under_replicated += u32::from(running < topic.replication_factor as usize);
         all.leaderless += u32::from(leader.is_none());
         all.moves_in_flight += u32::from(assignment.movement.is_some());
@@ -83,13 +90,20 @@ pub(super) fn describe(
         // A standalone broker places replicas without the planner's conditions.
         let ineligible =
             cx.peers.as_ref().map(|_| planner::ineligibility(view, &observations, *node, counts.holds as usize));
+        let is_state_unknown = is_running(*node) != known.is_running();
+        let ineligible = match (is_state_unknown, known.is_running()) {
+            (true, true) => vec![format!("it is unreachable from node {own}")],
+            (true, false) => vec!["it is reachable, but needs a catalog leader to register".into()],
+            (false, _) => ineligible.unwrap_or_default(),
+        };
         all.nodes.push(proto::NodeStatus {
             node_id: node.0,
             state: known.membership.state,
             intent: known.membership.intent,
             is_voter: view.is_voter(*node) && !known.is_joining,
             heartbeat_age_ms: last.map(|(age_ms, _)| age_ms),
-            ineligible: ineligible.unwrap_or_default(),
+            ineligible,
+            is_state_unknown,
             cannot_reach: last.map(|(_, last)| last.cannot_reach.clone()).unwrap_or_default(),
             catalog_version: if *node == own { view.version } else { last.map_or(0, |(_, last)| last.catalog_version) },
             ..counts
@@ -132,6 +146,11 @@ pub(crate) fn redact(description: &mut proto::DescribeClusterOk, identity: &Iden
 }
 
 impl Metadata {
+    /// Whether another node that announced itself as the catalog's leader has since denied it.
+    pub(crate) fn has_resigned(&self, core: &Core, leader: NodeId) -> bool {
+        leader != core.node.node && self.heartbeats.has_resigned(leader)
+    }
+
     pub(crate) fn gauge(&self, core: &mut Core, view: &ClusterView) {
         self.gauge_database(core);
         let (now, metrics) = (core.now.mono, &mut core.metrics.cluster);
@@ -152,13 +171,14 @@ impl Metadata {
         core.metrics.topics_growing = view.topics().filter(|topic| topic.growing().is_some()).count() as u64;
     }
 
-    /// On the leader, logs and counts what a new view has changed.
+    /// Logs what a new view has changed about the nodes. The leader also counts the changes.
     pub(crate) fn record_changes(&self, core: &mut Core, view: &ClusterView, before: &ClusterView) {
-        if self.planner.is_none() {
-            return;
+        let is_leader = self.planner.is_some();
+        if before.has_features(features::MEMBERSHIP) && !Arc::ptr_eq(&view.nodes, &before.nodes) {
+            record_nodes(core, view, before, is_leader);
         }
-        if !Arc::ptr_eq(&view.nodes, &before.nodes) {
-            record_nodes(core, view, before);
+        if !is_leader {
+            return;
         }
         for assignment in view.changed_topics(before).flat_map(|topic| &topic.partitions) {
             let old = before.assignment(assignment.partition).and_then(|old| old.movement);
@@ -173,7 +193,7 @@ impl Metadata {
     }
 }
 
-fn record_nodes(core: &mut Core, view: &ClusterView, before: &ClusterView) {
+fn record_nodes(core: &mut Core, view: &ClusterView, before: &ClusterView, is_leader: bool) {
     let mut lines: Vec<(Level, String)> = Vec::new();
     for (node, known) in view.nodes.iter() {
         let Some(old) = before.nodes.get(node) else {
@@ -182,7 +202,7 @@ fn record_nodes(core: &mut Core, view: &ClusterView, before: &ClusterView) {
         };
         let (from, to) = (old.membership.state(), known.membership.state());
         if from != to {
-            core.metrics.cluster.transitions[from as usize][to as usize] += 1;
+            core.metrics.cluster.transitions[from as usize][to as usize] += u64::from(is_leader);
             let level = if to == NodeState::Dead { Level::Warn } else { Level::Info };
             lines.push((level, format!("node {node} is {}; it was {}", state_name(to), state_name(from))));
         }

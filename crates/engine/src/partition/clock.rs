@@ -14,6 +14,9 @@ const STEADY_PART: u64 = 10;
 /// Only for rounding: a delay can end early by this much when the wall clock jumps forward.
 const STEADY_SLACK_MS: u64 = 2;
 
+/// Absolute times are converted to partition time with at most this error. Synchronized clocks differ by less.
+const OFFSET_TOLERANCE_MS: u64 = 1_000;
+
 /// The append times of one partition under one leader.
 #[derive(Debug)]
 pub(crate) struct AppendClock {
@@ -25,12 +28,20 @@ pub(crate) struct AppendClock {
     anchor: Option<(WallMs, MonoTime)>,
     /// For a steady clock: when it was last read, and how it compared to the wall clock.
     previous: (MonoTime, Ordering),
+    /// The offset from the wall clock that this replica has proposed in its current term as leader.
+    pub(super) proposed_offset_ms: Option<i64>,
 }
 
 impl AppendClock {
     /// Continues after the newest append time in the log.
     pub(crate) fn after(last: WallMs) -> Self {
-        Self { last, followed: None, anchor: None, previous: (MonoTime::default(), Ordering::Equal) }
+        Self {
+            last,
+            followed: None,
+            anchor: None,
+            previous: (MonoTime::default(), Ordering::Equal),
+            proposed_offset_ms: None,
+        }
     }
 
     /// Follows the wall clock from now on, as it is now.
@@ -94,10 +105,31 @@ impl AppendClock {
         self.stamp(now).min(now.wall)
     }
 
+    /// The offset from the wall clock that has to be logged before the next record, if the last one no longer holds.
+    pub(crate) fn offset_to_propose(&mut self, now: Now, logged_ms: i64) -> Option<i64> {
+        let (known, offset) = (self.proposed_offset_ms.unwrap_or(logged_ms), offset_ms(self.stamp(now), now.wall));
+        (known.abs_diff(offset) > OFFSET_TOLERANCE_MS || (offset == 0 && known != 0)).then_some(offset)
+    }
+
+    /// About how far the partition time is ahead of the wall clock. Only a steady clock stays behind it for long.
+    pub(crate) fn skew_ms(&self, now: Now) -> i64 {
+        match self.anchor {
+            Some(_) if self.previous.1 == Ordering::Less => {
+                later(self.last, now.mono.ms_since(self.previous.0)).0.saturating_sub(now.wall.0)
+            }
+            _ => self.last.0.saturating_sub(now.wall.0).max(0),
+        }
+    }
+
     /// An append time of the log was applied: none before it is given from now on.
     pub(crate) fn applied(&mut self, time: WallMs) {
         self.last = self.last.max(time);
     }
+}
+
+/// What converts a wall-clock time to partition time; 0 while the two agree.
+pub(crate) fn offset_ms(partition: WallMs, wall: WallMs) -> i64 {
+    if partition.0.abs_diff(wall.0) <= OFFSET_TOLERANCE_MS { 0 } else { partition.0.saturating_sub(wall.0) }
 }
 
 fn later(wall: WallMs, ms: u64) -> WallMs {

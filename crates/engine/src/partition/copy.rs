@@ -55,6 +55,8 @@ struct Source {
     deadline: Option<MonoTime>,
     /// The part of the state that has arrived.
     state: Option<Box<Incoming>>,
+    /// Whether a chunk was requested. The first repeats the last local batch, which shows whether the logs agree.
+    has_asked: bool,
 }
 
 impl Source {
@@ -131,7 +133,7 @@ impl Partition {
             core.log(Level::Info, message);
         }
         // A slow or full disk gets to that in the end. Given up before, it would have one more such file to write each time.
-        self.copying.from = Some(Source { node, step: Step::Marking, deadline: None, state: None });
+        self.copying.from = Some(Source { node, step: Step::Marking, deadline: None, state: None, has_asked: false });
         self.copying.is_marked = true;
         self.mark_copying(vec![FileOp::Replace {
             path: copying_file(&partition_directory(self.id)),
@@ -181,11 +183,12 @@ impl Partition {
         let patience_ms = if settled.is_none() { COPY_PIECE_MS } else { COPY_STALL_MS };
         source.deadline = Some(core.now.mono.plus_ms(patience_ms));
         let (state_index, next_chunk) = source.state.as_ref().map(|state| state.next()).unwrap_or_default();
+        let repeats = !std::mem::replace(&mut source.has_asked, true) && self.log.start() < self.log.end();
         let question = proto::CopyLog {
             topic_id: self.id.topic.0,
             partition: self.id.partition,
             replica: self.replica.id.0,
-            from_offset: self.log.end().0,
+            from_offset: self.log.end().0 - u64::from(repeats),
             settled: settled.map(|base| proto::LogPoint {
                 index: base.index.0,
                 term: base.term.0,
@@ -279,10 +282,15 @@ impl Partition {
         core.refuse(origin, &Error::new(ErrorKind::LimitReached, message));
     }
 
+    /// Whether this is the response to the request in flight.
+    pub(crate) fn awaits_chunk(&self, from: NodeId, chunk: &proto::CopyLogOk) -> bool {
+        let is_asked = |source: &Source| source.node == from && source.step == Step::Asking;
+        chunk.replica == self.replica.id.0 && self.copying.from.as_ref().is_some_and(is_asked)
+    }
+
     /// A piece of the leader's log came.
     pub(crate) fn copied(&mut self, core: &mut Core, from: NodeId, piece: proto::CopyLogOk, payload: Bytes) {
-        let is_asked = |source: &Source| source.node == from && source.step == Step::Asking;
-        if piece.replica != self.replica.id.0 || !self.copying.from.as_ref().is_some_and(is_asked) {
+        if !self.awaits_chunk(from, &piece) {
             return;
         }
         if let Some(source) = &mut self.copying.from {

@@ -4,7 +4,7 @@
 //! The replicated state changes only in [`Partition::apply`].
 
 mod checkpointing;
-mod clock;
+pub(crate) mod clock;
 pub(crate) mod copy;
 mod external;
 mod fence;
@@ -37,7 +37,7 @@ use lockgate_storage::disk::DiskError;
 use lockgate_storage::journal::JournalKind;
 use lockgate_storage::segment::Segments;
 use lockgate_wire::proto::{self, CloseReason};
-use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, PartitionId, ReplicaId, Term, WallMs};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Now, Offset, PartitionId, ReplicaId, Term, WallMs};
 
 use self::clock::AppendClock;
 use self::copy::Copying;
@@ -151,6 +151,7 @@ impl Partition {
         // It goes on with the wall clock that it has followed: one that jumped makes nothing old because this replica leads now.
         self.clock.applied(self.log.last_append_time().max(self.state.stream.append_time));
         self.upkeep.leads_since = core.now.mono;
+        self.clock.proposed_offset_ms = None;
         // The leader before may have been bringing the members to where the catalog wants them.
         (self.replica.is_changing, self.replica.held_up_since) = (true, None);
         self.replica.phase = Phase::Serving(term);
@@ -388,6 +389,11 @@ impl Partition {
     /// The newest append time, if the log ever had one.
     pub(crate) fn last_append_time(&self) -> Option<WallMs> {
         Some(self.log.last_append_time()).filter(|time| *time > WallMs::default())
+    }
+
+    /// How far the partition time is ahead of this node's wall clock; 0 unless it leads.
+    pub(crate) fn clock_skew_ms(&self, now: Now) -> i64 {
+        if self.replica.is_serving() { self.clock.skew_ms(now) } else { 0 }
     }
 
     pub(crate) fn tail_bytes(&self) -> u64 {

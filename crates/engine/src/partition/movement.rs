@@ -1,6 +1,7 @@
 //! A replica's part in a move or a recovery: taking their steps promptly, and reporting completed phases.
 
 use lockgate_catalog::Command;
+use lockgate_catalog::NodeView;
 use lockgate_catalog::change::{ClusterChange, PartitionChange, Step};
 use lockgate_catalog::view::Assignment;
 use lockgate_consensus::Role;
@@ -48,7 +49,8 @@ impl Partition {
         let Some((assignment, _)) = replica.placed.clone().filter(|_| is_due) else { return };
         let is_recovering = replica.is_outvoted_by_fenced(core, &assignment);
         if is_recovering {
-            core.host.force_sole(replica.group, RECOVERY_TERMS);
+            let term = core.host.status(replica.group).map_or(0, |status| status.term.0);
+            core.host.force_sole(replica.group, RECOVERY_TERMS.max(first_term(&assignment).saturating_sub(term)));
         } else if replica.is_serving() && assignment.movement.is_some() {
             replica.follow_assignment(core, self.damaged.is_of_log(self.log.segments.start_offset()));
             replica.report_phase(core, &assignment);
@@ -79,13 +81,15 @@ impl Partition {
             term: last.term.0,
             next_offset: self.log.end().0,
         });
-        (is_candidate || self.replica.failure().is_some()).then_some(proto::LeaderlessReplica {
-            topic_id: self.id.topic.0,
-            partition: self.id.partition,
-            replica: self.replica.id.0,
-            is_lost,
-            last,
-        })
+        (is_candidate || self.replica.failure().is_some() || self.replica.needs_leaving_replica(core)).then_some(
+            proto::LeaderlessReplica {
+                topic_id: self.id.topic.0,
+                partition: self.id.partition,
+                replica: self.replica.id.0,
+                is_lost,
+                last,
+            },
+        )
     }
 
     /// Whether this replica is the target of a move, whose copying is paced.
@@ -94,7 +98,24 @@ impl Partition {
     }
 }
 
+/// The least term of a partition that was given up. Its empty replica knows no earlier term, and has to exceed those of
+/// all earlier recoveries. Each took a generation, and skipped terms in at most four steps.
+fn first_term(assignment: &Assignment) -> u64 {
+    let generation = assignment.recovery.and_then(|recovery| recovery.given_up_in).unwrap_or(0);
+    // A term has to fit the leader epoch of a batch.
+    (4 * RECOVERY_TERMS).saturating_mul(generation).min(i32::MAX as u64 / 2)
+}
+
 impl Replica {
+    /// Whether this leader has its majority only with a replica that has to leave. A removal is never undone, so the move
+    /// cannot end until a node returns or the operator recovers the partition.
+    fn needs_leaving_replica(&self, core: &Core) -> bool {
+        let Some((assignment, _)) = self.placed.as_ref().filter(|_| self.is_serving()) else { return false };
+        let is_running = |node| core.view.nodes.get(&node).is_some_and(NodeView::is_running);
+        assignment.leaving().is_some()
+            && 2 * assignment.wanted().filter(|placed| is_running(placed.node)).count() <= assignment.wanted().count()
+    }
+
     /// Whether this replica survives a recovery and still depends on fenced ones. Later members have higher ids than
     /// the fence, so a stale view cannot cause a second recovery.
     fn is_outvoted_by_fenced(&self, core: &Core, assignment: &Assignment) -> bool {

@@ -11,6 +11,7 @@ use crate::core::Core;
 use crate::limits::COPY_ANEW_MS;
 use crate::machine::State;
 use crate::recovery::segment_config;
+use crate::set_aside::contradiction::Applied;
 
 impl Partition {
     /// Whether this replica has lost data that the others have. After a failed segment sync, the journal still has it
@@ -51,6 +52,22 @@ impl Partition {
         let (nothing, _) = Segments::create(segment_config(self.id, SEGMENT_BYTES_DEFAULT));
         *self = Self::new(self.id, (self.replica.group, self.replica.id), nothing, State::default());
         self.replica.phase = Phase::Failed(error);
+    }
+
+    pub(crate) fn applied(&self) -> Applied<'_> {
+        Applied { group: self.replica.group, log: &self.log, state: &self.state }
+    }
+
+    /// Whether a snapshot transfer has brought data that the Raft log does not vouch for yet.
+    pub(crate) fn is_ahead_of_raft(&self) -> bool {
+        self.copying.is_unfinished()
+    }
+
+    /// Forgets its files, which are being set aside. It keeps its assignment, so that it can be replaced.
+    pub(crate) fn release_files(&mut self, core: &mut Core) {
+        let placed = self.replica.placed.clone();
+        self.give_way(core);
+        self.replica.placed = placed;
     }
 
     /// Whether it is unfit to lead: its log is damaged, its disk does not keep up, or it is being moved away.

@@ -161,6 +161,10 @@ impl Replica {
         matches!(&self.phase, Phase::Failed(error) if error.kind == ErrorKind::LogDamaged)
     }
 
+    pub(crate) fn has_peers(&self) -> bool {
+        self.placed.as_ref().is_some_and(|(assignment, _)| assignment.replicas.len() > 1)
+    }
+
     /// Whether the other replicas form a majority without it.
     pub(super) fn can_be_replaced(&self) -> bool {
         self.placed

@@ -1,5 +1,7 @@
 //! Requests to a partition: what each needs, what it answers, and what it starts.
 
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::features::CLOCK_OFFSETS;
 use lockgate_catalog::settings::Timestamps;
 use lockgate_consensus::ProposeError;
 use lockgate_storage::disk::DiskResult;
@@ -20,6 +22,7 @@ use crate::limits::{
     LEAD_UNFLUSHED_MS, LEAD_WITHOUT_ROOM_MS, LEAVE_AGAIN_MS, PROPOSE_EARLY_BYTES, RELIEF_EVERY_MS, RELIEF_MS,
     SHARED_ENTRY_BYTES,
 };
+use crate::machine::clock_offsets::ClockChange;
 use crate::machine::entry::{self, Change, CommitCursor, DeleteCursor};
 use crate::machine::producers::Check;
 use crate::output::FileToken;
@@ -209,6 +212,9 @@ impl Partition {
             return;
         }
         self.say_what_was_found(core);
+        if !self.log_clock_offset(core) {
+            return;
+        }
         let timestamps = self.replica.placed.as_ref().map_or(Timestamps::Create, |(_, topic)| topic.config.timestamps);
         if self.pipeline.propose(core, (self.replica.group, self.journal()), &mut self.clock, timestamps).is_err() {
             let error = self.replica.refusal();
@@ -216,8 +222,24 @@ impl Partition {
         }
     }
 
+    /// Proposes a queue's offset from the wall clock if that has changed. Returns whether records may follow.
+    fn log_clock_offset(&mut self, core: &mut Core) -> bool {
+        let is_queue = self.replica.placed.as_ref().is_some_and(|(_, topic)| topic.kind == TopicKind::Queue);
+        if !is_queue || !core.has_features(CLOCK_OFFSETS) {
+            return true;
+        }
+        let logged_ms = self.state.stream.clock_offsets.at(u64::MAX);
+        let Some(offset_ms) = self.clock.offset_to_propose(core.now, logged_ms) else { return true };
+        let (context, data) = entry::command(Change::Clock(ClockChange { offset_ms, log_start: self.log.start().0 }));
+        let is_proposed = core.host.propose(self.replica.group, context, data).is_ok();
+        if is_proposed {
+            self.clock.proposed_offset_ms = Some(offset_ms);
+        }
+        is_proposed
+    }
+
     /// Why nothing can be written now, if so.
-    fn storage_refusal(&self, core: &Core, purpose: Purpose) -> Option<Error> {
+    pub(crate) fn storage_refusal(&self, core: &Core, purpose: Purpose) -> Option<Error> {
         if let Some(error) = core.room_refusal(self.journal(), purpose) {
             return Some(error);
         }
@@ -236,6 +258,12 @@ impl Partition {
             kind,
             format!("partition {} cannot write its segments ({error}); publishes resume when it can", self.id),
         ))
+    }
+
+    /// For how long publishes have waited because the segments are not written.
+    pub(crate) fn segment_wait_ms(&self, core: &Core) -> u64 {
+        let is_behind = self.log.unflushed_bytes() >= core.node.limits.unflushed_bytes_per_partition;
+        self.replica.without_room_since.filter(|_| is_behind).map_or(0, |since| core.now.mono.ms_since(since))
     }
 
     fn refuse_waiting(&mut self, core: &mut Core, error: &Error) {

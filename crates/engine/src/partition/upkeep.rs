@@ -423,6 +423,12 @@ impl Partition {
         }
     }
 
+    /// Checkpoints the state unless that is done. Returns whether it is.
+    pub(crate) fn save_state(&mut self, core: &Core) -> bool {
+        self.checkpoint(core, true);
+        self.upkeep.checkpoint.is_none()
+    }
+
     fn plan_checkpoint(&mut self, core: &Core, base: Option<Base>) {
         let encoding = Some(Encoding::new(self.state.snapshot()));
         (self.upkeep.entries_since_checkpoint, self.upkeep.bytes_since_checkpoint) = (0, 0);

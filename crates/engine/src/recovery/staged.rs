@@ -26,6 +26,28 @@ pub(crate) fn drop_stale(survey: &mut Survey, group: &RecoveredGroup, last: LogI
     first.inspect(|count| survey.keep_unconfirmed(*count)).is_some()
 }
 
+/// Forgets the entries of a damaged journal that frames of a later term have replaced: it has lost that replacement.
+pub(crate) fn forget_replaced(survey: &Survey, group: &mut RecoveredGroup) {
+    let newest = group.entries.last().map_or(group.base.term, |entry| entry.term);
+    let mut frames = survey.unconfirmed().filter(|frame| frame.term >= newest);
+    let Some(first) = frames.next() else { return };
+    // The first frame of each term.
+    let mut term = first.term;
+    let later = frames.filter(|frame| std::mem::replace(&mut term, frame.term) != frame.term);
+    std::iter::once(first).chain(later).for_each(|frame| forget_replaced_by(frame, group));
+}
+
+fn forget_replaced_by(frame: &StoredBatch, group: &mut RecoveredGroup) {
+    let is_replaced = |entry: &Entry| {
+        let stamp = || entry::first_stamp(entry.context.clone(), entry.data.clone());
+        entry.term < frame.term
+            && (entry.index >= frame.index || stamp().is_some_and(|stamp| stamp.base_offset >= frame.base_offset))
+    };
+    if let Some(first) = group.entries.iter().find(|entry| is_replaced(entry)).map(|entry| entry.index) {
+        group.entries.retain(|entry| entry.index < first || entry.term >= frame.term);
+    }
+}
+
 /// Ends the log at the last entry that is known to be committed. Later entries that the journal refers to stay staged,
 /// and get their data back in `group`, since Raft may still apply them or send them to other replicas.
 pub(super) fn restore(

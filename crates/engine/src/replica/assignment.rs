@@ -20,6 +20,10 @@ use crate::partition::Partition;
 use crate::recovery::{RecoveredFiles, RecoveredPartition, RecoveredSuspect, Tag, segment_config};
 use crate::refusals::{UNLESS_OTHERS_HAVE_IT, files_do_not_go_with, not_in_journal};
 use crate::routing::shard_of;
+use crate::set_aside::SetAside;
+
+const DELETED_BY_LOST_CHANGE: &str = "its replica was deleted by a change that the recovered catalog has lost; if the \
+                                      partition has no leader, run `lockgate cluster recover` or delete the topic";
 
 /// A partition's topic and assignment in the view.
 type Placed<'a> = (&'a Arc<TopicView>, &'a Arc<Assignment>);
@@ -29,8 +33,9 @@ impl Replicas {
         leftover: BTreeMap<PartitionId, bool>,
         removed: BTreeSet<(GroupId, ReplicaId)>,
         doubts: Doubts,
+        set_aside: SetAside,
     ) -> Self {
-        Self { leftover, removed, doubts: Some(doubts).filter(Doubts::has_gap), ..Self::default() }
+        Self { leftover, removed, doubts: Some(doubts).filter(Doubts::has_gap), set_aside, ..Self::default() }
     }
 
     /// Opens what recovery has found.
@@ -121,6 +126,10 @@ impl Replicas {
         let Some(partition) = self.partitions.get_mut(&id) else {
             // The catalog that this process started with may be older than what the previous one knew.
             if self.removed.contains(&(group, replica)) {
+                // Or a recovery has undone the removal. The others then have to learn that this replica is gone.
+                if view.epoch > 0 && !core.is_behind && !has_drained {
+                    self.add_failed(core, (topic, assignment), replica, DELETED_BY_LOST_CHANGE.into());
+                }
                 return;
             }
             if !has_drained {
@@ -141,6 +150,10 @@ impl Replicas {
             core.host.suspect(group, replica);
             partition.replica.stand_for(replica);
         }
+        // No leader exists that could address the new replica.
+        if partition.replica.id < replica && assignment.restarts_with(replica) {
+            self.departing.insert(id);
+        }
         if partition.is_news(core, topic, assignment) {
             partition.place(core, assignment.clone(), topic.clone());
             self.schedule.dirty.insert(id);
@@ -160,17 +173,23 @@ impl Replicas {
         } else if self.leftover.get(&id) != Some(&true) {
             return self.start_empty(core, topic, assignment, replica);
         } else if self.removed.range((group, ReplicaId(0))..(group, replica)).next().is_some() {
-            // A replaced replica has peers. Whether its successor has since started and been lost is unknown.
-            "the previous process exited while removing the files of an older replica; no action is needed, the data \
-             is copied from peers"
-                .to_owned()
+            // Whether the successor has since started and been lost is unknown.
+            let remedy = match assignment.restarts_with(replica) && assignment.replicas.len() == 1 {
+                true => "run `lockgate cluster recover --give-up` for it again",
+                false => "no action is needed, the data is copied from peers",
+            };
+            format!("the previous process exited while removing the files of an older replica; {remedy}")
         } else {
             format!(
                 "it has segments, but the journal has no record of it: the shard's journal was lost or emptied; \
                  {UNLESS_OTHERS_HAVE_IT} restore it from a backup, or delete the topic"
             )
         };
-        let mut partition = failed(core, id, (group, replica), why);
+        self.add_failed(core, (topic, assignment), replica, why);
+    }
+
+    fn add_failed(&mut self, core: &mut Core, (topic, assignment): Placed<'_>, replica: ReplicaId, why: String) {
+        let mut partition = failed(core, assignment.partition, (assignment.group, replica), why);
         // With its assignment it can be replaced at once, and can tell clients whether other replicas exist.
         partition.place(core, assignment.clone(), topic.clone());
         self.add(partition);
@@ -212,6 +231,7 @@ impl Replicas {
     fn delete(&mut self, core: &mut Core, id: PartitionId) {
         let Some(mut partition) = self.partitions.remove(&id) else { return };
         partition.deleted(core);
+        self.set_aside.forget(id);
         self.groups.remove(&partition.replica.group);
         core.host.remove(partition.replica.group);
         if self.written_ahead.partitions.contains(&id) {

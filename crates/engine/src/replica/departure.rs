@@ -27,15 +27,22 @@ impl Replicas {
     pub(crate) fn discard_departed(&mut self, core: &mut Core, view: &ClusterView) -> Vec<PartitionId> {
         let mut discarded = Vec::new();
         for id in std::mem::take(&mut self.departing) {
-            // A new replica on this node takes over the old one's files when its leader addresses it.
-            let is_away = view.assignment(id).is_some_and(|assignment| assignment.replica_on(core.node.node).is_none());
-            if !is_away || !self.partitions.contains_key(&id) {
+            let Some(((topic, assignment), old)) =
+                view.topic(id.topic).zip(view.assignment(id)).zip(self.partitions.get(&id))
+            else {
+                continue;
+            };
+            // Any other new replica on this node takes over the old one's files when its leader addresses it.
+            let successor = assignment.replica_on(core.node.node);
+            if successor.is_some_and(|new| new <= old.replica.id || !assignment.restarts_with(new)) {
                 continue;
             }
             let progress = self.discard(core, id);
             discarded.extend(progress.map(|_| id));
             if progress != Some(true) {
                 self.departing.insert(id);
+            } else if let Some(successor) = successor {
+                self.start_empty(core, topic, assignment, successor);
             } else if let Some(partition) = self.partitions.remove(&id) {
                 self.groups.remove(&partition.replica.group);
                 self.share_tail(core);

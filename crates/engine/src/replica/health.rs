@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use lockgate_catalog::view::{CATALOG, ClusterView};
-use lockgate_wire::{GroupId, MonoTime, NodeId, PartitionId, ReplicaId};
+use lockgate_storage::journal::Purpose;
+use lockgate_wire::{GroupId, MonoTime, NodeId, Now, PartitionId, ReplicaId};
 
 use super::Replicas;
 use crate::api::mesh::ShardHealth;
 use crate::core::Core;
 use crate::limits::{
-    CATCH_UP_MS, CLOCK_AHEAD_MS, JOURNAL_STALL_MS, LEADERLESS_REPORTED, LEADERLESS_TOLD_AFTER_MS, NAMED_MAX,
-    REPLACE_EVERY_MS,
+    CATCH_UP_MS, CLOCK_AHEAD_MS, CLOCKS_APART_MS, JOURNAL_STALL_MS, LEADERLESS_REPORTED, LEADERLESS_TOLD_AFTER_MS,
+    NAMED_MAX, REPLACE_EVERY_MS,
 };
 use crate::metrics::WorkGauges;
 use crate::output::{About, EventKind, Level};
@@ -26,10 +27,12 @@ impl Replicas {
         leaders: &Leaders,
         catalog: Option<(GroupId, Vec<ReplicaId>)>,
     ) {
+        core.metrics.clock_skew_ms = self.largest_clock_skew(core.now).map_or(0, |(_, ms)| ms.unsigned_abs());
         let (metrics, host, partitions) = (&mut core.metrics, &core.host, self.partitions.values());
         let count = |matches: fn(&Partition) -> bool| partitions.clone().filter(|p| matches(p)).count() as u64;
         metrics.partitions = partitions.len() as u64;
         metrics.partitions_unsynced = count(Partition::needs_restart);
+        metrics.replicas_set_aside = self.set_aside.count() as u64;
         metrics.partitions_serving = count(|partition| partition.replica.is_serving());
         metrics.partitions_failed = count(|partition| partition.replica.is_failed());
         metrics.partitions_leaderless = self.leaderless(leaders).count() as u64;
@@ -111,7 +114,49 @@ impl Replicas {
                 first?
             ))
         });
-        unsynced.take(NAMED_MAX).chain(failed.take(NAMED_MAX)).chain(damaged.take(NAMED_MAX))
+        unsynced
+            .take(NAMED_MAX)
+            .chain(failed.take(NAMED_MAX))
+            .chain(damaged.take(NAMED_MAX))
+            .chain(self.set_aside.impairments())
+    }
+
+    /// The partitions that fail requests although no leader is missing, which only this shard knows.
+    pub(crate) fn outage(&self, core: &Core) -> Option<String> {
+        let is_stalled = core.writing_ms() >= JOURNAL_STALL_MS;
+        let cause = |partition: &Partition| match partition.replica.failure() {
+            // Another replica takes over, or the partition counts as leaderless.
+            _ if !partition.replica.is_serving() && partition.replica.has_peers() => None,
+            Some(error) => Some(error.message.clone()),
+            None if core.poison().is_some() => Some("its journal has failed; restart the broker".into()),
+            None if !partition.replica.is_serving() => None,
+            None if is_stalled => Some("its disk is stalled".into()),
+            None => partition.storage_refusal(core, Purpose::Publish).map(|error| error.message).or_else(|| {
+                (partition.segment_wait_ms(core) >= JOURNAL_STALL_MS).then(|| "its segment writes are stalled".into())
+            }),
+        };
+        let mut affected = self.partitions.values().filter_map(|partition| Some((partition.id, cause(partition)?)));
+        let (id, cause) = affected.next()?;
+        let (shard, count, topic) = (core.shard, affected.count() + 1, of_topic(&core.view, id));
+        Some(format!("shard {shard}: partitions that accept no writes: {count}; the first is {id}{topic}: {cause}"))
+    }
+
+    /// The partition led here whose time is furthest from the wall clock, and how far it is ahead.
+    fn largest_clock_skew(&self, now: Now) -> Option<(PartitionId, i64)> {
+        let skews = self.partitions.values().map(|partition| (partition.id, partition.clock_skew_ms(now)));
+        skews.max_by_key(|(_, skew_ms)| skew_ms.unsigned_abs())
+    }
+
+    /// Describes a large difference between a partition's time and the wall clock.
+    pub(crate) fn clock_skew(&self, core: &Core) -> Option<String> {
+        let (id, skew_ms) = self.largest_clock_skew(core.now).filter(|(_, ms)| ms.unsigned_abs() > CLOCKS_APART_MS)?;
+        let (shard, topic, side) =
+            (core.shard, of_topic(&core.view, id), if skew_ms > 0 { "ahead of" } else { "behind" });
+        Some(format!(
+            "shard {shard}: the time of partition {id}{topic} is {} s {side} the wall clock, because a clock was or is \
+             wrong; check all brokers' clocks. Append times and retention are affected until the two agree again",
+            skew_ms.unsigned_abs() / 1_000
+        ))
     }
 
     /// Warns if the wall clock does not follow on from the logs. It is used as it is, and retention depends on it.
@@ -155,6 +200,10 @@ impl Replicas {
             .filter(|partition| !partition.replica.is_failed() && !partition.replica.is_opening())
             .map(|p| p.id)
     }
+}
+
+pub(super) fn of_topic(view: &ClusterView, id: PartitionId) -> String {
+    view.topic(id.topic).map(|topic| format!(" of topic {}", topic.name)).unwrap_or_default()
 }
 
 /// Logs lasting leaderlessness in one line, however many partitions it affects, and its end in another. An ordinary
@@ -206,7 +255,7 @@ impl LeaderWatch {
         let partitions = waiting.strip_suffix(&[CATALOG]).unwrap_or(waiting);
         let mut problems = Vec::new();
         if let Some(id) = partitions.first() {
-            let topic = view.topic(id.topic).map(|topic| format!(" of topic {}", topic.name)).unwrap_or_default();
+            let topic = of_topic(view, *id);
             problems.push(format!(
                 "partitions without a leader: {}, the first is {id}{topic}; as far as this node knows, they serve \
                  neither publishes nor reads",
@@ -216,7 +265,11 @@ impl LeaderWatch {
         if partitions.len() < waiting.len() {
             problems.push("the catalog has no leader: nothing can be created or changed".into());
         }
-        let remedy = if unreachable.is_empty() {
+        let remedy = if partitions.is_empty() && view.has_database {
+            "it needs a running controller that reaches the metadata database; see `lockgate cluster status` and the \
+             controllers' logs"
+                .to_owned()
+        } else if unreachable.is_empty() {
             "all nodes are reachable from this node; check their logs for failures to reach this node, and for full, \
              failed or damaged disks"
                 .to_owned()
@@ -260,6 +313,10 @@ impl CatchUp {
         {
             self.since = None;
         }
+    }
+
+    pub(crate) fn is_lagging(&self) -> bool {
+        self.lagging > 0
     }
 
     pub(crate) fn describe(&self, core: &Core) -> Option<String> {

@@ -1,8 +1,10 @@
 //! The partition replicas of a shard: their requests, Raft events and place in the round.
 
 mod assignment;
+pub(crate) mod contradiction;
 mod departure;
 mod health;
+mod lag;
 mod replacement;
 mod schedule;
 mod table;
@@ -18,6 +20,7 @@ use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, Re
 use rustc_hash::FxHashMap;
 
 pub(crate) use self::health::{CatchUp, LeaderWatch};
+pub(crate) use self::lag::LagWatch;
 use self::schedule::Schedule;
 use self::table::Partitions;
 use self::write_ahead::WrittenAhead;
@@ -27,6 +30,7 @@ use crate::api::{
 };
 use crate::core::Core;
 use crate::partition::Partition;
+use crate::set_aside::SetAside;
 
 /// See the module.
 #[derive(Default)]
@@ -50,6 +54,7 @@ pub(crate) struct Replicas {
     /// The recoveries of the groups here.
     fences: FxHashMap<GroupId, Recovery>,
     written_ahead: WrittenAhead,
+    pub(crate) set_aside: SetAside,
     /// The shortest `fsync = interval` of a topic here.
     pub(crate) sync_interval_ms: Option<u64>,
 }
@@ -183,7 +188,7 @@ impl Replicas {
             Event::Resumed { .. } => {}
             Event::SnapshotWanted { to, .. } => partition.snapshot_wanted(core, to),
             Event::Restored { base, .. } => partition.restored(core, base),
-            Event::Damaged { damage, .. } => partition.fail_for_good(core, damage.to_string()),
+            Event::Damaged { damage, .. } => contradiction::damaged(core, &mut self.set_aside, partition, damage),
         }
         // The commit has freed capacity for waiting publishes.
         if is_of_batches && partition.may_propose(core) {

@@ -63,7 +63,7 @@ impl Replicas {
     /// records a new replica once they are gone, or a restart would take the remains for its files.
     pub(super) fn discard(&mut self, core: &mut Core, id: PartitionId) -> Option<bool> {
         let old = self.partitions.get_mut(&id)?;
-        if old.is_writing() || self.written_ahead.partitions.contains(&id) {
+        if old.is_writing() || self.written_ahead.partitions.contains(&id) || self.set_aside.is_busy_with(id) {
             return None;
         }
         self.schedule.dirty.insert(id);

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lockgate_catalog::features::{FORWARDING, MEMBERSHIP};
-use lockgate_catalog::view::{Assignment, CATALOG, ClusterView};
+use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, PartitionId, Term, TopicId};
 
 pub(crate) use self::announce::Announcer;
@@ -242,10 +242,11 @@ impl Router {
         let Some(peers) = peers else { return };
         let is_serving = |node: NodeId| node == core.node.node || peers.is_serving(node);
         let public = view.nodes.iter().filter(|(node, known)| !known.is_private && is_serving(**node));
-        // A node that is being removed is named only if there is no other.
-        let (leaving, staying): (Vec<_>, Vec<_>) = public.partition(|(_, known)| known.is_being_removed());
-        let gateways = if staying.is_empty() { leaving } else { staying };
-        let gateways: BTreeSet<NodeId> = gateways.into_iter().map(|(node, _)| *node).collect();
+        // A drained node is named only if there is no other, and one that is being removed last of all.
+        let rank = |known: &NodeView| (known.is_being_removed(), known.is_drained());
+        let best = public.clone().map(|(_, known)| rank(known)).min();
+        let gateways: BTreeSet<NodeId> =
+            public.filter(|(_, known)| Some(rank(known)) == best).map(|(node, _)| *node).collect();
         let has_private = |view: &ClusterView| view.nodes.values().any(|known| known.is_private);
         let has_changed = gateways != self.gateways || !Arc::ptr_eq(&view.nodes, &before.nodes);
         let uses_gateways = self.is_forced(view) || has_private(view) || has_private(before);

@@ -132,6 +132,9 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         }
         Request::CancelMoves(body) if body.topic.is_empty() => "cancel all moves".to_owned(),
         Request::CancelMoves(body) => format!("cancel moves of topic {}", shown(&body.topic)),
+        Request::RecoverPartition(body) if body.give_up => {
+            format!("give up partition {} of topic {}", body.partition, shown(&body.topic))
+        }
         Request::RecoverPartition(body) => {
             format!("recover partition {} of topic {} from node {}", body.partition, shown(&body.topic), body.node_id)
         }

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lockgate_catalog::features;
 use lockgate_catalog::view::{CATALOG, ClusterView};
-use lockgate_consensus::Event;
+use lockgate_consensus::{Damage, Event};
 use lockgate_storage::disk::DiskResult;
 
 use super::Shard;
 use crate::api::mesh::Message;
-use crate::cluster::removal_reason;
+use crate::cluster::{Peers, removal_reason};
 use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::core::FileOwner;
 use crate::output::{About, EventKind, FileToken, Level, Output};
+use crate::replica::contradiction;
 use crate::settings;
 
 impl Shard {
@@ -49,6 +50,9 @@ impl Shard {
         // A sole replica leads without an election.
         self.core.metrics.elections_won += u64::from(serving.is_some() && !self.core.host.is_sole(group));
         let (partition, serving) = if group == METADATA_GROUP {
+            if let Event::Damaged { damage: damage @ Damage::Overwritten { .. }, .. } = event {
+                self.catalog_contradicted(damage.to_string());
+            }
             let Some(metadata) = &mut self.metadata else {
                 return self.core.bug("the catalog's group is on shard 0 only");
             };
@@ -64,6 +68,15 @@ impl Shard {
         stepped_down.into_iter().for_each(|term| self.router.leaders.stepped_down(partition, term));
     }
 
+    /// The catalog's replica has changes that the leader lacks. It withdraws, and is given up once it is set aside.
+    pub(super) fn catalog_contradicted(&mut self, reason: String) {
+        let Some(metadata) = self.metadata.as_mut().filter(|metadata| !metadata.controller.is_lost()) else { return };
+        let presumed = self.peers.as_ref().and_then(Peers::presumed_catalog);
+        self.replicas.set_aside.keep_catalog(&self.core, presumed.unwrap_or(metadata.controller.catalog()), reason);
+        self.core.host.withdraw(METADATA_GROUP);
+        metadata.controller.lose(&mut self.core);
+    }
+
     /// Reports fences to the controller, which opens the new partitions once it has them all.
     pub(super) fn report_fences(&mut self) {
         for (partition, fence) in self.replicas.fences_to_report(self.core.now.mono) {
@@ -76,7 +89,7 @@ impl Shard {
 
     /// Gives the catalog's new view, if there is one, to this shard and all others.
     pub(super) fn publish_view(&mut self) {
-        let view = self.metadata.as_mut().and_then(|metadata| metadata.new_view(self.peers.as_mut()));
+        let view = self.metadata.as_mut().and_then(|metadata| metadata.new_view(&self.core.node, self.peers.as_mut()));
         if let Some(view) = view.filter(|view| view.version >= self.view.version) {
             self.core.out.push(Output::View(view.clone()));
             self.apply_view(view);
@@ -175,6 +188,12 @@ impl Shard {
                     metadata.view_stored(core, result);
                 }
             }
+            Some(FileOwner::SetAside) => match replicas.set_aside.file_done(core, result) {
+                Some(CATALOG) => core.host.lose(METADATA_GROUP),
+                Some(id) => _ = replicas.with(id, |partition| contradiction::rebuild(core, partition)),
+                None => {}
+            },
+            Some(FileOwner::SetAsideCheck) => replicas.set_aside.removal_checked(core, &result),
             Some(FileOwner::Deletion) => {
                 if let Err(error) = result {
                     let message = format!("a deleted partition's files are left until the next start: {error}");

@@ -12,8 +12,9 @@ use crate::controller::{METADATA_GROUP, METADATA_SHARD};
 use crate::courier::Ticket;
 use crate::input::Input;
 use crate::metadata::{Leadership, Metadata};
-use crate::replica::Replicas;
+use crate::replica::{Replicas, contradiction};
 use crate::routing::shard_of;
+use crate::set_aside::contradiction::check_catalog;
 
 impl Shard {
     pub(super) fn mesh(&mut self, from: ShardId, message: Message) {
@@ -164,6 +165,7 @@ impl Shard {
             }
             PeerEvent::Copied { from, piece, payload } => {
                 let id = PartitionId { topic: piece.topic_id.into(), partition: piece.partition };
+                contradiction::check_chunk(core, &mut self.replicas, id, from, &piece);
                 self.replicas.with(id, |partition| partition.copied(core, from, piece, payload));
             }
             PeerEvent::NotCopied { from, partition } => {
@@ -267,6 +269,12 @@ impl Shard {
         }
         if is_catalog {
             self.with_metadata(|metadata, cx| metadata.observe(cx, from, &envelope));
+            let is_own = self.core.host.replica(METADATA_GROUP) == Some(envelope.to);
+            if let Some(reason) = check_catalog(&self.core.host, &envelope).filter(|_| is_own) {
+                self.catalog_contradicted(reason);
+            }
+        } else {
+            contradiction::check_append(&mut self.core, &mut self.replicas, &envelope);
         }
         self.store.reclaimer.truncate_to_space(&mut self.core, &self.replicas, &mut envelope);
         // A late snapshot for a deleted replica would leave a checkpoint, which the next start takes for a lost log.

@@ -30,9 +30,10 @@ use crate::input::Input;
 use crate::metadata::{self, Metadata, Refresh};
 use crate::output::Output;
 use crate::recovery::RecoveredShard;
-use crate::replica::Replicas;
+use crate::replica::{Replicas, contradiction};
 use crate::routing::Router;
 use crate::session::{Authenticator, Listener, Sessions};
+use crate::set_aside::SetAside;
 use crate::store::Store;
 
 /// One shard: the partitions, connections and journals of one thread.
@@ -78,7 +79,8 @@ impl Shard {
         let metadata = (shard == METADATA_SHARD).then(|| {
             Metadata::open(&mut core, peers.as_mut(), (recovered.metadata, recovered.lost_catalog, recovered.followed))
         });
-        let mut replicas = Replicas::new(recovered.leftover, recovered.removed, recovered.doubts);
+        let set_aside = SetAside::new(recovered.set_aside);
+        let mut replicas = Replicas::new(recovered.leftover, recovered.removed, recovered.doubts, set_aside);
         replicas.open(&mut core, recovered.partitions, recovered.suspects);
         peers.iter().filter_map(Peers::presumed_view).for_each(|view| replicas.presume_fences(&view));
         let mut shard = Shard {
@@ -124,6 +126,7 @@ impl Shard {
                 let endpoints = if core.node.hides(&listener) { Arc::default() } else { endpoints };
                 connections.opened(core, sessions, connection, (peer, Listener { name: listener, endpoints }));
             }
+            Input::ConnectionRejected { why } => connections.rejected(core, why),
             Input::ClientCertificate { connection, names } => {
                 if let Some(session) = sessions.get_mut(SessionKey::direct(connection)) {
                     session.client.certificate = Some(names);
@@ -196,7 +199,8 @@ impl Shard {
             self.replicas.advance_transfers(&mut self.core);
         }
         if !self.shutdown.has_begun() {
-            let discarded = self.replicas.discard_departed(&mut self.core, &self.view);
+            let mut discarded = self.replicas.discard_departed(&mut self.core, &self.view);
+            discarded.extend(contradiction::advance(&mut self.core, &mut self.replicas));
             discarded.into_iter().for_each(|id| self.store.scrubber.forget(id));
         }
         self.core.advance_groups();

@@ -2,6 +2,7 @@
 
 use lockgate_catalog::view::CATALOG;
 use lockgate_consensus::GroupStatus;
+use lockgate_wire::proto::Severity;
 use lockgate_wire::{Error, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, Term, proto};
 
 use super::Shard;
@@ -14,7 +15,8 @@ use crate::metadata::wanted_replicas;
 use crate::metrics::ShardMetrics;
 use crate::node_inspection::{self, NodeInspections};
 use crate::output::Output;
-use crate::replica::{CatchUp, LeaderWatch};
+use crate::replica::contradiction;
+use crate::replica::{CatchUp, LagWatch, LeaderWatch};
 use crate::session::ConnectionUse;
 use crate::store::wants_space;
 
@@ -26,6 +28,7 @@ pub(super) struct Status {
     pub(super) unreported_view: Option<u64>,
     next_inspection: MonoTime,
     leader_watch: LeaderWatch,
+    lag_watch: LagWatch,
     catch_up: CatchUp,
     /// What shard 0 was last told for the heartbeats.
     health: ShardHealth,
@@ -86,17 +89,25 @@ impl Shard {
 
     /// What the shard currently cannot do although it serves, for operators.
     pub fn impairments(&self) -> Vec<String> {
+        self.rated_impairments().into_iter().map(|(_, message)| message).collect()
+    }
+
+    fn rated_impairments(&self) -> Vec<(Severity, String)> {
         let core = &self.core;
         if let Some(poison) = core.poison() {
-            return vec![format!("shard {} rejects writes: {poison}", core.shard)];
+            return vec![(Severity::Warning, format!("shard {} rejects writes: {poison}", core.shard))];
         }
-        let mut all = self.store.impairments(core, &self.replicas);
-        all.extend(self.frontend.connections.impairments(core, &self.sessions));
-        all.extend(self.metadata.as_ref().and_then(|metadata| metadata.impairment(core)));
-        all.extend(LeaderWatch::describe(core, &self.view, &self.awaiting_leader(), &self.unreachable()));
-        all.extend(self.router.impairment(core));
-        all.extend(self.metadata.iter().flat_map(|metadata| metadata.controller.growths_held_up()).take(NAMED_MAX));
-        all.extend(self.replicas.impairments(core));
+        let mut warnings = self.store.impairments(core, &self.replicas);
+        warnings.extend(self.frontend.connections.impairments(core, &self.sessions));
+        warnings.extend(self.frontend.connections.recent_rejection(core));
+        warnings.extend(self.metadata.as_ref().and_then(|metadata| metadata.impairment(core)));
+        warnings.extend(LeaderWatch::describe(core, &self.view, &self.awaiting_leader(), &self.unreachable()));
+        warnings
+            .extend(self.metadata.iter().flat_map(|metadata| metadata.controller.growths_held_up()).take(NAMED_MAX));
+        warnings.extend(self.replicas.impairments(core));
+        let mut all: Vec<_> = warnings.into_iter().map(|message| (Severity::Warning, message)).collect();
+        all.extend(self.router.impairment(core).map(|message| (Severity::Critical, message)));
+        all.extend(self.replicas.clock_skew(core).map(|message| (Severity::Notice, message)));
         all
     }
 
@@ -109,7 +120,12 @@ impl Shard {
     }
 
     pub(super) fn inspection(&self, max_connections: usize) -> proto::InspectNodeOk {
-        node_inspection::part(&self.core, &self.sessions, self.impairments(), max_connections)
+        let mut impairments = self.rated_impairments();
+        impairments.extend(self.replicas.outage(&self.core).map(|message| (Severity::Critical, message)));
+        let catching_up = self.catching_up().filter(|_| self.status.catch_up.is_lagging());
+        let lag = self.status.lag_watch.describe(&self.core).into_iter().chain(catching_up);
+        impairments.extend(lag.map(|message| (Severity::Warning, message)));
+        node_inspection::part(&self.core, &self.sessions, impairments, max_connections)
     }
 
     /// Describes the replicas that are still catching up after a restart. Clients are served meanwhile. It ends after
@@ -161,11 +177,14 @@ impl Shard {
             let (waiting, unreachable) = (self.awaiting_leader(), self.unreachable());
             self.status.leader_watch.check(&mut self.core, &self.view, &waiting, &unreachable);
         }
+        self.status.lag_watch.check(&self.core, &self.replicas);
         self.status.catch_up.check(&self.core, &self.replicas);
+        self.replicas.set_aside.check_removal(&mut self.core);
+        contradiction::record_cache_commits(&mut self.core, &self.replicas);
         let mut reports = self.replicas.replacement_reports(&self.core, wants_space(&self.core, &self.replicas));
-        reports.extend(
-            self.metadata.as_ref().and_then(|metadata| metadata.advance_replacement(&mut self.core, &self.view)),
-        );
+        // A contradicted catalog is replaced only once its copy is durable.
+        let metadata = self.metadata.as_ref().filter(|_| !self.replicas.set_aside.is_busy_with(CATALOG));
+        reports.extend(metadata.and_then(|metadata| metadata.advance_replacement(&mut self.core, &self.view)));
         self.core.reports.extend(reports);
         if self.core.is_drained {
             self.replicas.shed_leaderships(&mut self.core);
@@ -178,7 +197,8 @@ impl Shard {
     }
 
     fn is_catalog_leaderless(&self) -> bool {
-        self.peers.is_some() && self.metadata.is_some() && self.router.leaders.of(CATALOG).is_none()
+        let Some(metadata) = self.metadata.as_ref().filter(|_| self.peers.is_some()) else { return false };
+        self.router.leaders.of(CATALOG).is_none_or(|leader| metadata.has_resigned(&self.core, leader))
     }
 
     fn awaiting_leader(&self) -> Vec<PartitionId> {

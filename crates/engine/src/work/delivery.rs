@@ -136,7 +136,8 @@ impl<'a, 'b> Round<'a, 'b> {
 
     /// Returns the expiry of a message that is due. Any other is delayed, or dies.
     fn check_schedule(&mut self, offset: u64, record: &Record, append_time: i64) -> Option<i64> {
-        let schedule = schedule(record, append_time, (&self.group.config, self.cx.topic.kind == TopicKind::Queue));
+        let arrival = (append_time, self.cx.state.stream.clock_offsets.at(offset));
+        let schedule = schedule(record, arrival, (&self.group.config, self.cx.topic.kind == TopicKind::Queue));
         let due = schedule.not_before.max(self.ledger.failure(offset).retry_at);
         if schedule.expires <= self.cx.time {
             self.group.kill(self.cx, offset, Death::Expired);

@@ -37,9 +37,15 @@ pub(super) fn is_for_another(record: &Record, group: &str) -> bool {
     addressee.is_some_and(|one| one.value.as_deref() != Some(group.as_bytes()))
 }
 
-/// When a message may be delivered. Only a queue's records carry a schedule of their own.
-pub(super) fn schedule(record: &Record, append_time: i64, (config, is_queue): (&TopicConfig, bool)) -> Schedule {
-    let mut schedule = Schedule::default();
+/// When a message may be delivered, in partition time. Only a queue's records carry a schedule of their own.
+/// `clock_offset_ms` converts its absolute times.
+pub(super) fn schedule(
+    record: &Record,
+    (append_time, clock_offset_ms): (i64, i64),
+    (config, is_queue): (&TopicConfig, bool),
+) -> Schedule {
+    // The headers are read in wall-clock time, as of the record's arrival.
+    let (append_time, mut schedule) = (append_time.saturating_sub(clock_offset_ms), Schedule::default());
     if let Some(ttl_ms) = config.message_ttl_ms {
         schedule.expires = append_time.saturating_add_unsigned(ttl_ms);
     }
@@ -47,7 +53,8 @@ pub(super) fn schedule(record: &Record, append_time: i64, (config, is_queue): (&
         // Admission rejects an invalid value, unless the batch is too highly compressed to check. It is ignored then.
         drop(schedule.read(&header.name, header.value.as_deref(), append_time));
     }
-    schedule
+    let convert = |time: i64, unset: i64| if time == unset { time } else { time.saturating_add(clock_offset_ms) };
+    Schedule { not_before: convert(schedule.not_before, i64::MIN), expires: convert(schedule.expires, i64::MAX) }
 }
 
 /// The delay before the retry that follows a failure. The jitter is derived from the message, and only adds to it.

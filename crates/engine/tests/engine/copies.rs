@@ -373,7 +373,7 @@ fn a_replica_that_has_what_a_majority_forgot_is_replaced_where_the_leaders_log_d
     (0..VALUES).for_each(|number| rig.publish(leader, 0, &format!("{number:03}{}", "v".repeat(VALUE_BYTES))));
     rig.cluster.advance(2_000);
     rig.restart(sound);
-    rig.wait_for(sound, 1, "does not continue from there");
+    rig.wait_for(sound, 1, "may have lost acknowledged records");
     rig.wait_for_sync(leader);
     let records = rig.read_from(sound, 0);
     assert!(records[1].starts_with("000"), "it has what the leader has: {}", &records[1][..3]);

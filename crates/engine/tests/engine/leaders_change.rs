@@ -54,7 +54,10 @@ fn a_copy_that_breaks_off_goes_on_from_another_leader() {
     // Nothing is committed without it.
     rig.publish(other, 0, "and more");
     let rest = rig.cluster.node(other).metrics(0).replicas_copied_bytes;
-    assert!(rest > 0 && copied + rest < (VALUES * BYTES + BYTES) as u64, "{copied} and {rest}: nothing comes twice");
+    assert!(
+        rest > 0 && copied + rest < (VALUES * BYTES + 2 * BYTES) as u64,
+        "{copied} and {rest}: only the last batch comes twice"
+    );
     rig.connections[away] = rig.cluster.node(away).connect(0);
     rig.restart(leader);
     rig.wait_for_sync(other);

@@ -184,3 +184,20 @@ fn a_reader_that_meets_damage_has_it_mended_from_the_others_and_reads_on() {
     assert_eq!(rig.read(hurt, 0).len(), 40);
     assert!(!rig.cluster.node(hurt).logs.iter().any(|line| line.contains("the scrub found")));
 }
+
+#[test]
+fn lowering_the_factor_to_one_does_not_leave_only_the_damaged_replica() {
+    let (mut rig, hurt) = rotten(2, 2_000);
+    rig.wait_for(hurt, 1, "the scrub found damage");
+    let holds = |rig: &mut Rig, node: usize| !rig.cluster.node(node).disk.files(".log").is_empty();
+    let intact = (0..3).find(|node| *node != hurt && holds(&mut rig, *node)).unwrap();
+    // The damaged one has to lead, and to be the one that stays.
+    let drain = proto::ChangeNode { node_id: intact as u32 + 1, intent: proto::NodeIntent::Drain as i32 };
+    let _: proto::ChangeNodeOk = rig.cluster.ask(hurt, rig.connections[hurt], &drain, bytes::Bytes::new()).unwrap();
+    rig.cluster.advance(5_000);
+    let lower = proto::ChangeReplication { name: "orders".into(), replication_factor: 1 };
+    let _: proto::ChangeReplicationOk =
+        rig.cluster.ask(hurt, rig.connections[hurt], &lower, bytes::Bytes::new()).unwrap();
+    rig.cluster.advance(30_000);
+    assert!(holds(&mut rig, intact), "the only intact copy is deleted");
+}

@@ -1,10 +1,13 @@
 //! Large replicated batches are written once, and count only when they are committed.
 
+use lockgate_engine::{Scope, repair, shard_of};
+use lockgate_storage::disk::Disk;
 use lockgate_storage::segment::inspect;
+use lockgate_wire::{PartitionId, ShardId, proto};
 
 use crate::bounded_replicas::{fill_replicated, replicated_with};
 use crate::room::large;
-use crate::support::{Rig, publish};
+use crate::support::{Cluster, Rig, batch, member, publish};
 
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
@@ -35,7 +38,7 @@ fn isolate_with_uncommitted(rig: &mut Rig, leader: usize) -> [usize; 2] {
 /// The index and term of every frame in a node's files.
 fn frames(rig: &mut Rig, node: usize) -> Vec<(u64, u64)> {
     let (directory, disk) = (format!("partitions/{}-0", rig.topic), &rig.cluster.node(node).disk);
-    let logs = lockgate_storage::disk::Disk::list(disk, &directory).unwrap();
+    let logs = disk.list(&directory).unwrap();
     let mut found = Vec::new();
     for log in logs.iter().filter(|file| inspect::log_base(&file.name).is_some()) {
         let path = format!("{directory}/{}", log.name);
@@ -135,4 +138,88 @@ fn frames_that_could_not_be_discarded_go_at_the_next_start() {
     rig.cluster.down(leader).0.heal();
     rig.restart(leader);
     assert_same_files(&mut rig, expected.len());
+}
+
+#[test]
+fn nothing_is_staged_while_the_marker_of_a_transfer_remains() {
+    let (mut rig, leader) = staging();
+    let [follower, third] = [1, 2].map(|step| (leader + step) % 3);
+    rig.cluster.kill(follower);
+    fill_replicated(&mut rig, leader, 0, 250);
+    rig.cluster.advance(2_000);
+    rig.cluster.restart(follower);
+    rig.cluster.node(follower).hold_removal_of = Some("/copying");
+    rig.cluster.until(|cluster| cluster.node(follower).held() > 0);
+    rig.cluster.advance(1_000);
+    let committed = frames(&mut rig, follower);
+
+    rig.cluster.kill(third);
+    rig.cluster.hold_links(follower);
+    rig.cluster.node(leader).send(rig.connections[leader], &publish(rig.topic, 0), large(900));
+    rig.cluster.run();
+    assert_eq!(frames(&mut rig, leader).len(), committed.len() + 1);
+    assert_eq!(frames(&mut rig, follower), committed, "a restart would take the frame for committed");
+}
+
+#[test]
+fn the_stage_never_outgrows_what_the_journal_could_take_back() {
+    let (mut rig, leader) = staging();
+    isolate_with_uncommitted(&mut rig, leader);
+    let fitting = rig.cluster.node(leader).config.journal.file_bytes as usize / 2 / large(0).len();
+    for number in 0..fitting {
+        rig.cluster.node(leader).send_and_run(rig.connections[leader], &publish(rig.topic, 0), large(number));
+    }
+    assert!((COMMITTED + UNCOMMITTED + 1..=COMMITTED + fitting).contains(&frames(&mut rig, leader).len()));
+}
+
+#[test]
+fn a_repair_does_not_bring_back_entries_that_staged_frames_have_replaced() {
+    let configs = (0..3).map(|number| {
+        let mut config = member(number, 3, 2);
+        config.journal.external_min_bytes = 10_000;
+        config
+    });
+    let mut cluster = Cluster::of(configs.collect());
+    cluster.until_ready();
+    let mut rig = Rig::new(cluster, 8);
+    rig.cluster.advance(2_000);
+    let id = |partition| PartitionId { topic: rig.topic.into(), partition };
+    let here: Vec<PartitionId> = (0..8).map(id).filter(|id| shard_of(*id, 2) == ShardId(1)).collect();
+    let partition = here[0].partition;
+    rig.publish(0, partition, "first");
+    let leader = rig.leader(0, partition);
+    let others = [1, 2].map(|step| (leader + step) % 3);
+    others.into_iter().for_each(|other| rig.cluster.kill(other));
+    for _ in 0..3 {
+        let request = publish(rig.topic, partition);
+        rig.cluster.node(leader).send_and_run(rig.connections[leader], &request, batch(&["uncommitted"]));
+    }
+    others.into_iter().for_each(|other| rig.cluster.cut(leader, other));
+    others.into_iter().for_each(|other| rig.cluster.restart(other));
+    rig.cluster.advance(5_000);
+    others.into_iter().for_each(|other| rig.connections[other] = rig.cluster.node(other).connect(0));
+    fill_replicated(&mut rig, others[0], partition, 2);
+    let drain = proto::ChangeNode { node_id: leader as u32 + 1, intent: proto::NodeIntent::Drain as i32 };
+    let _: proto::ChangeNodeOk =
+        rig.cluster.ask(others[0], rig.connections[others[0]], &drain, bytes::Bytes::new()).unwrap();
+
+    // The journal loses every write since the old leader has rejoined, and a later one proves that.
+    let before = rig.cluster.node(leader).disk.copy();
+    rig.cluster.node(leader).hold_upkeep = true;
+    rig.cluster.heal();
+    rig.wait_for_sync(others[0]);
+    rig.cluster.advance(1_000);
+    let after = rig.cluster.node(leader).disk.copy();
+    rig.publish(others[0], here[1].partition, "later");
+    rig.cluster.kill(leader);
+    let (disk, config) = rig.cluster.down(leader);
+    for path in before.files("shards/1/") {
+        let [old, new, mut last] = [&before, &after, &*disk].map(|disk| disk.memory.file(&path).unwrap());
+        (0..old.len()).filter(|at| old[*at] != new[*at]).for_each(|at| last[at] = old[at]);
+        disk.memory.set_file(&path, last);
+    }
+
+    let repaired = repair(disk, config, ShardId(1), Scope::Only(here[0])).unwrap().partitions.remove(0);
+    let kept = repaired.outcome.unwrap();
+    assert_eq!(kept.cut.map(|cut| (cut.first.0, cut.last.0)), Some((1, 2)), "{kept:?}");
 }

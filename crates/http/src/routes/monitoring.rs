@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use futures_util::future::join_all;
 use lockgate_client::core::Resend;
-use lockgate_wire::proto::{self, NodeState};
+use lockgate_wire::proto;
 use utoipa_axum::routes;
 
 use super::{PAGE, Routes};
@@ -16,8 +16,6 @@ use crate::session::Session;
 
 /// How long a node may take to report.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Partitions that are named for each kind of problem.
-const MAX_NAMED: usize = 10;
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(get_traffic)).routes(routes!(list_connections)).routes(routes!(get_health))
@@ -134,12 +132,21 @@ async fn list_connections(session: Session, Query(filter): Query<ConnectionFilte
     Ok(Json(Connections { items: items.collect(), total, unavailable_nodes }))
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, serde::Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Severity {
     Critical,
     Warning,
     Ok,
+}
+
+impl From<lockgate_client::Severity> for Severity {
+    fn from(severity: lockgate_client::Severity) -> Self {
+        match severity {
+            lockgate_client::Severity::Critical => Self::Critical,
+            lockgate_client::Severity::Warning | lockgate_client::Severity::Notice => Self::Warning,
+        }
+    }
 }
 
 response! { Problem { severity: Severity, message: String, node: Option<u32>, topic: Option<String>, } }
@@ -155,60 +162,13 @@ response! {
 /// List what needs an operator's attention
 #[utoipa::path(get, path = "/v1/system/health", responses((status = 200, description = "Also if there are problems.", body = Health)))]
 async fn get_health(session: Session) -> Result<Json<Health>> {
-    let (nodes, cluster) = (session.admin().nodes().await?.nodes, session.admin().cluster().describe().await?);
-    let mut problems = cluster_problems(cluster);
-    let mut warn =
-        |node, message| problems.push(Problem { severity: Severity::Warning, message, node: Some(node), topic: None });
-    for node in &nodes {
-        let id = node.node_id;
-        match node.state() {
-            NodeState::Dead => warn(id, format!("node {id} is dead; restart, replace or remove it")),
-            NodeState::Left => warn(id, format!("node {id} has shut down")),
-            NodeState::Draining => warn(id, format!("node {id} is draining")),
-            NodeState::Live if !node.is_reached => {
-                warn(id, format!("node {id} is unreachable: {}", node.unreached_why))
-            }
-            NodeState::Live => {}
-        }
-    }
-    for report in inspect(&session, &nodes, 0).await.0 {
-        report.impairments.iter().for_each(|text| warn(report.node_id, format!("node {}: {text}", report.node_id)));
-    }
-    problems.sort_by_key(|problem| problem.severity);
-    Ok(Json(Health { status: problems.first().map_or(Severity::Ok, |worst| worst.severity), problems }))
-}
-
-fn cluster_problems(cluster: proto::DescribeClusterOk) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    let mut add = |severity, topic, message| problems.push(Problem { severity, message, node: None, topic });
-    if cluster.catalog_leader == 0 {
-        add(Severity::Critical, None, "the catalog has no leader, so topics and access rules cannot change".to_owned());
-    }
-    for (count, severity, state) in [
-        (cluster.leaderless, Severity::Critical, "without a leader"),
-        (cluster.under_replicated, Severity::Warning, "under-replicated"),
-        (cluster.unplaceable, Severity::Warning, "in need of a move that cannot be made"),
-    ] {
-        if count > 0 {
-            add(
-                severity,
-                None,
-                format!("{count} {} {state}", if count == 1 { "partition is" } else { "partitions are" }),
-            );
-        }
-    }
-    for proto::StalledPartition { topic, partition, .. } in cluster.stalled_partitions.into_iter().take(MAX_NAMED) {
-        let message = format!(
-            "partition {partition} of {topic} has lost its majority; restart its nodes, or run `lockgate cluster recover`"
-        );
-        add(Severity::Critical, Some(topic), message);
-    }
-    for one in cluster.unplaceable_partitions.into_iter().take(MAX_NAMED) {
-        let message = format!("partition {} of {} cannot be placed: {}", one.partition, one.topic, one.reason);
-        add(Severity::Warning, Some(one.topic), message);
-    }
-    if cluster.moves_paused {
-        add(Severity::Warning, None, "replica moves are paused (placement.moves)".to_owned());
-    }
-    problems
+    let health = session.admin().cluster().health().await?;
+    let status = health.severity().map_or(Severity::Ok, Severity::from);
+    let problem = |lockgate_client::Problem { severity, message, node, topic, .. }| Problem {
+        severity: severity.into(),
+        message,
+        node,
+        topic,
+    };
+    Ok(Json(Health { status, problems: health.problems.into_iter().map(problem).collect() }))
 }

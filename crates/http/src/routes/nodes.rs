@@ -24,10 +24,30 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(replace_node))
 }
 
-enumeration! {
-    /// `left` follows a graceful shutdown, and `dead` a failure.
-    NodeState { Live, Draining, Left, Dead }
+/// `left` follows a graceful shutdown, and `dead` a failure. A state is `unknown` while the catalog has no leader to
+/// update it, and the node's reachability contradicts the last one.
+#[derive(Clone, Copy, PartialEq, serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum NodeState {
+    Live,
+    Draining,
+    Left,
+    Dead,
+    Unknown,
 }
+
+impl NodeState {
+    fn of(node: &proto::NodeSummary, status: &proto::NodeStatus) -> Self {
+        match node.state() {
+            _ if node.is_state_unknown || status.is_state_unknown => Self::Unknown,
+            proto::NodeState::Live => Self::Live,
+            proto::NodeState::Draining => Self::Draining,
+            proto::NodeState::Left => Self::Left,
+            proto::NodeState::Dead => Self::Dead,
+        }
+    }
+}
+
 enumeration! {
     /// What the operator has asked of a node.
     NodeIntent { Serve, Drain, Remove }
@@ -97,7 +117,7 @@ pub(super) async fn describe(session: &Session) -> Result<Vec<Node>> {
         let status = statuses.remove(&node.node_id).unwrap_or_else(unregistered);
         Node {
             id: node.node_id,
-            state: node.state.into(),
+            state: NodeState::of(&node, &status),
             state_since_ms: node.state_since_ms,
             intent: node.intent.into(),
             heartbeat_age_ms: status.heartbeat_age_ms,
@@ -109,7 +129,7 @@ pub(super) async fn describe(session: &Session) -> Result<Vec<Node>> {
             is_private: node.is_private,
             roles: node.roles,
             is_voter: node.is_voter,
-            leads_catalog: node.leads_catalog,
+            leads_catalog: node.node_id == cluster.catalog_leader,
             leads: node.leads,
             holds: node.holds,
             zone: text(node.zone),

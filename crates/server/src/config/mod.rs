@@ -116,8 +116,8 @@ pub struct Config {
     pub node: NodeId,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// Whether the first start prints the administrator key; `None`: that depends on where the output goes.
-    pub print_admin_key: Option<bool>,
+    /// Whether the first start prints the administrator key.
+    pub print_admin_key: bool,
     /// Where clients connect: the one of `listen` first, then the others by name.
     pub listeners: Vec<ListenerConfig>,
     /// Where the dashboard, the HTTP API, probes and metrics are served.
@@ -324,10 +324,7 @@ impl Config {
                 other => unreachable!("data_dir is a directory, not {other}"),
             },
             listeners,
-            print_admin_key: match values.word("print_admin_key") {
-                "auto" => None,
-                word => Some(word == "on"),
-            },
+            print_admin_key: values.word("print_admin_key") == "on",
             admin_listen: values.address("admin.listen"),
             admin_token_file: values.file("admin.token_file").cloned(),
             admin_public_metrics: values.word("admin.public_metrics") == "on",

@@ -173,10 +173,9 @@ pub const SETTINGS: &[Setting] = &[
     with_flag("--data-dir", setting("data_dir", Kind::Directory, "./lockgate-data", "The node's data directory.")),
     setting(
         "print_admin_key",
-        Kind::Plain(Plain::Choice(&["auto", "off", "on"])),
-        "auto",
-        "Whether the first start prints the administrator key; auto prints it to a terminal or a pipe, but not to a \
-         file or the systemd journal.",
+        Kind::Plain(Plain::Choice(&["off", "on"])),
+        "on",
+        "Whether the first start prints the administrator key. Turn it off where standard output is logged.",
     ),
     with_flag(
         "--listen",

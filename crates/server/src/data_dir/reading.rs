@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use lockgate_wire::NodeId;
+use lockgate_wire::{NodeId, Uid};
 
 use super::{DataDirError, Identity, Lock, check_owner, refuse_foreign};
 use crate::disk::RealDisk;
@@ -39,6 +39,12 @@ impl ReadDir {
         check_owner(path, &facts)?;
         let lock = Lock::exclusive(path)?;
         Ok(ReadDir { disk: Arc::new(RealDisk::new(path)), _lock: Some(lock) })
+    }
+
+    /// Durably makes the directory, whose identity this is, a member of another cluster. It must be open for a repair.
+    pub fn clone_into_cluster(&self, path: &Path, identity: Identity, cluster: Uid) -> Result<(), DataDirError> {
+        let failed = |error| DataDirError::Identity { path: path.into(), error };
+        identity.cloned_into(cluster).write(&*self.disk).map_err(failed)
     }
 
     /// Whose it is, if a node with this number could start in it; `None` if it is empty. A tool needs no cluster's secret.

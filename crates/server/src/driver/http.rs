@@ -18,8 +18,8 @@ const KEY_BYTES: usize = 16;
 /// Maximum number of request headers.
 const MAX_HEADERS: usize = 128;
 const TOO_LARGE: &str = "431 Request Header Fields Too Large";
-const WRONG_PORT: &str = "this port serves Lockgate clients, over the native protocol or WebSocket; probes and metrics are \
-                          on the admin port (admin.listen)";
+const WRONG_PORT: &str = "this port serves Lockgate clients, over the native protocol, WebSocket, Kafka or RESP; probes \
+                          and metrics are on the admin port (admin.listen)";
 
 /// What is to be done about a request.
 #[derive(PartialEq, Eq, Debug)]

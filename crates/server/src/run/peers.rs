@@ -15,7 +15,7 @@ use super::supervise::{Event, Node};
 use super::{Failure, ServerError};
 use crate::cluster_key::ClusterKey;
 use crate::config::{Backend, ClusterConfig, Config, ListenerConfig, is_loopback};
-use crate::data_dir::Entry;
+use crate::data_dir::{Entry, Identity};
 use crate::listen::Bound;
 use crate::peers::{Dialler, Peers};
 use crate::tls::Certificate;
@@ -88,6 +88,7 @@ impl Gate {
             profile: cluster.profile.clone(),
             allowed_regions: cluster.allowed_regions.clone(),
             journal_cluster: None,
+            is_clone: false,
             uses_database: config.metadata != Backend::Raft,
         };
         Ok(Some(Self { socket, key, tls, nodes, listeners: ways.collect(), zone, exposure, entry: *entry, member }))
@@ -122,7 +123,8 @@ impl Node {
             self.status.note_peer(link, Standing::Away, format!("the member at {address} has not responded yet"));
         }
         self.status.cluster_size.store(nodes.len().max(1), Ordering::Relaxed);
-        let member = MemberSettings { journal_cluster: self.data.identity.journal_cluster, ..member };
+        let Identity { journal_cluster, is_clone, .. } = self.data.identity;
+        let member = MemberSettings { journal_cluster, is_clone, ..member };
         let (disk, starts) = (self.data.identity.disk, self.data.identity.starts.clone());
         let (secret, features) = (key.secret, Features::OWN);
         let settings = PeerSettings { nodes, secret, disk, starts, listeners, zone, features, exposure, member };

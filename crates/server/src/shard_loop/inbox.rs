@@ -22,6 +22,8 @@ pub(crate) enum Message {
         peer: Arc<str>,
         listener: Arc<Listener>,
     },
+    /// A client's connection was rejected for this reason.
+    Rejected(String),
     /// A connection with another node: its preamble was read, or sent, and nothing else.
     Peer {
         connection: ConnectionId,

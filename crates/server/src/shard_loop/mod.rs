@@ -359,6 +359,7 @@ impl<D: Driver> ShardLoop<D> {
                 Message::Peer { connection, stream, listener, peer, dialled } => {
                     self.take_peer(now, connection, (stream, listener), peer, dialled)
                 }
+                Message::Rejected(why) => self.handle(now, Input::ConnectionRejected { why }),
                 Message::NotDialled { link, why } => self.handle(now, Input::DialFailed { link, why }),
                 Message::Mesh { from, frame } => self.handle(now, Input::Mesh { from, frame }),
                 Message::View(view) => self.handle(now, Input::View(view)),

@@ -55,7 +55,7 @@ pub(super) struct Machine {
     state: State,
     clock: Clock,
     /// How far its wall clock is ahead of the clients' from the beginning of its process…
-    wall_skew_ms: i64,
+    pub(super) wall_skew_ms: i64,
     /// …and how far it has jumped.
     pub(super) wall_jump_ms: i64,
     works: u64,
@@ -291,6 +291,7 @@ impl Cluster {
             started.push(outputs);
         }
         self.saw(What::ClockTaken { wall_ms: now.wall.0 });
+        self.look_at_clocks();
         for (shard, outputs) in started.into_iter().enumerate() {
             let place = Place { node, process, shard };
             self.carry_out(place, outputs);

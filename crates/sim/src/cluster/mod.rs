@@ -229,7 +229,7 @@ impl Cluster {
         let plan = Plan::draw(seed, &mut rng.fork(), &mut site_rng, &mut occasion_rng);
         let machines = plan.nodes.iter().map(|config| Machine::new(config.clone(), &mut rng)).collect();
         let clients = vec![Member::new(founder(plan.topics.clone(), rng.fork()))];
-        let mut board = Board::of_cluster(plan.replicas.clone());
+        let mut board = Board::of_cluster(plan.replicas.clone()).for_seed(seed);
         board.evicts_producers = plan.evicts_producers;
         board.is_elastic = plan.elastic.is_some();
         // The oracles cannot tell which expansions a recovery may have lost.

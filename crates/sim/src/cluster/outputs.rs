@@ -70,7 +70,9 @@ impl Cluster {
                 Output::Stopped => self.shard_has_stopped(place),
                 // Nothing is wrong with its disk: it has lost nothing, and nobody has to act.
                 Output::Log { level: Level::Error, message, .. }
-                    if self.machines[place.node].is_sound() && !message.contains(ENDED_WHILE_REMOVING) =>
+                    if self.machines[place.node].is_sound()
+                        && !message.contains(ENDED_WHILE_REMOVING)
+                        && !self.is_result_of_recovery(&message) =>
                 {
                     let text = format!("node {}: {message}", place.node + 1);
                     self.report("a_sound_node_has_no_complaints", text);
@@ -81,6 +83,11 @@ impl Cluster {
                 Output::Settings(_) | Output::Log { .. } => {}
             }
         }
+    }
+
+    /// Whether a node reports a replica that it deleted before a recovery of the catalog undid that change.
+    fn is_result_of_recovery(&self, message: &str) -> bool {
+        self.catalog.epoch > 0 && message.contains("a change that the recovered catalog has lost")
     }
 
     fn read_on(&mut self, place: Place, connection: ConnectionId) {

@@ -41,7 +41,7 @@ impl Cluster {
             self.faults.count("clock jumps");
             // One that is wrong is set right.
             let is_right = self.machines[node].wall_jump_ms == 0;
-            let ahead_ms = if is_right { draw_clock_jump(rng) } else { 0 };
+            let ahead_ms = if is_right { self.board.clock_jump(draw_clock_jump(rng)) } else { 0 };
             self.tell(node, "CLOCK", &format!(" is {ahead_ms} ms ahead"));
             self.set_clock(node, ahead_ms);
         }
@@ -76,5 +76,11 @@ impl Cluster {
         self.machines[node].wall_jump_ms = ahead_ms;
         let wall_ms = self.machines[node].reads_clock(self.now).wall.0;
         self.saw(What::ClockTaken { wall_ms });
+        self.look_at_clocks();
+    }
+
+    pub(super) fn look_at_clocks(&mut self) {
+        let ms = self.machines.iter().map(|machine| machine.wall_skew_ms + machine.wall_jump_ms).max().unwrap_or(0);
+        self.saw(What::ClocksAhead { ms });
     }
 }

@@ -91,7 +91,8 @@ impl Cluster {
                 self.faults.count("replica moves");
             }
             if assignment.recovery != earlier.and_then(|earlier| earlier.recovery) {
-                self.faults.count("partition recoveries");
+                let is_given_up = assignment.recovery.is_some_and(|recovery| recovery.given_up_in.is_some());
+                self.faults.count(if is_given_up { "partitions given up" } else { "partition recoveries" });
                 self.incident.losses.partition_recovered(partition);
                 self.fences.recovered(assignment.group);
                 self.plan_survivor_crash(assignment.preferred_leader);

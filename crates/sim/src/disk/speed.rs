@@ -38,13 +38,14 @@ impl DiskSpeed {
     /// How long a file operation takes.
     pub fn file(&self, op: &FileOp, rng: &mut Rng) -> Time {
         let base = match op {
-            FileOp::Read { .. } | FileOp::Reread { .. } => self.read,
+            FileOp::Read { .. } | FileOp::Reread { .. } | FileOp::Exists { .. } => self.read,
             FileOp::Write { .. } => self.write,
             FileOp::Zero { .. } | FileOp::Replace { .. } | FileOp::ReplaceSector { .. } => 3 * (self.write + self.sync),
             FileOp::Sync { .. }
             | FileOp::Truncate { .. }
             | FileOp::CreateDirectory { .. }
             | FileOp::Rename { .. }
+            | FileOp::MoveFiles { .. }
             | FileOp::Remove { .. }
             | FileOp::RemoveDirectory { .. } => self.sync,
         };

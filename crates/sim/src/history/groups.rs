@@ -43,6 +43,8 @@ pub struct Job {
     pub key: Option<u32>,
     /// Its delay, or 0.
     pub delay: Time,
+    /// Whether the delay was sent as a time of the true clock.
+    pub is_absolute: bool,
     /// Whether it has a time to live.
     pub expires: bool,
 }

@@ -305,6 +305,11 @@ pub enum What {
         /// What it showed.
         wall_ms: i64,
     },
+    /// From now on, no wall clock is further ahead of the true time than this.
+    ClocksAhead {
+        /// Negative if all are behind.
+        ms: i64,
+    },
     /// The disk is slow until then, and may finish nothing before.
     DiskIsSlow {
         /// When that is over.

@@ -2,6 +2,8 @@
 //!
 //! A broker that starts with a wrong wall clock cannot tell how long it was down. So under a later leader, a delay may fall
 //! short by the difference between two wall clocks.
+//!
+//! An absolute time counts by the leader's wall clock on arrival, whatever a clock showed earlier.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,8 @@ use crate::world::WALL_START_MS;
 
 /// Brokers count in whole milliseconds.
 const ROUNDING: Time = 5 * MS;
+/// Brokers convert an absolute time with at most this error.
+const CONVERSION: Time = 1_000 * MS;
 
 #[derive(Default)]
 pub(super) struct DelaysAreLowerBounds {
@@ -19,6 +23,8 @@ pub(super) struct DelaysAreLowerBounds {
     deliveries: BTreeMap<MessageNo, Vec<(Lease, Time)>>,
     /// The largest error of any wall clock so far.
     clock_error: Time,
+    /// How far a wall clock is ahead now, at most.
+    ahead: Time,
 }
 
 #[derive(Debug)]
@@ -27,6 +33,8 @@ struct Delay {
     after: Option<Lease>,
     term: Option<u64>,
     until: Time,
+    /// For an absolute time: how far a wall clock was ahead while the publish was in flight.
+    ahead: Option<Time>,
 }
 
 impl DelaysAreLowerBounds {
@@ -34,6 +42,7 @@ impl DelaysAreLowerBounds {
         for delay in self.delays.get(&message).into_iter().flatten() {
             let is_early = |(lease, at): &&(Lease, Time)| {
                 let slack = if delay.term == Some(lease.term()) { 0 } else { self.clock_error.saturating_mul(2) };
+                let slack = slack.saturating_add(delay.ahead.map_or(0, |ahead| ahead.saturating_add(CONVERSION)));
                 (at + ROUNDING).saturating_add(slack) < delay.until
                     && delay.after.is_none_or(|after| after.group == lease.group && after.tag < lease.tag)
             };
@@ -57,9 +66,15 @@ impl Invariant for DelaysAreLowerBounds {
                 self.clock_error = self.clock_error.max(error_ms.saturating_mul(MS));
                 Ok(())
             }
+            What::ClocksAhead { ms } => {
+                self.ahead = u64::try_from(ms).unwrap_or(0).saturating_mul(MS);
+                let in_flight = self.delays.values_mut().flatten().filter(|delay| delay.term.is_none());
+                in_flight.filter_map(|delay| delay.ahead.as_mut()).for_each(|ahead| *ahead = self.ahead.max(*ahead));
+                Ok(())
+            }
             What::Work(WorkEvent::Sent { message, job }) if job.delay > 0 => {
-                self.delays
-                    .insert(message, vec![Delay { after: None, term: None, until: event.at + at_least(job.delay) }]);
+                let (until, ahead) = (event.at + at_least(job.delay), job.is_absolute.then_some(self.ahead));
+                self.delays.insert(message, vec![Delay { after: None, term: None, until, ahead }]);
                 Ok(())
             }
             What::Work(WorkEvent::Acknowledged { message, term, .. }) => {
@@ -68,7 +83,12 @@ impl Invariant for DelaysAreLowerBounds {
                 self.check(message)
             }
             What::Work(WorkEvent::Responded { lease, action: Action::Retry(Some(delay)), sent_at, applied: true }) => {
-                let delay = Delay { after: Some(lease), term: Some(lease.term()), until: sent_at + at_least(delay) };
+                let delay = Delay {
+                    after: Some(lease),
+                    term: Some(lease.term()),
+                    until: sent_at + at_least(delay),
+                    ahead: None,
+                };
                 self.delays.entry(lease.message).or_default().push(delay);
                 self.check(lease.message)
             }
@@ -97,6 +117,14 @@ mod tests {
         let jump = || plain(What::ClockTaken { wall_ms: 0 });
         good::<This>([delayed(), acknowledged(1), jump(), delivered(500, lease(1, 2, 0))]);
         bad::<This>([delayed(), jump(), delivered(500, lease(1, 1, 0)), acknowledged(1)]);
+    }
+
+    #[test]
+    fn an_absolute_time_is_early_only_by_a_clock_that_is_ahead_on_its_arrival() {
+        let delayed = || sent(1, Job { delay: 4 * SECOND, is_absolute: true, ..Job::default() });
+        let ahead = |ms| plain(What::ClocksAhead { ms });
+        good::<This>([delayed(), ahead(9_000), acknowledged(1), delivered(500, lease(1, 1, 0))]);
+        bad::<This>([ahead(9_000), ahead(0), delayed(), acknowledged(1), delivered(500, lease(1, 1, 0))]);
     }
 
     #[test]

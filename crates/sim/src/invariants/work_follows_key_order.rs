@@ -85,7 +85,7 @@ mod tests {
     use super::WorkFollowsKeyOrder as This;
     use crate::history::{Action, Event, Job};
 
-    const JOB: Job = Job { partition: 0, version: 1, key: Some(7), delay: 0, expires: false };
+    const JOB: Job = Job { partition: 0, version: 1, key: Some(7), delay: 0, is_absolute: false, expires: false };
 
     fn history<const N: usize>(jobs: [Job; 2], events: [Event; N]) -> impl Iterator<Item = Event> {
         [sent(1, jobs[0]), sent(2, jobs[1])].into_iter().chain(events)

@@ -75,6 +75,8 @@ pub struct Board {
     pub is_elastic: bool,
     /// No partitions are added to topics.
     pub keeps_partitions: bool,
+    /// Some delays are sent as absolute times. No clock then jumps behind the true time: by it, they would last for hours.
+    pub has_absolute_times: bool,
     /// Successful responses to the operator, until it takes them.
     pub responses: Vec<Frame>,
     /// Brokers evict producers that pause.
@@ -115,6 +117,16 @@ pub struct Board {
 }
 
 impl Board {
+    /// Makes the choices that depend only on the seed.
+    pub fn for_seed(self, seed: u64) -> Self {
+        Self { has_absolute_times: seed % 4 == 1, ..self }
+    }
+
+    /// How far ahead a clock is after a jump by this much.
+    pub fn clock_jump(&self, ms: i64) -> i64 {
+        if self.has_absolute_times { ms.abs() } else { ms }
+    }
+
     /// That of oracles of a cluster, where some topics are made with so many replicas.
     pub fn of_cluster(replicas: BTreeMap<String, u32>) -> Self {
         Self { is_cluster: true, replicas, ..Self::default() }

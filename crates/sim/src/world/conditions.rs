@@ -127,7 +127,7 @@ impl World {
                 let there: Vec<u32> = there.collect();
                 there.into_iter().for_each(|client| self.tell_client(client as usize, ClientInput::Hurry));
             }
-            Condition::WrongClock => self.set_clock(draw_clock_jump(&mut rng)),
+            Condition::WrongClock => self.set_clock(self.board.clock_jump(draw_clock_jump(&mut rng))),
         }
     }
 

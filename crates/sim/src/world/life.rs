@@ -243,6 +243,7 @@ impl World {
         let State::Recovering(recovered) = std::mem::replace(&mut self.node.state, State::Running) else { return };
         let now = self.node.clock(self.now);
         self.saw(What::ClockTaken { wall_ms: now.wall.0 });
+        self.saw(What::ClocksAhead { ms: self.node.wall_skew_ms + self.node.wall_jump_ms });
         let mut started = Vec::new();
         for (number, recovered) in recovered.into_iter().enumerate() {
             let mut outputs = Vec::new();
@@ -262,6 +263,7 @@ impl World {
     /// it is.
     pub(super) fn set_clock(&mut self, ahead_ms: i64) {
         self.node.wall_jump_ms = ahead_ms;
+        self.saw(What::ClocksAhead { ms: self.node.wall_skew_ms + ahead_ms });
         if self.node.ready_at.is_none_or(|ready| self.now < ready + CLOCK_TAKEN_WITHIN) {
             let wall_ms = self.node.clock(self.now).wall.0;
             self.saw(What::ClockTaken { wall_ms });

@@ -198,7 +198,7 @@ impl World {
             client_links: vec![None; count],
             client_pauses: vec![0; count],
             client_wakes: vec![Time::MAX; count],
-            board: Board::default(),
+            board: Board::default().for_seed(seed),
             events: Vec::new(),
             judge: Judge::default(),
             stage: Stage::Stirring,

@@ -4,7 +4,7 @@
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
 use super::frame::{self, Fault, VERSION_STAGED};
-use super::{LogPoint, index, start};
+use super::{LogPoint, StoredBatch, index, start};
 use crate::disk::{Disk, DiskResult};
 
 /// A log is read in pieces of this size, or of one frame's where that is larger.
@@ -73,6 +73,15 @@ pub fn seal_base(name: &str) -> Option<Offset> {
 
 /// Reads a log frame by frame, to the first place that is neither a frame nor filler.
 pub fn frames(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(FrameFacts)) -> DiskResult<LogEnd> {
+    walk(disk, path, &mut |found, position| frame(facts(&found, position)))
+}
+
+/// Like [`frames`], with each frame's batch.
+pub fn batches(disk: &dyn Disk, path: &str, batch: &mut dyn FnMut(StoredBatch)) -> DiskResult<LogEnd> {
+    walk(disk, path, &mut |found, _| batch(found.batch))
+}
+
+fn walk(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(frame::Frame, u64)) -> DiskResult<LogEnd> {
     let file_bytes = disk.size(path)?;
     let (mut position, mut len) = (0, READ_BYTES);
     loop {
@@ -81,9 +90,10 @@ pub fn frames(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(FrameFacts)) ->
         let fault = loop {
             match frame::decode(&rest) {
                 Ok(found) => {
-                    drop(rest.split_to(found.bytes));
-                    frame(facts(&found, position));
-                    position += found.bytes as u64;
+                    let bytes = found.bytes;
+                    drop(rest.split_to(bytes));
+                    frame(found, position);
+                    position += bytes as u64;
                 }
                 Err(fault) => match frame::filler(&rest, position, fault, position + rest.len() as u64 == file_bytes) {
                     Some(len) if len <= rest.len() => {

@@ -160,7 +160,10 @@ impl Metadata {
             return retry("a controller is using the metadata database; retry shortly".into());
         };
         match vacancy.contents.iter().flatten().next().map(Catalog::view) {
-            Some(stored) if stored.cluster_id != view.cluster_id => Err(invalid(foreign(cx, &stored))),
+            // A clone must not take over the database of its source.
+            Some(stored) if stored.cluster_id != view.cluster_id || cx.core.node.is_source_view(&stored) => {
+                Err(invalid(foreign(cx, &stored)))
+            }
             Some(stored)
                 if is_same_cluster(&stored, view)
                     && stored.version > view.version

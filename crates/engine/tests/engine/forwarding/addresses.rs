@@ -58,6 +58,15 @@ fn a_draining_gateway_is_replaced_in_a_pushed_topology() {
 }
 
 #[test]
+fn a_drained_broker_is_no_gateway_while_another_one_is_available() {
+    let mut d = Deployment::of(configs(&[PUBLIC, PRIVATE, PUBLIC, PRIVATE], 1));
+    let _: proto::ChangeNodeOk = d.ask(&proto::ChangeNode { node_id: 3, intent: proto::NodeIntent::Drain as i32 });
+    d.cluster.advance(5_000);
+    let told = format!("{:?}", [0, 1, 2, 3].map(|node| endpoints(&mut d, node)));
+    assert!(told.contains("n1:7400") && !told.contains("n3:7400"), "{told}");
+}
+
+#[test]
 fn a_private_broker_serves_what_it_leads_and_redirects_the_rest_to_a_gateway() {
     let mut d = Deployment::new();
     let request = publish(d.topic, d.partition);

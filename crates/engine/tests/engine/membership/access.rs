@@ -14,7 +14,8 @@ fn changes_require_managing_the_cluster_and_its_description_requires_viewing_it(
     let viewer = brokers.create_key("viewer", &["view:cluster:*"]);
     let owner = brokers.create_key("owner", &["manage:topic:orders"]);
     let change_node = proto::ChangeNode { node_id: 1, intent: NodeIntent::Serve as i32 };
-    let recover = proto::RecoverPartition { topic: TOPIC.into(), partition: 0, generation: 1, node_id: 1 };
+    let recover =
+        proto::RecoverPartition { topic: TOPIC.into(), partition: 0, generation: 1, node_id: 1, give_up: false };
     let replicate = proto::ChangeReplication { name: TOPIC.into(), replication_factor: 3 };
     for (key, views, manages, owns) in
         [(admin, true, true, true), (viewer, true, false, false), (owner, false, false, true)]

@@ -1,11 +1,15 @@
 //! Clusters whose nodes join, leave and fail.
 
 mod access;
+mod duplicates;
 mod followers;
+mod give_up;
+mod health;
 mod heartbeats;
 mod moves;
 mod recovery;
 mod regions;
+mod rollback;
 
 use bytes::Bytes;
 use lockgate_engine::{ClusterMetrics, NodeConfig, PeerSettings};
@@ -108,9 +112,26 @@ impl Cluster {
 
     fn values(&mut self, node: usize, topic: u64) -> Vec<String> {
         let leader = self.partition(node).leader_node as usize - 1;
-        let fetch = proto::Fetch { topic_id: topic, max_bytes: 1 << 20, ..Default::default() };
-        let fetched = self.attempt(leader, &fetch, Bytes::new()).unwrap();
-        records(fetched.payload).into_iter().map(|(_, value)| value).collect()
+        let mut values = Vec::new();
+        loop {
+            let offset = values.len() as u64;
+            let fetch = proto::Fetch { topic_id: topic, offset, max_bytes: 1 << 20, ..Default::default() };
+            let fetched = records(self.attempt(leader, &fetch, Bytes::new()).unwrap().payload);
+            if fetched.is_empty() {
+                return values;
+            }
+            values.extend(fetched.into_iter().map(|(_, value)| value));
+        }
+    }
+
+    /// What a node reports as wrong with itself.
+    fn impairments(&mut self, node: usize) -> Vec<(proto::Severity, String)> {
+        let report: proto::InspectNodeOk = self.call(node, &proto::InspectNode::default());
+        report.severities().zip(report.impairments.clone()).collect()
+    }
+
+    fn has_logged(&mut self, node: usize, text: &str) -> bool {
+        self.node(node).logs.iter().any(|line| line.contains(text))
     }
 
     fn counts(&mut self, node: usize) -> ClusterMetrics {

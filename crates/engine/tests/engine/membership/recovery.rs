@@ -13,7 +13,8 @@ fn recover_partition(cluster: &mut Cluster, survivor: usize) {
     let proto::StalledPartition { topic, partition, generation, survivors, .. } =
         cluster.status(survivor).stalled_partitions.remove(0);
     assert_eq!(survivors, [proto::Survivor { node_id: survivor as u32 + 1, high_watermark: 1 }]);
-    let request = proto::RecoverPartition { topic, partition, generation, node_id: survivors[0].node_id };
+    let request =
+        proto::RecoverPartition { topic, partition, generation, node_id: survivors[0].node_id, give_up: false };
     let _: proto::RecoverPartitionOk = cluster.call(survivor, &request);
 }
 
@@ -96,4 +97,71 @@ fn the_catalog_is_not_recovered_while_it_has_a_leader_or_a_reachable_node_has_a_
     assert!(refusal.message.contains("node 4"), "{refusal}");
     let _: proto::RecoverCatalogOk = cluster.call(follower, &RECOVER);
     cluster.until(|cluster| cluster.topics(0) == [TOPIC]);
+}
+
+#[test]
+fn recovery_from_a_stale_catalog_keeps_replicas_that_it_does_not_know() {
+    let mut cluster = founders();
+    cluster.create(0, "first", 1);
+    let topic = cluster.create(0, TOPIC, 1);
+    cluster.append(0, topic, "kept");
+    let holder = cluster.partition(0).leader_node as usize - 1;
+    let [stale, added] = [1, 2].map(|step| (holder + step) % 3);
+    cluster.advance(2_000);
+    isolate(&mut cluster, stale);
+    cluster.advance(8_000);
+    let _: proto::ChangeReplicationOk =
+        cluster.call(holder, &proto::ChangeReplication { name: TOPIC.into(), replication_factor: 2 });
+    cluster.until(|cluster| cluster.partition(holder).in_sync_nodes.len() == 2);
+    cluster.advance(5_000);
+
+    cluster.kill(holder);
+    let _: proto::RecoverCatalogOk = cluster.call(stale, &RECOVER);
+    cluster.heal();
+    cluster.until(|cluster| cluster.version(added) == cluster.version(stale));
+    cluster.advance(10_000);
+    assert!(!cluster.node(added).disk.files(&format!("partitions/{topic}-0/")).is_empty(), "the last copy is deleted");
+}
+
+#[test]
+fn a_replaced_catalog_keeps_its_checkpoints_until_the_journal_has_recorded_the_removal() {
+    let mut cluster = founders();
+    let node = (cluster.status(0).catalog_leader as usize) % 3;
+    cluster.advance(12_000);
+    let outdated = cluster.node(node).disk.copy();
+    cluster.create(node, TOPIC, 1);
+    cluster.kill(node);
+    cluster.down(node).0 = outdated;
+    cluster.restart(node);
+    cluster.node(node).hold_journal = true;
+    let checkpoints = cluster.node(node).disk.files("metadata/state.");
+    cluster.until(|cluster| cluster.has_logged(node, "the catalog is being rebuilt here"));
+    cluster.advance(1_000);
+    assert!(!checkpoints.is_empty());
+    assert_eq!(cluster.node(node).disk.files("metadata/state."), checkpoints);
+
+    cluster.kill(node);
+    cluster.restart(node);
+    cluster.until(|cluster| cluster.node(node).ready > 0 && cluster.topics(node) == [TOPIC]);
+}
+
+#[test]
+fn a_topic_whose_deletion_the_catalog_has_lost_is_recovered_after_the_other_nodes_have_returned() {
+    let mut cluster = founders();
+    let topic = cluster.create(0, TOPIC, 3);
+    cluster.append(0, topic, "kept");
+    cluster.advance(2_000);
+    isolate(&mut cluster, 0);
+    cluster.advance(3_000);
+    let _: proto::DeleteTopicOk = cluster.call(1, &proto::DeleteTopic { name: TOPIC.into() });
+    cluster.advance(1_000);
+    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    cluster.heal();
+    let _: proto::RecoverCatalogOk = cluster.call(0, &RECOVER);
+    [1, 2].into_iter().for_each(|node| cluster.restart(node));
+    cluster.advance(15_000);
+
+    recover_partition(&mut cluster, 0);
+    cluster.append(0, topic, "new");
+    assert_restored(&mut cluster, 0, topic);
 }

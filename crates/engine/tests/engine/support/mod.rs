@@ -19,7 +19,7 @@ use lockgate_engine::{
     AccessSettings, EventKind, Input, JournalSettings, Lane, Level, Limits, NodeConfig, Output, RecoveryReport,
     ResumeKey, ScrubSettings, SecretJob, SecretResult, Shard, ShardMetrics, Standing, recover,
 };
-use lockgate_storage::disk::Disk;
+use lockgate_storage::disk::{Disk, FileOp};
 use lockgate_wire::batch::{BatchBuilder, Codec, Producer, Record};
 use lockgate_wire::{ConnectionId, Frame, MonoTime, NodeId, Now, OutFrame, ShardId, Uid, WallMs, proto};
 
@@ -64,6 +64,8 @@ pub struct Node {
     pub hold_background: bool,
     /// Of that, what partitions and the catalog write, and not the journals' files.
     pub hold_upkeep: bool,
+    /// The removal of a file whose path ends with this is held.
+    pub hold_removal_of: Option<&'static str>,
     pub hold_mesh: bool,
     pub hold_views: bool,
     pub hold_secrets: bool,
@@ -147,6 +149,7 @@ impl Node {
             hold_reads: false,
             hold_background: false,
             hold_upkeep: false,
+            hold_removal_of: None,
             hold_mesh: false,
             hold_views: false,
             hold_secrets: false,
@@ -270,7 +273,7 @@ impl Node {
     /// Carries out what was kept back.
     pub fn release(&mut self) {
         (self.hold_journal, self.hold_reads, self.hold_background) = (false, false, false);
-        (self.hold_journal_of, self.hold_upkeep) = (None, false);
+        (self.hold_journal_of, self.hold_upkeep, self.hold_removal_of) = (None, false, None);
         (self.hold_mesh, self.hold_views, self.hold_secrets) = (false, false, false);
         let held = std::mem::take(&mut self.held);
         self.queue.extend(held);
@@ -334,6 +337,11 @@ impl Node {
     fn is_held(&self, output: &Output) -> bool {
         match output {
             Output::Journal(_) => self.hold_journal,
+            Output::File { op: FileOp::Remove { paths }, .. }
+                if self.hold_removal_of.is_some_and(|end| paths.iter().any(|path| path.ends_with(end))) =>
+            {
+                true
+            }
             Output::File { lane: Lane::Read, .. } => self.hold_reads,
             Output::File { lane: Lane::Background, .. } if self.hold_upkeep => true,
             Output::File { lane: Lane::Background | Lane::Journal, .. } => self.hold_background,

@@ -107,6 +107,61 @@ fn a_restart_with_a_clock_that_was_set_back_does_not_block_delayed_messages() {
     });
 }
 
+/// Partition time is two hours ahead of the wall clock, which is right again.
+fn after_a_start_with_a_wrong_clock(brokers: &mut Brokers, mut write: impl FnMut(&mut Brokers)) {
+    brokers.cluster.now.wall.0 += 2 * HOUR_MS;
+    brokers.crash_all(0);
+    write(brokers);
+    brokers.cluster.now.wall.0 -= 2 * HOUR_MS;
+    brokers.crash_all(0);
+}
+
+#[test]
+fn absolute_times_count_by_the_wall_clock_after_it_was_corrected() {
+    let disturbances: [fn(&mut Queue); 3] = [|_| {}, |q| q.brokers.crash_all(0), Queue::fail_over];
+    let cases = Layout::ALL.into_iter().flat_map(|layout| disturbances.map(|disturb| (layout, disturb)));
+    let from_checkpoint: (Layout, fn(&mut Queue)) = (Layout::Standalone, |q| q.brokers.restart_gracefully());
+    for (layout, disturb) in cases.chain([from_checkpoint]) {
+        let mut q = Queue::new(layout, &[]);
+        let (request, first) = (publish(q.topic, 0), encode(Codec::None, &[record("first")]));
+        after_a_start_with_a_wrong_clock(&mut q.brokers, |brokers| {
+            brokers.call_with(("jobs", 0), &request, first.clone()).unwrap();
+        });
+        q.advance(5_000);
+        let (start, wall_ms) = (q.brokers.now_ms(), q.brokers.cluster.now.wall.0);
+        let expiring = with_header(record("expiring"), header::EXPIRES, wall_ms + 600_000);
+        let delayed = with_header(record("delayed"), header::NOT_BEFORE, wall_ms + DELAY_MS as i64);
+        q.publish_records(&[expiring, delayed]).unwrap();
+        disturb(&mut q);
+        q.advance((start + 15_000).saturating_sub(q.brokers.now_ms()));
+        let mut worker = q.worker(10);
+        assert_eq!(values(&q.drain(&mut worker)), ["first", "expiring"]);
+        assert_eq!(values(&q.await_delivery(&mut worker).0), ["delayed"]);
+        let waited = q.brokers.now_ms() - start;
+        assert!((DELAY_MS - 1_000..=SLEWED.end() + 3_000).contains(&waited), "{waited}");
+    }
+}
+
+#[test]
+fn a_cache_converts_absolute_expiry_times_and_the_skew_is_reported() {
+    let mut brokers = Brokers::new(Layout::Standalone);
+    let topic_id = brokers.create("keys", TopicKind::Cache, 1, &[]);
+    let execute = |brokers: &mut Brokers, action: proto::CacheAction, expires_ms: Option<i64>| {
+        let expiry = expires_ms.map(proto::cache_op::Expiry::ExpiresMs);
+        let ops = vec![proto::CacheOp { action: action as i32, key: "k".into(), expiry, ..Default::default() }];
+        let request = proto::Cache { topic_id, ops, ..Default::default() };
+        brokers.call::<_, proto::CacheOk>(("keys", 0), &request).unwrap().results.remove(0)
+    };
+    after_a_start_with_a_wrong_clock(&mut brokers, |brokers| _ = execute(brokers, proto::CacheAction::Put, None));
+    let expires_ms = brokers.cluster.now.wall.0 + 600_000;
+    execute(&mut brokers, proto::CacheAction::Put, Some(expires_ms));
+    let found = execute(&mut brokers, proto::CacheAction::Get, None);
+    assert!(found.expires_ms.is_some_and(|ms| ms.abs_diff(expires_ms) < 1_000), "{found:?}");
+    assert!(found.ttl_ms.is_some_and(|ms| ms.abs_diff(600_000) < 1_000), "{found:?}");
+    let report: proto::InspectNodeOk = brokers.manage(&proto::InspectNode::default()).unwrap();
+    assert!(report.impairments.iter().any(|text| text.contains("s ahead of the wall clock")), "{report:?}");
+}
+
 #[test]
 fn messages_expire_without_any_worker() {
     let mut q = Queue::standalone(&[("message_ttl_ms", "10s")]);

@@ -32,6 +32,11 @@ pub(super) const CLUSTER_METRICS: &[Metric] = &[
         "On the catalog leader: age of the oldest heartbeat of a running node.",
         |s| age(s, |cluster| cluster.heartbeat_age_ms),
     ),
+    seconds(
+        "lockgate_clock_skew_seconds",
+        "Largest difference between the wall clock and the time of a partition that is led here.",
+        clock_skew,
+    ),
     counters(
         "lockgate_node_heartbeats_failed_total",
         "reason",
@@ -92,6 +97,11 @@ pub(super) const CLUSTER_METRICS: &[Metric] = &[
         "On the catalog leader: partitions with fewer replicas on running nodes than their replication factor.",
         |p| p.engine.cluster.under_replicated,
     ),
+    gauge(
+        "lockgate_replicas_set_aside",
+        "Replicas with acknowledged data that their leader lacks, until the operator removes their directories.",
+        |p| p.engine.replicas_set_aside,
+    ),
     gauge("lockgate_moves_in_flight", "On the catalog leader: replica moves in flight.", |p| {
         p.engine.cluster.moves_in_flight
     }),
@@ -128,6 +138,10 @@ const fn seconds(name: &'static str, help: &'static str, read: fn(&Snapshot) -> 
 
 fn age(snapshot: &Snapshot, read: fn(&ClusterMetrics) -> u64) -> Duration {
     Duration::from_millis(snapshot.shards.first().map_or(0, |shard| read(&shard.engine.cluster)))
+}
+
+fn clock_skew(snapshot: &Snapshot) -> Duration {
+    Duration::from_millis(snapshot.shards.iter().map(|shard| shard.engine.clock_skew_ms).max().unwrap_or(0))
 }
 
 fn nodes(published: &Published) -> Vec<(String, u64)> {

@@ -61,7 +61,9 @@ impl Cluster {
                 // With two replicas every record has to cross one way, and a slow way stays slow.
                 let fewest = if self.plan.slow_ways.is_some() { 1 } else { rng.within(1..=2) as u32 };
                 let most = if self.scenario() == Some(Scenario::Death) { REPLICAS } else { REPLICAS + 1 };
-                let replication_factor = *rng.pick(&[if keeps_every_disk { fewest } else { most }, REPLICAS, most]);
+                // After a disaster, the operator recovers a partition with few replicas or gives it up.
+                let may_be_few = keeps_every_disk || self.scenario() == Some(Scenario::Disaster);
+                let replication_factor = *rng.pick(&[if may_be_few { fewest } else { most }, REPLICAS, most]);
                 self.faults.count("replication changes");
                 let name = rng.pick(&self.board.topics).name.clone();
                 self.request(proto::ChangeReplication { name, replication_factor });

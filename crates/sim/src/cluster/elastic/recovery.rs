@@ -54,11 +54,6 @@ impl Cluster {
         victims.retain(|node| !self.plan.layout.is_indispensable(*node));
         victims.sort_by_cached_key(|node| (!self.catalog.is_voter(NodeId(*node as u32 + 1)) && rng.coin(), rng.draw()));
         if self.scenario() == Some(Scenario::Death) {
-            // After a voter has expired without a successor, the loss of another one would be a disaster.
-            let is_voter = |node: &usize| self.catalog.is_voter(NodeId(*node as u32 + 1));
-            if members.iter().filter(|node| is_voter(node)).count() < 3 {
-                victims.retain(|node| !is_voter(node));
-            }
             self.faults.count("dead nodes");
             return victims.first().into_iter().for_each(|node| self.lose(*node));
         }
@@ -149,9 +144,8 @@ impl Cluster {
             self.incident.returns_at = Some(self.now + self.occasion_rng.below(RETURN_MAX));
         }
         for proto::StalledPartition { topic, partition, generation, survivors, .. } in cluster.stalled_partitions {
-            if let Some(&proto::Survivor { node_id, .. }) = survivors.first() {
-                self.request(proto::RecoverPartition { topic, partition, generation, node_id });
-            }
+            let (node_id, give_up) = (survivors.first().map_or(0, |best| best.node_id), survivors.is_empty());
+            self.request(proto::RecoverPartition { topic, partition, generation, node_id, give_up });
         }
     }
 

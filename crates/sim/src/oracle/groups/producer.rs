@@ -13,6 +13,7 @@ use crate::oracle::client::{Io, Phase};
 use crate::oracle::{Board, Role};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
+use crate::world::WALL_START_MS;
 
 /// Divisible by every partition count of the queue.
 const KEYS: u32 = 18;
@@ -36,7 +37,10 @@ impl Producer {
         let key = io.rng.per_mille(850).then_some(key);
         let [delay_ms, ttl_ms] = [150, 80].map(|chance| io.rng.per_mille(chance).then(|| io.rng.within(1..=4_000)));
         let (delay, expires) = (delay_ms.unwrap_or(0) * MS, ttl_ms.is_some());
-        let job = Job { partition: self.partition, version: queue.version, key, delay, expires };
+        let is_absolute = io.board.has_absolute_times && message.is_multiple_of(2);
+        let job = Job { partition: self.partition, version: queue.version, key, delay, is_absolute, expires };
+        let not_before = (header::NOT_BEFORE, delay_ms.map(|ms| WALL_START_MS as u64 + io.now / MS + ms));
+        let delayed = if is_absolute { not_before } else { (header::DELAY, delay_ms) };
         saw(io, WorkEvent::Sent { message, job });
         let header = |(name, ms): (&'static str, Option<u64>)| {
             ms.map(|ms| RecordHeader { name: name.into(), value: Some(ms.to_string().into()) })
@@ -44,7 +48,7 @@ impl Producer {
         Record {
             key: key.map(|key| key.to_string().into()),
             value: Some(Bytes::copy_from_slice(&message.to_be_bytes())),
-            headers: [(header::DELAY, delay_ms), (header::TTL, ttl_ms)].into_iter().filter_map(header).collect(),
+            headers: [delayed, (header::TTL, ttl_ms)].into_iter().filter_map(header).collect(),
             timestamp_ms: io.wall_ms,
         }
     }

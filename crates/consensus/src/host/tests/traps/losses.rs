@@ -59,3 +59,11 @@ fn a_loss_that_the_engine_was_shown_is_known_to_every_start_too() {
     replica.advance();
     assert_eq!(suspects(&replica), [REPLICA]);
 }
+
+#[test]
+fn a_contradicted_replica_is_opened_again_until_the_engine_has_preserved_its_data() {
+    let mut replica = follower();
+    replica.hears(THIRD, 3, Message::Append { after: at(2, 2), commit: LogIndex(3), entries: vec![entry(3, "B")] });
+    assert!(replica.damage().is_some());
+    assert_eq!(suspects(&replica), []);
+}

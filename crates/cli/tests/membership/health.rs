@@ -1,0 +1,36 @@
+//! `cluster status` and the HTTP API show the same health.
+
+use serde_json::Value;
+
+use crate::support::members::{Members, node};
+use crate::support::wait_until;
+
+fn get(members: &Members, id: u32, path: &str) -> Value {
+    serde_json::from_str(&members.broker(id).get(path).1).unwrap()
+}
+
+/// Waits until both report this state, with a problem that has this text.
+fn wait_for_health(members: &Members, id: u32, (verdict, severity): (&str, &str), text: &str) -> Value {
+    wait_until(text, || {
+        let health = get(members, id, "/v1/system/health");
+        health["status"] == severity && health["problems"].to_string().contains(text)
+    });
+    members.until(text, |status| status["health"] == verdict && status["problems"].to_string().contains(text))
+}
+
+#[test]
+fn health_follows_an_outage_and_unknown_states_are_shown_as_unknown() {
+    let mut members = Members::of(3);
+    members.run("topic create t --replicas 3");
+    wait_for_health(&members, 1, ("healthy", "ok"), "[]");
+    members.kill(3);
+    wait_for_health(&members, 1, ("degraded", "warning"), "node 3 is dead");
+    members.kill(2);
+    wait_for_health(&members, 1, ("unavailable", "critical"), "majority of its voters");
+    let status = members.until("node 2 is unknown", |status| node(status, 2)["state"] == "unknown");
+    assert_eq!([1, 3].map(|id| node(&status, id)["state"].clone()), ["live", "dead"]);
+    assert_eq!(get(&members, 1, "/v1/nodes/2")["state"], "unknown");
+    members.restart(2);
+    members.restart(3);
+    wait_for_health(&members, 1, ("healthy", "ok"), "[]");
+}

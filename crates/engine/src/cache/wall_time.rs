@@ -1,0 +1,19 @@
+//! Clients send and receive expiry times by the wall clock, and the cache keeps them in partition time.
+
+use lockgate_wire::proto::cache_op::Expiry;
+use lockgate_wire::proto::{CacheOk, CacheOp};
+
+pub(super) fn to_partition_time(ops: &mut [CacheOp], offset_ms: i64) {
+    for op in ops {
+        if let Some(Expiry::ExpiresMs(time)) = &mut op.expiry {
+            *time = time.saturating_add(offset_ms);
+        }
+    }
+}
+
+pub(super) fn to_wall_time(mut response: CacheOk, offset_ms: i64) -> CacheOk {
+    for time in response.results.iter_mut().filter_map(|result| result.expires_ms.as_mut()) {
+        *time = time.saturating_sub(offset_ms);
+    }
+    response
+}
