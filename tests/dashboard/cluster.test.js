@@ -39,4 +39,21 @@ test("the map separates private brokers, and shows a drained and a dead node", a
   await page.locator(".node", { hasText: "Node 3" }).getByText("dead").waitFor();
   await page.visit("overview");
   await shown(page, "Node 3 is dead");
+  await shown(page, "Degraded");
+});
+
+test("an outage shows its problems, and what is unknown as unknown", async (t) => {
+  const page = await fixture.open(t, "cluster", { key: fixture.server.key, expected: /net::ERR_/ });
+  await Promise.all(servers.slice(1).map((server) => server.stop()));
+  await page.locator(".node", { hasText: "Node 2" }).getByText("unknown").waitFor();
+  await page.visit("overview");
+  for (const text of ["Critical", "The catalog has no leader", "without a leader", "2 not responding"])
+    await shown(page, text);
+
+  await servers[0].stop();
+  await page.getByRole("heading", { level: 1 }).getByText("Unknown").waitFor();
+  for (const name of ["Nodes", "Partitions"])
+    await page.locator(".tile", { hasText: name }).getByText("unknown").waitFor();
+  assert.doesNotMatch(await page.locator(".tiles").innerText(), /\d/);
+  assert.doesNotMatch(await page.getByLabel("Needs attention").innerText(), /catalog/);
 });

@@ -11,6 +11,7 @@ const MAX_NODES_PER_ZONE = 24;
 
 /** @param {Api.Node} node @returns {[string, import("../ui/widgets.js").Tone]} */
 export function nodeState(node) {
+  if (node.state === "unknown") return ["unknown", "warn"];
   if (node.state === "dead") return ["dead", "bad"];
   if (node.state === "left") return ["shut down", "plain"];
   if (!node.is_reached) return ["unreachable", "bad"];
@@ -20,6 +21,9 @@ export function nodeState(node) {
 
 /** @param {Api.Node} node */
 const isDown = (node) => node.state === "dead" || node.state === "left";
+
+/** @param {Api.Node} node */
+const isWell = (node) => nodeState(node)[1] === "good";
 
 /** @param {string} label @param {Child} value */
 const line = (label, value) => h("div.line", h("span.muted", label), h("span", value));
@@ -58,7 +62,7 @@ export function clusterMap(nodes, traffic) {
   /** @param {string} title @param {Api.Node[]} members @param {string} kind */
   const zone = (title, members, kind) => {
     const hidden = members.length - MAX_NODES_PER_ZONE;
-    const shown = hidden > 0 ? members.toSorted((a, b) => Number(isDown(b)) - Number(isDown(a))) : members;
+    const shown = hidden > 0 ? members.toSorted((a, b) => Number(isWell(a)) - Number(isWell(b))) : members;
     return h(
       "section.zone",
       { class: kind, "aria-label": title, vars: { share: String(Math.min(3, members.length)) } },

@@ -18,7 +18,12 @@ const eligibility = (node) => (node.eligible ? "Eligible" : `Not eligible: ${nod
 /** @param {Api.Node} node */
 const nodeDetails = (node) =>
   facts([
-    ["State", `${node.state} since ${time(node.state_since_ms)}`],
+    [
+      "State",
+      node.state === "unknown"
+        ? "unknown until the catalog has a leader"
+        : `${node.state} since ${time(node.state_since_ms)}`,
+    ],
     ["Placement", eligibility(node)],
     ["Reachable", node.is_reached ? "yes" : `no: ${node.unreached_why ?? "unknown reason"}`],
     ["Cannot reach", node.cannot_reach.map((id) => `node ${id}`).join(", ")],

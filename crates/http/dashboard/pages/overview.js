@@ -14,6 +14,8 @@ import { badge, card, empty, loaded, pageHeader, tiles } from "../ui/widgets.js"
 
 /** @type {Record<string, [string, Tone]>} */
 const STATUS = { ok: ["Healthy", "good"], warning: ["Degraded", "warn"], critical: ["Critical", "bad"] };
+/** @type {[string, Tone]} */
+const UNKNOWN = ["Unknown", "warn"];
 /** @type {Record<string, Tone>} */
 const LEVELS = { error: "bad", warn: "warn" };
 
@@ -57,6 +59,9 @@ function recentEvents({ events, isRefused }) {
   );
 }
 
+/** Figures from before a failed request would hide an outage. @template T @param {Resource<T>} resource */
+const current = ({ data, error }) => (error ? undefined : data);
+
 /** @param {Api.Cluster | undefined} cluster @param {import("../lib/traffic.js").Traffic | undefined} traffic */
 function summary(cluster, traffic) {
   const now = traffic?.samples.at(-1)?.total;
@@ -67,17 +72,22 @@ function summary(cluster, traffic) {
     [
       "Nodes",
       `${count(traffic?.counters.length)} / ${count(cluster?.nodes)}`,
-      silent > 0 ? `${silent} not responding` : "responding",
+      cluster && traffic ? (silent > 0 ? `${silent} not responding` : "responding") : "unknown",
       silent > 0 && "warn",
     ],
-    ["Partitions", count(cluster?.partitions), partitions, leaderless ? "bad" : lagging > 0 && "warn"],
+    [
+      "Partitions",
+      count(cluster?.partitions),
+      cluster ? partitions : "unknown",
+      leaderless ? "bad" : lagging > 0 && "warn",
+    ],
     ["Published", compact(now?.published_records), "records/s"],
     ["Delivered", compact(now?.delivered_records), "records/s"],
     ["Forwarded", compact(now?.forwarded_requests), "requests/s"],
     [
       "Connections",
       count(traffic && sum(traffic.counters, (node) => node.connections)),
-      now?.rejected_requests ? `${compact(now.rejected_requests)} rejections/s` : "on all nodes",
+      now?.rejected_requests ? `${compact(now.rejected_requests)} rejections/s` : "on responding nodes",
     ],
   );
 }
@@ -118,15 +128,15 @@ export function overviewPage(scope) {
     ),
   ];
   return () => {
-    const status = health.data && !health.error && STATUS[health.data.status];
-    const moves = cluster.data?.moves_in_flight;
+    const status = health.error ? UNKNOWN : health.data && STATUS[health.data.status];
+    const moves = current(cluster)?.moves_in_flight;
     return [
       pageHeader(
         ["Overview", status && badge(...status)],
         "Live traffic of the whole cluster.",
         Boolean(moves) && h("a", { href: href("cluster") }, `${plural(moves ?? 0, "replica move")} in flight`),
       ),
-      summary(cluster.data, traffic.data),
+      summary(current(cluster), current(traffic)),
       h(
         "div.stack",
         loaded(traffic, ({ samples }) =>
@@ -138,7 +148,7 @@ export function overviewPage(scope) {
       ),
       h(
         "div.columns",
-        card("Needs attention", loaded(health, problems)),
+        card("Needs attention", loaded({ ...health, data: current(health) }, problems)),
         card("Recent events", recentEvents(feed), h("span.muted", "on this node")),
       ),
     ];
