@@ -38,6 +38,8 @@ class Broker:
     def __init__(self, directory, env=None, **settings):
         directory.mkdir(exist_ok=True)
         self.directory, self.process = directory, None
+        # A program that starts the broker, with its arguments.
+        self.prefix = []
         variables = {f"LOCKGATE_{name.upper()}": value for name, value in {**SETTINGS, **settings}.items()}
         self.env = environment(**variables, **(env or {}))
 
@@ -57,7 +59,9 @@ class Broker:
     def launch(self):
         command = [BINARY, "server", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--data-dir", "data"]
         with (self.directory / "out").open("w") as out, (self.directory / "log").open("a") as log:
-            self.process = subprocess.Popen(command, cwd=self.directory, env=self.env, stdout=out, stderr=log)
+            self.process = subprocess.Popen(
+                self.prefix + command, cwd=self.directory, env=self.env, stdout=out, stderr=log
+            )
 
     def wait_ready(self):
         def addresses():
