@@ -140,7 +140,8 @@ pub(super) fn survivors(
         let is_running = view.nodes.get(&placed.node).is_some_and(NodeView::is_running);
         // A learner does not campaign, so it reports nothing.
         let may_be_learner = [assignment.adding(), assignment.joining].contains(&Some(placed.replica));
-        members += usize::from(report.is_some() || assignment.adding() != Some(placed.replica));
+        let has_reported = report.is_some_and(|(report, _)| report.replica == placed.replica.0);
+        members += usize::from(has_reported || assignment.adding() != Some(placed.replica));
         match report {
             Some((report, is_lasting)) if !report.is_lost && report.replica == placed.replica.0 => {
                 has_lasted &= is_lasting;

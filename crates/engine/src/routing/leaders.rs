@@ -42,6 +42,13 @@ impl Leaders {
         self.lost.insert(node);
     }
 
+    /// Marks a node as unreachable if it is known to lead something.
+    pub(crate) fn lost_if_leading(&mut self, node: NodeId) {
+        if !self.lost.contains(&node) && self.known.values().any(|(_, leader)| *leader == Some(node)) {
+            self.lost(node);
+        }
+    }
+
     /// Marks a node as reachable again. Returns the topics in which it is known to lead a partition.
     pub(crate) fn found(&mut self, node: NodeId) -> impl Iterator<Item = TopicId> {
         let was_lost = self.lost.remove(&node);

@@ -190,7 +190,7 @@ impl Shard {
             }
             Some(FileOwner::SetAside) => match replicas.set_aside.file_done(core, result) {
                 Some(CATALOG) => core.host.lose(METADATA_GROUP),
-                Some(id) => _ = replicas.with(id, |partition| contradiction::rebuild(core, partition)),
+                Some(id) => replicas.with(id, |partition| contradiction::rebuild(core, partition)),
                 None => {}
             },
             Some(FileOwner::SetAsideCheck) => replicas.set_aside.removal_checked(core, &result),

@@ -172,6 +172,11 @@ impl Shard {
             return;
         }
         self.status.next_inspection = now.plus_ms(REPLACE_EVERY_MS);
+        // A node can announce leaderships and fail before a link to it is up. No link then goes down.
+        if let Some(peers) = &self.peers {
+            let gone = peers.unreachable().filter(|node| !peers.has_inbound(*node));
+            gone.for_each(|node| self.router.leaders.lost_if_leading(node));
+        }
         // A starting node reports what it waits for, and a failed journal its consequences.
         if self.status.is_ready && self.core.poison().is_none() {
             let (waiting, unreachable) = (self.awaiting_leader(), self.unreachable());

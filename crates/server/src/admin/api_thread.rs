@@ -64,7 +64,7 @@ impl ApiHandle {
     /// See [`Api::check_viewer`].
     pub(super) async fn check_viewer(&self, headers: &HeaderMap, peer: &Peer) -> Result<(), Response> {
         let (api, headers, peer) = (self.api.clone(), headers.clone(), peer.clone());
-        self.run(async move { api.check_viewer(&headers, &peer).await }).await.unwrap_or_else(|| Err(aborted()))
+        self.run(async move { api.check_viewer(&headers, &peer).await }).await.ok_or_else(aborted)?
     }
 
     /// Runs `work` on the API's thread; `None` if it did not complete. Dropping the future cancels the work, which is

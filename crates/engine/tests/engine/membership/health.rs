@@ -26,6 +26,20 @@ fn without_a_catalog_leader_unreachable_nodes_are_unknown_and_ineligible() {
 }
 
 #[test]
+fn a_leader_that_fails_before_a_link_to_it_is_up_is_forgotten() {
+    let mut cluster = founders();
+    let leader = cluster.status(0).catalog_leader as usize - 1;
+    let [node, other] = [1, 2].map(|step| (leader + step) % 3);
+    cluster.kill(node);
+    cluster.closed = Some(leader);
+    cluster.restart(node);
+    cluster.advance(2_000);
+    [leader, other].into_iter().for_each(|node| cluster.kill(node));
+    cluster.advance(8_000);
+    assert_eq!(cluster.status(node).catalog_leader, 0);
+}
+
+#[test]
 fn a_death_is_an_event_on_every_surviving_node() {
     let mut cluster = founders();
     let follower = cluster.add_broker();
