@@ -1,4 +1,4 @@
-//! Preserves committed data that a leader [contradicts](contradiction), and reports it until the operator removes it.
+//! Preserves committed data that a leader contradicts, and reports it until the operator removes it.
 //!
 //! The group continues with the leader's log, and the contradicted replica is rebuilt like a damaged one. But it may have
 //! the only copy of acknowledged records, so its files first move to a directory that nothing deletes.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use lockgate_catalog::TopicConfig;
+use lockgate_catalog::TopicKind;
 use lockgate_catalog::settings::Ordering;
 use lockgate_catalog::view::TopicView;
 use lockgate_catalog::work_group::WorkGroup;
@@ -67,7 +68,9 @@ impl Dispatcher {
         };
         this.backlog.dead.extend(ledger.failures.iter().filter(|(_, one)| one.is_dead()).map(|(offset, _)| *offset));
         let start = cx.log.start().0;
-        if !cx.state.work.contains(group.id) && start > 0 {
+        // Its ledger keeps a later leader, whose view may lack the group, from deleting the group's messages.
+        let retains = group.id > 0 && cx.topic.kind == TopicKind::Queue;
+        if !cx.state.work.contains(group.id) && (start > 0 || retains) {
             this.backlog.remove_below(start);
             this.changes.push(Decision::StartAt, start);
         }

@@ -153,3 +153,34 @@ fn a_lagging_replica_receives_a_state_of_several_megabytes_and_serves_it_as_the_
     assert!(again.len() == MESSAGES && again.iter().all(|message| message.attempt == 2), "{}", again.len());
     q.assert_drained(MESSAGES as u64 + 2);
 }
+
+#[test]
+fn a_leader_whose_view_lacks_a_new_group_keeps_its_messages() {
+    let mut brokers = Brokers::new(Layout::Direct);
+    // Only the views of shard 1 can be held.
+    for number in 0.. {
+        let next = brokers.create(&format!("other-{number}"), TopicKind::Stream, 1, &[]) + 1;
+        if lockgate_engine::shard_of(lockgate_wire::PartitionId { topic: next.into(), partition: 0 }, 2).0 == 1 {
+            break;
+        }
+    }
+    let mut q = Queue::on(brokers, TopicKind::Queue, &[]);
+    let leader = q.brokers.leader(("jobs", 0));
+    let followers = [1, 2].map(|step| (leader + step) % 3);
+    followers.into_iter().for_each(|node| q.brokers.cluster.node(node).hold_views = true);
+    let create = proto::ChangeWorkGroup { group: "audit".into(), create: true, ..q.change_request() };
+    let client = q.brokers.connect_to(leader);
+    q.brokers.send(&client, &create, Bytes::new());
+    q.advance(1_000);
+    q.fail_over();
+    q.publish(&["a"]);
+    let mut worker = q.worker(1);
+    assert_eq!(values(&q.drain(&mut worker)), ["a"]);
+    q.advance(12_000);
+
+    followers.into_iter().for_each(|node| q.brokers.cluster.node(node).release());
+    q.advance(1_000);
+    q.group = "audit";
+    let mut auditor = q.worker(1);
+    assert_eq!(values(&q.drain(&mut auditor)), ["a"]);
+}
