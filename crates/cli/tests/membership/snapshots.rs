@@ -106,6 +106,7 @@ fn records_that_a_rollback_lost_are_reported_and_can_be_published_again() {
         status["problems"].to_string().contains("may have lost acknowledged records")
     });
     assert_ne!(status["health"], "healthy");
+    wait_until("it is counted", || members.broker(1).metric("lockgate_replicas_set_aside") > 0.0);
 
     let scratch = &members.nodes[&1].scratch;
     let export = |arguments: &[&str]| {

@@ -249,7 +249,7 @@ fn what_does_not_stop_in_time_is_named_and_the_process_fails() {
     for _ in 0..12 {
         publisher.raw.request(&publish, &encoded(&"x".repeat(900_000)));
     }
-    wait_until("publishes wait", || broker.metric("lockgate_publish_in_flight_bytes") > 0.0);
+    wait_until("the journal has reached the pipe", || broker.metric("lockgate_journal_stalled") > 0.0);
 
     let asked = Instant::now();
     broker.signal(Signal::TERM);

@@ -24,6 +24,8 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_journal_poisoned", "process/removed_files.rs"),
     ("lockgate_partitions_failed", "process/journal_bound.rs"),
     ("lockgate_scrub_damaged_places", "process/turned_bit.rs"),
+    ("lockgate_replicas_set_aside", "membership/snapshots.rs"),
+    ("lockgate_clock_skew_seconds", "../../../tests/http/health/test_nodes.py"),
     ("lockgate_file_failures_total", "process/out_of_the_way.rs"),
     ("lockgate_connections_refused_total", "process/descriptors.rs"),
     ("lockgate_access_rejected_total", "process/access.rs"),
@@ -145,7 +147,7 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// Requests that one connection has waiting, which is more than it may have unanswered.
-const WAITING: usize = 1_100;
+const WAITING: usize = 2_200;
 /// Publishes that a connection sends at once: so few that none has to wait for its way to another shard.
 const AT_ONCE: usize = 50;
 

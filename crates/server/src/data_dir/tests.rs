@@ -106,7 +106,7 @@ fn an_edited_damaged_or_newer_identity_is_refused() {
     assert!(matches!(refusal(&good.replace("shards = 2", "shards = 3")), IdentityError::Damaged(_)));
     assert!(matches!(refusal(""), IdentityError::Damaged(_)));
     assert!(matches!(refusal(&good[..good.len() / 2]), IdentityError::Damaged(_)));
-    assert_eq!(refusal(&good.replace("format = 1", "format = 2")), IdentityError::UnknownFormat(2));
+    assert_eq!(refusal(&good.replace("format = 1", "format = 3")), IdentityError::UnknownFormat(3));
     for flipped in 0..good.len() {
         let mut bytes = good.clone().into_bytes();
         bytes[flipped] ^= 0x80;

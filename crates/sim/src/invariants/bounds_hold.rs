@@ -200,7 +200,8 @@ mod tests {
         assert!(look(uses(1, 6, 0)).is_err());
         assert!(look(uses(1, 1, 1_101)).is_err());
         assert!(look(ConnectionUse { outgoing_bytes: 1 << 30, ..uses(1, 0, 0) }).is_err());
-        assert!(look(ConnectionUse { subscriptions: 1_001, ..uses(1, 0, 0) }).is_err());
+        let subscriptions = u64::from(node().limits.subscriptions_per_session) + 1;
+        assert!(look(ConnectionUse { subscriptions, ..uses(1, 0, 0) }).is_err());
     }
 
     #[test]
