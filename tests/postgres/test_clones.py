@@ -4,9 +4,10 @@ import json
 import shutil
 import subprocess
 
-from harness.cluster import Cluster, create_topic, eventually
 from support.broker import BINARY
 from support.waiting import PATIENCE, until
+
+from harness.cluster import Cluster, create_topic, eventually
 
 
 def run(*arguments):

@@ -171,7 +171,8 @@ def test_only_a_controller_may_return_with_another_disk_and_the_earlier_process_
         until(lambda: twin.env["LOCKGATE_PEER_LISTEN"] in json.dumps(active.admin.get(f"/v1/nodes/{standby.id}")))
         standby.process.send_signal(signal.SIGCONT)
         until(lambda: not standby.is_running())
-        assert "another process has registered" in standby.log()
+        # It learns that from the catalog or from a peer's handshake, whichever comes first.
+        assert any(text in standby.log() for text in ("another process has registered", "is already running"))
         create_topic(twin, "orders")
 
         broker.kill()

@@ -61,7 +61,7 @@ fn every_seed_of_the_fixed_set_holds_all_invariants() {
 
 /// What searches found once, and what was wrong. Clients, faults and topics were added since: these seeds have the nodes and partitions that
 /// they had, and other runs.
-const FOUND: [(u64, &str); 34] = [
+const FOUND: [(u64, &str); 35] = [
     (
         16,
         "a deleted topic's partition began again by an older catalog, as the journal had let go of the record that it was removed",
@@ -96,6 +96,7 @@ const FOUND: [(u64, &str); 34] = [
     (167847267798, "a copy took the removal of the last one's mark for its own mark, and was given up again and again"),
     (179831257803, "a leader that failed before a link to it was up stayed known, so `cluster status` failed for good"),
     (179831335024, "a leader whose view lacked a new work group deleted the messages of that group"),
+    (179831335507, "after a recovery in a cluster of fixed size, the simulated operator did not replace the lost disk"),
     (180944599495, "in a journal's last file, what no majority had confirmed was not carried forward and kept it full"),
     (181950849891, "a copy's mark went while the log's start was ahead of the journal, which a start took for damage"),
     (229436016402, "a re-elected controller issued producer ids below those that a partition had evicted"),

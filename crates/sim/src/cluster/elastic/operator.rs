@@ -99,8 +99,13 @@ impl Cluster {
 
     /// Takes the next step towards a state in which the cluster can converge.
     pub(in crate::cluster) fn tidy_up(&mut self) {
-        if self.plan.elastic.is_none() || !self.errands.is_empty() {
+        if !self.errands.is_empty() {
             return;
+        }
+        if self.plan.elastic.is_none() {
+            // A recovery ends all clients, including the one that replaces a lost disk.
+            let nodes = if self.incident.is_declared { self.machines.len() } else { 0 };
+            return (0..nodes).for_each(|node| self.tidy_up_node(node));
         }
         if self.machines[0].duty == Duty::Standalone {
             return self.found_cluster();
