@@ -1,55 +1,56 @@
-//! Who takes part in a group, and how one configuration follows another.
+//! Group membership and the transitions between configurations.
 //!
-//! An entry that changes the configuration holds the whole next one: whoever applies it need not know what was before,
-//! and a restart finds it in one record. What the library is told is the difference.
+//! A configuration entry holds the complete next membership, so it can be applied without knowing the previous one and
+//! a restart finds it in one record. The library is given the difference.
 
 use lockgate_wire::ReplicaId;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
 use crate::record::REPLICAS_MAX;
 
-/// Who takes part in a group, in ascending order of ids.
+/// The members of a group, each list in ascending id order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Configuration {
-    /// Who votes.
+    /// The voters.
     pub voters: Vec<ReplicaId>,
-    /// Who receives the log and does not vote.
+    /// Replicas that receive the log but do not vote.
     pub learners: Vec<ReplicaId>,
-    /// Who voted before a change that is under way; empty when none is. Until it ends, both majorities are needed.
+    /// The old voters of a joint configuration, which needs both majorities. Empty otherwise.
     pub voters_outgoing: Vec<ReplicaId>,
-    /// Who becomes a learner when the change under way ends.
+    /// Voters that become learners when the group leaves the joint configuration.
     pub learners_next: Vec<ReplicaId>,
 }
 
 impl Configuration {
-    /// One voter and nobody else.
+    /// A single voter and no other member.
     pub fn sole(replica: ReplicaId) -> Self {
         Self { voters: vec![replica], ..Self::default() }
     }
 
-    /// Whether there is one voter and nobody else.
+    /// Whether there is a single voter and no other member.
     pub fn is_sole(&self) -> bool {
         self.voters.len() == 1 && self.learners.is_empty() && !self.is_joint()
     }
 
-    /// Whether this replica is the only member. One that joins a group of one starts with the other's configuration.
+    /// Whether `replica` is the only member. A replica that joins a single-member group starts with a sole
+    /// configuration that names the other replica.
     pub fn is_only(&self, replica: ReplicaId) -> bool {
         self.is_sole() && self.voters[0] == replica
     }
 
-    /// Whether a change is under way.
+    /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         !self.voters_outgoing.is_empty()
     }
 
-    /// Everybody who takes part, some twice.
+    /// All members, possibly with duplicates.
     pub fn members(&self) -> impl Iterator<Item = ReplicaId> {
         let Self { voters, learners, voters_outgoing, learners_next } = self;
         voters.iter().chain(learners).chain(voters_outgoing).chain(learners_next).copied()
     }
 
-    /// Why the library would not take it, if so.
-    pub(crate) fn fault(&self) -> Option<&'static str> {
+    /// The reason the library would reject this configuration, if any.
+    pub(crate) fn validation_error(&self) -> Option<&'static str> {
         let Self { voters, learners, voters_outgoing, learners_next } = self;
         if voters.is_empty() {
             return Some("it has no voter");
@@ -66,9 +67,9 @@ impl Configuration {
         None
     }
 
-    /// The next configuration on the way to these members: they themselves if one learner comes or goes, otherwise the
-    /// joint one, in which both the old and the new majority are needed.
-    pub(crate) fn towards(&self, voters: Vec<ReplicaId>, learners: Vec<ReplicaId>) -> Self {
+    /// The next configuration towards the given members: the target itself if at most one learner is added or removed,
+    /// otherwise the joint configuration.
+    pub(crate) fn next_towards(&self, voters: Vec<ReplicaId>, learners: Vec<ReplicaId>) -> Self {
         let differ = learners.iter().filter(|learner| !self.learners.contains(learner)).count()
             + self.learners.iter().filter(|learner| !learners.contains(learner)).count();
         if voters == self.voters && differ <= 1 {
@@ -78,18 +79,18 @@ impl Configuration {
         Self { voters, learners, voters_outgoing: self.voters.clone(), learners_next }
     }
 
-    /// The configuration in which a change that is under way ends.
-    pub(crate) fn settled(&self) -> Self {
+    /// The configuration that results from leaving this joint one.
+    pub(crate) fn leave_joint(&self) -> Self {
         let mut learners: Vec<_> = self.learners.iter().chain(&self.learners_next).copied().collect();
         learners.sort_unstable();
         Self { voters: self.voters.clone(), learners, ..Self::default() }
     }
 
-    /// What the library has to be told to come from this configuration to the next.
+    /// The library change that leads from this configuration to `next`.
     pub(crate) fn change_to(&self, next: &Self) -> ConfChangeV2 {
         let mut change = ConfChangeV2::default();
         if self.is_joint() {
-            // An empty change ends the one under way.
+            // An empty change leaves the joint configuration.
             return change;
         }
         if next.is_joint() {

@@ -1,7 +1,7 @@
-//! The times of elections and leases, and who stands for election first.
+//! Election and lease timing, and the order in which voters campaign.
 //!
-//! The library draws timeouts from a thread-local generator whenever a replica changes its state; whoever lets it step a
-//! group sets the timeout anew afterwards.
+//! The library draws a timeout from a thread-local generator on every state change, so each caller that steps a group
+//! must overwrite the timeout afterwards.
 
 use lockgate_wire::{GroupId, ReplicaId, Term};
 
@@ -12,39 +12,40 @@ pub(crate) const ELECTION_TICKS_MAX: usize = 32;
 /// Ticks between two heartbeats of a leader.
 pub(crate) const HEARTBEAT_TICKS: usize = 5;
 
-/// The time between two ticks, at least.
+/// The minimum interval between two ticks.
 pub const TICK_MS: u64 = 20;
-/// By how much the rates of two nodes' clocks may differ: one part in so many. chrony slews a clock by up to 8.3 %, and
-/// two nodes may slew in opposite directions.
+/// The tolerated difference between two nodes' clock rates, as one part in this many. chrony slews a clock by up to 8.3
+/// %, and two nodes may slew in opposite directions.
 const DRIFT_PARTS: u64 = 6;
-/// How long a leader may rely on a heartbeat that a majority answered, from its sending. Who answered votes for nobody else
-/// for the shortest election timeout; the first of its ticks may have come at once.
+/// The lease duration, counted from the sending of a heartbeat that a majority acknowledged. Each of those followers
+/// withholds its vote for the minimum election timeout, whose first tick may come immediately.
 pub const LEASE_MS: u64 = (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * (DRIFT_PARTS - 1) / DRIFT_PARTS;
-/// Ticks that a hand-over may take: 100 ms.
-pub(crate) const HAND_OVER_TICKS: u64 = 100 / TICK_MS;
-/// A node that sends something, of which nothing was whole for so long, sends something long: two heartbeats should have come.
+/// The time limit of a leadership transfer: 100 ms.
+pub(crate) const TRANSFER_TICKS: u64 = 100 / TICK_MS;
+/// A node that sends bytes for this long without completing a message is sending a large one: two heartbeats should
+/// have arrived.
 pub(crate) const LONG_MESSAGE_MS: u64 = 2 * HEARTBEAT_TICKS as u64 * TICK_MS;
-/// For so long after that it counts as sending.
+/// How long the node then counts as sending a large message.
 pub(crate) const SENDING_MS: u64 = 3 * HEARTBEAT_TICKS as u64 * TICK_MS;
-/// Ticks for which a follower then waits for its leader, beyond the shortest election timeout. 5 MB take as long at 1 MB/s.
-pub(crate) const PATIENCE_TICKS: u64 = 5_000 / TICK_MS;
-/// Ticks after which a snapshot that a follower was told of counts as lost.
+/// The longest election suppression, beyond the minimum election timeout. Enough for 5 MB at 1 MB/s.
+pub(crate) const SUPPRESSION_TICKS: u64 = 5_000 / TICK_MS;
+/// Ticks after which an unacknowledged snapshot message counts as lost.
 pub(crate) const SNAPSHOT_TICKS: u64 = 5_000 / TICK_MS;
 
 const _: () = assert!(LEASE_MS > HEARTBEAT_TICKS as u64 * TICK_MS, "a lease outlives the next heartbeat");
-const _: () = assert!(LONG_MESSAGE_MS < SENDING_MS, "who sends one long message after the other does so all the time");
+const _: () = assert!(LONG_MESSAGE_MS < SENDING_MS, "back-to-back large messages count as continuous sending");
 const _: () = assert!(HEARTBEAT_TICKS < ELECTION_TICKS_MIN && ELECTION_TICKS_MIN < ELECTION_TICKS_MAX);
 
-/// The timeout of the first that may stand: whoever promised its vote to the last leader for the shortest one is free by then,
-/// wherever between two ticks it heard of it.
+/// The timeout of the first candidate. By then every voter has stopped withholding its vote for the last leader,
+/// regardless of when between two ticks it last heard from that leader.
 const FIRST_TICKS: usize = ELECTION_TICKS_MIN + 1;
-/// Ticks between the first and the next, if there are few: enough for an election.
-const APART_TICKS: usize = 5;
+/// Ticks between successive candidates of a small group: enough for one election.
+const STAGGER_TICKS: usize = 5;
 
-/// The place of a replica among those that may stand. The preferred one is the first. Of the others everybody draws the same order for a
-/// term, so that no two stand at the same time, and another one for each group, so that one node does not get to lead all that another one
-/// led.
-pub(crate) fn place(
+/// A replica's rank in the campaign order. The preferred leader is first. All replicas compute the same order for a
+/// term, so no two campaign at once. The order differs between groups, so a failed node's leaderships spread over the
+/// other nodes.
+pub(crate) fn rank(
     group: GroupId,
     term: Term,
     replica: ReplicaId,
@@ -56,10 +57,10 @@ pub(crate) fn place(
     others.filter(|other| order(*other) < order(replica)).count()
 }
 
-/// The timeout at a place of so many, in ticks.
-pub(crate) fn timeout_ticks(place: usize, of: usize) -> usize {
-    let apart = APART_TICKS.min((ELECTION_TICKS_MAX - FIRST_TICKS) / of.saturating_sub(1).max(1));
-    (FIRST_TICKS + place * apart.max(1)).min(ELECTION_TICKS_MAX)
+/// The election timeout in ticks for a rank among `candidates`.
+pub(crate) fn timeout_ticks(rank: usize, candidates: usize) -> usize {
+    let stagger = STAGGER_TICKS.min((ELECTION_TICKS_MAX - FIRST_TICKS) / candidates.saturating_sub(1).max(1));
+    (FIRST_TICKS + rank * stagger.max(1)).min(ELECTION_TICKS_MAX)
 }
 
 /// The finaliser of SplitMix64: every bit of the input moves every bit of the output.
@@ -75,46 +76,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everybody_has_a_timeout_of_its_own_within_the_bounds() {
-        for of in 1..=7 {
-            let drawn: Vec<_> = (0..of).map(|place| timeout_ticks(place, of)).collect();
+    fn each_rank_has_a_distinct_timeout_within_the_bounds() {
+        for candidates in 1..=7 {
+            let drawn: Vec<_> = (0..candidates).map(|rank| timeout_ticks(rank, candidates)).collect();
             assert!(drawn.is_sorted_by(|one, next| one < next), "{drawn:?}");
-            assert!(drawn[0] > ELECTION_TICKS_MIN && drawn[of - 1] <= ELECTION_TICKS_MAX, "{drawn:?}");
+            assert!(drawn[0] > ELECTION_TICKS_MIN && drawn[candidates - 1] <= ELECTION_TICKS_MAX, "{drawn:?}");
         }
     }
 
     #[test]
-    fn places_are_the_same_for_everybody_and_change_with_term_and_group() {
+    fn ranks_agree_across_replicas_and_vary_by_term_and_group() {
         let replicas: Vec<_> = (1..=5).map(ReplicaId).collect();
-        let places = |group, term| {
-            let place = |replica: &ReplicaId| {
+        let ranks = |group, term| {
+            let rank = |replica: &ReplicaId| {
                 let others = replicas.iter().copied().filter(|other| other != replica);
-                place(GroupId(group), Term(term), *replica, None, others)
+                rank(GroupId(group), Term(term), *replica, None, others)
             };
-            replicas.iter().map(place).collect::<Vec<_>>()
+            replicas.iter().map(rank).collect::<Vec<_>>()
         };
         let mut firsts = std::collections::BTreeSet::new();
         for number in 0..100 {
-            for drawn in [places(number, 1), places(1, number)] {
-                firsts.insert(drawn.iter().position(|place| *place == 0).unwrap());
+            for drawn in [ranks(number, 1), ranks(1, number)] {
+                firsts.insert(drawn.iter().position(|rank| *rank == 0).unwrap());
                 let mut sorted = drawn;
                 sorted.sort_unstable();
                 assert_eq!(sorted, [0, 1, 2, 3, 4]);
             }
         }
-        assert_eq!(firsts.len(), 5, "everybody is the first now and then");
+        assert_eq!(firsts.len(), 5, "each replica is sometimes first");
     }
 
     #[test]
-    fn the_preferred_one_is_the_first_and_nobody_shares_a_place_with_it() {
+    fn the_preferred_leader_alone_ranks_first() {
         let replicas = [1, 2, 3].map(ReplicaId);
         for preferred in replicas {
-            let place = |replica: ReplicaId| {
+            let rank = |replica: ReplicaId| {
                 let others = replicas.into_iter().filter(|other| *other != replica);
-                place(GroupId(1), Term(1), replica, Some(preferred), others)
+                rank(GroupId(1), Term(1), replica, Some(preferred), others)
             };
-            assert_eq!(place(preferred), 0);
-            assert_eq!(replicas.map(place).into_iter().sum::<usize>(), 3);
+            assert_eq!(rank(preferred), 0);
+            assert_eq!(replicas.map(rank).into_iter().sum::<usize>(), 3);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a group's log holds, in the engine's words, and its translation to the library's.
+//! Log entries as the engine sees them, and their conversion to the library's type.
 
 use bytes::Bytes;
 use lockgate_wire::{LogIndex, Term};
@@ -7,30 +7,30 @@ use raft::eraftpb::{self, EntryType};
 /// An entry of a group's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// Its place in the log, 2 or more: index 1 is the virtual snapshot.
+    /// The log index, 2 or more: index 1 is the virtual snapshot.
     pub index: LogIndex,
     /// The term of the leader that proposed it.
     pub term: Term,
-    /// What it is for.
+    /// The entry's kind.
     pub kind: EntryKind,
-    /// The engine's stamps.
+    /// The engine's metadata.
     pub context: Bytes,
-    /// The engine's payload, the very bytes that were proposed.
+    /// The engine's payload, sharing the proposed buffer.
     pub data: Bytes,
 }
 
-/// What an entry is for. The numbers are on disk.
+/// The kind of an entry. The discriminants are stored on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Something the engine proposed.
+    /// A proposal of the engine.
     Normal = 1,
     /// A leader's first entry: it has neither context nor data.
     Empty = 2,
     /// A change of the group's configuration.
     Configuration = 3,
-    /// Something the engine proposed whose data it has in its own files: it holds what the engine put in its place. Comes
-    /// from journals alone, and is handed out as [`EntryKind::Normal`]: the engine knows its own.
+    /// A proposal whose data is in the engine's own files; the entry holds the engine's reference to it. Only recovery
+    /// produces this kind. It is delivered as [`EntryKind::Normal`], since the engine recognizes its references.
     External = 4,
 }
 
@@ -50,8 +50,8 @@ impl Entry {
     }
 }
 
-/// The library has no type for a leader's first entry: it is the one that carries nothing. [`crate::Host::propose`]
-/// refuses proposals that carry nothing, so that nobody else writes one.
+/// The library has no type for a leader's first entry, which is recognized by being empty. [`crate::Host::propose`]
+/// rejects empty proposals to keep that unambiguous.
 pub(crate) fn kind_of(entry: &eraftpb::Entry) -> EntryKind {
     match entry.get_entry_type() {
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => EntryKind::Configuration,

@@ -1,26 +1,26 @@
-//! What can go wrong, with the values that explain it.
+//! Errors, each with the values that explain it.
 
 use std::fmt;
 
 use lockgate_storage::journal::{JournalKind, RecordKind, Sequence};
 use lockgate_wire::{GroupId, LogIndex, ReplicaId, Term};
 
-/// Why a proposal was not taken. Nothing of it remains.
+/// Why a proposal was rejected. It left no trace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProposeError {
     /// This replica does not lead the group.
     NotLeader,
     /// This host has no such group.
     NoSuchGroup,
-    /// The shard's journal failed; nothing is taken until a restart.
+    /// The shard's journal failed; proposals are rejected until a restart.
     Poisoned,
     /// It carries neither context nor data, which marks a leader's own first entry.
     Empty,
-    /// Another replica is about to take over. It is known within 100 ms: hold it until then.
-    HandingOver,
-    /// The group has as many proposed and not yet committed bytes as it may have.
+    /// A leadership transfer is in progress. It completes or aborts within 100 ms: hold the proposal until then.
+    TransferInProgress,
+    /// The group has reached its limit of uncommitted bytes.
     TooManyUncommitted {
-        /// The bytes that wait.
+        /// The group's uncommitted bytes.
         waiting_bytes: usize,
         /// The bytes of this proposal.
         bytes: usize,
@@ -36,7 +36,7 @@ impl fmt::Display for ProposeError {
             Self::NoSuchGroup => write!(f, "this shard has no such group"),
             Self::Poisoned => write!(f, "the shard's journal failed; restart the node to recover"),
             Self::Empty => write!(f, "a proposal must carry a context or data"),
-            Self::HandingOver => write!(f, "a leadership transfer is in progress; retry shortly"),
+            Self::TransferInProgress => write!(f, "a leadership transfer is in progress; retry shortly"),
             Self::TooManyUncommitted { waiting_bytes, bytes, limit_bytes } => write!(
                 f,
                 "{bytes} bytes on top of the group's {waiting_bytes} uncommitted bytes exceed the limit of \
@@ -48,37 +48,37 @@ impl fmt::Display for ProposeError {
 
 impl std::error::Error for ProposeError {}
 
-/// Why a change of members, or of the leader, is not begun. Nothing has changed.
+/// Why a membership change or leadership transfer was rejected. Nothing has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChangeError {
     /// This replica does not lead the group, or has not committed anything yet.
     NotServing,
-    /// Another change is under way.
-    UnderWay,
-    /// The replica lacks too much of the log, or does not answer.
+    /// Another change or transfer is in progress.
+    InProgress,
+    /// The replica lags too far behind, or is unresponsive.
     NotCaughtUp {
         /// The replica.
         replica: ReplicaId,
-        /// Its last entry, as far as is known.
+        /// Its match index.
         has: LogIndex,
-        /// The leader's.
+        /// The leader's last index.
         last: LogIndex,
     },
-    /// Ids of replicas grow and never come again: this one may have been here before.
+    /// Replica ids only grow and are never reused; this one may have been a member before.
     Reused {
         /// The id.
         replica: ReplicaId,
-        /// The highest of the group.
+        /// The group's highest id.
         newest: ReplicaId,
     },
-    /// Nobody said on which node the replica is.
-    Nowhere {
+    /// The replica's node is unknown.
+    UnknownNode {
         /// The replica.
         replica: ReplicaId,
     },
-    /// Such members cannot be.
+    /// The requested membership is invalid.
     Invalid {
-        /// What is wrong.
+        /// The reason.
         what: &'static str,
     },
 }
@@ -87,14 +87,14 @@ impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotServing => write!(f, "this replica is not the group's leader, or is not serving yet"),
-            Self::UnderWay => write!(f, "a membership change is already in progress; wait until it completes"),
+            Self::InProgress => write!(f, "a membership change is already in progress; wait until it completes"),
             Self::NotCaughtUp { replica, has, last } => {
                 write!(f, "replica {replica} has the log up to {has} of {last}; wait until it has caught up")
             }
             Self::Reused { replica, newest } => {
                 write!(f, "replica id {replica} is not above {newest}, the group's highest; ids are never reused")
             }
-            Self::Nowhere { replica } => write!(f, "the node of replica {replica} is unknown"),
+            Self::UnknownNode { replica } => write!(f, "the node of replica {replica} is unknown"),
             Self::Invalid { what } => write!(f, "invalid membership change: {what}"),
         }
     }
@@ -102,28 +102,28 @@ impl fmt::Display for ChangeError {
 
 impl std::error::Error for ChangeError {}
 
-/// What shows that a replica lost something that it had vouched for, or that its leader did.
+/// Evidence that a replica, or its leader, lost acknowledged data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Damage {
-    /// The log ends before what this replica said to have.
+    /// The log ends before an entry that this replica acknowledged.
     LogEnds {
-        /// What the leader knows it to have.
-        vouched: LogIndex,
+        /// The index that it acknowledged, according to the leader.
+        acknowledged: LogIndex,
         /// Its last entry.
         last: LogIndex,
     },
-    /// The leader has another entry in the place of a committed one.
+    /// The leader has a different entry at a committed index.
     Overwritten {
-        /// The place.
+        /// The index.
         index: LogIndex,
         /// The term of the entry here.
         ours: Term,
-        /// The term of the leader's.
+        /// The term of the leader's entry.
         theirs: Term,
     },
     /// A committed configuration does not follow the one before.
     Configuration {
-        /// The entry that brought it.
+        /// The configuration entry.
         index: LogIndex,
     },
 }
@@ -131,8 +131,8 @@ pub enum Damage {
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::LogEnds { vouched, last } => {
-                write!(f, "its log ends at {last}, but it had acknowledged entries up to {vouched}")
+            Self::LogEnds { acknowledged, last } => {
+                write!(f, "its log ends at {last}, but it had acknowledged entries up to {acknowledged}")
             }
             Self::Overwritten { index, ours, theirs } => {
                 write!(f, "committed entry {index} has term {ours} here but term {theirs} on the leader")
@@ -152,7 +152,7 @@ pub enum ConsensusError {
         /// The group.
         group: GroupId,
     },
-    /// The shard's journal failed; nothing is opened until a restart.
+    /// The shard's journal failed; no group can be opened until a restart.
     Poisoned,
     /// Replica ids are 1 or more.
     InvalidReplica {
@@ -168,14 +168,14 @@ pub enum ConsensusError {
         /// The voters that its configuration names.
         voters: usize,
     },
-    /// An entry changes the configuration to something that is none.
+    /// An entry holds an invalid configuration.
     ConfigurationChange {
         /// The group.
         group: GroupId,
         /// The entry.
         index: LogIndex,
     },
-    /// A record's body is not what its kind says.
+    /// A record's body is malformed for its kind.
     BadRecord {
         /// The group.
         group: GroupId,
@@ -183,21 +183,21 @@ pub enum ConsensusError {
         journal: JournalKind,
         /// The record's number.
         sequence: Sequence,
-        /// What it should be.
+        /// The record's kind.
         kind: RecordKind,
-        /// What is wrong.
+        /// The defect.
         what: &'static str,
     },
-    /// Two records claim the same place in the log, written in the same term, with other contents.
+    /// Two records written in the same term hold different entries for one index.
     Conflict {
         /// The group.
         group: GroupId,
-        /// The place.
+        /// The index.
         index: LogIndex,
         /// The term in which both were written.
         written_in: Term,
     },
-    /// A group's term fell from one hard state to a later one.
+    /// A later hard state has a lower term than an earlier one.
     TermFell {
         /// The group.
         group: GroupId,
@@ -206,7 +206,7 @@ pub enum ConsensusError {
         /// The later one.
         to: Term,
     },
-    /// Records of a replica whose first record, the bootstrap, is not there.
+    /// A replica has records, but its bootstrap record is missing.
     NoBootstrap {
         /// The group.
         group: GroupId,
@@ -217,18 +217,18 @@ pub enum ConsensusError {
     TwoReplicas {
         /// The group.
         group: GroupId,
-        /// One.
+        /// One replica.
         first: ReplicaId,
         /// The other.
         second: ReplicaId,
     },
-    /// Entries are missing between two that are there.
+    /// The log has a gap.
     Hole {
         /// The group.
         group: GroupId,
         /// The last entry before the hole.
         after: LogIndex,
-        /// The first entry behind it.
+        /// The first entry after it.
         next: LogIndex,
     },
     /// An entry's term is below its predecessor's, or above the group's.
@@ -240,7 +240,7 @@ pub enum ConsensusError {
         /// Its term.
         term: Term,
     },
-    /// The state machine's checkpoint is ahead of the log: something that was confirmed is gone.
+    /// The state machine's checkpoint is ahead of the log: durable entries are missing.
     AppliedAboveLog {
         /// The group.
         group: GroupId,
@@ -264,7 +264,7 @@ pub enum ConsensusError {
     Configuration {
         /// The group.
         group: GroupId,
-        /// What is wrong.
+        /// The contradiction.
         what: &'static str,
     },
     /// The group has used up its terms: they must fit the 31 bits of a batch's leader epoch.

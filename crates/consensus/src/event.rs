@@ -1,14 +1,15 @@
-//! What a host tells the engine.
+//! The events and status that a host reports to the engine.
 
 use bytes::Bytes;
 use lockgate_wire::{GroupId, LogIndex, ReplicaId, Term};
 
 use crate::{Base, Damage, Entry};
 
-/// Something that happened in a group. Events of one group come in the order in which they happened.
+/// An event of one group. A group's events are delivered in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// This replica's own log is as durable as its journal makes it, up to this entry. Answers level `leader`.
+    /// The leader's own log is persisted up to this entry, with its journal's durability. This satisfies
+    /// acknowledgement level `leader`.
     Persisted {
         /// The group.
         group: GroupId,
@@ -17,82 +18,83 @@ pub enum Event {
         /// The entry's index.
         index: LogIndex,
     },
-    /// The next committed entries, without a gap after those before. The engine applies them and says so
-    /// ([`crate::Host::applied`]).
+    /// The next committed entries, contiguous with the previous ones. The engine applies them and calls
+    /// [`crate::Host::applied`].
     Committed {
         /// The group.
         group: GroupId,
         /// At least one entry, in index order.
         entries: Vec<Entry>,
     },
-    /// This replica leads and its own first entry was just committed: once that is applied, the replica serves. Comes
-    /// right after the [`Event::Committed`] that holds that entry, once per term.
+    /// This leader's first entry was just committed; the replica serves once it is applied. Emitted once per term,
+    /// right after the [`Event::Committed`] that holds that entry.
     Serving {
         /// The group.
         group: GroupId,
         /// The term it leads in.
         term: Term,
     },
-    /// This replica no longer leads. What it proposed and has not seen committed has an unknown outcome.
+    /// This replica no longer leads. The outcome of its uncommitted proposals is unknown.
     SteppedDown {
         /// The group.
         group: GroupId,
         /// The term it led in.
         term: Term,
     },
-    /// Another replica did not take over in time: proposals are taken again.
-    Resumed {
+    /// A leadership transfer timed out, and proposals are accepted again.
+    TransferAborted {
         /// The group.
         group: GroupId,
     },
-    /// A follower lacks entries that this leader no longer has. Comes again until it has them, or the engine has brought it
-    /// a snapshot and [offers](crate::Host::offer_snapshot) that.
-    SnapshotWanted {
+    /// A follower needs entries that this leader has compacted. Repeats until the follower has caught up, or the engine
+    /// has transferred a snapshot and [offers](crate::Host::offer_snapshot) it.
+    SnapshotNeeded {
         /// The group.
         group: GroupId,
         /// The follower.
         to: ReplicaId,
     },
-    /// A snapshot has taken the place of this replica's log, durably: the engine puts what it was brought in the place of its
-    /// state. Entries go on behind it.
+    /// A snapshot has durably replaced this replica's log. The engine replaces its state with the transferred one, and
+    /// entries continue after it.
     Restored {
         /// The group.
         group: GroupId,
-        /// What it holds.
+        /// The log position that the snapshot covers.
         base: Base,
-        /// What the leader's engine said of it.
+        /// The data that the leader's engine offered with it.
         data: Bytes,
     },
-    /// This replica lost something that it had vouched for. It takes no part any more, and where others have that
-    /// after no start either; another one under a new id has to take its place.
+    /// This replica lost acknowledged data and stops participating: permanently, if other replicas have the data. A
+    /// replica with a new id must replace it.
     ///
-    /// After [`Damage::Overwritten`] it may be the leader that lost data. The replica then only withdraws, so that a restart
-    /// still opens it, until the engine has preserved its data and calls [`Host::lose`](crate::Host::lose).
+    /// After [`Damage::Overwritten`] it may be the leader that lost data. The replica then only withdraws, so that a
+    /// restart still opens it, until the engine has preserved its data and calls
+    /// [`Host::retire_as_lost`](crate::Host::retire_as_lost).
     Damaged {
         /// The group.
         group: GroupId,
-        /// What shows it.
+        /// The evidence.
         damage: Damage,
     },
 }
 
 impl Event {
-    /// Where it happened.
+    /// The event's group.
     pub fn group(&self) -> GroupId {
         match self {
             Self::Persisted { group, .. }
             | Self::Committed { group, .. }
             | Self::Serving { group, .. }
             | Self::SteppedDown { group, .. }
-            | Self::Resumed { group }
-            | Self::SnapshotWanted { group, .. }
+            | Self::TransferAborted { group }
+            | Self::SnapshotNeeded { group, .. }
             | Self::Restored { group, .. }
             | Self::Damaged { group, .. } => *group,
         }
     }
 }
 
-/// Where a proposal stands in the log. It is committed when an entry with this index *and* this term is.
+/// A proposal's position in the log. It is committed when an entry with this index *and* this term is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Proposed {
     /// The leader's term.
@@ -101,28 +103,28 @@ pub struct Proposed {
     pub index: LogIndex,
 }
 
-/// A replica's part in its group.
+/// A replica's Raft role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It leads.
+    /// The leader.
     Leader,
-    /// It asks for votes.
+    /// A candidate or pre-candidate.
     Candidate,
-    /// It follows.
+    /// A follower or learner.
     Follower,
 }
 
-/// A group's state as one glance sees it: applied ≤ committed ≤ last.
+/// A consistent view of a group's state: applied ≤ committed ≤ last.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupStatus {
     /// The current term.
     pub term: Term,
-    /// This replica's part.
+    /// This replica's role.
     pub role: Role,
-    /// The log's last entry, confirmed or not.
+    /// The log's last entry, persisted or not.
     pub last: LogIndex,
     /// The last committed entry.
     pub committed: LogIndex,
-    /// The last entry that the engine said it applied.
+    /// The last entry that the engine reported as applied.
     pub applied: LogIndex,
 }

@@ -1,7 +1,7 @@
-//! One group: the library's state machine, and what of it is on its way to the journals.
+//! One Raft group: the library's state machine and its in-flight journal writes.
 //!
-//! The library hands out what is new as numbered *readies*. Each is written at once and counts as persisted when every
-//! journal has confirmed what it got of it and of all readies before.
+//! The library emits updates as numbered *readies*. Each is written immediately, and is persisted once both journals
+//! have confirmed their records of it and of all earlier readies.
 
 use std::collections::VecDeque;
 
@@ -11,42 +11,42 @@ use lockgate_wire::{GroupId, LogIndex, Offset, ReplicaId, Term};
 use raft::eraftpb;
 use raft::{Config, NO_LIMIT, RawNode, StateRole};
 
-use crate::election::{ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, place, timeout_ticks};
+use crate::election::{ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, rank, timeout_ticks};
 use crate::host::Append;
-use crate::living::{Base, Living};
+use crate::live::{Base, LiveRecords};
 use crate::log::Log;
 use crate::record::{self, BUFFERED_MARK, LOST_MARK};
 use crate::{Configuration, GroupStatus, ProposeError, Proposed, Role};
 
+mod eligibility;
 mod followers;
 mod force;
 mod in_flight;
 mod members;
-mod patience;
 mod peers;
 mod probe;
+mod quiescence;
 mod ready;
-mod rest;
 mod snapshot;
 mod step;
-mod willingness;
+mod suppression;
 
+pub use eligibility::Eligibility;
 pub use followers::Follower;
-pub use force::founding_snapshot;
+pub use force::bootstrap_snapshot;
 pub(crate) use in_flight::Confirmed;
 use in_flight::InFlight;
 use peers::Peers;
 pub(crate) use snapshot::OFFSET_BYTES;
-pub use willingness::Willingness;
 
-/// The most bytes that a group may have proposed and not yet committed; a first proposal is taken whatever its size.
+/// The limit on a group's uncommitted bytes. A first proposal is accepted regardless of its size.
 pub const UNCOMMITTED_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What an entry counts beside its context and data, so that the number of small ones is bounded too.
+/// The per-entry overhead charged against that limit, so that it also bounds the number of small entries.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 /// The most payload bytes in one message to a follower, unless a single entry is larger.
 pub(crate) const MESSAGE_BYTES_MAX: u64 = 1024 * 1024;
-/// The most messages on their way to one follower: 64 MiB of payload with the bound of each, more only if single entries are larger.
-/// What of it has not left the node yet is bounded by the engine, for all groups together: it gives back the rest as undelivered.
+/// The most in-flight messages per follower: 64 MiB of payload, or more if single entries exceed the message limit. The
+/// engine bounds the unsent messages of all groups together, and returns the excess as undelivered.
 pub(crate) const MESSAGES_IN_FLIGHT_MAX: usize = 64;
 
 /// A replica of a group on this shard.
@@ -56,55 +56,57 @@ pub(crate) struct Group {
     node: RawNode<Log>,
     /// The journal that new entries go to.
     durability: JournalKind,
-    /// The journal that they shall go to as soon as the change leaves no hole.
+    /// The journal to switch to as soon as the switch cannot leave a hole.
     wanted: JournalKind,
-    /// The last record that the buffered journal got from this group; none since the start is 0, as recovery synced what
-    /// it read.
+    /// This group's last record in the buffered journal. 0 if none was appended since startup, as recovery synced the
+    /// earlier ones.
     last_buffered: Sequence,
-    /// What the journals have of it that is needed.
-    living: Living,
+    /// The group's live journal records.
+    live: LiveRecords,
     in_flight: VecDeque<InFlight>,
-    /// The last entry that was confirmed and that the library was not told of, as another one is being written in its place; 0 is none.
+    /// The last confirmed entry that is withheld from the library because a replacement is being written at its index;
+    /// 0 if none.
     replaced: LogIndex,
-    /// What was confirmed and not yet told.
+    /// The last persisted entry, until it is reported as an event.
     persisted: Option<(Term, LogIndex)>,
-    /// The last entry that was handed out as committed.
+    /// The last entry delivered as committed.
     delivered: LogIndex,
     /// The term that this replica leads in.
     leads: Option<Term>,
     /// This leader's own first entry.
     leads_from: LogIndex,
     uncommitted_bytes: usize,
-    /// The term of the leader that brought the log's last entries. What a later one brings in their place goes before them.
+    /// The term of the leader that sent the log's last entries. Entries that a later leader writes at their indices
+    /// supersede them.
     written_in: Term,
-    /// Who shall lead, if it can.
+    /// The preferred leader.
     preferred: Option<ReplicaId>,
     peers: Option<Box<Peers>>,
-    /// Whether it wants to lead, as the host says.
-    pub(crate) willingness: Willingness,
-    /// The engine knows something of this replica for which it would have another one lead at once.
-    pub(crate) would_leave: bool,
-    /// The last term in which a leader asked it to take over; 0 is none.
-    asked_in: Term,
-    /// Something that was vouched for is gone: this replica takes no part any more.
+    /// The host's leadership eligibility.
+    pub(crate) eligibility: Eligibility,
+    /// The engine would transfer leadership away from this replica immediately.
+    pub(crate) avoids_leadership: bool,
+    /// The last term in which a leader asked this replica to take over; 0 if none.
+    transfer_requested_in: Term,
+    /// The replica no longer participates, for example because it lost acknowledged data.
     is_retired: bool,
-    /// Others have what is gone: it is to take no part after a start either.
+    /// Other replicas have the lost data, so this one must not participate after a restart either.
     is_lost: bool,
-    /// Whether it rests: the host does not let it tick.
-    pub(crate) rests: bool,
-    /// Whether the host lets it tick.
+    /// Whether the group is quiesced, which suspends its ticks.
+    pub(crate) is_quiesced: bool,
+    /// Whether the group needs ticks while it is awake.
     pub(crate) ticks: bool,
-    /// Whether the group is on the host's list of those that have something to do.
-    pub(crate) listed: bool,
+    /// Whether the group is scheduled for the host's next round.
+    pub(crate) scheduled: bool,
 }
 
 impl Group {
-    /// A group over its log, as a follower. Without a bootstrap among the living records nothing of the group is in the
-    /// journal yet.
+    /// Creates a follower over its log. If the live records include no bootstrap, the journal has no record of the
+    /// group yet.
     pub(crate) fn new(
         (id, replica): (GroupId, ReplicaId),
         log: Log,
-        mut living: Living,
+        mut live: LiveRecords,
         durability: JournalKind,
         logger: &slog::Logger,
     ) -> Self {
@@ -120,18 +122,17 @@ impl Group {
             max_inflight_msgs: MESSAGES_IN_FLIGHT_MAX,
             check_quorum: true,
             pre_vote: true,
-            // The library counts data alone; the bound that counts is ours, in `propose`.
+            // The library counts only data bytes, so `propose` enforces the limit instead.
             max_uncommitted_size: NO_LIMIT,
             max_committed_size_per_ready: NO_LIMIT,
             ..Config::default()
         };
-        let node = RawNode::new(&config, log, logger).expect(
-            "the settings above are valid together, the log refused what the library would, and its id is not 0",
-        );
-        living.ballot.term = Term(node.raft.term);
-        living.ballot.vote = ReplicaId(node.raft.vote);
-        living.applied(applied);
-        let written_in = living.ballot.term;
+        let node = RawNode::new(&config, log, logger)
+            .expect("the settings are consistent, the log was validated, and the replica id is not 0");
+        live.ballot.term = Term(node.raft.term);
+        live.ballot.vote = ReplicaId(node.raft.vote);
+        live.applied(applied);
+        let written_in = live.ballot.term;
         Self {
             id,
             replica,
@@ -139,7 +140,7 @@ impl Group {
             durability,
             wanted: durability,
             last_buffered: Sequence(0),
-            living,
+            live,
             in_flight: VecDeque::new(),
             replaced: LogIndex(0),
             persisted: None,
@@ -150,50 +151,50 @@ impl Group {
             written_in,
             preferred: None,
             peers: None,
-            willingness: Willingness::Leads,
-            would_leave: false,
-            asked_in: Term(0),
+            eligibility: Eligibility::Eligible,
+            avoids_leadership: false,
+            transfer_requested_in: Term(0),
             is_retired: false,
             is_lost: false,
-            rests: false,
+            is_quiesced: false,
             ticks: false,
-            listed: false,
+            scheduled: false,
         }
     }
 
-    /// Stands for election, which a sole voter wins at once. The library insists that all entries are persisted then, so
-    /// this is only for a group that has just been made of what the journals hold.
+    /// Starts an election, which a sole voter wins immediately. The library requires all entries to be persisted, so
+    /// this is only for a group that was just created or recovered.
     pub(crate) fn campaign(&mut self) {
         let settled = self.in_flight.is_empty() && self.node.raft.raft_log.unstable_entries().is_empty();
-        assert!(settled, "group {} campaigns with entries under way", self.id);
+        assert!(settled, "group {} campaigns with entries in flight", self.id);
         let before = self.end();
         self.node.campaign().expect("the library refuses no campaign");
         self.stepped(before);
     }
 
-    /// The log's last entry and its term: the same for two logs only if everything before is.
+    /// The last index and its term. By log matching, two logs with the same end are identical.
     fn end(&self) -> (u64, u64) {
         let log = &self.node.raft.raft_log;
         (log.last_index(), log.last_term())
     }
 
-    /// The place of this replica among those that may stand for election, and their number. The leader that they miss is none of them.
-    fn place(&self) -> (usize, usize) {
+    /// This replica's rank in the campaign order, and the number of candidates. The current leader is not counted.
+    fn rank(&self) -> (usize, usize) {
         let raft = &self.node.raft;
-        let Configuration { voters, voters_outgoing, .. } = &self.living.configuration;
+        let Configuration { voters, voters_outgoing, .. } = &self.live.configuration;
         let outgoing = voters_outgoing.iter().filter(|voter| !voters.contains(voter));
         let others = voters.iter().chain(outgoing).copied();
         let others = others.filter(|voter| *voter != self.replica && voter.0 != raft.leader_id);
-        let place = place(self.id, Term(raft.term), self.replica, self.preferred, others.clone());
-        (place, others.count() + 1)
+        let rank = rank(self.id, Term(raft.term), self.replica, self.preferred, others.clone());
+        (rank, others.count() + 1)
     }
 
-    /// Takes note of what the library has decided. To be called after everything that lets it decide.
+    /// Updates derived state. Must follow every call that can change the library's state.
     fn stepped(&mut self, before: (u64, u64)) {
-        let (place, of) = self.place();
+        let (rank, candidates) = self.rank();
         let raft = &mut self.node.raft;
         let term = Term(raft.term);
-        raft.set_randomized_election_timeout(timeout_ticks(place, of));
+        raft.set_randomized_election_timeout(timeout_ticks(rank, candidates));
         let leads = (raft.state == StateRole::Leader).then_some(term);
         let last = raft.raft_log.last_index();
         if self.end() != before {
@@ -204,14 +205,14 @@ impl Group {
         }
         if let Some(peers) = &mut self.peers {
             peers.led = peers.led.or(self.leads);
-            peers.leading = peers::Leading::default();
+            peers.leading = peers::LeaderState::default();
             peers.leading.silence_from = peers.now;
         }
-        self.node.mut_store().keep_behind(None);
+        self.node.mut_store().retain_after(None);
         (self.leads, self.leads_from) = (leads, LogIndex(last));
         (self.uncommitted_bytes, self.persisted) = (0, None);
         if leads.is_some() && self.peers.is_some() {
-            // Whoever answers this gives it a lease.
+            // The responses to this heartbeat establish the lease.
             self.node.ping();
         }
     }
@@ -220,9 +221,9 @@ impl Group {
         self.replica
     }
 
-    /// Whether the journal has, or will have, anything of this group.
+    /// Whether the group's bootstrap record has been appended.
     pub(crate) fn is_written(&self) -> bool {
-        self.living.bootstrap > Sequence(0)
+        self.live.bootstrap > Sequence(0)
     }
 
     pub(crate) fn status(&self) -> GroupStatus {
@@ -240,19 +241,19 @@ impl Group {
         }
     }
 
-    /// The term of the last committed entry. Nothing tells it while a snapshot waits to be written.
+    /// The term of the last committed entry. Unknown while a snapshot waits to be written.
     pub(crate) fn committed_term(&self) -> Option<Term> {
         let log = &self.node.raft.raft_log;
         log.term(log.committed).ok().filter(|term| *term > 0).map(Term)
     }
 
-    /// Appends a proposal to the log. Not through the library's door for proposals, which copies the bytes.
+    /// Appends a proposal to the log. Bypasses the library's `propose`, which copies the bytes.
     pub(crate) fn propose(&mut self, context: Bytes, data: Bytes) -> Result<Proposed, ProposeError> {
         if self.node.raft.state != StateRole::Leader {
             return Err(ProposeError::NotLeader);
         }
-        if self.is_handing_over() {
-            return Err(ProposeError::HandingOver);
+        if self.is_transferring() {
+            return Err(ProposeError::TransferInProgress);
         }
         if context.is_empty() && data.is_empty() {
             return Err(ProposeError::Empty);
@@ -262,7 +263,7 @@ impl Group {
             return Err(ProposeError::TooManyUncommitted { waiting_bytes, bytes, limit_bytes: UNCOMMITTED_BYTES_MAX });
         }
         let raft = &mut self.node.raft;
-        // Nor does that door take anything while another replica is to take over.
+        // Like the library's `propose`, reject proposals during a leadership transfer.
         let is_taken = raft.lead_transferee.is_none()
             && raft.append_entry(&mut [eraftpb::Entry { context, data, ..Default::default() }]);
         if !is_taken {
@@ -273,12 +274,12 @@ impl Group {
         Ok(Proposed { term: Term(raft.term), index: LogIndex(raft.raft_log.last_index()) })
     }
 
-    /// The engine has applied everything up to `index`: it may leave memory.
+    /// Records that the engine has applied the entries up to `index`, which may now leave memory.
     pub(crate) fn applied(&mut self, index: LogIndex) {
-        assert!(index <= self.delivered, "group {}: {index} applied, {} handed out", self.id, self.delivered);
+        assert!(index <= self.delivered, "group {}: {index} applied, {} delivered", self.id, self.delivered);
         if index.0 > self.node.raft.raft_log.applied {
             self.node.advance_apply_to(index.0);
-            self.living.applied(index);
+            self.live.applied(index);
             match self.peers.as_ref().map(|peers| peers.everywhere) {
                 Some(everywhere) => self.node.mut_store().retain(index, everywhere),
                 None => self.node.mut_store().compact(index),
@@ -286,48 +287,49 @@ impl Group {
         }
     }
 
-    /// The bytes of applied entries that it keeps for followers that lack them.
+    /// The bytes of applied entries retained for lagging followers.
     pub(crate) fn retained_bytes(&self) -> usize {
         self.node.store().retained_bytes()
     }
 
-    /// Keeps no more of them than this.
+    /// Trims the retained entries to `bytes`.
     pub(crate) fn retain_at_most(&mut self, bytes: usize) {
         self.node.mut_store().retain_at_most(bytes);
     }
 
-    /// Wishes for another journal. True if the switch has to wait for the buffered journal's sync.
+    /// Requests a switch of journal. Returns true if the switch must wait for a sync of the buffered journal.
     pub(crate) fn set_durability(&mut self, wanted: JournalKind) -> bool {
         self.wanted = wanted;
         self.durability == JournalKind::Buffered && wanted == JournalKind::Synced
     }
 
-    /// Followers hear what is committed with the next entries, or with a heartbeat. Changes of members are told at once all the same.
-    pub(crate) fn tell_commits_late(&mut self) {
+    /// Sends the commit index only with the next append or heartbeat. Membership commits are still broadcast
+    /// immediately.
+    pub(crate) fn skip_commit_broadcast(&mut self) {
         self.node.skip_bcast_commit(true);
     }
 
-    /// Whether the buffered journal's sync reached the last that this group gave to it.
+    /// Whether all of this group's records in the buffered journal are synced.
     pub(crate) fn may_leave_buffered(&self, confirmed: Confirmed) -> bool {
         self.last_buffered <= confirmed.buffered_on_device
     }
 
-    /// Whether it is to leave the buffered journal, which has something of it that is not on the device.
+    /// Whether unsynced records in the buffered journal delay the switch to the synced one.
     pub(crate) fn waits_to_leave_buffered(&self, confirmed: Confirmed) -> bool {
         self.wanted == JournalKind::Synced && !self.may_leave_buffered(confirmed)
     }
 
-    /// Whether it can go over to the journal that it shall write to: nothing is on its way, and what the buffered one has is on the device.
+    /// Whether the group can switch journals: no write is in flight, and its buffered records are synced.
     fn may_change_journal(&self, confirmed: Confirmed) -> bool {
         self.in_flight.is_empty() && (self.durability == JournalKind::Synced || self.may_leave_buffered(confirmed))
     }
 
-    /// Whether what is proposed now waits for that, and is in no journal until then.
+    /// Whether new proposals stay out of the journals until a pending switch completes.
     pub(crate) fn holds_proposals(&self, confirmed: Confirmed) -> bool {
         self.durability != self.wanted && !self.may_change_journal(confirmed)
     }
 
-    /// Leaves leadership without the library's help: nothing is written any more. Gives the term, if it led.
+    /// Becomes a follower directly, without a write. Returns the term if this replica was the leader.
     pub(crate) fn step_down(&mut self) -> Option<Term> {
         let term = self.node.raft.term;
         let led = self.node.raft.state == StateRole::Leader;
@@ -335,34 +337,35 @@ impl Group {
         led.then_some(Term(term))
     }
 
-    /// Says in the synced journal that entries may be in the buffered one.
+    /// Records in the synced journal that entries may be in the buffered one.
     pub(crate) fn mark_buffered(&mut self, journals: &mut impl Append) -> Result<Sequence, AppendRefused> {
         let mark = self.checkpoint_mark(vec![Bytes::from_static(BUFFERED_MARK)], journals)?;
-        self.living.buffered_mark = mark;
+        self.live.buffered_mark = mark;
         Ok(mark)
     }
 
-    /// Says in the synced journal, once, that this replica lost something, if it did: a start would have it vote as if it had not.
+    /// Records once in the synced journal that this replica lost data, if it did. Otherwise it would vote after a
+    /// restart as if its log were intact.
     pub(crate) fn mark_lost(&mut self, journals: &mut impl Append) -> Result<(), AppendRefused> {
-        if self.is_lost && self.living.lost_mark == Sequence(0) {
+        if self.is_lost && self.live.lost_mark == Sequence(0) {
             self.write_bootstrap(journals)?;
-            self.living.lost_mark = self.checkpoint_mark(vec![Bytes::from_static(LOST_MARK)], journals)?;
+            self.live.lost_mark = self.checkpoint_mark(vec![Bytes::from_static(LOST_MARK)], journals)?;
         }
         Ok(())
     }
 
-    /// Says in the synced journal that the engine's files have everything up to `base`. One before the last says nothing: a
-    /// snapshot took the place of the log while that was written down.
+    /// Records in the synced journal that the engine's files cover the log up to `base`. An older base is ignored: a
+    /// snapshot replaced the log during that checkpoint.
     pub(crate) fn mark_base(&mut self, base: Base, journals: &mut impl Append) -> Result<(), AppendRefused> {
-        if base.index < self.living.base.index {
+        if base.index < self.live.base.index {
             return Ok(());
         }
         let mark = self.checkpoint_mark(record::encode_base(base), journals)?;
-        self.living.set_base(base, mark);
+        self.live.set_base(base, mark);
         Ok(())
     }
 
-    /// Says the same of what was applied, where the engine's files have more than that.
+    /// Records the applied index as the base, for when the engine's files are ahead of it.
     pub(crate) fn mark_applied(
         &mut self,
         next_offset: Offset,
@@ -371,8 +374,8 @@ impl Group {
         let log = &self.node.raft.raft_log;
         let index = LogIndex(log.applied);
         match log.term(index.0) {
-            // Its term is 0 while a snapshot waits to be written, which lets all of that go.
-            Ok(term) if term > 0 && index > self.living.base.index => {
+            // The term is 0 while a snapshot waits to be written, and the snapshot releases these entries anyway.
+            Ok(term) if term > 0 && index > self.live.base.index => {
                 self.mark_base(Base { index, term: Term(term), next_offset }, journals)
             }
             _ => Ok(()),
@@ -388,16 +391,16 @@ impl Group {
         self.node.store()
     }
 
-    pub(crate) fn living(&self) -> &Living {
-        &self.living
+    pub(crate) fn live(&self) -> &LiveRecords {
+        &self.live
     }
 
-    pub(crate) fn living_mut(&mut self) -> &mut Living {
-        &mut self.living
+    pub(crate) fn live_mut(&mut self) -> &mut LiveRecords {
+        &mut self.live
     }
 }
 
-/// What an entry counts towards its group's bound.
+/// An entry's charge against the limit on uncommitted bytes.
 fn weight(context: &Bytes, data: &Bytes) -> usize {
     ENTRY_OVERHEAD_BYTES + context.len() + data.len()
 }

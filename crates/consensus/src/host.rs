@@ -1,8 +1,8 @@
-//! All the groups of a shard, and their common way to the journals.
+//! All Raft groups of a shard, and their shared access to the journals.
 //!
-//! Owns the groups and knows which of them have something to do; the others cost nothing. May call the journals only to
-//! append. One round: proposals, then [`Host::advance`]; when a journal write is confirmed [`Host::persisted`], then
-//! `advance` again for what that committed. What groups with other replicas need besides is in `host/replicas.rs`.
+//! The host owns the groups and schedules those with pending work; idle ones cost nothing. It only appends to the
+//! journals. A round is: proposals, then [`Host::advance`]. When a journal write is confirmed, call
+//! [`Host::persisted`], then `advance` again to deliver the committed entries. Replication is in `host/replicas.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -14,29 +14,29 @@ use lockgate_wire::{GroupId, LogIndex, MonoTime, NodeId, Offset, ReplicaId, Term
 use rustc_hash::FxHashMap;
 
 use crate::group::{Confirmed, Group};
-use crate::living::{Base, Living};
+use crate::live::{Base, LiveRecords};
 use crate::log::Log;
 use crate::record::{HardState, TERM_MAX};
 use crate::{
-    Configuration, ConsensusError, Entry, EntryKind, Event, GroupStatus, ProposeError, Proposed, RecoveredGroup,
-    Willingness,
+    Configuration, ConsensusError, Eligibility, Entry, EntryKind, Event, GroupStatus, ProposeError, Proposed,
+    RecoveredGroup,
 };
 
+mod quiescence;
 mod replicas;
-mod rest;
 
+use quiescence::Quiescence;
+pub(crate) use quiescence::RemoteHost;
 pub use replicas::Nodes;
-use rest::Resting;
-pub(crate) use rest::Side;
 
 /// Where the host's records go: the shard's two journals.
 pub trait Append {
-    /// Takes a record for the next write, and numbers it. Refused before anything changed.
+    /// Queues a record for the next write and returns its sequence. A refusal changes nothing.
     fn append(&mut self, journal: JournalKind, draft: Draft) -> Result<Sequence, AppendRefused>;
-    /// The number of the file that the journal writes: a record that is appended now goes there or behind it.
+    /// The number of the journal's current file. A record appended now goes to that file or a later one.
     fn file(&self, journal: JournalKind) -> u64;
-    /// Whether the journal has room for publishes.
-    fn has_room(&self, journal: JournalKind) -> bool;
+    /// Whether the journal has space for publishes.
+    fn has_space(&self, journal: JournalKind) -> bool;
 }
 
 impl Append for Journals {
@@ -48,20 +48,20 @@ impl Append for Journals {
         self.get(journal).current_file()
     }
 
-    fn has_room(&self, journal: JournalKind) -> bool {
-        self.get(journal).room_for(Purpose::Publish).is_some()
+    fn has_space(&self, journal: JournalKind) -> bool {
+        self.get(journal).capacity_for(Purpose::Publish).is_some()
     }
 }
 
-/// How a group can do without old records.
+/// How a group can release its old journal records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Laggard {
-    /// They are few and can be [carried](Host::carry) forward.
+    /// The records are few, and can be [carried](Host::carry) forward.
     Carry,
-    /// So can they, and they are many: no majority has confirmed them, so nobody can write them down.
-    CarryLong,
-    /// The engine has to write down what they made, and say so ([`Host::mark_base`]).
-    WriteDown,
+    /// The records are many, but uncommitted entries cannot be checkpointed, so they must be carried forward too.
+    CarryUncommitted,
+    /// The engine must checkpoint the group and call [`Host::mark_base`].
+    Checkpoint,
 }
 
 /// The groups of one shard.
@@ -69,47 +69,47 @@ pub struct Host {
     seed: u64,
     logger: slog::Logger,
     groups: FxHashMap<GroupId, Group>,
-    /// Groups that may have something to write or to tell, each once, in the order in which they got it.
-    listed: Vec<GroupId>,
-    /// Replicas that were recovered and are not open: what the journals have of them is needed all the same.
-    held: BTreeMap<GroupId, (ReplicaId, Living)>,
-    /// Replicas of which a journal may have lost something. They write nothing: their next record would prove that nothing
-    /// is missing.
+    /// Groups that may have records to write or events to emit, each once, in scheduling order.
+    scheduled: Vec<GroupId>,
+    /// Recovered replicas that are not open. Their journal records are still live.
+    held: BTreeMap<GroupId, (ReplicaId, LiveRecords)>,
+    /// Replicas that may have lost journal records. They write nothing, since a new record would make the log appear
+    /// complete.
     suspects: BTreeSet<(GroupId, ReplicaId)>,
     /// Removed replicas whose record is not written yet.
     removed: Vec<(GroupId, ReplicaId)>,
-    /// What was appended and not confirmed, by journal: a group's last record of a round, in sequence order.
+    /// Each group's last unconfirmed record of a round, per journal and in sequence order.
     waiting_synced: VecDeque<(Sequence, GroupId)>,
     waiting_buffered: VecDeque<(Sequence, GroupId)>,
     confirmed: Confirmed,
     /// Groups that wait for the buffered journal's sync before they leave it.
     leaving_buffered: Vec<GroupId>,
     poisoned: bool,
-    willingness: Willingness,
-    /// Who led when the host was poisoned, until it is told.
+    eligibility: Eligibility,
+    /// Pending events for the groups that led when the host was poisoned.
     stepped_down: Vec<Event>,
-    resting: Resting,
-    /// Groups with other replicas that do not rest: time passes for them alone.
+    quiescence: Quiescence,
+    /// Replicated groups that are awake. Only these are ticked.
     ticking: BTreeSet<GroupId>,
-    /// When it does next.
+    /// When the next tick is due.
     next_tick: MonoTime,
-    /// When something that replicas on another node said was last whole.
-    whole: BTreeMap<NodeId, MonoTime>,
-    /// Nodes that are sending something long, and until when that counts.
+    /// When the last complete Raft message arrived from each node.
+    last_message_at: BTreeMap<NodeId, MonoTime>,
+    /// Nodes that are sending a large message, and when that status expires.
     sending: BTreeMap<NodeId, MonoTime>,
-    /// What other nodes are to be told.
+    /// Outgoing messages, by node.
     outgoing: BTreeMap<NodeId, Vec<Envelope>>,
 }
 
 impl Host {
-    /// A host without groups. Its choices depend on the seed and on what it is told, nothing else. Hosts of one node have different
-    /// seeds.
+    /// Creates a host without groups. Its behavior depends only on the seed and its inputs. The hosts of one node need
+    /// different seeds.
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
             logger: slog::Logger::root(slog::Discard, slog::o!()),
             groups: FxHashMap::default(),
-            listed: Vec::new(),
+            scheduled: Vec::new(),
             held: BTreeMap::new(),
             suspects: BTreeSet::new(),
             removed: Vec::new(),
@@ -118,20 +118,20 @@ impl Host {
             confirmed: Confirmed::default(),
             leaving_buffered: Vec::new(),
             poisoned: false,
-            willingness: Willingness::Leads,
+            eligibility: Eligibility::Eligible,
             stepped_down: Vec::new(),
-            resting: Resting::default(),
+            quiescence: Quiescence::default(),
             ticking: BTreeSet::new(),
             next_tick: MonoTime(0),
-            whole: BTreeMap::new(),
+            last_message_at: BTreeMap::new(),
             sending: BTreeMap::new(),
             outgoing: BTreeMap::new(),
         }
     }
 
-    /// Makes a group whose only voter is `replica`; only for a replica of which no trace exists. Its bootstrap record,
-    /// with the engine's `tag`, goes to the synced journal at the next [`Host::advance`]; its entries go to the journal
-    /// named by `durability`. It leads at once and serves when [`Event::Serving`] says so.
+    /// Creates a group whose only voter is `replica`, of which no trace may exist. The next [`Host::advance`] writes
+    /// its bootstrap record, with the engine's `tag`, to the synced journal; its entries go to the journal named by
+    /// `durability`. It leads immediately and serves after [`Event::Serving`].
     pub fn bootstrap(
         &mut self,
         group: GroupId,
@@ -142,14 +142,14 @@ impl Host {
         self.check_new(group, replica)?;
         let configuration = Configuration::sole(replica);
         let log = Log::empty(&configuration);
-        let state = self.make((group, replica), log, Living::new(configuration, tag), durability);
+        let state = self.new_group((group, replica), log, LiveRecords::new(configuration, tag), durability);
         self.start(state, group);
         Ok(())
     }
 
-    /// Opens a group as it was recovered. The engine's state holds everything up to `applied`, an entry of
-    /// `applied_term`; index 0 or 1 stands for a state that holds nothing. What is above comes as committed entries once
-    /// this replica leads, which it does when its new term and its own first entry are persisted.
+    /// Opens a recovered single-member group. The engine's state includes the entries up to `applied`, whose term is
+    /// `applied_term`; index 0 or 1 means an empty state. Later entries are delivered as committed once this replica's
+    /// new term and first entry are persisted.
     pub fn open(
         &mut self,
         mut recovered: RecoveredGroup,
@@ -157,7 +157,7 @@ impl Host {
         applied_term: Term,
         durability: JournalKind,
     ) -> Result<(), ConsensusError> {
-        let (group, replica, living) = (recovered.group, recovered.replica, recovered.living.clone());
+        let (group, replica, live) = (recovered.group, recovered.replica, recovered.live.clone());
         self.check_new(group, replica)?;
         // The library does not campaign while a committed configuration is unapplied. The election commits it again.
         let is_unapplied_change = |entry: &&Entry| entry.kind == EntryKind::Configuration && entry.index > applied;
@@ -167,60 +167,60 @@ impl Host {
         let log = check_sole(&recovered).and_then(|()| recovered_log(recovered, (applied, applied_term)));
         match log {
             Ok(log) => {
-                let state = self.make((group, replica), log, living, durability);
+                let state = self.new_group((group, replica), log, live, durability);
                 self.start(state, group);
                 Ok(())
             }
             Err(error) => {
-                self.hold_living(group, replica, living);
+                self.hold_live(group, replica, live);
                 Err(error)
             }
         }
     }
 
-    /// Keeps what the journals have of a replica that is not opened, until it is removed.
+    /// Keeps the journal records of an unopened replica live until it is removed.
     pub fn hold(&mut self, recovered: RecoveredGroup) {
-        self.hold_living(recovered.group, recovered.replica, recovered.living);
+        self.hold_live(recovered.group, recovered.replica, recovered.live);
     }
 
-    /// Nobody will read its entries here: they are not kept in memory for being carried alone.
-    fn hold_living(&mut self, group: GroupId, replica: ReplicaId, mut living: Living) {
-        living.applied(LogIndex::MAX);
-        self.held.insert(group, (replica, living));
+    /// The entries will never be read here, so they are not kept in memory just to be carried forward.
+    fn hold_live(&mut self, group: GroupId, replica: ReplicaId, mut live: LiveRecords) {
+        live.applied(LogIndex::MAX);
+        self.held.insert(group, (replica, live));
     }
 
-    /// Keeps everything in the journals for a replica of which something may be lost, until it is removed. There may be several of a
-    /// group: that an older one was removed may be among what was lost.
+    /// Pins both journals for a replica that may have lost records, until it is removed. A group may have several
+    /// suspects, since the lost records may include the removal of an older replica.
     pub fn suspect(&mut self, group: GroupId, replica: ReplicaId) {
         self.suspects.insert((group, replica));
     }
 
-    /// The replicas for whose sake the journals let nothing go.
+    /// The groups whose suspect replicas pin the journals.
     pub fn suspects(&self) -> impl Iterator<Item = GroupId> {
         self.suspects.iter().map(|(group, _)| *group)
     }
 
-    /// Appends a proposal to the group's log, keeping the bytes by reference. Committed when an entry with the returned
-    /// index and term is; nothing is promised before.
+    /// Appends a proposal to the group's log without copying it. It is committed when an entry with the returned index
+    /// and term is; there is no guarantee before that.
     pub fn propose(&mut self, group: GroupId, context: Bytes, data: Bytes) -> Result<Proposed, ProposeError> {
         if self.poisoned {
             return Err(ProposeError::Poisoned);
         }
-        self.rouse(group);
+        self.wake(group);
         let state = self.groups.get_mut(&group).ok_or(ProposeError::NoSuchGroup)?;
         let proposed = state.propose(context, data)?;
-        list(&mut self.listed, state, group);
+        schedule(&mut self.scheduled, state, group);
         Ok(proposed)
     }
 
-    /// Appends what is new to the journals and adds what happened to `events`. Gives the number of groups that were
-    /// looked at: those that had something, and no other.
+    /// Appends the scheduled groups' new records to the journals and adds their events to `events`. Returns the number
+    /// of groups visited.
     ///
-    /// A journal that refuses a record has failed, or the caller takes larger proposals than its journal: the host
-    /// poisons itself.
+    /// The host poisons itself if a journal refuses a record: the journal has failed, or the caller accepts proposals
+    /// that are too large for it.
     pub fn advance(&mut self, journals: &mut impl Append, events: &mut Vec<Event>) -> usize {
-        let round = std::mem::take(&mut self.listed);
-        // The one door to the journals and to the engine: closed for good by a poison, whatever else is still called.
+        let round = std::mem::take(&mut self.scheduled);
+        // All records and events pass through here, so poisoning stops them regardless of later calls.
         if !self.poisoned && self.write(&round, journals, events).is_err() {
             self.poison();
         }
@@ -228,8 +228,8 @@ impl Host {
         round.len()
     }
 
-    /// A journal has confirmed everything up to a record: synced to the device, or for the buffered journal handed to
-    /// the operating system. What depended on it is told by the next [`Host::advance`].
+    /// Reports that a journal has confirmed its records up to `up_to`: synced, or for the buffered journal handed to
+    /// the operating system. The next [`Host::advance`] emits the resulting events.
     pub fn persisted(&mut self, journal: JournalKind, up_to: Sequence) {
         let (confirmed, waiting) = match journal {
             JournalKind::Synced => (&mut self.confirmed.synced, &mut self.waiting_synced),
@@ -240,9 +240,9 @@ impl Host {
             if let Some(state) = self.groups.get_mut(&group)
                 && state.settle(self.confirmed)
             {
-                list(&mut self.listed, state, group);
+                schedule(&mut self.scheduled, state, group);
             }
-            // Of what the first that is not done has written, a part may be confirmed.
+            // The first unfinished group was settled too, as its records may be partly confirmed.
             if sequence > up_to {
                 break;
             }
@@ -250,14 +250,15 @@ impl Host {
         }
     }
 
-    /// The buffered journal is on the device up to a record. Lets groups go that leave it ([`Host::set_durability`]).
+    /// Reports that the buffered journal is synced up to a record, which unblocks groups that are leaving it
+    /// ([`Host::set_durability`]).
     pub fn buffered_synced(&mut self, up_to: Sequence) {
         let on_device = &mut self.confirmed.buffered_on_device;
         *on_device = up_to.max(*on_device);
-        let (groups, confirmed, listed) = (&mut self.groups, self.confirmed, &mut self.listed);
+        let (groups, confirmed, scheduled) = (&mut self.groups, self.confirmed, &mut self.scheduled);
         self.leaving_buffered.retain(|group| match groups.get_mut(group) {
             Some(state) if state.may_leave_buffered(confirmed) => {
-                list(listed, state, *group);
+                schedule(scheduled, state, *group);
                 false
             }
             Some(_) => true,
@@ -265,7 +266,7 @@ impl Host {
         });
     }
 
-    /// The engine has applied the group's entries up to `index`, which were handed out: they leave memory.
+    /// Reports that the engine has applied the delivered entries up to `index`, which may now leave memory.
     pub fn applied(&mut self, group: GroupId, index: LogIndex) {
         if let Some(state) = self.groups.get_mut(&group) {
             state.applied(index);
@@ -284,21 +285,21 @@ impl Host {
         }
     }
 
-    /// Whether groups wait for a sync of the buffered journal, so that they can leave it. Until then nothing new of them is written.
+    /// Whether any group waits for a sync in order to leave the buffered journal. Its new entries are held until then.
     pub fn waits_to_leave_buffered(&self) -> bool {
         let mut leaving = self.leaving_buffered.iter().filter_map(|group| self.groups.get(group));
         leaving.any(|state| state.waits_to_leave_buffered(self.confirmed))
     }
 
-    /// Whether what is proposed to the group now is in no journal for a while, as it [changes](Self::set_durability) that.
+    /// Whether the group's new proposals are held back from the journals by a pending [switch](Self::set_durability).
     pub fn holds_proposals(&self, group: GroupId) -> bool {
         self.groups.get(&group).is_some_and(|state| state.holds_proposals(self.confirmed))
     }
 
-    /// Drops a group for good: its record of removal is written at the next [`Host::advance`], and no recovery gives it
-    /// back after that.
+    /// Drops a group permanently. The next [`Host::advance`] writes its removal record, after which recovery no longer
+    /// returns it.
     pub fn remove(&mut self, group: GroupId) {
-        self.rouse(group);
+        self.wake(group);
         let open = self.groups.remove(&group).filter(Group::is_written).map(|state| state.replica());
         let held = self.held.remove(&group).map(|(replica, _)| replica);
         let suspects = self.suspects.extract_if(suspects_of(group), |_| true).map(|(_, replica)| replica);
@@ -306,7 +307,8 @@ impl Host {
         self.ticking.remove(&group);
     }
 
-    /// Says durably, in the synced journal, that entries of the group may be in the buffered one. `None`: it is not open.
+    /// Records in the synced journal that entries of the group may be in the buffered one. `None` if the group is not
+    /// open.
     pub fn mark_buffered(
         &mut self,
         group: GroupId,
@@ -322,12 +324,14 @@ impl Host {
         }
     }
 
-    /// The engine's files have the group's log up to `base`, and what it made, durably: a start needs no earlier entry.
+    /// Records that the engine's files durably hold the log and its state up to `base`, so recovery needs no earlier
+    /// entry.
     pub fn mark_base(&mut self, group: GroupId, base: Base, journals: &mut impl Append) -> Result<(), AppendRefused> {
         self.groups.get_mut(&group).map_or(Ok(()), |state| state.mark_base(base, journals))
     }
 
-    /// The same where the files have more than the log, up to `next_offset`, as they were copied: what the log has applied is not needed.
+    /// Records the applied index as the base after a snapshot transfer has extended the files beyond the log, up to
+    /// `next_offset`.
     pub fn mark_applied(
         &mut self,
         group: GroupId,
@@ -337,15 +341,15 @@ impl Host {
         self.groups.get_mut(&group).map_or(Ok(()), |state| state.mark_applied(next_offset, journals))
     }
 
-    /// Data of the group's entries went into the engine's files, and their records refer to it: they cannot be carried
-    /// forward as they were proposed.
-    pub fn went_external(&mut self, group: GroupId) {
+    /// Reports that entry data went to the engine's files and the journal records refer to it. Those entries can no
+    /// longer be carried forward as proposed.
+    pub fn mark_external(&mut self, group: GroupId) {
         if let Some(state) = self.groups.get_mut(&group) {
-            state.living_mut().keep_nothing();
+            state.live_mut().clear_kept();
         }
     }
 
-    /// The group's entries from an index on that were given to the journals. Applied ones may be missing.
+    /// The group's journaled entries from an index on. Applied ones may be missing.
     pub fn entries_from(&self, group: GroupId, from: LogIndex) -> impl Iterator<Item = Entry> {
         self.groups.get(&group).into_iter().flat_map(move |state| state.log().entries_from(from))
     }
@@ -357,48 +361,46 @@ impl Host {
         range: RangeInclusive<LogIndex>,
         journals: &mut impl Append,
     ) -> Result<(), AppendRefused> {
-        self.groups
-            .get(&group)
-            .map_or(Ok(()), |state| state.living().rewrite((group, state.replica()), range, journals))
+        self.groups.get(&group).map_or(Ok(()), |state| state.live().rewrite((group, state.replica()), range, journals))
     }
 
-    /// The lowest record of a journal that a group needs; `None` when none needs any. Not to be asked while the record of
-    /// a removal is not appended yet: until it is durable, the removed group's records have to stay; nor while there are
-    /// [suspects](Self::suspects), which need all.
+    /// The oldest live record of a journal, if any. Not valid while a removal record is unwritten, since the removed
+    /// group's records must stay until it is durable, nor while there are [suspects](Self::suspects), which pin all
+    /// records.
     pub fn floor(&self, journal: JournalKind) -> Option<Sequence> {
-        self.all_living().filter_map(|(_, living)| living.floor(journal)).min()
+        self.all_live().filter_map(|(_, live)| live.floor(journal)).min()
     }
 
-    /// Whether everything that was removed is said in the journal.
+    /// Whether a removal record has yet to be appended.
     pub fn has_unwritten_removals(&self) -> bool {
         !self.removed.is_empty()
     }
 
-    /// The groups that need records of a journal up to `up_to`, by id, and how each can do without.
+    /// The groups with live records up to `up_to` in a journal, sorted by id, and how each can release them.
     pub fn laggards(&self, journal: JournalKind, up_to: Sequence) -> Vec<(GroupId, Laggard)> {
-        let lags = |(group, living): (GroupId, &Living)| {
-            living.floor(journal).filter(|floor| *floor <= up_to)?;
-            let entries = living.entries_floor(journal).is_some_and(|floor| floor <= up_to);
-            let how = match living.long_end_bytes() {
+        let lags = |(group, live): (GroupId, &LiveRecords)| {
+            live.floor(journal).filter(|floor| *floor <= up_to)?;
+            let entries = live.entries_floor(journal).is_some_and(|floor| floor <= up_to);
+            let how = match live.uncommitted_tail_bytes() {
                 _ if !entries => Laggard::Carry,
-                _ if !living.can_carry() => Laggard::WriteDown,
-                Some(_) => Laggard::CarryLong,
+                _ if !live.can_carry() => Laggard::Checkpoint,
+                Some(_) => Laggard::CarryUncommitted,
                 None => Laggard::Carry,
             };
             Some((group, how))
         };
-        let mut laggards: Vec<_> = self.all_living().filter_map(lags).collect();
+        let mut laggards: Vec<_> = self.all_live().filter_map(lags).collect();
         laggards.sort_unstable_by_key(|(group, _)| *group);
         laggards
     }
 
-    /// The bytes of entries that no majority has confirmed, of all groups that have more than a few.
-    pub fn long_ends_bytes(&self) -> u64 {
-        self.all_living().filter_map(|(_, living)| living.long_end_bytes()).sum()
+    /// The total bytes of uncommitted entries in the groups that have more than a few.
+    pub fn uncommitted_tails_bytes(&self) -> u64 {
+        self.all_live().filter_map(|(_, live)| live.uncommitted_tail_bytes()).sum()
     }
 
-    /// Appends once more what a journal has of the group up to `up_to`, with the same meaning. Gives how many records that
-    /// took.
+    /// Appends the group's live records up to `up_to` to a journal again, with the same meaning. Returns the number of
+    /// records.
     pub fn carry(
         &mut self,
         group: GroupId,
@@ -406,21 +408,21 @@ impl Host {
         up_to: Sequence,
         journals: &mut impl Append,
     ) -> Result<u64, AppendRefused> {
-        let (replica, living) = match (self.groups.get_mut(&group), self.held.get_mut(&group)) {
-            (Some(state), _) => (state.replica(), state.living_mut()),
-            (None, Some((replica, living))) => (*replica, living),
+        let (replica, live) = match (self.groups.get_mut(&group), self.held.get_mut(&group)) {
+            (Some(state), _) => (state.replica(), state.live_mut()),
+            (None, Some((replica, live))) => (*replica, live),
             (None, None) => return Ok(0),
         };
-        living.carry((group, replica), journal, up_to, journals)
+        live.carry((group, replica), journal, up_to, journals)
     }
 
-    fn all_living(&self) -> impl Iterator<Item = (GroupId, &Living)> {
-        let held = self.held.iter().map(|(group, (_, living))| (*group, living));
-        self.groups.iter().map(|(group, state)| (*group, state.living())).chain(held)
+    fn all_live(&self) -> impl Iterator<Item = (GroupId, &LiveRecords)> {
+        let held = self.held.iter().map(|(group, (_, live))| (*group, live));
+        self.groups.iter().map(|(group, state)| (*group, state.live())).chain(held)
     }
 
-    /// The shard's journal failed: all groups step down, nothing is taken or committed any more. The next
-    /// [`Host::advance`] tells who led.
+    /// Handles a failed journal: all groups step down, and no more entries are accepted or committed. The next
+    /// [`Host::advance`] reports the former leaders.
     pub fn poison(&mut self) {
         if std::mem::replace(&mut self.poisoned, true) {
             return;
@@ -434,7 +436,7 @@ impl Host {
         }
     }
 
-    /// Whether the host takes nothing any more: its journal failed, or refused a record.
+    /// Whether the host has stopped because its journal failed or refused a record.
     pub fn is_poisoned(&self) -> bool {
         self.poisoned
     }
@@ -459,19 +461,19 @@ impl Host {
         if replica == ReplicaId(0) { Err(ConsensusError::InvalidReplica { group }) } else { Ok(()) }
     }
 
-    fn make(&self, ids: (GroupId, ReplicaId), log: Log, living: Living, durability: JournalKind) -> Group {
-        Group::new(ids, log, living, durability, &self.logger)
+    fn new_group(&self, ids: (GroupId, ReplicaId), log: Log, live: LiveRecords, durability: JournalKind) -> Group {
+        Group::new(ids, log, live, durability, &self.logger)
     }
 
-    /// Lets a group begin whose only voter is this replica.
+    /// Starts a group whose only voter is this replica.
     fn start(&mut self, mut state: Group, group: GroupId) {
         state.campaign();
         self.add(state, group);
     }
 
     fn add(&mut self, mut state: Group, group: GroupId) {
-        state.willingness = self.willingness;
-        list(&mut self.listed, &mut state, group);
+        state.eligibility = self.eligibility;
+        schedule(&mut self.scheduled, &mut state, group);
         self.groups.insert(group, state);
     }
 
@@ -487,10 +489,10 @@ impl Host {
         }
         for group in round {
             let Some(state) = self.groups.get_mut(group) else { continue };
-            state.listed = false;
+            state.scheduled = false;
             let written = state.drain(self.confirmed, journals, events)?;
             state.mark_lost(journals)?;
-            state.post(&mut self.outgoing);
+            state.flush_outbox(&mut self.outgoing);
             if state.ticks != state.has_peers() {
                 state.ticks = state.has_peers();
                 if state.ticks {
@@ -510,7 +512,7 @@ impl Host {
     }
 }
 
-/// All that there may be of a group.
+/// The key range of all replicas of a group.
 fn suspects_of(group: GroupId) -> RangeInclusive<(GroupId, ReplicaId)> {
     (group, ReplicaId(0))..=(group, ReplicaId(u64::MAX))
 }
@@ -523,10 +525,10 @@ fn check_sole(recovered: &RecoveredGroup) -> Result<(), ConsensusError> {
     Err(ConsensusError::NotSoleVoter { group: *group, replica: *replica, voters: configuration.voters.len() })
 }
 
-/// The log of a recovered group, if the library can take it.
+/// Builds a recovered group's log, if it is valid for the library.
 fn recovered_log(recovered: RecoveredGroup, applied: (LogIndex, Term)) -> Result<Log, ConsensusError> {
     let RecoveredGroup { group, term, vote, commit, entries, configuration, base, .. } = recovered;
-    if let Some(what) = configuration.fault() {
+    if let Some(what) = configuration.validation_error() {
         return Err(ConsensusError::Configuration { group, what });
     }
     if term >= TERM_MAX {
@@ -536,10 +538,10 @@ fn recovered_log(recovered: RecoveredGroup, applied: (LogIndex, Term)) -> Result
     Log::recovered(group, state, &configuration, (base.index, entries), applied)
 }
 
-/// Puts a group on the list of those that have something, once.
-fn list(listed: &mut Vec<GroupId>, state: &mut Group, group: GroupId) {
-    if !std::mem::replace(&mut state.listed, true) {
-        listed.push(group);
+/// Schedules a group for the next round, at most once.
+fn schedule(scheduled: &mut Vec<GroupId>, state: &mut Group, group: GroupId) {
+    if !std::mem::replace(&mut state.scheduled, true) {
+        scheduled.push(group);
     }
 }
 

@@ -1,12 +1,11 @@
-//! Many Raft groups in one shard: what is written before what is answered, and what a restart makes of it.
+//! Multi-Raft for one shard: persistence order, replication and recovery.
 //!
-//! Pure: the [`Host`] is told what happened (a proposal, a journal write that was confirmed, an entry that was applied)
-//! and says what to append to the shard's journals and what is committed. The algorithm is the `raft` crate's; ours is
-//! the persistence order, the bounds, the records, and the care at the crate's edges: whatever would make it panic is
-//! checked here first.
+//! The crate is pure. The [`Host`] takes inputs (a proposal, a confirmed journal write, an applied entry) and produces
+//! journal records and committed entries. The `raft` crate supplies the algorithm. This crate adds the persistence
+//! order, the limits, the record formats, and validation of every input that would make the library panic.
 //!
-//! A group may have its replicas on several nodes. Then they elect a leader, and what they say to each other goes out and
-//! comes in through the host too, in the words of `lockgate_wire::replication`.
+//! A group may have replicas on several nodes. Their messages also pass through the host, as
+//! `lockgate_wire::replication` types.
 //!
 //! A group lives on the shard of its replica, from [`Host::bootstrap`], [`Host::join`], [`Host::open`] or
 //! [`Host::rejoin`] to [`Host::remove`].
@@ -18,7 +17,7 @@ mod error;
 mod event;
 mod group;
 mod host;
-mod living;
+mod live;
 mod log;
 mod message;
 mod record;
@@ -29,9 +28,9 @@ pub use election::{LEASE_MS, TICK_MS};
 pub use entry::{Entry, EntryKind};
 pub use error::{ChangeError, ConsensusError, Damage, ProposeError};
 pub use event::{Event, GroupStatus, Proposed, Role};
-pub use group::{Follower, UNCOMMITTED_BYTES_MAX, Willingness, founding_snapshot};
+pub use group::{Eligibility, Follower, UNCOMMITTED_BYTES_MAX, bootstrap_snapshot};
 pub use host::{Append, Host, Laggard, Nodes};
-pub use living::Base;
+pub use live::Base;
 pub use log::RETAINED_BYTES_MAX;
 pub use record::{BUFFERED_MARK, ENTRY_HEAD_BYTES, LOG_INDEX_MAX, TERM_MAX, entry_of, external_body};
 pub use recovery::{RecoveredGroup, Recovery, SuspectGroup};

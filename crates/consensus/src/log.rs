@@ -1,8 +1,8 @@
-//! The part of a group's log that the library reads: everything above the applied index, in memory.
+//! The library's `Storage`: a group's unapplied entries, in memory.
 //!
-//! An entry is here from the moment its write was planned until the engine has applied it, and with followers until they
-//! all have it or there are too many. Of what is below, only the last term is kept. So the library's storage never has to
-//! say "not available just now"; who needs what is no longer here gets a snapshot.
+//! An entry stays here from the planning of its write until the engine has applied it. In a replicated group it stays
+//! until all followers have it or a limit is reached. Of compacted entries, only the last term is kept. So entries are
+//! never temporarily unavailable: a follower that needs compacted ones gets a snapshot.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -14,34 +14,34 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use crate::record::{self, HardState, SNAPSHOT_INDEX, SNAPSHOT_TERM};
 use crate::{Configuration, ConsensusError, Entry, EntryKind};
 
-/// The most bytes of applied entries that a replica keeps for followers that lack them.
+/// The most bytes of applied entries that a replica retains for lagging followers.
 pub const RETAINED_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The most bytes of them that all replicas of a host keep together: a node that is away for an hour lacks entries of thousands of groups.
-pub(crate) const RETAINED_TOGETHER_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The same limit for all replicas of a host together: a node that is down for an hour lags in thousands of groups.
+pub(crate) const HOST_RETAINED_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The most bytes of them during a snapshot transfer, unless the state is larger.
 const KEPT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// What an entry counts beside its context and data.
+/// The per-entry overhead charged in addition to context and data.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// A group's tail, with the state that the library starts from.
 pub(crate) struct Log {
-    /// What the library is told once, when the group opens.
+    /// The state that the library reads once, when the group opens.
     initial: RaftState,
-    /// The last index that is no longer here: applied, or the virtual snapshot.
+    /// The index and term of the last compacted entry, or of the virtual snapshot.
     compacted: (u64, u64),
-    /// Everything above, without a gap.
+    /// All later entries, without a gap.
     entries: VecDeque<eraftpb::Entry>,
     applied: u64,
-    /// The bytes of what is applied and still here.
+    /// The bytes of the retained applied entries.
     retained_bytes: usize,
-    /// Up to here the log may hold what the engine put in the place of entries: nothing for other replicas.
+    /// Entries up to here may hold references to the engine's files instead of data, and cannot be sent to followers.
     external_until: u64,
-    /// Entries behind it stay, also if they are more than a few: somebody is being brought what is before.
-    kept_behind: u64,
+    /// Entries after this index are retained beyond the usual limit, for a snapshot transfer.
+    retained_after: u64,
     kept_bytes_max: usize,
-    /// A follower that asked for what is no longer here; 0 is nobody.
+    /// A follower that needed compacted entries; 0 if none.
     lagging: Cell<u64>,
-    /// What such a follower may have instead.
+    /// The snapshot offered to such a follower.
     offered: Option<Box<(u64, eraftpb::Snapshot)>>,
 }
 
@@ -52,7 +52,7 @@ impl Log {
         Self::new(initial(state, configuration), (SNAPSHOT_INDEX.0, SNAPSHOT_TERM.0), VecDeque::new())
     }
 
-    /// A log of which everything up to `compacted` is applied.
+    /// A log that is applied up to `compacted`.
     fn new(initial: RaftState, compacted: (u64, u64), entries: VecDeque<eraftpb::Entry>) -> Self {
         Self {
             initial,
@@ -61,15 +61,15 @@ impl Log {
             applied: compacted.0,
             retained_bytes: 0,
             external_until: 0,
-            kept_behind: u64::MAX,
+            retained_after: u64::MAX,
             kept_bytes_max: KEPT_BYTES_MAX,
             lagging: Cell::new(0),
             offered: None,
         }
     }
 
-    /// A log as it was recovered, applied up to an index that it holds or directly precedes; without entries it ends at its
-    /// base. Whatever would make the library panic is refused here ([`check`]).
+    /// A recovered log, applied up to an index that it holds or directly follows. Without entries it ends at its base.
+    /// [`check`] rejects logs that would make the library panic.
     pub(crate) fn recovered(
         group: GroupId,
         state: HardState,
@@ -82,7 +82,7 @@ impl Log {
         let last = entries.last().map_or(base, |entry| entry.index);
         let external = entries.iter().rev().find(|entry| entry.kind == EntryKind::External);
         let external_until = external.map_or(0, |entry| entry.index.0);
-        // Followers may lack a little of what is applied here.
+        // Retain some applied entries, since followers may lag a little.
         let compacted = if configuration.is_sole() {
             (applied.0, applied_term.0)
         } else {
@@ -97,7 +97,7 @@ impl Log {
         Ok(log)
     }
 
-    /// The last index that is no longer here.
+    /// The last compacted index.
     pub(crate) fn compacted(&self) -> LogIndex {
         LogIndex(self.compacted.0)
     }
@@ -106,7 +106,7 @@ impl Log {
         LogIndex(self.applied)
     }
 
-    /// The last entry that followers cannot get from here any more.
+    /// The last entry that can no longer be sent to followers.
     pub(crate) fn sends_after(&self) -> LogIndex {
         self.compacted().max(LogIndex(self.external_until))
     }
@@ -121,7 +121,7 @@ impl Log {
         self.entries.range(first..).cloned().map(Entry::from_library)
     }
 
-    /// Takes entries over, whose write was just planned. What is at their indices and above goes.
+    /// Appends entries whose write was just planned, replacing any at or above their indices.
     pub(crate) fn append(&mut self, entries: Vec<eraftpb::Entry>) {
         let Some(first) = entries.first() else { return };
         assert!(first.index > self.applied, "an applied entry is never overwritten");
@@ -131,7 +131,7 @@ impl Log {
         self.entries.extend(entries);
     }
 
-    /// Forgets what the engine has applied.
+    /// Drops the applied entries.
     pub(crate) fn compact(&mut self, applied: LogIndex) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= applied.0) {
             self.compacted = (entry.index, entry.term);
@@ -139,14 +139,14 @@ impl Log {
         (self.applied, self.retained_bytes) = (self.applied.max(applied.0), 0);
     }
 
-    /// Forgets what the engine has applied and all replicas have, and of the rest the oldest if that is too much.
+    /// Drops the applied entries that all replicas have, and the oldest other applied ones while over the limit.
     pub(crate) fn retain(&mut self, applied: LogIndex, everywhere: LogIndex) {
         let before = self.applied;
         self.applied = applied.0.max(before);
         let [from, until] = [before, self.applied].map(|index| (index - self.compacted.0) as usize);
         self.retained_bytes += self.entries.range(from..until).map(weight).sum::<usize>();
         while let Some(entry) = self.entries.pop_front_if(|entry| {
-            let is_kept = entry.index > self.kept_behind && self.retained_bytes <= self.kept_bytes_max;
+            let is_kept = entry.index > self.retained_after && self.retained_bytes <= self.kept_bytes_max;
             let is_needed = is_kept || entry.index > everywhere.0 && self.retained_bytes <= RETAINED_BYTES_MAX;
             entry.index <= self.applied && !is_needed
         }) {
@@ -155,14 +155,14 @@ impl Log {
         }
     }
 
-    /// The bytes of what is applied and here for followers alone.
+    /// The bytes of applied entries retained for followers.
     pub(crate) fn retained_bytes(&self) -> usize {
         self.retained_bytes
     }
 
-    /// Forgets the oldest of that while it is more than this, but for what somebody needs next who is being brought what is before.
+    /// Drops the oldest retained entries down to `bytes`, except those that a snapshot transfer needs.
     pub(crate) fn retain_at_most(&mut self, bytes: usize) {
-        let may_go = self.applied.min(self.kept_behind);
+        let may_go = self.applied.min(self.retained_after);
         while self.retained_bytes > bytes
             && let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= may_go)
         {
@@ -171,36 +171,36 @@ impl Log {
         }
     }
 
-    /// Entries behind this one stay for a follower, as do those for others; nothing more does with `None`.
-    pub(crate) fn keep_behind(&mut self, index: Option<LogIndex>) {
-        self.kept_behind = index.map_or(u64::MAX, |index| index.0.min(self.kept_behind));
+    /// Retains the entries after `index`, in addition to those for other transfers. `None` ends all such retention.
+    pub(crate) fn retain_after(&mut self, index: Option<LogIndex>) {
+        self.retained_after = index.map_or(u64::MAX, |index| index.0.min(self.retained_after));
         if index.is_none() {
             self.kept_bytes_max = KEPT_BYTES_MAX;
         }
     }
 
-    /// Raises the bound on what [`Self::keep_behind`] keeps, until that ends.
+    /// Raises the limit for [`Self::retain_after`] until that retention ends.
     pub(crate) fn keep_up_to(&mut self, bytes: usize) {
         self.kept_bytes_max = self.kept_bytes_max.max(bytes);
     }
 
-    /// A snapshot takes the place of everything.
+    /// Replaces the whole log with a snapshot.
     pub(crate) fn install(&mut self, index: u64, term: u64) {
         self.entries.clear();
         (self.compacted, self.applied, self.retained_bytes) = ((index, term), index, 0);
     }
 
-    /// A follower that asked for what is no longer here, and for which nothing fits that was offered.
+    /// Takes the follower that needed compacted entries and had no usable snapshot on offer.
     pub(crate) fn take_lagging(&mut self) -> Option<ReplicaId> {
         Some(ReplicaId(self.lagging.take())).filter(|replica| *replica != ReplicaId(0))
     }
 
-    /// Has a snapshot ready for a follower. It takes the place of an earlier one.
+    /// Offers a snapshot to a follower, replacing any earlier offer.
     pub(crate) fn offer(&mut self, to: ReplicaId, snapshot: eraftpb::Snapshot) {
         self.offered = Some(Box::new((to.0, snapshot)));
     }
 
-    /// The follower did not take what was offered: it needs to be brought anew.
+    /// Withdraws an offer that the follower did not take, so that it gets a new transfer.
     pub(crate) fn withdraw(&mut self, to: ReplicaId) {
         self.offered.take_if(|offer| offer.0 == to.0);
     }
@@ -210,8 +210,8 @@ fn weight(entry: &eraftpb::Entry) -> usize {
     ENTRY_OVERHEAD_BYTES + entry.context.len() + entry.data.len()
 }
 
-/// The place in a recovered log behind which applied entries are kept for followers: the first of the last that are few
-/// enough and that the journal has as they were proposed. Its term is known, as it is there itself.
+/// The position in a recovered log after which applied entries are retained for followers: the start of the longest
+/// applied suffix that fits the limit and has no external entry. That entry is in the log, so its term is known.
 fn retained_from(entries: &[Entry], applied: LogIndex) -> Option<(u64, u64)> {
     let mut bytes = 0;
     let is_kept = |entry: &&Entry| {
@@ -226,7 +226,8 @@ fn at_least_the_snapshot(applied: (LogIndex, Term)) -> (LogIndex, Term) {
     if applied.0 <= SNAPSHOT_INDEX { (SNAPSHOT_INDEX, SNAPSHOT_TERM) } else { applied }
 }
 
-/// Whether a log with this base goes on from what is applied: no applied index above the last entry, no gap, no falling term.
+/// Checks that a log with this base continues from the applied state: no applied index above the last entry, no gap, no
+/// decreasing term.
 pub(crate) fn check(
     group: GroupId,
     term: Term,
@@ -292,7 +293,7 @@ impl Storage for Log {
         Ok(self.initial.clone())
     }
 
-    /// The range, or as much of it as has this size, by reference; at least one entry.
+    /// Returns the range without copying, cut to `max_size` but with at least one entry.
     fn entries(
         &self,
         low: u64,
@@ -300,7 +301,7 @@ impl Storage for Log {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<eraftpb::Entry>> {
-        // Only what is for followers may be asked for once more, says the library.
+        // The library allows an asynchronous fetch only for entries that it sends to followers.
         if context.can_async() && low <= self.external_until {
             return Err(StorageError::Compacted.into());
         }
@@ -315,7 +316,7 @@ impl Storage for Log {
             bytes += weight(entry) as u64;
             is_first || bytes <= max
         };
-        // Counted first: of an unknown number the first takes memory for four, and mostly there is one.
+        // Count first: collecting an iterator of unknown length allocates for four entries, and usually there is one.
         let count = self.entries.range(from..until).take_while(fits).count();
         Ok(self.entries.range(from..from + count).cloned().collect())
     }
@@ -337,7 +338,7 @@ impl Storage for Log {
         Ok(self.last().0)
     }
 
-    /// For a follower that is too far behind: what was offered for it, if the log goes on from there.
+    /// Returns the snapshot offered to this follower, if the log continues from it.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
         match self.offered.as_deref() {
             Some((replica, snapshot)) if *replica == to && snapshot.get_metadata().index >= self.sends_after().0 => {

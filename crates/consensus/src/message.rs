@@ -1,7 +1,7 @@
-//! The library's messages in the words of the wire, and back.
+//! Conversion between the library's messages and the wire's.
 //!
-//! What the library would forward to a leader (proposals, reads, wishes for a transfer) has no words there: nobody
-//! proposes in another's name.
+//! Messages that the library would forward to a leader (proposals, reads, transfer requests) have no wire form, since
+//! replicas never forward them.
 
 use bytes::Bytes;
 use lockgate_wire::replication::{Election, Envelope, LogEntry, Message, Position};
@@ -10,21 +10,21 @@ use raft::eraftpb::{self, EntryType, MessageType, Snapshot, SnapshotMetadata};
 
 use crate::{Configuration, record};
 
-/// What heartbeats and answers say beside what the library does.
+/// The fields that heartbeats and responses carry in addition to the library's.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Pulse {
-    /// When they are sent.
+pub(crate) struct Piggyback {
+    /// The send time.
     pub(crate) sent: MonoTime,
-    /// What all replicas have.
+    /// The last index that all replicas have.
     pub(crate) everywhere: LogIndex,
-    /// Whether this replica's journal has room for publishes.
+    /// Whether this replica's journal has space for publishes.
     pub(crate) has_room: bool,
-    /// Whether this replica would lead.
+    /// Whether this replica is eligible to lead.
     pub(crate) would_lead: bool,
 }
 
-/// A message to be sent; `None` for what is never sent.
-pub(crate) fn to_wire(group: GroupId, mut message: eraftpb::Message, pulse: Pulse) -> Option<Envelope> {
+/// Converts an outgoing message; `None` for types that are never sent.
+pub(crate) fn to_wire(group: GroupId, mut message: eraftpb::Message, piggyback: Piggyback) -> Option<Envelope> {
     let at = |index, term| Position { index: LogIndex(index), term: Term(term) };
     let commit = LogIndex(message.commit);
     let body = match message.get_msg_type() {
@@ -38,15 +38,15 @@ pub(crate) fn to_wire(group: GroupId, mut message: eraftpb::Message, pulse: Puls
             Message::Refused { after: LogIndex(message.index), hint, commit }
         }
         MessageType::MsgAppendResponse => {
-            Message::Appended { last: LogIndex(message.index), commit, has_room: pulse.has_room }
+            Message::Appended { last: LogIndex(message.index), commit, has_room: piggyback.has_room }
         }
         MessageType::MsgHeartbeat => {
-            let Pulse { sent, everywhere, .. } = pulse;
+            let Piggyback { sent, everywhere, .. } = piggyback;
             Message::Heartbeat { commit, everywhere, sent }
         }
         MessageType::MsgHeartbeatResponse => {
             let sent = message.context.first_chunk().map_or(0, |sent| u64::from_le_bytes(*sent));
-            let Pulse { has_room, would_lead, .. } = pulse;
+            let Piggyback { has_room, would_lead, .. } = piggyback;
             Message::HeartbeatSeen { commit, sent: MonoTime(sent), has_room, would_lead }
         }
         kind @ (MessageType::MsgRequestVote | MessageType::MsgRequestPreVote) => Message::VoteRequest {
@@ -78,7 +78,7 @@ pub(crate) fn to_wire(group: GroupId, mut message: eraftpb::Message, pulse: Puls
     Some(Envelope { group, from, to, term, message: body })
 }
 
-/// A message that was received. Of a snapshot the configuration was [checked](record::decode_members) before.
+/// Converts an incoming message. A snapshot's configuration must have been [checked](record::decode_members).
 pub(crate) fn to_library(envelope: Envelope) -> eraftpb::Message {
     let Envelope { from, to, term, message: body, .. } = envelope;
     let mut message = eraftpb::Message { from: from.0, to: to.0, term: term.0, ..eraftpb::Message::default() };
@@ -101,7 +101,7 @@ pub(crate) fn to_library(envelope: Envelope) -> eraftpb::Message {
         }
         Message::Heartbeat { commit, sent, .. } => {
             message.commit = commit.0;
-            // The library puts it into the answer.
+            // The library echoes the context in its response.
             message.context = Bytes::copy_from_slice(&sent.0.to_le_bytes());
             MessageType::MsgHeartbeat
         }
@@ -128,7 +128,7 @@ pub(crate) fn to_library(envelope: Envelope) -> eraftpb::Message {
         }
         Message::TakeOver => MessageType::MsgTimeoutNow,
         Message::Rest { .. } | Message::Rests { .. } | Message::Pulse { .. } | Message::PulseSeen { .. } => {
-            unreachable!("no group is given what is for its host")
+            unreachable!("the host handles quiescence messages")
         }
     };
     message.set_msg_type(kind);

@@ -1,11 +1,11 @@
-//! The bodies of consensus's journal records: their layout, and the checks on what comes back from a disk.
+//! The layout and validation of this crate's journal record bodies.
 //!
-//! All numbers are little endian. A body is judged by itself here; what it means among the others is recovery's.
+//! All numbers are little endian. Each body is validated in isolation here; recovery relates it to the others.
 //!
 //! ```text
 //! bootstrap      configuration, then the engine's tag to the end
 //! entry          index u64, term u64, written in u64, kind u8, context length u32, context, data to the end
-//! external entry the same: what the engine put in the place of context and data
+//! external entry the same, with the engine's references in place of context and data
 //! hard state     term u64, vote u64, commit u64
 //! configuration  index u64, configuration
 //! truncate       from u64, term u64
@@ -13,11 +13,11 @@
 //! removed        nothing
 //! accepted       from u64, term u64 (a truncation), then a base if there is one; nothing in the buffered journal
 //! checkpoint     the text "buffered" (entries may be in the buffered journal), the text "lost" (this replica lost
-//!                something that it had vouched for), or a base: index u64, term u64, next offset u64
+//!                acknowledged data), or a base: index u64, term u64, next offset u64
 //! configuration within those: four times (count u16, replica ids u64 each): voters, learners, outgoing, learners next
 //! ```
 //!
-//! The data of an entry that changes the configuration is the next one, in the same layout.
+//! The data of a configuration entry is the next configuration, in the same layout.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lockgate_storage::journal::RecordKind;
@@ -25,7 +25,7 @@ use lockgate_wire::{LogIndex, Offset, ReplicaId, Term};
 
 use crate::{Base, Configuration, Entry, EntryKind};
 
-/// The largest index that is taken for one: far above what a log reaches, far below where sums overflow.
+/// The largest valid index: far above any real log, and far below arithmetic overflow.
 pub const LOG_INDEX_MAX: LogIndex = LogIndex::MAX;
 /// The largest term: it must fit a batch's leader epoch.
 pub const TERM_MAX: Term = Term::MAX;
@@ -39,25 +39,25 @@ pub(crate) const SNAPSHOT_INDEX: LogIndex = LogIndex(1);
 /// Its term.
 pub(crate) const SNAPSHOT_TERM: Term = Term(1);
 
-/// The body of a checkpoint mark that says: entries of this replica may be in the buffered journal.
+/// The body of the checkpoint mark that means: entries of this replica may be in the buffered journal.
 pub const BUFFERED_MARK: &[u8] = b"buffered";
-/// The body of one that says: this replica lost something that it had vouched for.
+/// The body of the checkpoint mark that means: this replica lost acknowledged data.
 pub(crate) const LOST_MARK: &[u8] = b"lost";
 
-/// Why a body is not what its record's kind says.
+/// Why a body is malformed.
 pub(crate) type Malformed = &'static str;
 
 /// Term and vote, with the commit index as it was when they changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct HardState {
     pub(crate) term: Term,
-    /// Whom this replica voted for in the term; 0 is nobody.
+    /// The vote in that term; 0 if none.
     pub(crate) vote: ReplicaId,
     pub(crate) commit: LogIndex,
 }
 
-/// An entry with the group's term at the time of writing. A later term's write at an index supersedes all that earlier
-/// terms wrote at it and above, in whichever journal: that is how two journals merge without a common order.
+/// An entry with the group's term at the time of writing. A later term's write at an index supersedes all writes of
+/// earlier terms from that index on, in both journals. This lets the journals merge without a common order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Written {
     pub(crate) written_in: Term,
@@ -65,8 +65,8 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    /// Whether the two are one entry. It may have been carried forward as it was proposed just before its data went into
-    /// the engine's files.
+    /// Whether the two are the same entry. It may have been carried forward in full just before its data went to the
+    /// engine's files.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let place = |written: &Self| (written.entry.index, written.entry.term, written.written_in);
         let is_external = |written: &Self| written.entry.kind == EntryKind::External;
@@ -75,7 +75,7 @@ impl Written {
     }
 }
 
-/// Everything from an index on that was written before a term is void.
+/// Voids the entries from an index on that were written before a term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Truncation {
     pub(crate) from: LogIndex,
@@ -83,13 +83,13 @@ pub(crate) struct Truncation {
 }
 
 impl Truncation {
-    /// Everything that was written before a term is void.
+    /// Voids all entries written before a term.
     pub(crate) fn whole(term: Term) -> Self {
         Self { from: LogIndex(SNAPSHOT_INDEX.0 + 1), term }
     }
 }
 
-/// A bootstrap's body: who takes part, and the engine's tag by reference.
+/// A bootstrap's body: the configuration, and the engine's tag by reference.
 pub(crate) fn encode_bootstrap(configuration: &Configuration, tag: Bytes) -> Vec<Bytes> {
     let mut head = BytesMut::new();
     put_configuration(&mut head, configuration);
@@ -106,12 +106,12 @@ pub(crate) fn record_kind(entry: &Entry) -> RecordKind {
     if entry.kind == EntryKind::External { RecordKind::ExternalEntry } else { RecordKind::Entry }
 }
 
-/// An entry in the pieces of `encode_entry`, before it was written.
+/// Decodes an entry from the unwritten pieces that `encode_entry` returned.
 pub fn entry_of(body: &[Bytes]) -> Option<Entry> {
     written_of(body).map(|written| written.entry)
 }
 
-/// The body of the record that has these in the place of the entry's context and data, which are in the engine's files.
+/// The body of an external record, with `context` and `data` referring to the entry's contents in the engine's files.
 pub fn external_body(body: &[Bytes], context: Bytes, data: Bytes) -> Option<Vec<Bytes>> {
     let Written { written_in, entry } = written_of(body)?;
     let mut head = BytesMut::with_capacity(ENTRY_HEAD_BYTES);
@@ -154,7 +154,7 @@ pub(crate) fn encode_entry(heads: &mut BytesMut, entry: Entry, written_in: Term)
     heads.put_u64_le(written_in.0);
     heads.put_u8(entry.kind as u8);
     heads.put_u32_le(u32::try_from(entry.context.len()).expect("bounded by UNCOMMITTED_BYTES_MAX in propose"));
-    // A buffer that is full goes as it is: to share one, as splitting does, takes another allocation.
+    // Take a full buffer whole: splitting would share it, which costs another allocation.
     let head = if heads.len() == heads.capacity() { std::mem::take(heads) } else { heads.split() };
     vec![head.freeze(), entry.context, entry.data]
 }
@@ -218,17 +218,17 @@ pub(crate) fn decode_configuration(mut body: Bytes) -> Result<(LogIndex, Configu
     Ok((index, all_of_configuration(body)?))
 }
 
-/// A configuration alone.
+/// Encodes a bare configuration.
 pub(crate) fn members(configuration: &Configuration) -> Bytes {
     let mut body = BytesMut::new();
     put_configuration(&mut body, configuration);
     body.freeze()
 }
 
-/// A configuration alone that the library can take.
+/// Decodes a bare configuration, and checks that the library accepts it.
 pub(crate) fn decode_members(body: Bytes) -> Result<Configuration, Malformed> {
     let configuration = all_of_configuration(body)?;
-    configuration.fault().map_or(Ok(configuration), Err)
+    configuration.validation_error().map_or(Ok(configuration), Err)
 }
 
 fn all_of_configuration(mut body: Bytes) -> Result<Configuration, Malformed> {
@@ -236,7 +236,7 @@ fn all_of_configuration(mut body: Bytes) -> Result<Configuration, Malformed> {
     if body.is_empty() { Ok(configuration) } else { Err("it is longer than its configuration") }
 }
 
-/// A snapshot took the place of the log up to its base, and everything that was written in earlier terms is void.
+/// A snapshot replaced the log up to its base, and voids all entries written in earlier terms.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Installed {
     pub(crate) base: Base,
@@ -286,8 +286,7 @@ pub(crate) fn decode_base(mut body: Bytes) -> Result<Base, Malformed> {
     Ok(Base { index, term, next_offset: Offset(body.get_u64_le()) })
 }
 
-/// What an operator accepted to be the group's log: everything up to the base is in the engine's files, and the cut is where
-/// the log ends.
+/// The log that an operator accepted in a repair: the engine's files cover it up to the base, and it ends at the cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Acceptance {
     pub(crate) base: Base,

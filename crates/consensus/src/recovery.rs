@@ -1,7 +1,7 @@
-//! What both journals hold, folded into the groups that live.
+//! Folds the records of both journals into the surviving groups.
 //!
-//! Each journal gives its records in its own order; between the two there is none. What decides is the term in which an
-//! entry was written ([`Written`]): within one term a group's log only grows.
+//! Each journal is ordered, but the two have no common order. Conflicts are resolved by the term in which an entry was
+//! written ([`Written`]): within one term a group's log only grows.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,40 +10,40 @@ use bytes::{Bytes, BytesMut};
 use lockgate_storage::journal::{Draft, JournalKind, RecordKind, RecoveredRecord, Sequence};
 use lockgate_wire::{GroupId, LogIndex, ReplicaId, Term};
 
-use crate::living::Living;
+use crate::live::LiveRecords;
 use crate::log::{self, check_order};
 use crate::record::{
     self, Acceptance, BUFFERED_MARK, HardState, Installed, LOST_MARK, Malformed, SNAPSHOT_TERM, Truncation, Written,
 };
 use crate::{Base, Configuration, ConsensusError, Entry, EntryKind};
 
-/// A group as the journals have it, to be given to [`crate::Host::open`].
+/// A group recovered from the journals, for [`crate::Host::open`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveredGroup {
     /// The group.
     pub group: GroupId,
     /// This replica's id.
     pub replica: ReplicaId,
-    /// What the engine gave at bootstrap.
+    /// The engine's tag from the bootstrap.
     pub tag: Bytes,
-    /// The term, never below one that anything of the group was written in.
+    /// The term, never below one in which a record of the group was written.
     pub term: Term,
-    /// Whom this replica voted for in that term; 0 is nobody.
+    /// The vote in that term; 0 if none.
     pub vote: ReplicaId,
-    /// What is known to be committed, at most the last index. A sole voter commits its whole log when it leads.
+    /// The known commit index, at most the last index. A sole voter commits its whole log when it leads.
     pub commit: LogIndex,
-    /// The log, in index order without a hole. It starts at 2, or later if older journal files were freed; then not after
-    /// the base's next.
+    /// The log, in index order without a hole. It starts at 2 or, if older journal files were freed, at most right
+    /// after the base.
     pub entries: Vec<Entry>,
-    /// Who takes part.
+    /// The members.
     pub configuration: Configuration,
-    /// Up to here the journals may have freed the log, as the engine's files have it.
+    /// The position that the engine's files cover. The journals may have freed the log up to it.
     pub base: Base,
-    /// Entries before it were not kept, as the engine [said](Recovery::keep_from) that it has them.
+    /// Earlier entries were dropped because the engine [has them](Recovery::keep_from).
     pub kept_from: LogIndex,
-    /// The term in which an operator accepted what was left of it; 0: the journals have no record of that.
+    /// The term in which an operator accepted the remaining log; 0 if the journals have no such record.
     pub accepted_in: Term,
-    pub(crate) living: Living,
+    pub(crate) live: LiveRecords,
 }
 
 impl RecoveredGroup {
@@ -52,12 +52,12 @@ impl RecoveredGroup {
         self.entries.last().map_or(self.base.index, |entry| entry.index.max(self.base.index))
     }
 
-    /// Whether the log goes on from a state that holds everything up to `applied`, an entry of `applied_term`.
+    /// Checks that the log continues from a state applied up to `applied`, an entry of `applied_term`.
     pub fn check(&self, applied: LogIndex, applied_term: Term) -> Result<(), ConsensusError> {
         log::check(self.group, self.term, (self.base.index, &self.entries), (applied, applied_term))
     }
 
-    /// The engine has applied this entry, so it was committed. One of another term in its place was not.
+    /// Raises the commit index to an entry that the engine has applied, unless the log has another term at that index.
     pub fn was_applied(&mut self, index: LogIndex, term: Term) {
         if (self.commit..=self.last_index()).contains(&index) && self.term_of(index) == term {
             self.commit = index;
@@ -69,44 +69,45 @@ impl RecoveredGroup {
         let at = self.entries.binary_search_by_key(&index, |entry| entry.index).ok();
         if let Some(entry) = at.map(|at| &mut self.entries[at]).filter(|entry| entry.kind == EntryKind::External) {
             *entry = Entry { kind: EntryKind::Normal, context, data, ..*entry };
-            self.living.replace_kept(entry);
+            self.live.replace_kept(entry);
         }
     }
 
-    /// The records that recover to this group, in their order and in the fewest: for a journal that is made anew.
+    /// The shortest record sequence that recovers to this group, for writing a new journal.
     pub fn into_drafts(self) -> impl Iterator<Item = Draft> {
         let end = self.last_index();
-        let Self { group, replica, term, vote, commit, entries, base, accepted_in, living, .. } = self;
+        let Self { group, replica, term, vote, commit, entries, base, accepted_in, live, .. } = self;
         let draft = move |kind, body| Draft { group, replica, kind, body };
-        let marks = [living.buffered_mark, living.base_mark, living.configuration_mark, living.lost_mark];
+        let marks = [live.buffered_mark, live.base_mark, live.configuration_mark, live.lost_mark];
         let are_marked = marks.map(|mark| mark > Sequence(0));
-        let are_there = [true, true].into_iter().chain(are_marked);
-        let heads = living.heads(HardState { term, vote, commit }).into_iter().zip(are_there);
-        let heads = heads.filter_map(move |((kind, body), is_there)| is_there.then(|| draft(kind, body)));
+        let are_present = [true, true].into_iter().chain(are_marked);
+        let heads = live.heads(HardState { term, vote, commit }).into_iter().zip(are_present);
+        let heads = heads.filter_map(move |((kind, body), is_present)| is_present.then(|| draft(kind, body)));
         let mut entry_heads = BytesMut::new();
-        // What was voided is not among them, so that each may count as written when it was proposed. Not now: a leader of this term may
-        // still bring others in their place.
+        // Voided entries are gone, so each entry can count as written in its own term. The current term would be wrong:
+        // its leader may still replace them.
         let entries = entries.into_iter().map(move |entry| {
             let (kind, written_in) = (record::record_kind(&entry), entry.term);
             draft(kind, record::encode_entry(&mut entry_heads, entry, written_in))
         });
-        // It is not told yet, maybe, that something was given up.
+        // Keep the acceptance, since the data loss may not have been reported yet.
         let cut = Truncation { from: LogIndex(end.0 + 1), term: accepted_in };
         let accepted = (accepted_in > Term(0)).then(|| record::encode_acceptance(Acceptance { base, cut }));
         heads.chain(entries).chain(accepted.map(|body| draft(RecordKind::Accepted, body)))
     }
 
-    /// The engine's files have everything up to `base`, durably: for [drafts](Self::into_drafts) that have no entry before it.
+    /// Sets the position that the engine's files durably cover, for [drafts](Self::into_drafts) without earlier
+    /// entries.
     pub fn set_base(&mut self, base: Base) {
         self.base = base;
-        self.living.set_base(base, self.living.base_mark.max(Sequence(1)));
+        self.live.set_base(base, self.live.base_mark.max(Sequence(1)));
     }
 
-    /// Makes this what is left of it: everything up to `base` is in the engine's files, the log goes up to `end`. Gives the
-    /// record of the synced journal that makes it so at every later start. It is one record, so that a crash leaves all of it
-    /// or nothing; the entries stay where they are.
+    /// Accepts the remaining log: the engine's files cover it up to `base`, and it ends at `end`. Returns the record
+    /// for the synced journal that makes this permanent. A single record keeps it atomic; the entries are not
+    /// rewritten.
     pub fn accept(&mut self, base: Base, end: LogIndex) -> Draft {
-        // Everything behind the end is void, as it was written in an earlier term.
+        // A new term voids all entries beyond the end, as they were written in earlier terms.
         let term = Term(self.term.max(base.term).0 + 1);
         (self.term, self.vote, self.accepted_in) = (term, self.replica, term);
         self.base = base;
@@ -119,32 +120,33 @@ impl RecoveredGroup {
         Draft { group, replica, kind: RecordKind::Accepted, body }
     }
 
-    /// A state that holds everything up to `applied` has the configuration of that place too, whose record may not have lived
-    /// to be read. Of several changes in a log all but the last are committed too, as a leader begins none before: with an older
-    /// configuration this replica could be elected by others that are long gone.
+    /// Adopts the newest configuration that is known to be committed, since a crash may have lost its own record. That
+    /// includes all applied changes, and all but the last change in the log, as a leader starts one only after the
+    /// previous has committed. With an older configuration, this replica could be elected by former members.
     pub(crate) fn configure_up_to(&mut self, applied: LogIndex) {
         let changes = self.entries.iter().rev().filter(|entry| entry.kind == EntryKind::Configuration);
         let newest = changes.enumerate().find(|(later, entry)| *later > 0 || entry.index <= applied);
         let newest = newest.map(|(_, entry)| entry);
-        let Some(newest) = newest.filter(|entry| entry.index > self.living.configured_at) else { return };
+        let Some(newest) = newest.filter(|entry| entry.index > self.live.configured_at) else { return };
         if let Ok(configuration) = record::decode_members(newest.data.clone()) {
-            (self.living.configured_at, self.living.configuration_mark) = (newest.index, Sequence(0));
-            self.living.configuration = configuration.clone();
+            (self.live.configured_at, self.live.configuration_mark) = (newest.index, Sequence(0));
+            self.live.configuration = configuration.clone();
             self.configuration = configuration;
         }
     }
 
-    /// The record of the buffered journal that ends its doubt; to be written once the other one is durable.
+    /// The record that clears the group's suspicion in the buffered journal. Write it once the synced journal's is
+    /// durable.
     pub fn accept_buffered(&self) -> Draft {
         Draft { group: self.group, replica: self.replica, kind: RecordKind::Accepted, body: Vec::new() }
     }
 
     /// Whether the buffered journal may have entries of the group.
     pub fn is_marked(&self) -> bool {
-        self.living.buffered_mark > Sequence(0)
+        self.live.buffered_mark > Sequence(0)
     }
 
-    /// The term of an entry; the virtual snapshot's for what the log no longer has.
+    /// The term of an entry; the virtual snapshot's if the log no longer has it.
     pub fn term_of(&self, index: LogIndex) -> Term {
         if index == self.base.index {
             return self.base.term;
@@ -154,14 +156,14 @@ impl RecoveredGroup {
     }
 }
 
-/// A replica of which a damaged journal may have lost something, or that was shown to have: nobody knows what its log is.
+/// A replica whose log is unknown: a damaged journal may have lost its records, or it is marked as having lost data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SuspectGroup {
     /// The group.
     pub group: GroupId,
     /// The replica.
     pub replica: ReplicaId,
-    /// What is left of it, if its bootstrap is: the entries may have holes.
+    /// Its remaining state, if the bootstrap record survived. The entries may have holes.
     pub left: Option<RecoveredGroup>,
 }
 
@@ -171,7 +173,7 @@ pub struct Recovery {
     replicas: BTreeMap<(GroupId, ReplicaId), Replica>,
 }
 
-/// What was seen of one replica so far.
+/// One replica's state so far.
 #[derive(Default)]
 struct Replica {
     bootstrap: Option<(Configuration, Bytes)>,
@@ -180,23 +182,24 @@ struct Replica {
     hard_state: HardState,
     /// Entries before it are not kept.
     keep_from: LogIndex,
-    /// The latest term in which one of those was written: it voids what is above as if it were kept.
+    /// The latest term in which a dropped entry was written. It voids older writes at higher indices as if the entry
+    /// were kept.
     forgotten: Term,
-    /// What those say of the configuration, and the term in which each was written.
+    /// The configuration changes among the dropped entries, with the term in which each was written.
     changes: BTreeMap<LogIndex, (Term, Configuration)>,
     /// By index; the term of writing never falls from one to the next.
     entries: BTreeMap<LogIndex, (JournalKind, Written)>,
     truncations: Vec<Truncation>,
-    /// The term of the newest record that an operator accepted what was left.
+    /// The term of the latest acceptance by an operator.
     accepted_in: Term,
-    living: Living,
-    /// Whether the synced journal, which holds the bootstrap, has anything of this replica.
+    live: LiveRecords,
+    /// Whether the synced journal, which holds the bootstrap, has any record of this replica.
     in_synced: bool,
     removed: bool,
 }
 
 impl Recovery {
-    /// Nothing folded yet.
+    /// An empty recovery.
     pub fn new() -> Self {
         Self::default()
     }
@@ -205,30 +208,30 @@ impl Recovery {
     pub fn fold(&mut self, journal: JournalKind, record: RecoveredRecord) -> Result<(), ConsensusError> {
         let RecoveredRecord { sequence, group, replica, kind, body, .. } = record;
         let state = self.replicas.entry((group, replica)).or_default();
-        // A start may go by an older catalog than the process before, and begin anew what that one removed for good.
+        // After a restart with an older catalog, the engine may recreate a replica that was removed permanently.
         if state.removed {
             return Ok(());
         }
         let bad = |what: Malformed| ConsensusError::BadRecord { group, journal, sequence, kind, what };
-        // The mark of the buffered journal may go ahead of the bootstrap.
+        // The buffered-journal marker may precede the bootstrap.
         if kind == RecordKind::CheckpointMark && body == BUFFERED_MARK {
-            state.living.buffered_mark = sequence;
+            state.live.buffered_mark = sequence;
             return Ok(());
         }
         state.in_synced |= journal == JournalKind::Synced;
         match kind {
             RecordKind::Bootstrap => {
                 state.bootstrap = Some(record::decode_bootstrap(body).map_err(bad)?);
-                state.living.bootstrap = sequence;
+                state.live.bootstrap = sequence;
             }
             RecordKind::Entry | RecordKind::ExternalEntry => {
                 let written = record::decode_entry_of(kind, body).map_err(bad)?;
-                state.living.read(journal, written.entry.index, sequence);
+                state.live.read(journal, written.entry.index, sequence);
                 state.entry(group, journal, written)?;
             }
             RecordKind::HardState => {
                 state.hard_state(group, record::decode_hard_state(body).map_err(bad)?)?;
-                state.living.hard_state = sequence;
+                state.live.hard_state = sequence;
             }
             RecordKind::Configuration => {
                 state.configuration(record::decode_configuration(body).map_err(bad)?, sequence);
@@ -236,48 +239,47 @@ impl Recovery {
             RecordKind::Truncate => {
                 state.truncate(record::decode_truncation(body).map_err(bad)?, sequence);
             }
-            RecordKind::CheckpointMark if body == LOST_MARK => state.living.lost_mark = sequence,
+            RecordKind::CheckpointMark if body == LOST_MARK => state.live.lost_mark = sequence,
             RecordKind::CheckpointMark => {
                 let base = record::decode_base(body).map_err(bad)?;
-                (state.living.base, state.living.base_mark) = (base, sequence);
+                (state.live.base, state.live.base_mark) = (base, sequence);
             }
             RecordKind::Removed => {
                 state.removed = true;
-                // It had taken the place of all before it. The record that one of those was removed may be damaged.
+                // It had replaced all older replicas, whose own removal records may be damaged.
                 let older = self.replicas.range_mut((group, ReplicaId(0))..(group, replica));
                 older.for_each(|(_, older)| older.removed = true);
             }
-            // Each journal has taken for itself that its doubt ends; the synced one says what the log is.
+            // This record only clears the suspicion in its own journal; the synced journal's defines the log.
             RecordKind::Accepted if journal == JournalKind::Buffered => {}
             RecordKind::Accepted => {
                 let Acceptance { base, cut } = record::decode_acceptance(body).map_err(bad)?;
                 state.truncate(cut, sequence);
                 state.accepted_in = cut.term;
-                // What comes in the place of what was given up may be an old leader's.
+                // The discarded indices may be refilled with an old leader's entries, which are not committed.
                 state.hard_state.commit = state.hard_state.commit.min(LogIndex(cut.from.0 - 1));
                 let mark = if base == Base::default() { Sequence(0) } else { sequence };
-                (state.living.base, state.living.base_mark) = (base, mark);
-                // What it had lost is given up.
-                state.living.lost_mark = Sequence(0);
+                (state.live.base, state.live.base_mark) = (base, mark);
+                // The loss is accepted.
+                state.live.lost_mark = Sequence(0);
             }
             RecordKind::SnapshotMark => {
                 let Installed { base, written_in, configuration } = record::decode_installed(body).map_err(bad)?;
                 state.truncate(Truncation::whole(written_in), sequence);
-                (state.living.base, state.living.base_mark) = (base, sequence);
+                (state.live.base, state.live.base_mark) = (base, sequence);
                 state.configuration((base.index, configuration), sequence);
             }
         }
         Ok(())
     }
 
-    /// What the engine gave at the replica's bootstrap, once that was folded.
+    /// The engine's tag for the replica, once its bootstrap was folded.
     pub fn tag(&self, group: GroupId, replica: ReplicaId) -> Option<Bytes> {
         self.replicas.get(&(group, replica))?.bootstrap.as_ref().map(|(_, tag)| tag.clone())
     }
 
-    /// The engine has everything before `index` on its disk, applied: such entries are not kept, now or later. Nothing
-    /// that was committed is ever void, so the engine's copy is the log's. An index below one that was said before says
-    /// nothing.
+    /// Drops the entries before `index`, now and later, because the engine has them applied on disk. Committed entries
+    /// are never voided, so the engine's copy equals the log's. An index below an earlier one is ignored.
     pub fn keep_from(&mut self, group: GroupId, replica: ReplicaId, index: LogIndex) {
         let state = self.replicas.entry((group, replica)).or_default();
         if index <= state.keep_from {
@@ -290,8 +292,8 @@ impl Recovery {
         dropped.into_values().for_each(|(_, written)| state.forget(written));
     }
 
-    /// Takes out the groups that are suspect, and replicas whose own records say that they lost something, whatever is left of them; what
-    /// remains may be [finished](Self::finish).
+    /// Removes and returns the suspect groups and the replicas that are marked as having lost data, in any state. The
+    /// rest may be [finished](Self::finish).
     pub fn take_suspects(&mut self, is_suspect: &dyn Fn(GroupId) -> bool) -> Vec<SuspectGroup> {
         let suspects = self.replicas.extract_if(.., |(group, _), state| is_suspect(*group) || state.is_lost());
         suspects
@@ -304,12 +306,12 @@ impl Recovery {
             .collect()
     }
 
-    /// The replicas that were removed, as far as the journals still say it. Their ids are never given again.
+    /// The replicas whose removal is still recorded in the journals. Their ids are never reused.
     pub fn removed(&self) -> BTreeSet<(GroupId, ReplicaId)> {
         self.replicas.iter().filter(|(_, state)| state.removed).map(|(ids, _)| *ids).collect()
     }
 
-    /// The groups that live, by id.
+    /// The surviving groups, by id.
     pub fn finish(self) -> Result<Vec<RecoveredGroup>, ConsensusError> {
         let mut groups: Vec<RecoveredGroup> = Vec::new();
         for ((group, replica), state) in self.replicas {
@@ -324,12 +326,12 @@ impl Recovery {
 }
 
 impl Replica {
-    /// Whether it was shown to have lost something, and nobody has removed it since.
+    /// Whether it is marked as having lost data, and has not been removed since.
     fn is_lost(&self) -> bool {
-        self.living.lost_mark > Sequence(0) && !self.removed
+        self.live.lost_mark > Sequence(0) && !self.removed
     }
 
-    /// Keeps the entry unless something written in a later term voids it, and drops what it voids.
+    /// Keeps the entry unless a write of a later term voids it, and drops the entries that it voids.
     fn entry(&mut self, group: GroupId, journal: JournalKind, new: Written) -> Result<(), ConsensusError> {
         let index = new.entry.index;
         if index < self.keep_from {
@@ -347,7 +349,7 @@ impl Replica {
         self.drop_older(index, new.written_in);
         match self.entries.entry(index) {
             Slot::Vacant(slot) => drop(slot.insert((journal, new))),
-            // The same entry again: carried forward within its journal. The later record says where its data is.
+            // The same entry, carried forward within its journal. The later record determines where its data is.
             Slot::Occupied(mut slot) if slot.get().1.is_same(&new) => slot.get_mut().1 = new,
             Slot::Occupied(_) => {
                 return Err(ConsensusError::Conflict { group, index, written_in: new.written_in });
@@ -356,7 +358,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Keeps nothing of an entry but the configuration that it brings, whose own record may not have lived to be read.
+    /// Drops an entry but keeps its configuration, whose own record may have been lost in a crash.
     fn forget(&mut self, Written { written_in, entry }: Written) {
         if entry.kind == EntryKind::Configuration
             && let Ok(configuration) = record::decode_members(entry.data)
@@ -368,10 +370,11 @@ impl Replica {
     fn truncate(&mut self, cut: Truncation, sequence: Sequence) {
         self.drop_older(cut.from, cut.term);
         self.truncations.push(cut);
-        self.living.truncated(cut, sequence);
+        self.live.truncated(cut, sequence);
     }
 
-    /// Drops what was written before `term` at `from` and above. It is a run, as terms of writing never fall along it.
+    /// Drops the entries from `from` on that were written before `term`. They are contiguous, since the term of writing
+    /// never decreases along the log.
     fn drop_older(&mut self, from: LogIndex, term: Term) {
         self.changes.retain(|index, (written_in, _)| *index < from || *written_in >= term);
         let older = |(index, (_, old)): (&LogIndex, &(JournalKind, Written))| (old.written_in < term).then_some(*index);
@@ -391,7 +394,7 @@ impl Replica {
 
     fn configuration(&mut self, new: (LogIndex, Configuration), sequence: Sequence) {
         if self.configuration.as_ref().is_none_or(|old| old.0 <= new.0) {
-            (self.living.configured_at, self.living.configuration_mark) = (new.0, sequence);
+            (self.live.configured_at, self.live.configuration_mark) = (new.0, sequence);
             self.configuration = Some(new);
         }
     }
@@ -414,8 +417,8 @@ impl Replica {
             self.configuration((index, change), Sequence(0));
         }
         let Some((configuration, tag)) = self.bootstrap else {
-            // The bootstrap goes ahead of everything else in the synced journal. Where that has nothing, the bootstrap
-            // was never confirmed, hence nothing else was: the crash came before the group existed.
+            // The bootstrap is the group's first record in the synced journal. If that journal has none, no record was
+            // ever confirmed: the crash came before the group existed.
             return if self.in_synced { Err(ConsensusError::NoBootstrap { group, replica }) } else { Ok(None) };
         };
         let configuration = self.configuration.map_or(configuration, |(_, newer)| newer);
@@ -425,33 +428,35 @@ impl Replica {
         let written = self.truncations.iter().map(|cut| cut.term).fold(written, Term::max);
         if written > term {
             // The buffered journal got further than the synced one, which was to hold this term and its vote. Neither
-            // was confirmed, but the term is used up: voting for itself in it gives nobody else a second vote.
+            // was confirmed, but the term is used up: a vote for itself rules out a second vote in it.
             (term, vote) = (written, replica);
         }
-        term = term.max(self.living.base.term);
-        let mut living = self.living;
-        living.configuration = configuration.clone();
-        living.tag = tag.clone();
-        living.ballot = self.hard_state;
-        let base = living.base;
+        term = term.max(self.live.base.term);
+        let mut live = self.live;
+        live.configuration = configuration.clone();
+        live.tag = tag.clone();
+        live.ballot = self.hard_state;
+        let base = live.base;
         let kept_from = self.keep_from;
         let mut written = self.entries;
-        // The engine was brought what is committed, and the log has an old leader's entries there: whatever that one wrote is void.
+        // The engine received a committed snapshot, and the log has an old leader's entry at its base: all of that
+        // leader's writes are void.
         if written.get(&base.index).is_some_and(|(_, at)| at.entry.term != base.term) {
             written.retain(|index, (_, at)| *index > base.index && at.written_in >= base.term);
         }
         let entries = joined(written.values().map(|(_, at)| at.entry.clone()), base);
         let last = entries.last().map_or(base.index, |last| last.index);
-        // What the engine has written down was committed, also if that is lost. A sole voter commits its whole log when it leads.
-        let written_down = if configuration.is_only(replica) { LogIndex(0) } else { base.index };
-        let commit = commit.max(written_down).min(last);
-        living.applied(if configuration.is_only(replica) { last } else { commit });
+        // Checkpointed entries were committed, even if the record of that is lost. A sole voter commits its whole log
+        // when it leads.
+        let checkpointed = if configuration.is_only(replica) { LogIndex(0) } else { base.index };
+        let commit = commit.max(checkpointed).min(last);
+        live.applied(if configuration.is_only(replica) { last } else { commit });
         for (index, (journal, written)) in written {
             if index > base.index {
-                living.keep(journal, written);
+                live.keep(journal, written);
             }
         }
-        living.end_at(last.max(LogIndex(kept_from.0.saturating_sub(1))));
+        live.end_at(last.max(LogIndex(kept_from.0.saturating_sub(1))));
         Ok(Some(RecoveredGroup {
             group,
             replica,
@@ -464,13 +469,13 @@ impl Replica {
             base,
             kept_from,
             accepted_in: self.accepted_in,
-            living,
+            live,
         }))
     }
 }
 
-/// Entries in their order, as a log over this base. What lies before a hole was freed, though not everywhere, if the engine's
-/// files reach behind the hole.
+/// Joins ordered entries into a log over `base`. If the base covers a hole, the entries before the hole are leftovers
+/// of partial reclamation and are dropped.
 fn joined(entries: impl Iterator<Item = Entry>, base: Base) -> Vec<Entry> {
     let mut log: Vec<Entry> = Vec::new();
     for entry in entries {

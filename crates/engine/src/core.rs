@@ -168,7 +168,7 @@ impl Core {
         // The choice differs by group, so that no single node inherits all.
         if let Some(other) = willing.min_by_key(|other| (other.replica.0 ^ group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15))
         {
-            let _ = self.host.hand_over(group, other.replica);
+            let _ = self.host.transfer_leadership(group, other.replica);
         }
     }
 
@@ -288,7 +288,7 @@ impl Core {
     /// Whether to log a failed file operation. Errors that affect all files are rate-limited: on a full disk that
     /// occasionally gains a little space, thousands of partitions would repeat them.
     pub(crate) fn should_log(&mut self, error: &DiskError) -> bool {
-        if !error.concerns_all() {
+        if !error.is_systemic() {
             return true;
         }
         let next = self.next_errno_log.entry(error.errno).or_default();
@@ -303,7 +303,7 @@ impl Core {
     pub(crate) fn room_refusal(&self, kind: JournalKind, purpose: Purpose) -> Option<Error> {
         let journal = self.journals.get(kind);
         let proposed = self.proposed_bytes[journal_slot(kind)];
-        if journal.room_for(purpose).is_some_and(|room| room > proposed) {
+        if journal.capacity_for(purpose).is_some_and(|room| room > proposed) {
             return None;
         }
         if journal.is_full() {

@@ -16,7 +16,7 @@ use lockgate_catalog::view::CATALOG;
 use lockgate_consensus::{Configuration, ConsensusError, RecoveredGroup, SuspectGroup};
 use lockgate_storage::checkpoint;
 use lockgate_storage::disk::{Disk, DiskError, FileOp};
-use lockgate_storage::journal::{self, Doubts, Position};
+use lockgate_storage::journal::{self, Position, SuspectGroups};
 use lockgate_storage::segment::{self, LogPoint, SegmentError, Segments};
 use lockgate_wire::{Generation, GroupId, LogIndex, PartitionId, ReplicaId, ShardId, Term, TopicId};
 
@@ -52,7 +52,7 @@ pub struct RecoveredShard {
     /// Replicas that were here and are not to come back.
     pub(crate) removed: BTreeSet<(GroupId, ReplicaId)>,
     /// What the synced journal lost, and of whom that may have been.
-    pub(crate) doubts: Doubts,
+    pub(crate) doubts: SuspectGroups,
     /// Partition directories of this shard that no replica belongs to, and whether they have data.
     pub(crate) leftover: BTreeMap<PartitionId, bool>,
     /// The contradicted data of this shard's partitions.
@@ -335,7 +335,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
         partitions,
         suspects,
         removed,
-        doubts: read.synced.doubts,
+        doubts: read.synced.suspects,
         leftover,
         set_aside,
         report: read.report,

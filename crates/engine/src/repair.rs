@@ -214,7 +214,7 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
     let mut read = read_journals(disk, node, shard)?;
     let suspects = read.take_suspects();
     let damage = read.report.damage.clone();
-    if suspects.is_empty() && !read.synced.doubts.has_gap() {
+    if suspects.is_empty() && !read.synced.suspects.has_gap() {
         return Ok(Repairs { partitions: Vec::new(), damage });
     }
     let view = catalog_view(disk, node)?;
@@ -229,7 +229,7 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
         if !scope.has(id) {
             continue;
         }
-        let needs_buffered = read.buffered.doubts.is_suspect(group);
+        let needs_buffered = read.buffered.suspects.is_suspect(group);
         let planned = match (id, left) {
             (Some(_), Some(left)) if scope == Scope::Alone && left.configuration.members().count() > 2 => {
                 Err(Obstacle::Hopeless(OTHERS_HAVE_IT.into()))
@@ -251,7 +251,8 @@ pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) 
         partitions.push(Repair { of, damage: read.why(group), outcome });
     }
     // Of these the journals have no record at all.
-    let unseen = known.into_iter().filter(|(group, id)| scope.has(Some(*id)) && read.synced.doubts.is_suspect(*group));
+    let unseen =
+        known.into_iter().filter(|(group, id)| scope.has(Some(*id)) && read.synced.suspects.is_suspect(*group));
     partitions.extend(unseen.map(|(group, id)| Repair {
         of: Subject::Partition(id),
         damage: read.why(group),

@@ -1,7 +1,7 @@
 //! Checkpoints: a replica's state machines at one log index, in a file `state.<index, 20 digits>` beside the segments.
 //!
-//! Owns the format, the choice of the newest file that is whole, and which files are obsolete. The chunks' content is the
-//! state machines' own.
+//! Owns the format, the choice of the newest valid file, and the removal of obsolete ones. The state machines define
+//! the chunks' content.
 //!
 //! ```text
 //! header, 64 bytes:   magic "LGCHKPT", version u8 | group u64 | replica u64 | index u64 | term u64 | next offset u64
@@ -9,8 +9,8 @@
 //! each chunk:         length u32 | CRC u32 | content
 //! end, 12 bytes:      magic "LGE\x01" | chunks u32 | CRC u32
 //! ```
-//! Little endian. Every CRC-32C goes on from the one before it, over all bytes of its part but itself, so a chunk counts
-//! only in its place in its own checkpoint.
+//! Little endian. Each CRC-32C continues from the previous one and covers all other bytes of its part, so a chunk is
+//! valid only at its position in its own checkpoint.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use lockgate_wire::{GroupId, LogIndex, Offset, ReplicaId, Term};
@@ -21,7 +21,7 @@ use crate::field::{get_u32, get_u64};
 #[cfg(test)]
 mod tests;
 
-/// The largest chunk: what is encoded between other work in one go.
+/// The largest chunk, which is the unit of encoding between other work.
 pub const MAX_CHUNK_BYTES: usize = 64 * 1024;
 /// How many checkpoints are kept: the newest, and the one to fall back on if it turns out to be bad.
 pub const KEPT: usize = 2;
@@ -34,12 +34,12 @@ const END_MAGIC: [u8; 4] = *b"LGE\x01";
 const END_BYTES: usize = 12;
 const NAME_PREFIX: &str = "state.";
 
-/// Whose state it is, and when.
+/// The replica and log position that a checkpoint belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CheckpointHeader {
     /// The Raft group.
     pub group: GroupId,
-    /// The replica that made it.
+    /// The replica that wrote it.
     pub replica: ReplicaId,
     /// Index of the last applied entry.
     pub index: LogIndex,
@@ -49,14 +49,14 @@ pub struct CheckpointHeader {
     pub next_offset: Offset,
 }
 
-/// What [`load_newest`] found.
+/// The result of [`load_newest`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Loaded {
-    /// The newest checkpoint that is whole, with its chunks.
+    /// The newest valid checkpoint, with its chunks.
     pub checkpoint: Option<(CheckpointHeader, Vec<Bytes>)>,
-    /// Newer ones that are not, by file name, with what is wrong. They are left in place.
+    /// Newer, invalid checkpoints: file name and defect. They are left in place.
     pub rejected: Vec<(String, String)>,
-    /// The checkpoint's index and those of older files, ascending: what [`obsolete`] chooses from.
+    /// The indices of the checkpoint and of older files, ascending: the input to [`obsolete`].
     pub indices: Vec<LogIndex>,
 }
 
@@ -129,10 +129,10 @@ impl Encoder {
     }
 }
 
-/// Reads a checkpoint's bytes; its chunks are slices of them. The error says what is wrong, for people.
+/// Decodes a checkpoint; its chunks are slices of `bytes`. The error is a human-readable reason.
 pub fn decode(mut bytes: Bytes) -> Result<(CheckpointHeader, Vec<Bytes>), String> {
     let (header, count, content, mut crc) = decode_header(&take(&mut bytes, HEADER_BYTES, "its header")?)?;
-    // Every chunk takes bytes, so what is allocated is bounded by what is there.
+    // Every chunk takes bytes, so the input's size bounds the allocation.
     if (count as usize).saturating_mul(CHUNK_HEADER_BYTES) > bytes.len() {
         return Err(format!("it is truncated: {count} chunks do not fit into {} bytes", bytes.len()));
     }
@@ -193,8 +193,8 @@ fn take(bytes: &mut Bytes, len: usize, what: &str) -> Result<Bytes, String> {
     Ok(bytes.split_to(len))
 }
 
-/// Loads the newest whole checkpoint of a directory and removes what a write that did not end has left. A directory that
-/// does not exist holds none.
+/// Loads the newest valid checkpoint of a directory, and removes the leftovers of interrupted writes. A missing
+/// directory holds none.
 pub fn load_newest(disk: &dyn Disk, directory: &str) -> DiskResult<Loaded> {
     let mut loaded = Loaded::default();
     let entries = match disk.list(directory) {

@@ -1,7 +1,7 @@
-//! The disk as storage sees it: a synchronous trait for recovery and a planned operation for everything later.
+//! The disk abstraction: a synchronous trait for recovery, and planned operations for a running shard.
 //!
 //! Paths are relative to the data directory, with `/` between parts. The trait has a real implementation (server) and a
-//! simulated one (sim); [`FileOp::execute`] is the one place that gives an operation its meaning on either.
+//! simulated one (sim); [`FileOp::execute`] defines each operation's meaning on both.
 
 pub mod dry_run;
 pub mod memory;
@@ -11,22 +11,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// What is written past the page cache begins and ends at a multiple of this.
+/// The alignment of direct I/O, for both offset and length.
 pub const BLOCK_BYTES: usize = 4096;
 
 /// A path relative to the data directory.
 pub type Path = Arc<str>;
 
-/// A failed operation, with what an operator needs to find the cause.
+/// A failed operation, with the details that an operator needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiskError {
     /// The operation: "open", "read", "write", "sync", …
     pub stage: &'static str,
     /// The file or directory.
     pub path: Path,
-    /// The operating system's number, 0 if it gave none.
+    /// The OS error number; 0 if there is none.
     pub errno: i32,
-    /// The operating system's words.
+    /// The OS error message.
     pub message: String,
 }
 
@@ -35,7 +35,7 @@ impl DiskError {
     pub const ENOENT: i32 = 2;
     /// No space left on the device.
     pub const ENOSPC: i32 = 28;
-    /// The file system takes no writes.
+    /// The file system is read-only.
     pub const EROFS: i32 = 30;
     /// The quota is used up.
     pub const EDQUOT: i32 = 122;
@@ -46,23 +46,23 @@ impl DiskError {
     /// Too many open files in the process.
     pub const EMFILE: i32 = 24;
 
-    /// True when room on the device would mend it.
+    /// Whether freeing disk space would fix the error.
     pub fn is_full(&self) -> bool {
         matches!(self.errno, Self::ENOSPC | Self::EDQUOT)
     }
-    /// True when the process or the machine lacks what the operation takes, so that it says nothing of the file.
-    pub fn is_want_of_means(&self) -> bool {
+    /// Whether the process or machine ran out of memory or descriptors. The file itself may be fine.
+    pub fn is_resource_exhausted(&self) -> bool {
         matches!(self.errno, Self::ENOMEM | Self::ENFILE | Self::EMFILE)
     }
-    /// True when it says nothing of the file, as all others meet the same.
-    pub fn concerns_all(&self) -> bool {
-        self.is_full() || self.is_want_of_means() || self.errno == Self::EROFS
+    /// Whether the error would affect any file, and so does not implicate this one.
+    pub fn is_systemic(&self) -> bool {
+        self.is_full() || self.is_resource_exhausted() || self.errno == Self::EROFS
     }
-    /// True when something was not made durable. To try it again would prove nothing.
+    /// Whether a sync failed. A successful retry would prove nothing.
     pub fn is_sync(&self) -> bool {
         self.stage.starts_with("sync")
     }
-    /// True when the file or directory is not there.
+    /// Whether the file or directory does not exist.
     pub fn is_missing(&self) -> bool {
         self.errno == Self::ENOENT
     }
@@ -75,7 +75,7 @@ impl fmt::Display for DiskError {
 }
 impl std::error::Error for DiskError {}
 
-/// What an operation gives.
+/// The result of a disk operation.
 pub type DiskResult<T> = Result<T, DiskError>;
 
 /// A directory's entry.
@@ -89,8 +89,8 @@ pub struct Entry {
     pub is_directory: bool,
 }
 
-/// A disk. Calls block; after a crash only what was synced is promised: a file's bytes and size by [`Disk::sync`] of the
-/// file, its name by [`Disk::sync_directory`] of its directory.
+/// A disk with blocking calls. Only synced state survives a crash: a file's bytes and size after [`Disk::sync`], and
+/// its name after [`Disk::sync_directory`] of its directory.
 pub trait Disk {
     /// The entries of a directory, in name order. A directory that does not exist is an error (`is_missing`).
     fn list(&self, directory: &str) -> DiskResult<Vec<Entry>>;
@@ -98,40 +98,40 @@ pub trait Disk {
     fn size(&self, path: &str) -> DiskResult<u64>;
     /// Up to `len` bytes from `offset`; fewer only at the end of the file.
     fn read(&self, path: &str, offset: u64, len: usize) -> DiskResult<Bytes>;
-    /// As [`Disk::read`], but what the device has and not what was kept in memory of it. For what is synced.
+    /// Like [`Disk::read`], but bypasses the page cache. Only for synced data.
     fn reread(&self, path: &str, offset: u64, len: usize) -> DiskResult<Bytes> {
         self.read(path, offset, len)
     }
-    /// Writes all the pieces, one after another, from `offset`, making the file if it is not there. Bytes between the
-    /// end of the file and `offset` become zero.
+    /// Writes all pieces contiguously from `offset`, creating the file if needed. A gap between the end of the file and
+    /// `offset` reads as zeros.
     fn write(&self, path: &str, offset: u64, pieces: &[Bytes]) -> DiskResult<()>;
-    /// Makes a new file of this many zero bytes, with room on the device for all of them.
+    /// Creates a file of this many zero bytes, with its space allocated.
     fn reserve(&self, path: &str, bytes: u64) -> DiskResult<()> {
         write_zeros(self, path, bytes)
     }
-    /// Sets the file's size, cutting it or filling with zeros.
+    /// Sets the file's size, truncating it or extending it with zeros.
     fn truncate(&self, path: &str, bytes: u64) -> DiskResult<()>;
     /// Makes the file's bytes and size durable.
     fn sync(&self, path: &str) -> DiskResult<()>;
-    /// Makes the file durable and has later reads give what the device has. After a sync that failed, and not only in the
-    /// process that saw it fail, an operating system may go on showing bytes that the device never got, and say of the
-    /// next sync that it succeeded. A disk that keeps nothing in memory has nothing to forget.
+    /// Syncs the file and evicts it from the page cache, so that later reads come from the device. After a failed sync,
+    /// even in another process, the OS may keep serving bytes that never reached the device and report the next sync as
+    /// successful. A disk without a cache only needs the sync.
     fn forget_cached(&self, path: &str) -> DiskResult<()> {
         self.sync(path)
     }
-    /// Renames a file, replacing what is there. Durable after syncing the directory (directories, if they differ).
+    /// Renames a file, replacing the target. Durable after syncing the directory (both, if they differ).
     fn rename(&self, from: &str, to: &str) -> DiskResult<()>;
-    /// Removes a file. A file that is not there is an error (`is_missing`).
+    /// Removes a file. A missing file is an error (`is_missing`).
     fn remove(&self, path: &str) -> DiskResult<()>;
-    /// Removes a directory and everything in it. One that is not there is an error (`is_missing`).
+    /// Removes a directory recursively. A missing directory is an error (`is_missing`).
     fn remove_directory(&self, path: &str) -> DiskResult<()>;
-    /// Makes a directory with its parents, durably; one that is there is fine.
+    /// Creates a directory with its parents, durably. It may already exist.
     fn create_directory(&self, path: &str) -> DiskResult<()>;
     /// Makes the names in a directory durable.
     fn sync_directory(&self, path: &str) -> DiskResult<()>;
 }
 
-/// An operation on a file, planned by the engine and carried out elsewhere.
+/// A file operation that the engine plans and a file worker executes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FileOp {
     /// Bytes from `offset`; fewer only at the end of the file.
@@ -143,7 +143,7 @@ pub enum FileOp {
         /// How many bytes.
         len: usize,
     },
-    /// As [`FileOp::Read`], but what the device has and not what was kept in memory of it. For what is synced.
+    /// Like [`FileOp::Read`], but bypasses the page cache. Only for synced data.
     Reread {
         /// The file.
         path: Path,
@@ -152,7 +152,7 @@ pub enum FileOp {
         /// How many bytes.
         len: usize,
     },
-    /// Writes the pieces at `offset`, making the file if needed. Not synced.
+    /// Writes the pieces at `offset`, creating the file if needed. Not synced.
     Write {
         /// The file.
         path: Path,
@@ -173,42 +173,43 @@ pub enum FileOp {
         /// The size.
         bytes: u64,
     },
-    /// Makes a directory with its parents, durably.
+    /// Creates a directory with its parents, durably.
     CreateDirectory {
         /// The directory.
         path: Path,
     },
-    /// Replaces a file as a whole, durably: beside, sync, rename, sync the directory. A failed attempt leaves nothing.
+    /// Replaces a file atomically and durably: write a temporary file, sync, rename, sync the directory. A failed
+    /// attempt removes the temporary file.
     Replace {
         /// The file.
         path: Path,
         /// All of its bytes.
         pieces: Vec<Bytes>,
     },
-    /// As [`FileOp::Replace`], of a file within one sector by as many bytes. Where a full disk has no room for another file
-    /// it is written over: a device writes a sector as a whole. Should the sync fail then, only [`Disk::forget_cached`] shows
-    /// what the device has.
+    /// Like [`FileOp::Replace`], for a file of at most one sector whose size does not change. On a full disk the file
+    /// is overwritten in place, since sector writes are atomic. If the sync then fails, only [`Disk::forget_cached`]
+    /// reveals the device's contents.
     ReplaceSector {
         /// The file.
         path: Path,
         /// All of its bytes.
         bytes: Bytes,
     },
-    /// Makes a file of this many zero bytes, durably, under its final name. For journal files ahead of need.
+    /// Creates a zero-filled file, durably and under its final name. Used to preallocate journal files.
     Zero {
         /// The file.
         path: Path,
         /// Its size.
         bytes: u64,
-        /// The zeros are written through, so that a later synced write changes data and nothing else. Otherwise the room
+        /// Whether to write the zeros, so that later synced writes change no file system metadata. Otherwise the space
         /// is only reserved.
         written: bool,
     },
-    /// Gives a file another name in its directory, durably. What had that name is gone.
+    /// Renames a file within its directory, durably, replacing the target.
     Rename {
         /// The file.
         from: Path,
-        /// Its name from now on.
+        /// Its new name.
         to: Path,
     },
     /// Fails if the path names no file. A read would not, while the file is still open.
@@ -218,29 +219,29 @@ pub enum FileOp {
     },
     /// Syncs the files of a directory and moves them into another, durably. It can be repeated after a failure or a crash.
     MoveFiles {
-        /// The source. One that is not there is no failure.
+        /// The source, which may be missing.
         from: Path,
         /// The target, which exists.
         to: Path,
     },
-    /// Removes files in this order, then makes that durable. Files that are not there are no failure.
+    /// Removes files in this order, then syncs their directory. Missing files are ignored.
     Remove {
         /// The files, all of one directory.
         paths: Vec<Path>,
     },
-    /// Removes a directory with everything in it, durably. One that is not there is no failure.
+    /// Removes a directory recursively and durably. A missing directory is ignored.
     RemoveDirectory {
         /// The directory.
         path: Path,
     },
 }
 
-/// Size of the pieces in which zeros are written. A new journal file waits for a sync of each, and what journals write meanwhile
-/// waits for one piece at most.
+/// The chunk size for writing zeros. Each chunk of a new journal file is synced separately, so a concurrent journal
+/// write waits for at most one.
 pub(crate) const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 
 impl FileOp {
-    /// Carries the operation out. A read gives its bytes, everything else gives none.
+    /// Executes the operation. Only reads return bytes.
     pub fn execute(&self, disk: &dyn Disk) -> DiskResult<Bytes> {
         match self {
             Self::Read { path, offset, len } => return disk.read(path, *offset, *len),
@@ -274,7 +275,7 @@ impl FileOp {
             }
             Self::RemoveDirectory { path } => {
                 unless_missing(disk.remove_directory(path))?;
-                // It may have gone with the one that it was in.
+                // The parent may have been removed too.
                 unless_missing(disk.sync_directory(parent(path)))?;
             }
         }
@@ -309,15 +310,15 @@ fn move_files(disk: &dyn Disk, from: &str, to: &str) -> DiskResult<()> {
 }
 
 fn replace(disk: &dyn Disk, path: &str, pieces: &[Bytes]) -> DiskResult<()> {
-    let beside = format!("{path}.new");
+    let temporary = format!("{path}.new");
     let attempt = || {
-        disk.write(&beside, 0, pieces)?;
-        disk.truncate(&beside, pieces.iter().map(|piece| piece.len() as u64).sum())?;
-        disk.sync(&beside)?;
-        disk.rename(&beside, path)?;
+        disk.write(&temporary, 0, pieces)?;
+        disk.truncate(&temporary, pieces.iter().map(|piece| piece.len() as u64).sum())?;
+        disk.sync(&temporary)?;
+        disk.rename(&temporary, path)?;
         disk.sync_directory(parent(path))
     };
-    attempt().inspect_err(|_| drop(disk.remove(&beside)))
+    attempt().inspect_err(|_| drop(disk.remove(&temporary)))
 }
 
 fn replace_sector(disk: &dyn Disk, path: &str, bytes: &Bytes) -> DiskResult<()> {
@@ -332,12 +333,12 @@ fn replace_sector(disk: &dyn Disk, path: &str, bytes: &Bytes) -> DiskResult<()> 
     }
 }
 
-/// Writes zeros from the beginning of a file, making it if it is not there.
+/// Writes zeros from the start of a file, creating it if needed.
 pub fn write_zeros(disk: &(impl Disk + ?Sized), path: &str, bytes: u64) -> DiskResult<()> {
     in_chunks_of_zeros(bytes, |at, zeros| disk.write(path, at, &[zeros]))
 }
 
-/// Has so many zeros written, chunk by chunk: each with the place where it goes.
+/// Calls `write` with the offset and zeros of each chunk.
 fn in_chunks_of_zeros(bytes: u64, mut write: impl FnMut(u64, Bytes) -> DiskResult<()>) -> DiskResult<()> {
     let chunk = Bytes::from(vec![0; bytes.min(ZERO_CHUNK_BYTES as u64) as usize]);
     let mut at = 0;
@@ -352,7 +353,7 @@ fn in_chunks_of_zeros(bytes: u64, mut write: impl FnMut(u64, Bytes) -> DiskResul
 fn zero(disk: &dyn Disk, path: &str, bytes: u64, written: bool) -> DiskResult<()> {
     let attempt = || {
         if written {
-            // Chunk by chunk also to the device: synced all at once, they would keep it from what journals write meanwhile.
+            // Sync each chunk: one large sync would stall concurrent journal writes.
             in_chunks_of_zeros(bytes, |at, zeros| disk.write(path, at, &[zeros]).and_then(|()| disk.sync(path)))?;
         } else {
             disk.reserve(path, bytes)?;

@@ -1,7 +1,7 @@
-//! Journal, segments and checkpoints: their layout, what to write and sync and when, and what recovery decides.
+//! Journal, segments and checkpoints: their formats, the planning of writes and syncs, and recovery.
 //!
-//! Pure: nothing here touches a file. Recovery goes through the synchronous trait [`disk::Disk`]; while a shard runs,
-//! storage is planned ([`disk::FileOp`], [`journal::JournalWrite`]) and somebody else carries the plans out.
+//! The crate is pure and does no I/O. Recovery goes through the synchronous trait [`disk::Disk`]. A running shard plans
+//! operations ([`disk::FileOp`], [`journal::JournalWrite`]) that the server executes.
 
 pub mod checkpoint;
 pub mod disk;

@@ -1,6 +1,6 @@
 //! Disaster recovery: a replica continues alone, without the consent of a majority.
 //!
-//! Both ways imitate a leader of a much later term. So the journal gets only ordinary records, a crash leaves an
+//! Both methods imitate a leader of a much later term. So the journal gets only ordinary records, a crash leaves an
 //! ordinary state, and later members can replay the log like any other.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,7 +11,7 @@ use super::Group;
 use crate::{Base, Configuration, TERM_MAX, message, record};
 
 /// The imitated leader. Responses to it are dropped as undeliverable.
-const NOBODY: ReplicaId = ReplicaId(u64::MAX);
+const FAKE_LEADER: ReplicaId = ReplicaId(u64::MAX);
 
 impl Group {
     /// The last entry of the log.
@@ -27,7 +27,11 @@ impl Group {
         if self.is_retired || !self.is_settled() || term >= TERM_MAX || *current == Configuration::sole(self.replica) {
             return;
         }
-        let next = if current.is_joint() { current.settled() } else { current.towards(vec![self.replica], Vec::new()) };
+        let next = if current.is_joint() {
+            current.leave_joint()
+        } else {
+            current.next_towards(vec![self.replica], Vec::new())
+        };
         // Entries that are not applied yet may change the configuration, so they go first.
         let entry = (self.delivered == after.index).then(|| LogEntry {
             term,
@@ -38,7 +42,7 @@ impl Group {
         let commit = LogIndex(after.index.0 + u64::from(entry.is_some()));
         let message = Message::Append { after, commit, entries: entry.into_iter().collect() };
         let (before, envelope) =
-            (self.end(), Envelope { group: self.id, from: NOBODY, to: self.replica, term, message });
+            (self.end(), Envelope { group: self.id, from: FAKE_LEADER, to: self.replica, term, message });
         self.peers.get_or_insert_default();
         drop(self.node.step(message::to_library(envelope)));
         self.stepped(before);
@@ -46,11 +50,11 @@ impl Group {
 }
 
 /// A snapshot that makes an empty replica the only member of its group, with the engine's `data` as its state at `base`.
-pub fn founding_snapshot(group: GroupId, replica: ReplicaId, base: Base, data: &[u8]) -> Envelope {
+pub fn bootstrap_snapshot(group: GroupId, replica: ReplicaId, base: Base, data: &[u8]) -> Envelope {
     let mut all = BytesMut::new();
     all.put_u64_le(base.next_offset.0);
     all.put_slice(data);
     let (last, configuration) = (Position { index: base.index, term: base.term }, Configuration::sole(replica));
     let message = Message::Snapshot { last, configuration: record::members(&configuration), data: all.freeze() };
-    Envelope { group, from: NOBODY, to: replica, term: base.term, message }
+    Envelope { group, from: FAKE_LEADER, to: replica, term: base.term, message }
 }

@@ -1,4 +1,4 @@
-//! What was written and is not confirmed.
+//! Readies that were written and await confirmation by the journals.
 
 use std::collections::VecDeque;
 
@@ -8,47 +8,47 @@ use lockgate_wire::{LogIndex, Term};
 
 use super::snapshot::Restored;
 
-/// How far the journals have confirmed what they were given.
+/// The last record that each journal has confirmed.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Confirmed {
     pub(crate) synced: Sequence,
-    /// The buffered journal's: handed to the operating system.
+    /// Handed to the operating system by the buffered journal.
     pub(crate) buffered: Sequence,
-    /// The buffered journal's: on the device.
+    /// Synced to the device by the buffered journal.
     pub(crate) buffered_on_device: Sequence,
 }
 
-/// A ready that was written and is not confirmed. Sequence 0 stands for "nothing there".
+/// A written, unconfirmed ready. Sequence 0 means that it has no record in that journal.
 #[derive(Default)]
 pub(super) struct InFlight {
     pub(super) number: u64,
     pub(super) synced: Sequence,
     pub(super) buffered: Sequence,
-    /// The last entry that it brought.
+    /// Its last entry.
     pub(super) last: Option<(Term, LogIndex)>,
-    /// How many entries it brought: the last so many records that one journal has of it, one after the other.
+    /// Its number of entries. They are its last records in one journal, and consecutive.
     pub(super) entries: u64,
     /// It changed the term or the vote.
     pub(super) has_ballot: bool,
-    /// It put a snapshot in the place of the log.
+    /// The snapshot that it installs.
     pub(super) restored: Option<Box<Restored>>,
-    /// What must not be said before it is confirmed.
+    /// Messages held back until it is confirmed.
     pub(super) messages: Vec<Envelope>,
 }
 
 impl InFlight {
-    /// The first entry that it brought.
+    /// Its first entry.
     fn first(&self) -> Option<LogIndex> {
         self.last.map(|(_, LogIndex(last))| LogIndex(last + 1 - self.entries))
     }
 
-    /// The last of its entries that is confirmed, while not all of them are: a journal may need several writes for them. None where a
-    /// snapshot came with them: that is handed out before them, and when all of this is confirmed.
+    /// The last confirmed entry of a partly confirmed ready, which may span several journal writes. `None` if the ready
+    /// installs a snapshot, since that is delivered before the entries and only after full confirmation.
     fn confirmed_part(&self, durability: JournalKind, confirmed: Confirmed) -> Option<LogIndex> {
         let (_, LogIndex(last)) = self.last.filter(|_| self.restored.is_none())?;
         let (Sequence(end), Sequence(reached)) = match durability {
             JournalKind::Synced => (self.synced, confirmed.synced),
-            // What it has in the synced journal comes before its entries.
+            // Its records in the synced journal precede its entries.
             JournalKind::Buffered if self.synced <= confirmed.synced => (self.buffered, confirmed.buffered),
             JournalKind::Buffered => return None,
         };
@@ -57,8 +57,8 @@ impl InFlight {
     }
 }
 
-/// The last entry of the first ready that is confirmed, while not all of them are. None if a later ready brought it anew: what
-/// stands at that index now is not what was confirmed.
+/// The last confirmed entry of the oldest ready, if that is partly confirmed. `None` if a later ready rewrote the
+/// index, since the confirmation is then for a replaced entry.
 pub(super) fn confirmed_part(
     in_flight: &VecDeque<InFlight>,
     durability: JournalKind,
@@ -68,7 +68,7 @@ pub(super) fn confirmed_part(
     Some(part).filter(|part| !is_replaced(in_flight.iter().skip(1), *part))
 }
 
-/// Whether one of these readies brought the entry anew.
+/// Whether one of these readies rewrote the entry at `index`.
 pub(super) fn is_replaced<'a>(mut later: impl Iterator<Item = &'a InFlight>, index: LogIndex) -> bool {
     later.any(|ready| ready.first().is_some_and(|first| first <= index))
 }

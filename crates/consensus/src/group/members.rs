@@ -1,4 +1,4 @@
-//! Who takes part and who leads: changes of the configuration, hand-overs, and snapshots for those who come late.
+//! Membership changes, leadership transfers, and the leader's periodic maintenance.
 
 use std::cmp::Reverse;
 
@@ -10,11 +10,11 @@ use raft::{INVALID_ID, ProgressState};
 
 use super::peers::Peers;
 use super::{Group, weight};
-use crate::election::{HAND_OVER_TICKS, SNAPSHOT_TICKS};
+use crate::election::{SNAPSHOT_TICKS, TRANSFER_TICKS};
 use crate::host::Append;
 use crate::{ChangeError, Configuration, Damage, Event, Proposed, record};
 
-/// So many entries a replica may lack and still counts as caught up.
+/// The largest lag, in entries, at which a replica counts as caught up.
 const CAUGHT_UP_ENTRIES: u64 = 1024;
 
 impl Group {
@@ -23,22 +23,22 @@ impl Group {
     }
 
     pub(crate) fn configuration(&self) -> &Configuration {
-        &self.living.configuration
+        &self.live.configuration
     }
 
-    /// Says where a replica is that takes part or will.
+    /// Records the node of a current or future member.
     pub(crate) fn locate(&mut self, replica: ReplicaId, node: NodeId) {
         self.peers.get_or_insert_default().locate(replica, node);
     }
 
-    /// Where another replica is, if that is known.
+    /// The node of another replica, if known.
     pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         self.peers.as_ref()?.node_of(replica)
     }
 
-    /// This replica was there before the node started.
-    pub(crate) fn was_there_before(&mut self) {
-        self.peers.get_or_insert_default().was_there_before();
+    /// Marks this replica as having existed before the node started.
+    pub(crate) fn mark_restarted(&mut self) {
+        self.peers.get_or_insert_default().mark_restarted();
     }
 
     /// Whether this replica leads and its own first entry is committed.
@@ -46,26 +46,27 @@ impl Group {
         self.leads.is_some() && self.leads_from <= self.delivered
     }
 
-    /// Whether this replica leads for certain, so that what it has applied is the newest that anybody was told.
+    /// Whether this replica holds a leader lease, so that its applied state includes every acknowledged write.
     pub(crate) fn has_lease(&self, now: MonoTime) -> bool {
         let has_lease = |peers: &Peers| peers.has_lease(self.configuration(), self.replica, now);
         self.is_serving() && self.peers.as_deref().is_none_or(has_lease)
     }
 
-    /// The newest time at which this replica led for certain, also without a lease.
-    pub(crate) fn led_at(&self) -> Option<MonoTime> {
-        let followed_at = |peers: &Peers| peers.followed_at(self.configuration(), self.replica);
-        let at = self.peers.as_deref().map_or(MonoTime(u64::MAX), followed_at);
+    /// The latest time at which this replica was certainly the leader, even without a lease.
+    pub(crate) fn leadership_confirmed_at(&self) -> Option<MonoTime> {
+        let quorum_acked_at = |peers: &Peers| peers.quorum_acked_at(self.configuration(), self.replica);
+        let at = self.peers.as_deref().map_or(MonoTime(u64::MAX), quorum_acked_at);
         self.is_serving().then_some(at).filter(|at| *at > MonoTime(0))
     }
 
-    /// Says who leads, of those whose logs are the same: it stands first, and votes for nobody who has no more than it has.
+    /// Sets the preferred leader. It campaigns first, and denies its vote to candidates whose logs are not ahead of its
+    /// own.
     pub(crate) fn prefer(&mut self, preferred: Option<ReplicaId>) {
         self.preferred = preferred;
         self.node.set_priority(i64::from(preferred == Some(self.replica)));
     }
 
-    /// Begins a change to these members. New voters were learners before and have caught up.
+    /// Starts a change to these members. New voters must be learners that have caught up.
     pub(crate) fn change(
         &mut self,
         mut voters: Vec<ReplicaId>,
@@ -86,30 +87,31 @@ impl Group {
                 return Err(ChangeError::Reused { replica, newest });
             }
             if self.peers.as_ref().is_none_or(|peers| peers.node_of(replica).is_none()) {
-                return Err(ChangeError::Nowhere { replica });
+                return Err(ChangeError::UnknownNode { replica });
             }
         }
         for replica in voters.iter().filter(|voter| !current.voters.contains(voter)) {
             self.check_caught_up(*replica)?;
         }
-        let next = current.towards(voters, learners);
-        if let Some(what) = next.fault() {
+        let next = current.next_towards(voters, learners);
+        if let Some(what) = next.validation_error() {
             return Err(ChangeError::Invalid { what });
         }
-        if next.settled() == *current {
+        if next.leave_joint() == *current {
             return Err(ChangeError::Invalid { what: "it changes nothing" });
         }
         Ok(self.propose_configuration(&next))
     }
 
-    /// One change at a time, by a leader that has committed something itself: only then it knows of all earlier changes.
+    /// Allows one change at a time, and only on a leader that has committed an entry of its term: only then does it
+    /// know all earlier changes.
     pub(super) fn may_change(&self) -> Result<(), ChangeError> {
         if !self.is_serving() {
             return Err(ChangeError::NotServing);
         }
         let is_changing = self.configuration().is_joint() || self.node.raft.has_pending_conf();
-        if is_changing || self.is_handing_over() {
-            return Err(ChangeError::UnderWay);
+        if is_changing || self.is_transferring() {
+            return Err(ChangeError::InProgress);
         }
         Ok(())
     }
@@ -117,8 +119,8 @@ impl Group {
     fn check_caught_up(&self, replica: ReplicaId) -> Result<(), ChangeError> {
         let last = LogIndex(self.node.raft.raft_log.last_index());
         let progress = self.node.raft.prs().get(replica.0).filter(|progress| progress.state != ProgressState::Snapshot);
-        let is_heard = self.peers.as_ref().is_some_and(|peers| peers.hears(replica));
-        // 0: it has said nothing to this leader yet.
+        let is_heard = self.peers.as_ref().is_some_and(|peers| peers.is_responsive(replica));
+        // 0 if it has not responded to this leader yet.
         let has = LogIndex(progress.map_or(0, |progress| progress.matched));
         if is_heard && has > LogIndex(0) && has.0 + CAUGHT_UP_ENTRIES >= last.0 {
             return Ok(());
@@ -126,42 +128,43 @@ impl Group {
         Err(ChangeError::NotCaughtUp { replica, has, last })
     }
 
-    /// Appends a configuration to the log. Not through the library's door for proposals, which parses what we do not write.
+    /// Appends a configuration to the log. Bypasses the library's proposal path, which would parse the data as
+    /// protobuf.
     fn propose_configuration(&mut self, next: &Configuration) -> Proposed {
         let data = record::members(next);
         self.uncommitted_bytes += weight(&Bytes::new(), &data);
         let entry_type = EntryType::EntryConfChangeV2;
         let raft = &mut self.node.raft;
         let is_taken = raft.append_entry(&mut [eraftpb::Entry { entry_type, data, ..Default::default() }]);
-        assert!(is_taken, "the library has no bound of its own");
+        assert!(is_taken, "the library has no limit on uncommitted bytes");
         raft.pending_conf_index = raft.raft_log.last_index();
         raft.bcast_append();
         Proposed { term: Term(raft.term), index: LogIndex(raft.raft_log.last_index()) }
     }
 
-    /// A committed entry changes the configuration.
+    /// Applies a committed configuration entry.
     pub(super) fn configure(&mut self, index: LogIndex, data: Bytes, events: &mut Vec<Event>) {
-        if index <= self.living.configured_at {
-            // A start hands it out once more.
+        if index <= self.live.configured_at {
+            // Already applied: the entry is delivered again after a restart.
             return;
         }
-        let Ok(next) = record::decode_members(data) else { unreachable!("what is no configuration is not taken in") };
-        let change = self.living.configuration.change_to(&next);
+        let Ok(next) = record::decode_members(data) else { unreachable!("configurations are validated on receipt") };
+        let change = self.live.configuration.change_to(&next);
         let before = self.end();
         let changed = self.node.apply_conf_change(&change).map(|state| Configuration::from_library(&state));
         if changed.ok().as_ref() != Some(&next) {
             self.retire(Damage::Configuration { index });
-            return self.tell(events);
+            return self.emit_events(events);
         }
-        // Ids grow: a higher one may be about to join.
+        // Ids only grow, so a replica with a higher one may be about to join.
         let newest = next.members().max().unwrap_or_default();
         let is_needed = |replica| replica > newest || next.members().any(|member| member == replica);
-        // The library would go on leading, and panic at the next commit.
+        // A removed leader must step down: the library would keep leading, and panic at the next commit.
         if self.leads.is_some() && !next.voters.contains(&self.replica) && !next.voters_outgoing.contains(&self.replica)
         {
             self.node.raft.become_follower(self.node.raft.term, INVALID_ID);
         }
-        // One that does not lead yet needs ticks to be elected.
+        // A sole voter that does not lead yet still needs ticks to be elected.
         if next == Configuration::sole(self.replica) && self.leads.is_some() {
             self.peers = None;
         } else {
@@ -170,45 +173,45 @@ impl Group {
                 peers.keep(is_needed);
             }
         }
-        self.living.configuration = next;
-        (self.living.configured_at, self.living.configuration_mark) = (index, Sequence(0));
+        self.live.configuration = next;
+        (self.live.configured_at, self.live.configuration_mark) = (index, Sequence(0));
         self.stepped(before);
-        self.tell(events);
+        self.emit_events(events);
     }
 
-    /// The journal has the configuration apart from the entry that brought it, which may go.
+    /// Journals the configuration as a record of its own, so that its entry can be reclaimed.
     pub(super) fn write_configuration(&mut self, journals: &mut impl Append) -> Result<(), AppendRefused> {
-        let living = &mut self.living;
-        if living.configured_at == LogIndex(0) || living.configuration_mark > Sequence(0) {
+        let live = &mut self.live;
+        if live.configured_at == LogIndex(0) || live.configuration_mark > Sequence(0) {
             return Ok(());
         }
-        let body = record::encode_configuration(living.configured_at, &living.configuration);
+        let body = record::encode_configuration(live.configured_at, &live.configuration);
         let draft = Draft { group: self.id, replica: self.replica, kind: RecordKind::Configuration, body };
-        living.configuration_mark = journals.append(JournalKind::Synced, draft)?;
+        live.configuration_mark = journals.append(JournalKind::Synced, draft)?;
         Ok(())
     }
 
-    /// Has another voter take over. Until it does, or for 100 ms, nothing is proposed.
-    pub(crate) fn hand_over(&mut self, to: ReplicaId) -> Result<(), ChangeError> {
+    /// Starts a leadership transfer to another voter. Proposals are rejected until it completes, for at most 100 ms.
+    pub(crate) fn transfer_leadership(&mut self, to: ReplicaId) -> Result<(), ChangeError> {
         if !self.is_serving() {
             return Err(ChangeError::NotServing);
         }
         if to == self.replica || !self.configuration().voters.contains(&to) {
             return Err(ChangeError::Invalid { what: "leadership must first move to another voter" });
         }
-        if self.is_handing_over() {
-            return Err(ChangeError::UnderWay);
+        if self.is_transferring() {
+            return Err(ChangeError::InProgress);
         }
         self.check_caught_up(to)?;
-        let Some(peers) = &mut self.peers else { return Err(ChangeError::Nowhere { replica: to }) };
+        let Some(peers) = &mut self.peers else { return Err(ChangeError::UnknownNode { replica: to }) };
         peers.leading.tried.retain(|tried| *tried != to);
         peers.leading.tried.push(to);
-        peers.leading.hands_over = Some((to, peers.ticks + HAND_OVER_TICKS));
+        peers.leading.transfer = Some((to, peers.ticks + TRANSFER_TICKS));
         Ok(())
     }
 
-    /// The voters, those first that were not to take over in this term, or not lately: who did not may not be able to. Of those who were not,
-    /// who would lead comes first, and then who has more of the log.
+    /// The voters, best transfer target first. Untried voters come first, eligible ones before others and then by match
+    /// index. Voters already tried in this term may be unable to take over, so they follow, least recently tried first.
     fn successors(&self) -> Vec<ReplicaId> {
         let mut voters = self.configuration().voters.clone();
         if let Some(peers) = &self.peers {
@@ -220,45 +223,48 @@ impl Group {
         voters
     }
 
-    /// Has whoever can take over. True if somebody does, or was asked to before.
-    pub(crate) fn hand_over_to_any(&mut self) -> bool {
+    /// Transfers leadership to the best available voter. Returns true if a transfer is now in progress.
+    pub(crate) fn transfer_leadership_to_any(&mut self) -> bool {
         let mut successors = self.successors().into_iter();
-        successors.any(|voter| matches!(self.hand_over(voter), Ok(()) | Err(ChangeError::UnderWay)))
+        successors.any(|voter| matches!(self.transfer_leadership(voter), Ok(()) | Err(ChangeError::InProgress)))
     }
 
-    /// Whether a majority of the voters has room for publishes, as far as they have said and as this replica has or not.
-    pub(crate) fn have_room(&self, own_has_room: bool) -> bool {
-        self.peers.as_ref().is_none_or(|peers| peers.have_room(self.configuration(), self.replica, own_has_room))
+    /// Whether a majority of the voters has space for publishes, going by their last reports and `own_has_space`.
+    pub(crate) fn quorum_has_space(&self, own_has_space: bool) -> bool {
+        self.peers
+            .as_ref()
+            .is_none_or(|peers| peers.quorum_has_space(self.configuration(), self.replica, own_has_space))
     }
 
-    pub(super) fn is_handing_over(&self) -> bool {
-        self.peers.as_ref().is_some_and(|peers| peers.leading.hands_over.is_some())
+    pub(super) fn is_transferring(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.leading.transfer.is_some())
     }
 
-    /// Once everything that was proposed is committed, and will be told here, another replica may take over: nobody's answer
-    /// gets lost. It has to have all of that too. One whose disk is too slow for that is not asked: this leader would have given its lease
-    /// away for nothing, and would have to leave the lead to somebody else for that.
-    pub(super) fn ask_to_take_over(&mut self) {
+    /// Asks the target to take over once every proposal is committed and persisted here, so that no client response is
+    /// lost. The target must also have the whole log. Asking a target with a slow disk would forfeit the lease for
+    /// nothing, and force this leader to hand leadership to another replica.
+    pub(super) fn request_transfer(&mut self) {
         let Some(Peers { leading, .. }) = self.peers.as_deref_mut() else { return };
         let raft = &self.node.raft;
-        let Some((to, _)) = leading.hands_over.filter(|_| raft.lead_transferee.is_none()) else { return };
+        let Some((to, _)) = leading.transfer.filter(|_| raft.lead_transferee.is_none()) else { return };
         let log = &raft.raft_log;
         let has_all = raft.prs().get(to.0).is_some_and(|progress| progress.matched == log.last_index());
         if has_all && log.committed.min(log.persisted) == log.last_index() {
-            leading.has_asked = true;
+            leading.transfer_requested = true;
             self.node.transfer_leader(to.0);
         }
     }
 
-    /// What a leader looks after with every tick.
-    pub(super) fn lead(&mut self) {
+    /// The leader's maintenance on each tick.
+    pub(super) fn tick_leader(&mut self) {
         let Some(peers) = &mut self.peers else { return };
         let ticks = peers.ticks;
-        if peers.leading.hands_over.take_if(|(_, until)| *until <= ticks).is_some() {
+        if peers.leading.transfer.take_if(|(_, until)| *until <= ticks).is_some() {
             self.node.raft.abort_leader_transfer();
-            peers.has_resumed = true;
+            peers.transfer_aborted = true;
         }
-        // A follower that was told of a snapshot is sent nothing until it has answered, or somebody gives that up.
+        // Replication to a follower pauses after a snapshot message until the follower responds or the message times
+        // out.
         let (mut everywhere, mut lost) = (u64::MAX, Vec::new());
         let since = std::mem::take(&mut peers.leading.installing);
         for (id, progress) in self.node.raft.prs().iter() {
@@ -273,7 +279,7 @@ impl Group {
         }
         peers.everywhere = LogIndex(everywhere);
         if peers.leading.kept_until <= ticks {
-            self.node.mut_store().keep_behind(None);
+            self.node.mut_store().retain_after(None);
         }
         let applied = self.node.store().applied();
         self.node.mut_store().retain(applied, LogIndex(everywhere));
@@ -282,22 +288,22 @@ impl Group {
             self.node.mut_store().withdraw(replica);
             self.unreachable(replica, true);
         }
-        self.end_change();
+        self.finish_joint_change();
     }
 
-    /// A change that the engine has applied ends by a second one; if this replica goes with it, another leads first.
-    fn end_change(&mut self) {
+    /// Leaves an applied joint configuration. If that would remove this leader, it first transfers leadership.
+    fn finish_joint_change(&mut self) {
         let configuration = self.configuration();
         let is_due = configuration.is_joint() && self.is_serving();
-        if !is_due || self.node.raft.has_pending_conf() || self.is_handing_over() {
+        if !is_due || self.node.raft.has_pending_conf() || self.is_transferring() {
             return;
         }
         if configuration.voters.contains(&self.replica) {
-            let settled = configuration.settled();
+            let settled = configuration.leave_joint();
             self.propose_configuration(&settled);
         } else {
-            // If nobody has caught up, a later tick tries again.
-            self.hand_over_to_any();
+            // If no voter has caught up, a later tick retries.
+            self.transfer_leadership_to_any();
         }
     }
 }

@@ -1,8 +1,8 @@
-//! How soon a follower is sent the same entries again.
+//! Backoff for repeated probes.
 //!
-//! While a leader does not know where a follower's log ends it sends one message and waits. The library repeats that with every
-//! heartbeat that is answered: ten times a second, also while the first copy is on its way, and without end if the follower drops it,
-//! as it has no room.
+//! A leader that does not know where a follower's log ends sends one append and waits. The library repeats it on every
+//! heartbeat response: ten times a second, even while the first copy is in flight, and forever if the follower drops it
+//! for lack of space.
 
 use lockgate_wire::{MonoTime, ReplicaId};
 use raft::ProgressState;
@@ -10,25 +10,26 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::{Group, weight};
 
-/// The pause after what was sent in vain grows by a millisecond for so many bytes: small entries come again with the next heartbeat.
-const BYTES_IN_A_MS: u64 = 1_000;
-/// The longest pause.
-const PAUSE_MS_MAX: u64 = 10_000;
+/// The backoff after a lost probe is one millisecond per this many bytes, so small entries are resent with the next
+/// heartbeat.
+const BACKOFF_BYTES_PER_MS: u64 = 1_000;
+/// The longest backoff.
+const BACKOFF_MS_MAX: u64 = 10_000;
 
-/// Entries that were sent to a follower of which nobody knows where its log ends.
+/// Entries sent to a follower in the probe state.
 pub(super) struct Probe {
-    /// The first of them.
+    /// The first entry's index.
     first: u64,
-    /// The bytes of all messages that began there.
+    /// The total bytes of all probes that started at that index.
     bytes: u64,
-    /// When the last of these was sent.
+    /// When the last of them was sent.
     sent: MonoTime,
-    /// When the first heartbeat behind it was.
+    /// When the first heartbeat after it was sent.
     heartbeat: Option<MonoTime>,
 }
 
 impl Group {
-    /// Notes what a leader sends to such followers.
+    /// Records the probes among a leader's outgoing messages.
     pub(super) fn note_probes(&mut self, messages: &[Message]) {
         let Some(peers) = self.peers.as_deref_mut().filter(|_| self.leads.is_some()) else { return };
         let (now, probes) = (peers.now, &mut peers.leading.probes);
@@ -51,23 +52,23 @@ impl Group {
         }
     }
 
-    /// A follower has answered a heartbeat that was sent at this time. Whether it is too early to send it the same entries again: then the
-    /// library must not hear of the answer, but for the follower being there.
-    pub(super) fn holds_probe(&mut self, replica: ReplicaId, answered: MonoTime) -> bool {
+    /// Whether it is too early to repeat the probe to a follower that acknowledged the heartbeat sent at `acked`. If
+    /// so, the response must not reach the library, and only marks the follower as active.
+    pub(super) fn holds_probe(&mut self, replica: ReplicaId, acked: MonoTime) -> bool {
         let Some(peers) = &self.peers else { return false };
         let Some(progress) = self.node.raft.mut_prs().get_mut(replica.0) else { return false };
         let waits = progress.state == ProgressState::Probe && progress.paused;
         let probe = peers.leading.probes.get(&replica).filter(|probe| waits && probe.first == progress.next_idx);
         let Some(probe) = probe else { return false };
-        // The answer to the entries would have come before this one.
-        let was_in_vain = probe.heartbeat.is_some_and(|sent| sent <= answered);
-        let pause_ms = (probe.bytes / BYTES_IN_A_MS).min(PAUSE_MS_MAX);
-        let holds = !was_in_vain || peers.now < probe.sent.plus_ms(pause_ms);
+        // A response to the probe would have arrived before this one.
+        let was_lost = probe.heartbeat.is_some_and(|sent| sent <= acked);
+        let backoff_ms = (probe.bytes / BACKOFF_BYTES_PER_MS).min(BACKOFF_MS_MAX);
+        let holds = !was_lost || peers.now < probe.sent.plus_ms(backoff_ms);
         progress.recent_active |= holds;
         holds
     }
 
-    /// What was sent to a replica last has not arrived, for no fault of its own.
+    /// Resets the backoff, because the transport and not the follower lost the last probe.
     pub(super) fn forget_probe(&mut self, replica: ReplicaId) {
         if let Some(peers) = &mut self.peers {
             peers.leading.probes.remove(&replica);

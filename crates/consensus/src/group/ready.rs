@@ -1,5 +1,7 @@
-//! The way of a ready: written, confirmed, told. What it has to say to other replicas leaves when it is confirmed; but a
-//! leader whose term and vote are durable sends entries while it writes them itself.
+//! The life cycle of a ready: written, confirmed, reported.
+//!
+//! Its messages are sent once it is confirmed. The exception is a leader with a durable term and vote, which sends
+//! entries while it writes them.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +13,15 @@ use raft::eraftpb::{self, Message};
 use raft::{Ready, StateRole};
 
 use super::in_flight::{InFlight, confirmed_part, is_replaced};
-use super::patience::is_sign_of_life;
+use super::suppression::is_keepalive;
 use super::{Confirmed, Group, weight};
 use crate::entry::kind_of;
 use crate::host::Append;
-use crate::message::{self, Pulse};
+use crate::message::{self, Piggyback};
 use crate::record::{self, ENTRY_HEAD_BYTES, HardState, Truncation, Written as WrittenEntry};
 use crate::{Entry, EntryKind, Event};
 
-/// The last records that a group's drain gave to the journals; 0 if none.
+/// The last record that a drain appended to each journal; 0 if none.
 #[derive(Default)]
 pub(crate) struct Written {
     pub(crate) synced: Sequence,
@@ -27,7 +29,7 @@ pub(crate) struct Written {
 }
 
 impl Group {
-    /// Takes note of what the journals confirmed. True if that made something persisted.
+    /// Processes the journals' confirmations. Returns true if a ready or an entry became persisted.
     pub(crate) fn settle(&mut self, confirmed: Confirmed) -> bool {
         let (mut number, mut last) = (None, self.replaced);
         while let Some(mut ready) = self
@@ -42,22 +44,22 @@ impl Group {
                 peers.outbox.append(&mut ready.messages);
             }
         }
-        // The library knows entries by index and term alone: it would take one that is being brought back for this one. What
-        // brings it back tells of both, and nothing before it does.
+        // The library identifies entries by index and term alone, so it would mistake an entry that is being rewritten
+        // for this one. Withhold the confirmation until the rewriting ready is confirmed, which covers both.
         if let Some(number) = number {
             let is_void = is_replaced(self.in_flight.iter(), last);
             self.replaced = if is_void { last } else { LogIndex(0) };
             if !is_void {
                 self.node.on_persist_ready(number);
-                self.start_behind_snapshot();
+                self.advance_to_snapshot();
             }
         }
-        // Nor does a part of that: there may be a snapshot before it, which is handed out first.
+        // Withhold partial confirmations meanwhile too: a snapshot may precede them, and must be delivered first.
         let part = confirmed_part(&self.in_flight, self.durability, confirmed).filter(|_| self.replaced == LogIndex(0));
         part.is_some_and(|index| self.settle_part(index)) || number.is_some()
     }
 
-    /// Takes note that entries up to this one are confirmed, and not yet all that were written with it. True if that is new.
+    /// Marks the entries up to `index` of a partly confirmed ready as persisted. Returns true if that is progress.
     fn settle_part(&mut self, LogIndex(index): LogIndex) -> bool {
         let log = &self.node.raft.raft_log;
         let Ok(term) = log.term(index) else { return false };
@@ -70,7 +72,7 @@ impl Group {
         is_new
     }
 
-    /// Writes what is new, tells what is persisted and committed.
+    /// Writes the pending readies, and emits events for persisted and committed entries.
     pub(crate) fn drain(
         &mut self,
         confirmed: Confirmed,
@@ -78,11 +80,11 @@ impl Group {
         events: &mut Vec<Event>,
     ) -> Result<Written, AppendRefused> {
         let mut written = Written::default();
-        self.tell(events);
+        self.emit_events(events);
         if self.is_retired {
             return Ok(written);
         }
-        self.ask_to_take_over();
+        self.request_transfer();
         self.write_configuration(journals)?;
         if !self.switch_or_hold(confirmed) {
             return Ok(written);
@@ -101,15 +103,15 @@ impl Group {
             self.send_or_hold(messages, &mut in_flight, journals);
             self.in_flight.push_back(in_flight);
             self.deliver(committed, journals, events)?;
-            // A ready that brought nothing to write is persisted as soon as those before it are.
+            // A ready without records is persisted as soon as its predecessors are.
             self.settle(confirmed);
         }
-        self.tell_of_lagging(events);
+        self.report_lagging(events);
         Ok(written)
     }
 
-    /// Says what has happened since the last time.
-    pub(super) fn tell(&mut self, events: &mut Vec<Event>) {
+    /// Emits the pending events.
+    pub(super) fn emit_events(&mut self, events: &mut Vec<Event>) {
         let (group, persisted) = (self.id, self.persisted.take().filter(|_| self.leads.is_some()));
         let Some(peers) = &mut self.peers else {
             return events.extend(persisted.map(|(term, index)| Event::Persisted { group, term, index }));
@@ -118,23 +120,24 @@ impl Group {
         events.extend(persisted.map(|(term, index)| Event::Persisted { group, term, index }));
         let restored = peers.restored.take_if(|restored| restored.base.index <= self.delivered);
         events.extend(restored.map(|restored| Event::Restored { group, base: restored.base, data: restored.data }));
-        events.extend(std::mem::take(&mut peers.has_resumed).then_some(Event::Resumed { group }));
+        events.extend(std::mem::take(&mut peers.transfer_aborted).then_some(Event::TransferAborted { group }));
         events.extend(peers.damage.take().map(|damage| Event::Damaged { group, damage }));
     }
 
-    /// Messages say what may be lost until the journals confirm it: they wait for their ready and all before it. A leader's
-    /// wait only for its term and vote: its own copy of an entry is one of many.
+    /// Holds messages until their ready and all earlier ones are confirmed, since they describe state that a crash
+    /// could lose. A leader's messages wait only for its term and vote: its own copy of an entry is just one of the
+    /// quorum.
     fn send_or_hold(&mut self, messages: Vec<Message>, in_flight: &mut InFlight, journals: &impl Append) {
         let would_lead = self.would_lead();
         let Some(peers) = self.peers.as_mut().filter(|_| !messages.is_empty()) else { return };
-        let has_room = journals.has_room(self.durability);
-        let pulse = Pulse { sent: peers.now, everywhere: peers.everywhere, has_room, would_lead };
-        let envelopes = messages.into_iter().filter_map(|message| message::to_wire(self.id, message, pulse));
+        let has_room = journals.has_space(self.durability);
+        let piggyback = Piggyback { sent: peers.now, everywhere: peers.everywhere, has_room, would_lead };
+        let envelopes = messages.into_iter().filter_map(|message| message::to_wire(self.id, message, piggyback));
         let is_leader = self.node.raft.state == StateRole::Leader;
         let ballot = self.in_flight.iter_mut().rev().find(|ready| ready.has_ballot);
         match ballot {
             _ if !is_leader => {
-                let (at_once, later): (Vec<Envelope>, Vec<Envelope>) = envelopes.partition(is_sign_of_life);
+                let (at_once, later): (Vec<Envelope>, Vec<Envelope>) = envelopes.partition(is_keepalive);
                 peers.outbox.extend(at_once);
                 in_flight.messages.extend(later);
             }
@@ -144,8 +147,8 @@ impl Group {
         }
     }
 
-    /// Hands over what may leave, by node.
-    pub(crate) fn post(&mut self, outgoing: &mut BTreeMap<NodeId, Vec<Envelope>>) {
+    /// Moves the sendable messages to `outgoing`, by node.
+    pub(crate) fn flush_outbox(&mut self, outgoing: &mut BTreeMap<NodeId, Vec<Envelope>>) {
         let outbox = self.peers.as_mut().map_or_else(Vec::new, |peers| std::mem::take(&mut peers.outbox));
         for envelope in outbox {
             match self.peers.as_ref().and_then(|peers| peers.node_of(envelope.to)) {
@@ -155,8 +158,8 @@ impl Group {
         }
     }
 
-    /// Entries of one log may change their journal only where a crash cannot leave a hole: nothing is on its way, and
-    /// what the buffered journal holds is on the device. Until then new entries are held; everything else goes on.
+    /// Switches journals once a crash cannot leave a hole: no write is in flight, and the group's buffered records are
+    /// synced. Until then it returns false if there are new entries, which must be held; other work continues.
     fn switch_or_hold(&mut self, confirmed: Confirmed) -> bool {
         if self.durability == self.wanted {
             return true;
@@ -168,46 +171,47 @@ impl Group {
         self.node.raft.raft_log.unstable_entries().is_empty()
     }
 
-    /// Appends the record that goes ahead of all others, unless that was done. Gives its number; 0 is none.
+    /// Appends the group's first record, unless it exists. Returns its sequence, or 0 if it existed.
     pub(super) fn write_bootstrap(&mut self, journals: &mut impl Append) -> Result<Sequence, AppendRefused> {
         if self.is_written() {
             return Ok(Sequence(0));
         }
-        let body = record::encode_bootstrap(&self.living.configuration, self.living.tag.clone());
+        let body = record::encode_bootstrap(&self.live.configuration, self.live.tag.clone());
         let draft = Draft { group: self.id, replica: self.replica, kind: RecordKind::Bootstrap, body };
-        self.living.bootstrap = journals.append(JournalKind::Synced, draft)?;
-        Ok(self.living.bootstrap)
+        self.live.bootstrap = journals.append(JournalKind::Synced, draft)?;
+        Ok(self.live.bootstrap)
     }
 
-    /// Records how far the log is committed, if that has advanced and the journal has room. Nothing waits for the record.
+    /// Records the commit index if it has advanced and the journal has space. No operation waits for the record.
     pub(crate) fn record_commit(&mut self, journals: &mut impl Append) {
-        let state = HardState { commit: self.delivered, ..self.living.ballot };
-        let is_due = !self.is_retired && self.is_written() && state.commit > self.living.ballot.commit;
-        if !is_due || !journals.has_room(JournalKind::Synced) {
+        let state = HardState { commit: self.delivered, ..self.live.ballot };
+        let is_due = !self.is_retired && self.is_written() && state.commit > self.live.ballot.commit;
+        if !is_due || !journals.has_space(JournalKind::Synced) {
             return;
         }
         let body = record::encode_hard_state(state);
         let draft = Draft { group: self.id, replica: self.replica, kind: RecordKind::HardState, body };
         if let Ok(sequence) = journals.append(JournalKind::Synced, draft) {
-            (self.living.ballot, self.living.hard_state) = (state, sequence);
+            (self.live.ballot, self.live.hard_state) = (state, sequence);
         }
     }
 
-    /// Appends what a ready holds to the journals, and its entries to the log.
+    /// Appends a ready's state to the journals, and its entries to the log.
     fn write(&mut self, ready: &mut Ready, journals: &mut impl Append) -> Result<InFlight, AppendRefused> {
         let mut in_flight = InFlight { number: ready.number(), ..InFlight::default() };
         let (group, replica) = (self.id, self.replica);
         let draft = |kind, body| Draft { group, replica, kind, body };
         in_flight.synced = self.write_bootstrap(journals)?;
         // The commit index alone is no reason to write: a sole voter commits its whole log when it leads again.
-        let ballot = (self.living.ballot.term.0, self.living.ballot.vote.0);
+        let ballot = (self.live.ballot.term.0, self.live.ballot.vote.0);
         if let Some(state) = ready.hs().filter(|state| (state.term, state.vote) != ballot) {
-            // What is committed may come with this ready, behind this record. Should nothing follow it, an old leader's entries are still there.
+            // The committed entries may follow this record in the same ready. A crash in between would leave an old
+            // leader's entries at those indices, so record only the delivered index.
             let commit = LogIndex(state.commit).min(self.delivered);
             let state = HardState { term: Term(state.term), vote: ReplicaId(state.vote), commit };
             let body = record::encode_hard_state(state);
             in_flight.synced = journals.append(JournalKind::Synced, draft(RecordKind::HardState, body))?;
-            (self.living.ballot, self.living.hard_state) = (state, in_flight.synced);
+            (self.live.ballot, self.live.hard_state) = (state, in_flight.synced);
             in_flight.has_ballot = true;
         }
         if ready.snapshot().get_metadata().index > 0 {
@@ -222,7 +226,7 @@ impl Group {
             let truncation = Truncation { from: LogIndex(first.index), term };
             let body = record::encode_truncation(truncation);
             in_flight.synced = journals.append(JournalKind::Synced, draft(RecordKind::Truncate, body))?;
-            self.living.truncated(truncation, in_flight.synced);
+            self.live.truncated(truncation, in_flight.synced);
         }
         let mut heads = BytesMut::with_capacity(entries.len() * ENTRY_HEAD_BYTES);
         for entry in &entries {
@@ -230,7 +234,7 @@ impl Group {
             let body = record::encode_entry(&mut heads, entry.clone(), term);
             let sequence = journals.append(self.durability, draft(RecordKind::Entry, body))?;
             let place = (sequence, journals.file(self.durability));
-            self.living.appended(self.durability, place, WrittenEntry { written_in: term, entry });
+            self.live.appended(self.durability, place, WrittenEntry { written_in: term, entry });
             match self.durability {
                 JournalKind::Synced => in_flight.synced = sequence,
                 JournalKind::Buffered => in_flight.buffered = sequence,
@@ -240,7 +244,7 @@ impl Group {
         Ok(in_flight)
     }
 
-    /// Hands committed entries out, and says when the leader's own first is among them.
+    /// Delivers committed entries, followed by [`Event::Serving`] if they include the leader's first entry.
     fn deliver(
         &mut self,
         committed: Vec<eraftpb::Entry>,
@@ -258,7 +262,7 @@ impl Group {
         let is_change = |entry: &&eraftpb::Entry| kind_of(entry) == EntryKind::Configuration;
         let changes: Vec<_> = committed.iter().filter(is_change).cloned().collect();
         let group = self.id;
-        // Collected, they would keep the library's memory and have it cut to size: more work than memory of their own.
+        // `collect` would reuse the library's allocation and shrink it, which costs more than a new one.
         let mut entries = Vec::with_capacity(committed.len());
         entries.extend(committed.into_iter().map(Entry::from_library));
         events.push(Event::Committed { group, entries });

@@ -1,5 +1,5 @@
-//! Snapshots, for followers that need what the log does not have any more. The engine brings them the state apart from all
-//! this; here it takes the place of a log.
+//! Snapshots for followers that need compacted entries. The engine transfers the state out of band; this module only
+//! replaces the log.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lockgate_storage::journal::{AppendRefused, Draft, JournalKind, RecordKind};
@@ -11,14 +11,14 @@ use super::Group;
 use super::in_flight::InFlight;
 use crate::election::SNAPSHOT_TICKS;
 use crate::host::Append;
-use crate::living::Base;
+use crate::live::Base;
 use crate::record::{self, Installed};
 use crate::{Configuration, Event, message};
 
-/// The bytes of a snapshot's data that are ours: the next offset.
+/// The size of this crate's prefix of a snapshot's data: the next offset.
 pub(crate) const OFFSET_BYTES: usize = 8;
 
-/// A snapshot that took the place of the log.
+/// A snapshot that replaced the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Restored {
     pub(super) base: Base,
@@ -26,28 +26,29 @@ pub(super) struct Restored {
 }
 
 impl Group {
-    /// Tells of a follower that needs what the log does not have any more.
-    pub(super) fn tell_of_lagging(&mut self, events: &mut Vec<Event>) {
+    /// Reports a follower that needs compacted entries.
+    pub(super) fn report_lagging(&mut self, events: &mut Vec<Event>) {
         let lagging = self.node.mut_store().take_lagging();
-        events.extend(lagging.map(|to| Event::SnapshotWanted { group: self.id, to }));
+        events.extend(lagging.map(|to| Event::SnapshotNeeded { group: self.id, to }));
     }
 
-    /// Entries behind `index` stay for a follower that is being brought everything before them.
-    pub(crate) fn keep_for(&mut self, index: LogIndex, state_bytes: usize) {
+    /// Retains the entries after `index` for a follower that is receiving a snapshot up to it.
+    pub(crate) fn retain_for_snapshot(&mut self, index: LogIndex, state_bytes: usize) {
         if let Some(peers) = &mut self.peers {
             peers.leading.kept_until = peers.ticks + SNAPSHOT_TICKS;
-            self.node.mut_store().keep_behind(Some(index));
+            self.node.mut_store().retain_after(Some(index));
             self.node.mut_store().keep_up_to(state_bytes);
         }
     }
 
-    /// Another replica has all that a snapshot up to `base` needs: it may put that in the place of its log. False if the
-    /// log does not go on from there, or from another configuration, or nobody is there who could take it.
+    /// Lets a follower that has received the state at `base` install it as a snapshot. Returns false if the log no
+    /// longer continues from `base`, the configuration has changed since, this replica does not lead, or `to` is no
+    /// member.
     ///
-    /// What the engine had at `base` is committed, though after a start this replica may not know that yet.
+    /// The engine's state at `base` is committed, although after a restart this replica may not know that yet.
     pub(crate) fn offer_snapshot(&mut self, to: ReplicaId, base: Base, data: &Bytes) -> bool {
-        let (store, living) = (self.node.store(), &self.living);
-        let is_here = store.sends_after().max(living.configured_at) <= base.index
+        let (store, live) = (self.node.store(), &self.live);
+        let is_here = store.sends_after().max(live.configured_at) <= base.index
             && self.node.raft.raft_log.term(base.index.0) == Ok(base.term.0);
         if !is_here || self.leads.is_none() || self.node.raft.prs().get(to.0).is_none() {
             return false;
@@ -56,13 +57,13 @@ impl Group {
         all.put_u64_le(base.next_offset.0);
         all.put_slice(data);
         let last = Position { index: base.index, term: base.term };
-        let snapshot = message::snapshot(last, &living.configuration, all.freeze());
+        let snapshot = message::snapshot(last, &live.configuration, all.freeze());
         self.node.mut_store().offer(to, snapshot);
         self.node.raft.send_append(to.0);
         true
     }
 
-    /// Puts a snapshot in the place of the log.
+    /// Replaces the log with a snapshot.
     pub(super) fn install(
         &mut self,
         snapshot: &Snapshot,
@@ -80,13 +81,13 @@ impl Group {
         let draft = Draft { group, replica, kind: RecordKind::SnapshotMark, body };
         in_flight.synced = journals.append(JournalKind::Synced, draft)?;
         in_flight.restored = Some(Box::new(Restored { base, data }));
-        self.living.install(installed, in_flight.synced);
+        self.live.install(installed, in_flight.synced);
         self.node.mut_store().install(index.0, term.0);
         Ok(())
     }
 
-    /// The journals have a snapshot: the log begins behind it.
-    pub(super) fn start_behind_snapshot(&mut self) {
+    /// Advances the applied index to a snapshot that has become durable.
+    pub(super) fn advance_to_snapshot(&mut self) {
         let restored = self.peers.as_ref().and_then(|peers| peers.restored.as_ref());
         if let Some(index) = restored.map(|restored| restored.base.index).filter(|index| *index > self.delivered) {
             self.node.advance_apply_to(index.0);

@@ -1,7 +1,7 @@
-//! What other replicas say, and the passing of time.
+//! Incoming messages and ticks.
 //!
-//! The library trusts its caller and panics where a message cannot be true. So everything is checked here first: what
-//! cannot come from a replica that works is dropped, and what proves that this one lost something ends it.
+//! The library trusts its caller and panics on impossible messages, so each one is validated here first. A message that
+//! no correct replica could send is dropped, and one that proves local data loss retires this replica.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId, Term};
 use raft::{SnapshotStatus, StateRole};
 
 use super::Group;
+use super::eligibility::Eligibility;
 use super::peers::Peers;
 use super::snapshot::OFFSET_BYTES;
-use super::willingness::Willingness;
 use crate::election::HEARTBEAT_TICKS;
-use crate::message::{self, Pulse};
+use crate::message::{self, Piggyback};
 use crate::record::{self, SNAPSHOT_INDEX};
 use crate::{Configuration, Damage, TERM_MAX};
 
 impl Group {
-    /// Takes a message of another replica.
+    /// Handles a message from another replica.
     pub(crate) fn step(&mut self, node: NodeId, mut envelope: Envelope) {
         let Some(peers) = self.peers.as_mut().filter(|_| !self.is_retired) else { return };
         if envelope.to != self.replica || !peers.locate(envelope.from, node) {
@@ -28,7 +28,7 @@ impl Group {
         match self.admit(&mut envelope) {
             Ok(true) => {
                 let before = self.end();
-                // Refused are answers of those who take no part, and nobody waits for what becomes of them.
+                // The library rejects only responses from non-members, which can be ignored.
                 drop(self.node.step(message::to_library(envelope)));
                 self.stepped(before);
             }
@@ -37,14 +37,14 @@ impl Group {
         }
     }
 
-    /// Whether the library can take a message; makes what is not quite so fit. An error means that this replica lost
-    /// something that it had vouched for.
+    /// Whether to pass a message to the library, after adjusting it where needed. An error means that this replica lost
+    /// acknowledged data.
     fn admit(&mut self, envelope: &mut Envelope) -> Result<bool, Damage> {
         let Envelope { from, term, message, .. } = envelope;
         let own = Term(self.node.raft.term);
         let last = LogIndex(self.node.raft.raft_log.last_index());
         let Some(peers) = &mut self.peers else { return Ok(false) };
-        // What an earlier leader says counts for nothing: the library tells it so.
+        // Messages of a stale leader have no effect here; the library replies with the current term.
         let is_leader = *term >= own;
         match message {
             Message::Append { after, commit, entries } => {
@@ -62,15 +62,16 @@ impl Group {
                 peers.everywhere = *everywhere;
                 let applied = self.node.store().applied();
                 self.node.mut_store().retain(applied, *everywhere);
-                // The leader names only what this replica has said to have.
+                // A heartbeat's commit index never exceeds the index that this replica acknowledged.
                 if *commit > last {
-                    return Err(Damage::LogEnds { vouched: *commit, last });
+                    return Err(Damage::LogEnds { acknowledged: *commit, last });
                 }
             }
             Message::Snapshot { last: base, configuration, data } => {
                 let members = record::decode_members(configuration.clone());
                 let has_this = members.is_ok_and(|members| members.members().any(|member| member == self.replica));
-                // For the library whatever is behind the log's end has term 0: it would find the snapshot there, and commit up to it.
+                // The library reports term 0 beyond the log's end, so it would match a term 0 snapshot there and commit
+                // up to it.
                 let is_possible = base.term > Term(0) && base.term <= *term;
                 let is_installing =
                     peers.restored.is_some() || self.in_flight.iter().any(|ready| ready.restored.is_some());
@@ -82,52 +83,53 @@ impl Group {
                 }
             }
             Message::VoteRequest { election, last: theirs, priority, .. } => {
-                // Of logs that end alike the priority decides. The library lets it decide too where this log is longer by entries
-                // that a later term has overruled: then each of two would refuse the other for ever. Who was asked to take over shall
-                // lead, whoever is preferred. And when nobody was elected for a while, somebody may not hear the preferred one.
-                // Nor does one lead that would rather not.
-                let yields = peers.has_missed_an_election() || self.willingness != Willingness::Leads;
+                // Priority should only break ties between equal logs. The library also applies it when this log is
+                // longer by entries that a later term has overruled, so two replicas could reject each other forever.
+                // Priority is also waived for a transfer target, after a missed election (the preferred leader may be
+                // unreachable for some voters), and if this replica is not eligible.
+                let yields = peers.has_missed_an_election() || self.eligibility != Eligibility::Eligible;
                 if yields || theirs.term.0 > self.node.raft.raft_log.last_term() || *election == Election::HandOver {
                     *priority = i64::MAX;
                 }
-                // A leader that asks another to take over does not rely on its lease any more.
-                let may_vote = *election == Election::HandOver || *term < own || !peers.has_promised();
-                // Also of an earlier term, which the library only refuses: a leader may rely on this replica.
-                if *election == Election::Pre && !peers.has_promised() {
+                // A leader forfeits its lease when it requests a transfer, so its target may get the vote.
+                let may_vote = *election == Election::HandOver || *term < own || !peers.withholds_vote();
+                // Check the promise even for a stale term, which the library merely rejects: a lease may depend on this
+                // replica.
+                if *election == Election::Pre && !peers.withholds_vote() {
                     let (theirs, priority) = (*theirs, *priority);
-                    self.stand_instead(theirs, priority);
+                    self.campaign_early(theirs, priority);
                 }
                 return Ok(may_vote);
             }
-            // A true answer comes when the question was durable.
+            // A genuine response arrives only after the request's state was durable.
             Message::Vote { .. } => return Ok(self.is_settled()),
-            Message::TakeOver => return Ok(*term == own && self.may_stand() && self.takes_over()),
+            Message::TakeOver => return Ok(*term == own && self.may_campaign() && self.accepts_transfer()),
             Message::HeartbeatSeen { sent, has_room, would_lead, .. } if self.leads == Some(*term) => {
                 if *sent <= peers.now && self.node.raft.prs().get(from.0).is_some() {
-                    peers.saw_heartbeat(*from, *sent);
-                    peers.heard_of_room(*from, *has_room);
-                    peers.heard_of_will(*from, *would_lead);
+                    peers.record_heartbeat_ack(*from, *sent);
+                    peers.set_has_space(*from, *has_room);
+                    peers.set_eligible(*from, *would_lead);
                 }
                 return Ok(!self.holds_probe(*from, *sent));
             }
-            Message::Appended { last: vouched, has_room, .. } => {
+            Message::Appended { last: acknowledged, has_room, .. } => {
                 if self.leads == Some(*term) && self.node.raft.prs().get(from.0).is_some() {
-                    peers.heard_of_room(*from, *has_room);
+                    peers.set_has_space(*from, *has_room);
                 }
-                // An earlier process has led in this term too, and this one was rolled back. Equal terms no longer imply equal
-                // entries, so a new term has to begin: its first entry reveals the conflict.
-                if *vouched > last && self.leads == Some(*term) {
+                // An earlier process also led in this term, and this one was rolled back. Equal terms no longer imply
+                // equal entries, so force a new term: its first entry reveals the conflict.
+                if *acknowledged > last && self.leads == Some(*term) {
                     let before = self.end();
                     self.step_down();
                     self.stepped(before);
                 }
-                return Ok(*vouched <= last || *term > own);
+                return Ok(*acknowledged <= last || *term > own);
             }
             Message::Refused { after, hint, .. } if self.leads == Some(*term) => {
                 return Ok(self.correct_hint(*from, *after, hint));
             }
             Message::Heartbeat { .. } | Message::HeartbeatSeen { .. } | Message::Refused { .. } => {}
-            // These are for the host.
+            // The host handles these.
             Message::Rest { .. } | Message::Rests { .. } | Message::Pulse { .. } | Message::PulseSeen { .. } => {
                 return Ok(false);
             }
@@ -135,10 +137,10 @@ impl Group {
         Ok(true)
     }
 
-    /// Whatever is committed stays as it is: a leader that has something else there proves that one of the two lost its log.
+    /// Committed entries never change: if the leader's differ, one of the two replicas lost its log.
     fn check_committed(&self, after: Position, entries: &[LogEntry]) -> Result<(), Damage> {
         let log = &self.node.raft.raft_log;
-        // Also behind a snapshot that is not written yet.
+        // This accounts for a snapshot that is not written yet.
         let oldest = log.first_index() - 1;
         let terms = std::iter::once(after.term).chain(entries.iter().map(|entry| entry.term));
         for (index, theirs) in (after.index.0..).zip(terms).take_while(|(index, _)| *index <= log.committed) {
@@ -151,15 +153,15 @@ impl Group {
         Ok(())
     }
 
-    /// How many of a leader's entries behind this place are in this log already.
+    /// How many of a leader's entries following `after` are already in this log.
     pub(crate) fn known_entries(&self, after: LogIndex, entries: &[LogEntry]) -> usize {
         let (log, first) = (&self.node.raft.raft_log, after.0.saturating_add(1));
         let ours = (first..=log.last_index()).map(|index| log.term(index).unwrap_or_default());
         ours.zip(entries).take_while(|(term, entry)| *term == entry.term.0).count()
     }
 
-    /// A follower refused entries. Where it may agree is never below what it has vouched for, though the library would go
-    /// there for an answer that comes late. False if it says nothing new.
+    /// Clamps a rejection's hint to the follower's match index, below which the library would go for a late response.
+    /// Returns false if the rejection is stale.
     fn correct_hint(&self, from: ReplicaId, after: LogIndex, hint: &mut Position) -> bool {
         let Some(progress) = self.node.raft.prs().get(from.0) else { return false };
         let probe = self.node.raft.raft_log.find_conflict_by_term(hint.index.0, hint.term.0).0;
@@ -167,28 +169,27 @@ impl Group {
         after.0 > progress.matched
     }
 
-    /// Somebody stands who will not get this vote, as this replica has more, or is preferred. It stands itself, almost at once: the other one
-    /// may have nobody else to ask.
-    fn stand_instead(&mut self, theirs: Position, priority: i64) {
-        let (place, _) = self.place();
+    /// Campaigns almost immediately if this replica will deny the candidate its vote, by having a longer log or being
+    /// preferred. The candidate may have no other voter to ask.
+    fn campaign_early(&mut self, theirs: Position, priority: i64) {
+        let (rank, _) = self.rank();
         let raft = &mut self.node.raft;
         let order = (theirs.term.0, theirs.index.0).cmp(&(raft.raft_log.last_term(), raft.raft_log.last_index()));
         let is_better = order.is_lt() || order.is_eq() && priority < raft.priority;
         if is_better && raft.state == StateRole::Follower {
-            let due = raft.randomized_election_timeout().saturating_sub(1 + place);
+            let due = raft.randomized_election_timeout().saturating_sub(1 + rank);
             raft.election_elapsed = raft.election_elapsed.max(due);
         }
     }
 
     /// Whether this replica's term and vote are durable.
     fn has_durable_ballot(&self) -> bool {
-        let (raft, ballot) = (&self.node.raft, &self.living.ballot);
+        let (raft, ballot) = (&self.node.raft, &self.live.ballot);
         let is_written = (raft.term, raft.vote) == (ballot.term.0, ballot.vote.0);
         is_written && !self.in_flight.iter().any(|ready| ready.has_ballot)
     }
 
-    /// Whether nothing of this replica waits to be written or confirmed. The library takes that for granted when it makes a
-    /// leader.
+    /// Whether all of this replica's state is persisted. The library assumes that when a replica becomes leader.
     pub(super) fn is_settled(&self) -> bool {
         let raft = &self.node.raft;
         self.has_durable_ballot()
@@ -197,51 +198,55 @@ impl Group {
             && raft.raft_log.persisted == raft.raft_log.last_index()
     }
 
-    /// Whether this replica may stand for election.
-    fn may_stand(&self) -> bool {
+    /// Whether this replica may campaign.
+    fn may_campaign(&self) -> bool {
         self.is_settled() && self.node.raft.term < TERM_MAX.0
     }
 
-    /// A tick has passed, while these nodes were sending something long. True if that gave something to do.
+    /// Advances one tick. `sending` lists the nodes that are sending a large message. Returns true if the group has
+    /// work.
     pub(crate) fn tick(&mut self, now: MonoTime, sending: &BTreeMap<NodeId, MonoTime>) -> bool {
-        // Nobody has been asked yet. Were that time counted, a candidate with a slow disk would give up before any answer.
+        // The vote requests are not sent yet. If this time counted, a candidate with a slow disk would time out before
+        // any response.
         if self.node.raft.state == StateRole::Candidate && !self.is_settled() {
             self.node.raft.election_elapsed = 0;
         }
         let raft = &self.node.raft;
         let is_leader = raft.state == StateRole::Leader;
         let is_due = raft.election_elapsed + 1 >= raft.randomized_election_timeout();
-        let stands = !is_leader && raft.promotable() && is_due;
-        let awaited = self.awaited(sending);
-        let may_stand = !stands || (awaited.is_none() && !self.lets_others_stand() && self.may_stand());
+        let campaigns = !is_leader && raft.promotable() && is_due;
+        let sending_leader = self.sending_leader(sending);
+        let may_campaign = !campaigns || (sending_leader.is_none() && !self.defers_campaign() && self.may_campaign());
         let Some(peers) = self.peers.as_mut().filter(|_| !self.is_retired) else { return false };
         (peers.ticks, peers.now) = (peers.ticks + 1, now);
-        // As often as it would answer heartbeats.
+        // Keepalives go out at the heartbeat rate.
         let is_time = peers.ticks.is_multiple_of(HEARTBEAT_TICKS as u64);
-        let to_tell = if is_time { awaited.or_else(|| self.unanswered()) } else { None };
-        if let Some(leader) = to_tell {
-            self.show_up(leader);
+        let keepalive_to = if is_time { sending_leader.or_else(|| self.leader_awaiting_write()) } else { None };
+        if let Some(leader) = keepalive_to {
+            self.send_keepalive(leader);
         }
-        // The time for it stays due.
-        if !may_stand {
-            return to_tell.is_some();
+        // Skip the library's tick, so that the campaign stays due.
+        if !may_campaign {
+            return keepalive_to.is_some();
         }
         let before = self.end();
         if is_leader {
             self.note_committed();
-            self.lead();
-            if self.willingness == Willingness::Leaves {
-                self.leave();
+            self.tick_leader();
+            if self.eligibility == Eligibility::Ineligible {
+                self.abdicate();
             }
         }
         self.node.tick();
         self.stepped(before);
-        // Who is to take over is asked by the next round.
-        let has_news = |peers: &Peers| peers.has_resumed || peers.led.is_some() || peers.leading.hands_over.is_some();
-        self.node.has_ready() || self.peers.as_deref().is_some_and(has_news)
+        // The next round sends the request to a transfer target.
+        let has_work =
+            |peers: &Peers| peers.transfer_aborted || peers.led.is_some() || peers.leading.transfer.is_some();
+        self.node.has_ready() || self.peers.as_deref().is_some_and(has_work)
     }
 
-    /// A message did not leave this node, or is known to be lost: what it held is sent again, from where the follower is.
+    /// Handles a message that was not sent or is known to be lost. Replication restarts from the follower's match
+    /// index.
     pub(crate) fn undelivered(&mut self, envelope: &Envelope) {
         if matches!(envelope.message, Message::Append { .. }) {
             self.forget_probe(envelope.to);
@@ -249,7 +254,7 @@ impl Group {
         self.unreachable(envelope.to, matches!(envelope.message, Message::Snapshot { .. }));
     }
 
-    /// What was on its way to a replica may be lost, maybe also word of a snapshot.
+    /// Reports that in-flight messages to a replica may be lost, including a snapshot message if `was_snapshot`.
     pub(super) fn unreachable(&mut self, replica: ReplicaId, was_snapshot: bool) {
         self.node.report_unreachable(replica.0);
         if was_snapshot {
@@ -257,44 +262,46 @@ impl Group {
         }
     }
 
-    /// The way to a node broke.
+    /// Handles a broken link to a node.
     pub(crate) fn disconnected(&mut self, node: NodeId) {
         let Some(peers) = &self.peers else { return };
         let there = |replica: &ReplicaId| peers.node_of(*replica) == Some(node);
-        let replicas: Vec<_> = self.living.configuration.members().filter(there).collect();
+        let replicas: Vec<_> = self.live.configuration.members().filter(there).collect();
         for replica in replicas {
             self.forget_probe(replica);
             self.unreachable(replica, true);
         }
     }
 
-    /// Takes no part any more: it cannot say what it has.
+    /// Stops participating, because this replica's log cannot be trusted.
     pub(super) fn retire(&mut self, damage: Damage) {
         self.peers.get_or_insert_default().damage = Some(damage);
-        if matches!(damage, Damage::Overwritten { .. }) { self.withdraw() } else { self.lose() }
+        if matches!(damage, Damage::Overwritten { .. }) { self.withdraw() } else { self.retire_as_lost() }
     }
 
-    /// Takes no part any more, now or after a start, as others have what this replica lost: with its vote a majority could choose a log
-    /// without that. Of two voters nobody is elected without the other one, which has it; and without this one nobody ever would be.
-    pub(crate) fn lose(&mut self) {
+    /// Stops participating, also after a restart: with this replica's vote, a majority could elect a log that lacks the
+    /// lost data. Groups of two voters are exempt from the permanent mark. Every election there needs the other voter,
+    /// which has the data, and none could succeed without this one.
+    pub(crate) fn retire_as_lost(&mut self) {
         let Configuration { voters, voters_outgoing, .. } = self.configuration();
         self.is_lost = voters.len() > 2 && (voters_outgoing.is_empty() || voters_outgoing.len() > 2);
         self.withdraw();
     }
 
-    /// Takes no part any more, so that others lead. Does nothing where there are no others.
+    /// Stops participating, so that another replica leads. Does nothing in a single-member group.
     pub(crate) fn withdraw(&mut self) {
-        let (before, may_speak) = (self.end(), self.has_durable_ballot());
-        // Said twice, it would take back its last words, which may not have left yet.
+        let (before, may_send) = (self.end(), self.has_durable_ballot());
+        // A second call would discard the final heartbeats, which may not have been sent yet.
         let Some(peers) = self.peers.as_mut().filter(|_| !self.is_retired) else { return };
         peers.restored = None;
         self.node.raft.msgs.clear();
-        // Followers that rest are roused by a last heartbeat of their leader. Nobody would miss the next ones otherwise.
-        if may_speak {
+        // A final heartbeat wakes quiesced followers, which otherwise would not notice that their leader is gone.
+        if may_send {
             self.node.ping();
         }
         let heartbeats = std::mem::take(&mut self.node.raft.msgs).into_iter();
-        peers.outbox = heartbeats.filter_map(|message| message::to_wire(self.id, message, Pulse::default())).collect();
+        peers.outbox =
+            heartbeats.filter_map(|message| message::to_wire(self.id, message, Piggyback::default())).collect();
         self.in_flight.clear();
         self.is_retired = true;
         self.step_down();
@@ -302,7 +309,7 @@ impl Group {
     }
 }
 
-/// Whether entries are as a leader of this term can have them.
+/// Whether a leader of this term could have these entries.
 fn is_plausible(term: Term, after: Position, entries: &[LogEntry]) -> bool {
     let terms = std::iter::once(after.term).chain(entries.iter().map(|entry| entry.term));
     let is_known = |entry: &LogEntry| !entry.is_configuration || record::decode_members(entry.data.clone()).is_ok();

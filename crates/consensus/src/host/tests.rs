@@ -1,4 +1,4 @@
-//! What a host promises, one promise per test.
+//! The host's guarantees, one per test.
 
 use JournalKind::{Buffered, Synced};
 
@@ -30,7 +30,7 @@ fn advance(host: &mut Host, paper: &mut Paper) -> Vec<Event> {
     events
 }
 
-/// Confirms everything until nothing more happens, which takes a few rounds and not many.
+/// Confirms all writes until the host is idle, within a few rounds.
 fn settle(host: &mut Host, paper: &mut Paper) -> Vec<Event> {
     let mut events = Vec::new();
     for _ in 0..10 {
@@ -43,7 +43,7 @@ fn settle(host: &mut Host, paper: &mut Paper) -> Vec<Event> {
     panic!("the host does not come to rest: {events:?}");
 }
 
-/// A group that serves, with its paper.
+/// A serving group, with its fake journals.
 fn serving(durability: JournalKind) -> (Host, Paper) {
     let (mut host, mut paper) = (Host::new(1), Paper::default());
     host.bootstrap(GROUP, REPLICA, tag(), durability).unwrap();
@@ -113,7 +113,9 @@ fn a_sole_voter_needs_no_lease_and_no_tick() {
     advance(&mut host, &mut paper);
     assert!(!host.has_lease(GROUP, MonoTime(9)), "it does not serve yet");
     settle(&mut host, &mut paper);
-    assert!(host.has_lease(GROUP, MonoTime(u64::MAX)) && host.led_at(GROUP) == Some(MonoTime(u64::MAX)));
+    assert!(
+        host.has_lease(GROUP, MonoTime(u64::MAX)) && host.leadership_confirmed_at(GROUP) == Some(MonoTime(u64::MAX))
+    );
     assert_eq!((host.next_tick(), host.take_messages()), (None, BTreeMap::new()));
     host.poison();
     assert!(!host.has_lease(GROUP, MonoTime(9)));
@@ -290,7 +292,7 @@ fn uncommitted_bytes_are_bounded_and_a_commit_makes_room() {
     assert_eq!(refused, Err(ProposeError::TooManyUncommitted { waiting_bytes, bytes, limit_bytes }));
     host.propose(GROUP, data("a"), Bytes::new()).unwrap();
     settle(&mut host, &mut paper);
-    // Alone, one of any size is taken.
+    // A first proposal is accepted at any size.
     host.propose(GROUP, Bytes::new(), Bytes::from(vec![0; UNCOMMITTED_BYTES_MAX + 1])).unwrap();
     assert!(host.propose(GROUP, data("a"), Bytes::new()).is_err());
 }
@@ -348,7 +350,7 @@ fn a_change_of_journal_waits_until_it_can_leave_no_hole() {
     let events = settle(&mut host, &mut paper);
     assert_eq!(committed(&events).iter().map(|entry| &entry.data[..]).collect::<Vec<_>>(), [b"a", b"b"]);
     assert_eq!((paper.end(Synced), paper.end(Buffered)), (Sequence(before.0 + 1), Sequence(2)));
-    // Back again: only what is on its way has to be confirmed.
+    // Switching back only waits for the in-flight writes.
     host.propose(GROUP, Bytes::new(), data("c")).unwrap();
     advance(&mut host, &mut paper);
     host.set_durability(GROUP, Buffered);

@@ -1,4 +1,4 @@
-//! The log refuses what would make the library panic, and keeps what the library may ask for.
+//! The log rejects states that would make the library panic, and keeps the entries that the library may request.
 
 use bytes::Bytes;
 use lockgate_wire::ReplicaId;
@@ -131,11 +131,11 @@ fn what_is_applied_stays_until_all_replicas_have_it_or_it_is_too_much() {
 fn of_several_that_are_brought_what_is_before_each_gets_what_is_behind_that() {
     let large = |index| Entry { data: vec![7; RETAINED_BYTES_MAX / 2].into(), ..entry(index, 3) };
     let mut log = open_with_followers(&[entry(2, 2), large(3), large(4), large(5), large(6)], (2, 2));
-    log.keep_behind(Some(LogIndex(3)));
-    log.keep_behind(Some(LogIndex(5)));
+    log.retain_after(Some(LogIndex(3)));
+    log.retain_after(Some(LogIndex(5)));
     log.retain(LogIndex(6), LogIndex(1));
     assert_eq!(log.compacted(), LogIndex(3));
-    log.keep_behind(None);
+    log.retain_after(None);
     log.retain(LogIndex(6), LogIndex(6));
     assert_eq!(log.compacted(), LogIndex(6));
 }

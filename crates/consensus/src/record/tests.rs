@@ -1,4 +1,4 @@
-//! The decoders give back what the encoders wrote, and judge everything else.
+//! Record bodies round-trip, and the decoders validate all other input.
 
 use proptest::prelude::*;
 
@@ -111,7 +111,7 @@ proptest! {
     }
 }
 
-/// Lets every decoder judge the bytes; what passes must be within the bounds that the rest of the crate relies on.
+/// Runs every decoder on the bytes; accepted values must be within the bounds that the rest of the crate relies on.
 fn judge(body: Bytes) {
     if let Ok(Written { written_in, entry }) = decode_entry(body.clone()) {
         assert!(entry.index > SNAPSHOT_INDEX && entry.index <= LOG_INDEX_MAX);

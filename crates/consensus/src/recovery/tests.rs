@@ -1,4 +1,4 @@
-//! Merging two journals, and telling damage from what a crash may leave.
+//! Merging two journals, and distinguishing damage from the effects of a crash.
 
 use bytes::BytesMut;
 
@@ -95,7 +95,7 @@ fn a_group_comes_back_with_its_tag_vote_and_configuration() {
         base: Base::default(),
         kept_from: LogIndex(0),
         accepted_in: Term(0),
-        living: groups[0].living.clone(),
+        live: groups[0].live.clone(),
     };
     assert_eq!(groups, [expected]);
 }
@@ -138,7 +138,7 @@ fn entries_that_the_engine_has_are_not_kept_and_void_what_they_voided() {
         (Synced, own(3, 3, "B")),
         (Buffered, own(5, 2, "stale")),
     ];
-    // The engine says so before, between or after the records: the outcome is the same.
+    // The engine reports that before, between or after the records: the outcome is the same.
     for told_at in 0..=records.len() {
         let mut recovery = Recovery::new();
         fold_one(&mut recovery, Synced, REPLICA, bootstrap()).unwrap();
@@ -154,7 +154,7 @@ fn entries_that_the_engine_has_are_not_kept_and_void_what_they_voided() {
         assert_eq!((kept.entries.as_slice(), kept.term), ([].as_slice(), Term(3)), "told at {told_at}");
         assert_eq!(kept.kept_from, LogIndex(4));
     }
-    // Less than was said before, as by a head that was carried forward: what was dropped is dropped.
+    // A lower index, as from a head that was carried forward, does not restore dropped entries.
     let mut recovery = Recovery::new();
     fold_one(&mut recovery, Synced, REPLICA, bootstrap()).unwrap();
     recovery.keep_from(GROUP, REPLICA, LogIndex(4));
@@ -243,7 +243,7 @@ fn a_removed_replica_takes_along_those_whose_place_it_had_taken() {
     let mut recovery = Recovery::new();
     let [second, third] = [9, 12].map(ReplicaId);
     let mut fold = |replica, body| fold_one(&mut recovery, Synced, replica, body).unwrap();
-    // That the first one was removed was in a part of the journal that is damaged since.
+    // The first one's removal record was in a part of the journal that has since been damaged.
     fold(REPLICA, bootstrap());
     fold(second, (RecordKind::Removed, vec![]));
     fold(third, bootstrap());
@@ -274,7 +274,7 @@ fn what_was_freed_in_one_journal_alone_is_no_hole_below_the_base_and_is_one_abov
     let group = with_base(5).unwrap().remove(0);
     assert_eq!(group.entries, [entry(6, 2, "e")]);
     assert_eq!(with_base(4), Err(ConsensusError::Hole { group: GROUP, after: LogIndex(3), next: LogIndex(6) }));
-    // Behind a base, the log ends there if nothing else is left of it.
+    // With a base and no remaining entries, the log ends at the base.
     let group = fold([&start[..], &[base(5)]].concat()).unwrap().remove(0);
     assert_eq!((group.entries.len(), group.last_index()), (0, LogIndex(5)));
 }
@@ -324,15 +324,15 @@ fn what_was_accepted_is_the_log_that_comes_back_and_goes_on() {
         let Draft { kind, body, .. } = accepted.accept(base, LogIndex(end));
         assert_eq!((&accepted.entries, accepted.last_index()), (&expected, LogIndex(end)));
         let again = (kind, accepted.accept_buffered().body);
-        // In either order of the journals, and said twice.
+        // In either order of the journals, and with a repeated record.
         let said = [(Synced, (kind, body)), (Buffered, again)];
         for records in [[&log[..], &said, &said].concat(), [&log[..3], &said, &log[3..]].concat()] {
             let found = fold(records).unwrap().remove(0);
             let state = |group: &RecoveredGroup| (group.entries.clone(), group.base, group.term, group.commit);
             assert_eq!(state(&found), state(&accepted), "{base:?} to {end}");
-            // What the record says lives on when its file goes.
-            assert_eq!(found.living.truncations.len(), 1);
-            assert_eq!(found.living.base_mark > Sequence(0), base != Base::default());
+            // The record's effect outlives its file.
+            assert_eq!(found.live.truncations.len(), 1);
+            assert_eq!(found.live.base_mark > Sequence(0), base != Base::default());
         }
         let next = (Buffered, written(end + 1, 4, 4, "new"));
         let found = fold([&log[..], &said, &[next]].concat()).unwrap().remove(0);
@@ -371,7 +371,7 @@ fn with_learner(learner: u64) -> Configuration {
     Configuration { learners: vec![ReplicaId(learner)], ..Configuration::sole(REPLICA) }
 }
 
-/// An entry that brings this configuration.
+/// An entry with this configuration.
 fn change(index: u64, learner: u64) -> Body {
     let (kind, data) = (EntryKind::Configuration, record::members(&with_learner(learner)));
     let entry = Entry { kind, data, ..entry(index, 2, "") };
@@ -413,7 +413,7 @@ fn the_configuration_is_known_where_the_entry_that_brought_it_is_not_kept() {
     }
 }
 
-/// The engine's files have everything up to entry 3.
+/// The engine's files cover the log up to entry 3.
 fn written_down(term: u64) -> Body {
     let base = Base { index: LogIndex(3), term: Term(term), next_offset: lockgate_wire::Offset(0) };
     (RecordKind::CheckpointMark, record::encode_base(base))
@@ -434,7 +434,7 @@ fn what_was_void_behind_the_end_of_a_log_needs_no_file_of_the_journal() {
     let log = [own(2, 2, "a"), own(3, 2, "stale"), own(4, 2, "stale"), own(3, 4, "b")];
     let records = [bootstrap(), hard_state(4, 3, 1)].into_iter().chain(log).chain([written_down(4)]);
     let group = fold(records.map(|record| (Synced, record)).collect()).unwrap().remove(0);
-    assert_eq!((group.last_index(), group.living.entries_floor(Synced)), (LogIndex(3), None));
+    assert_eq!((group.last_index(), group.live.entries_floor(Synced)), (LogIndex(3), None));
 }
 
 #[test]

@@ -69,8 +69,7 @@ impl Handshake {
 
     /// This node's identity, including its current catalog state.
     fn own_identity(&self, core: &Core) -> proto::PeerIdentity {
-        let has_promised_nothing =
-            self.hosts_catalog && !self.is_member && core.host.has_promised_nothing(METADATA_GROUP);
+        let has_promised_nothing = self.hosts_catalog && !self.is_member && core.host.is_pristine(METADATA_GROUP);
         proto::PeerIdentity { has_promised_nothing, wall_ms: core.now.wall.0, ..self.own.clone() }
     }
 

@@ -252,7 +252,7 @@ impl Peers {
                 Some(inbound) => {
                     inbound.received(core, connection);
                     if let Some(node) = inbound.node().filter(|_| inbound.class == LinkClass::Replication) {
-                        core.host.progressed(node);
+                        core.host.received_partial_frame(node);
                     }
                 }
                 None => link_on(&mut self.links, connection)?.received(core.now.mono),

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use lockgate_catalog::settings::TopicConfig;
 use lockgate_storage::disk::FileOp;
-use lockgate_storage::segment::{Ahead, LogPoint, Segments, StoredBatch, ToStage};
+use lockgate_storage::segment::{LogPoint, Segments, StoredBatch, ToStage, WriteAhead};
 use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
 
 use crate::limits::{
@@ -86,7 +86,8 @@ impl Log {
 
     /// From the next segment on, they are divided as the topic wants it.
     pub(crate) fn divide(&mut self, group: GroupId, topic: &TopicConfig) {
-        self.segments.divide(topic.segment_bytes, topic.retention_ms.map(|kept_ms| segment_ms(group, kept_ms)));
+        self.segments
+            .set_roll_limits(topic.segment_bytes, topic.retention_ms.map(|kept_ms| segment_ms(group, kept_ms)));
     }
 
     /// The first offset that can be read.
@@ -175,7 +176,7 @@ impl Log {
         (self.tail, self.tail_bytes) = (VecDeque::new(), 0);
         (self.unflushed_bytes, self.unflushed_since) = (0, None);
         self.end = start.offset;
-        self.segments.begin_anew(start)
+        self.segments.reset_to(start)
     }
 
     /// The applied batches that have no place in the segments yet.
@@ -236,7 +237,7 @@ impl Log {
 
     /// Plans to write batches ahead of the journal, behind all that waits. They continue the log, which is all in the
     /// journal. What a flush is about to write is written here too: whichever is later changes nothing.
-    pub(crate) fn plan_ahead(&mut self, batches: &[StoredBatch]) -> Ahead {
+    pub(crate) fn plan_ahead(&mut self, batches: &[StoredBatch]) -> WriteAhead {
         let waiting: Vec<StoredBatch> = self.unplanned().cloned().collect();
         let ahead = self.segments.append_ahead(&self.unwritten_flush(), &waiting, batches);
         self.ahead = Some(Progress::Started(ahead.clone().into_appends()));
@@ -244,7 +245,7 @@ impl Log {
     }
 
     /// Plans to stage batches. They continue what is staged, or else begin with the [unplanned](Self::unplanned) ones.
-    pub(crate) fn plan_stage(&mut self, batches: &[ToStage]) -> Ahead {
+    pub(crate) fn plan_stage(&mut self, batches: &[ToStage]) -> WriteAhead {
         self.segments.stage(&self.unwritten_flush(), batches)
     }
 

@@ -8,7 +8,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lockgate_consensus::{Entry, EntryKind};
-use lockgate_storage::segment::{Place, StoredBatch};
+use lockgate_storage::segment::{FrameLocation, StoredBatch};
 use lockgate_wire::batch::HEADER_BYTES;
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
@@ -23,7 +23,7 @@ const EXTERNAL: u8 = 3;
 /// Needs the feature [`WRITE_ONCE`](lockgate_catalog::features::WRITE_ONCE).
 const STAGED: u8 = 4;
 /// What an external batch leaves in its entry.
-const EXTERNAL_BYTES: usize = Place::ENCODED_BYTES + HEADER_BYTES;
+const EXTERNAL_BYTES: usize = FrameLocation::ENCODED_BYTES + HEADER_BYTES;
 /// What a batch costs in its entry beside its own bytes.
 pub(crate) const STAMP_BYTES: usize = 24;
 
@@ -134,7 +134,7 @@ pub(crate) enum Content {
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct External {
     pub(crate) stamp: Stamp,
-    pub(crate) place: Place,
+    pub(crate) place: FrameLocation,
     /// The batch's own header.
     pub(crate) header: Bytes,
 }
@@ -250,8 +250,8 @@ pub(crate) fn decode(mut context: Bytes, mut data: Bytes) -> Result<Content, &'s
             }
             let batches = stamps.map(|stamp| {
                 let mut item = data.split_to(EXTERNAL_BYTES);
-                let header = item.split_off(Place::ENCODED_BYTES);
-                let place = Place::decode(item.first_chunk().expect("it was split there"));
+                let header = item.split_off(FrameLocation::ENCODED_BYTES);
+                let place = FrameLocation::decode(item.first_chunk().expect("it was split there"));
                 External { stamp, place, header }
             });
             Ok(Content::External(batches.collect()))

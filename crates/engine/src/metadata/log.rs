@@ -71,7 +71,7 @@ impl MetadataLog for RaftLog {
 
     fn append(&mut self, core: &mut Core, command: Bytes, purpose: Purpose) -> Result<LogIndex, Error> {
         if let Some(error) = core.room_refusal(JournalKind::Synced, purpose) {
-            if core.host.have_room(METADATA_GROUP, false) {
+            if core.host.quorum_has_space(METADATA_GROUP, false) {
                 self.transfer(core);
             }
             return Err(error);
@@ -97,7 +97,8 @@ impl MetadataLog for RaftLog {
         let now = core.now.mono;
         let has_lease = core.host.is_sole(METADATA_GROUP) || core.host.has_lease(METADATA_GROUP, now);
         // After a failed transfer a majority follows, but there is no lease for the rest of the term.
-        if !has_lease && core.host.led_at(METADATA_GROUP).is_some_and(|at| now < at.plus_ms(LEASE_MS)) {
+        if !has_lease && core.host.leadership_confirmed_at(METADATA_GROUP).is_some_and(|at| now < at.plus_ms(LEASE_MS))
+        {
             self.transfer(core);
         }
         has_lease
@@ -128,7 +129,7 @@ impl RaftLog {
         let now = core.now.mono;
         if now >= self.next_transfer {
             self.next_transfer = now.plus_ms(LEAVE_AGAIN_MS);
-            core.host.hand_over_to_any(METADATA_GROUP);
+            core.host.transfer_leadership_to_any(METADATA_GROUP);
         }
     }
 
@@ -137,7 +138,7 @@ impl RaftLog {
         let own = core.host.replica(METADATA_GROUP);
         let voters = core.host.configuration(METADATA_GROUP).into_iter().flat_map(|all| all.voters.iter().copied());
         let (later, earlier): (Vec<ReplicaId>, Vec<ReplicaId>) = voters.partition(|voter| Some(*voter) > own);
-        if later.into_iter().chain(earlier).any(|voter| core.host.hand_over(METADATA_GROUP, voter).is_ok()) {
+        if later.into_iter().chain(earlier).any(|voter| core.host.transfer_leadership(METADATA_GROUP, voter).is_ok()) {
             self.next_transfer = core.now.mono.plus_ms(PASS_ON_AGAIN_MS);
         }
     }
@@ -149,7 +150,7 @@ impl RaftLog {
         if *since < lost {
             *since = now;
         }
-        if now >= since.plus_ms(UNHEARD_MS) && core.host.hand_over(METADATA_GROUP, successor).is_ok() {
+        if now >= since.plus_ms(UNHEARD_MS) && core.host.transfer_leadership(METADATA_GROUP, successor).is_ok() {
             self.next_transfer = now.plus_ms(LEAVE_AGAIN_MS);
         }
     }

@@ -111,7 +111,8 @@ impl Context<'_> {
     /// The nodes on which a new partition would accept no publishes: unreachable, or with a full, failed or stalled
     /// disk.
     fn unusable(&self) -> BTreeSet<NodeId> {
-        let followers = self.core.host.followers(METADATA_GROUP).filter(|other| other.is_away || !other.would_lead);
+        let followers =
+            self.core.host.followers(METADATA_GROUP).filter(|other| other.is_unreachable || !other.would_lead);
         self.unreachable().into_iter().chain(followers.map(|other| catalog_replica_parts(other.replica).0)).collect()
     }
 }
@@ -230,7 +231,7 @@ impl Metadata {
         match event {
             // It is left over from a replica that was deleted.
             _ if controller.is_external() => {}
-            Event::Persisted { .. } | Event::Resumed { .. } => {}
+            Event::Persisted { .. } | Event::TransferAborted { .. } => {}
             Event::Committed { entries, .. } => {
                 if let (Some(peers), Some(last)) = (peers, entries.last())
                     && peers.applied((last.index, last.term))
@@ -252,7 +253,7 @@ impl Metadata {
             }
             Event::Serving { term, .. } => controller.serving(core, term),
             Event::SteppedDown { .. } => controller.stepped_down(core),
-            Event::SnapshotWanted { to, .. } => controller.offer_snapshot(core, to),
+            Event::SnapshotNeeded { to, .. } => controller.offer_snapshot(core, to),
             Event::Restored { base, data, .. } => {
                 if let Some(peers) = peers {
                     peers.applied((base.index, base.term));

@@ -123,7 +123,7 @@ impl Planner {
         let (members, since) = &self.members;
         core.host.configuration(METADATA_GROUP) == Some(members)
             && !members.is_joint()
-            && core.host.led_at(METADATA_GROUP).is_some_and(|at| at > *since)
+            && core.host.leadership_confirmed_at(METADATA_GROUP).is_some_and(|at| at > *since)
     }
 
     /// Whether no election needs a replica of the catalog on this node, so that it may delete one.

@@ -5,7 +5,7 @@
 
 use lockgate_catalog::change::ClusterChange;
 use lockgate_catalog::{Catalog, Command};
-use lockgate_consensus::{Base, founding_snapshot};
+use lockgate_consensus::{Base, bootstrap_snapshot};
 use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, Term, proto};
 
 use super::follower::store::Copy;
@@ -148,7 +148,7 @@ impl Metadata {
         let is_empty = cx.core.host.status(METADATA_GROUP).is_some_and(|status| status.last < index);
         if self.controller.replica() == replica && is_empty && !self.controller.is_staging() {
             let base = Base { index, term, next_offset: Offset(0) };
-            self.controller.stage(cx.core, own, founding_snapshot(METADATA_GROUP, replica, base, &catalog.snapshot()));
+            self.controller.stage(cx.core, own, bootstrap_snapshot(METADATA_GROUP, replica, base, &catalog.snapshot()));
         }
     }
 }

@@ -255,7 +255,7 @@ impl Partition {
         let (state, chunks) = state.unzip();
         if let Some(state) = &state {
             let (index, bytes) = (LogIndex(state.index), self.state.cache.table.bytes());
-            core.host.keep_for(self.replica.group, index, bytes as usize);
+            core.host.retain_for_snapshot(self.replica.group, index, bytes as usize);
             self.copying.outgoing.retain_entries(core.now.mono, replica, (index, bytes));
         }
         let (topic_id, partition) = (self.id.topic.0, self.id.partition);
@@ -331,7 +331,7 @@ impl Partition {
                      starts at offset {offset}"
                 );
                 self.copying.from = None;
-                core.host.lose(self.replica.group);
+                core.host.retire_as_lost(self.replica.group);
                 self.fail_for_good(core, why);
                 return Ok(());
             }

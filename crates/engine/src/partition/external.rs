@@ -143,7 +143,7 @@ impl Partition {
             && !self.log.is_written_ahead()
             && self.log.unflushed_bytes() <= MAY_WAIT_WRITES * u64::from(core.node.journal.max_write_bytes)
             && !self.log.segments.has_failed_sync()
-            && !self.log.segments.moves_start_over_what_is_not_durable()
+            && !self.log.segments.is_expiring_unsynced()
     }
 
     /// Whether what waits for a flush goes with what is written ahead next.

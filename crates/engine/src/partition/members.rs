@@ -52,8 +52,8 @@ impl Replica {
         }
         if self.is_leaving() {
             let preferred = assignment.replica_on(assignment.preferred_leader).filter(|one| self.can_lead(core, *one));
-            if preferred.is_none_or(|preferred| core.host.hand_over(self.group, preferred).is_err()) {
-                core.host.hand_over_to_any(self.group);
+            if preferred.is_none_or(|preferred| core.host.transfer_leadership(self.group, preferred).is_err()) {
+                core.host.transfer_leadership_to_any(self.group);
             }
             return;
         }
@@ -99,7 +99,7 @@ impl Replica {
         if now.ms_since(since) >= RETURN_LEAD_MS + returns_later_ms(self.group) {
             // If it does not take over, the time begins anew.
             self.may_return_since = None;
-            let _ = core.host.hand_over(self.group, preferred);
+            let _ = core.host.transfer_leadership(self.group, preferred);
         }
     }
 

@@ -145,7 +145,7 @@ impl Partition {
             return;
         }
         // Followers serve nobody, and whoever leads next applies everything first.
-        core.host.tell_commits_late(self.replica.group);
+        core.host.skip_commit_broadcast(self.replica.group);
         self.fencing.lead();
         self.pipeline.lead_from(self.log.end());
         // It goes on with the wall clock that it has followed: one that jumped makes nothing old because this replica leads now.

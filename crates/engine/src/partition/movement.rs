@@ -60,7 +60,7 @@ impl Partition {
         let preferred = assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != replica.id);
         let hurries = preferred.filter(|_| now < replica.mover.hurries_until);
         if let Some(preferred) = hurries.filter(|preferred| replica.can_lead(core, *preferred))
-            && core.host.hand_over(replica.group, preferred).is_ok()
+            && core.host.transfer_leadership(replica.group, preferred).is_ok()
         {
             replica.mover.hurries_until = now;
         }
@@ -139,7 +139,8 @@ impl Replica {
         });
         let since = is_complete.then(|| self.mover.complete_since.unwrap_or(now));
         self.mover.complete_since = since;
-        let is_confirmed = since.zip(core.host.led_at(self.group)).is_some_and(|(since, led_at)| led_at > since);
+        let is_confirmed =
+            since.zip(core.host.leadership_confirmed_at(self.group)).is_some_and(|(since, led_at)| led_at > since);
         if is_confirmed && self.mover.next_report <= now {
             self.mover.next_report = now.plus_ms(REGISTER_EVERY_MS);
             let change = ClusterChange::of_partitions([PartitionChange::new(assignment, Step::Advance(()))]);

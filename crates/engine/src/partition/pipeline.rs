@@ -150,7 +150,7 @@ impl Pipeline {
             let proposed = match core.host.propose(group, context, data) {
                 Ok(proposed) => proposed,
                 // They wait: another replica takes over soon, or this one goes on.
-                Err(ProposeError::TooManyUncommitted { .. } | ProposeError::HandingOver) => return Ok(()),
+                Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TransferInProgress) => return Ok(()),
                 Err(error) => return Err(error),
             };
             core.proposed_bytes[journal_slot(journal)] += bytes;

@@ -183,9 +183,9 @@ impl Replica {
         let now = core.now.mono;
         let since = *self.without_room_since.get_or_insert(now);
         let is_due = now.ms_since(since) >= after_ms
-            && core.host.have_room(self.group, false)
+            && core.host.quorum_has_space(self.group, false)
             && core.host.followers(self.group).any(|other| other.is_in_sync && other.would_lead);
-        if is_due && core.host.hand_over_to_any(self.group) {
+        if is_due && core.host.transfer_leadership_to_any(self.group) {
             self.without_room_since = None;
         }
     }
@@ -193,10 +193,10 @@ impl Replica {
     /// Transfers the leadership if a majority follows but there is no lease. That happens after a failed transfer, and
     /// would block reads for the rest of the term. Publishes wait during each attempt, so attempts are spaced.
     pub(super) fn leave_for_want_of_lease(&mut self, core: &mut Core) {
-        let (now, followed_at) = (core.now.mono, core.host.led_at(self.group));
+        let (now, followed_at) = (core.now.mono, core.host.leadership_confirmed_at(self.group));
         if now >= self.leave_again_at && followed_at.is_some_and(|at| now < at.plus_ms(LEASE_MS)) {
             self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
-            core.host.hand_over_to_any(self.group);
+            core.host.transfer_leadership_to_any(self.group);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use lockgate_storage::disk::{DiskResult, FileOp};
-use lockgate_storage::segment::{Damage, Scrub, ScrubPlace, Scrubbed};
+use lockgate_storage::segment::{Damage, Scrub, ScrubPosition, Scrubbed};
 use lockgate_wire::{Offset, PartitionId};
 
 use super::Partition;
@@ -15,7 +15,7 @@ use crate::output::{About, EventKind, Level};
 
 /// The places that are known to be damaged, until they are read without a fault or retention removes them.
 #[derive(Default)]
-pub(super) struct Damaged(BTreeMap<ScrubPlace, Place>);
+pub(super) struct Damaged(BTreeMap<ScrubPosition, Place>);
 
 struct Place {
     words: String,
@@ -25,7 +25,7 @@ struct Place {
 
 impl Damaged {
     /// A reader met damage there before the scrub did.
-    pub(super) fn met(&mut self, place: ScrubPlace, words: String) {
+    pub(super) fn met(&mut self, place: ScrubPosition, words: String) {
         if self.0.len() < DAMAGED_PLACES {
             self.0.entry(place).or_insert(Place { words, is_of_log: true });
         }

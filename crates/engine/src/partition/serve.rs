@@ -243,7 +243,7 @@ impl Partition {
         if let Some(error) = core.room_refusal(self.journal(), purpose) {
             return Some(error);
         }
-        if matches!(purpose, Purpose::Publish) && !core.host.have_room(self.replica.group, true) {
+        if matches!(purpose, Purpose::Publish) && !core.host.quorum_has_space(self.replica.group, true) {
             let message = format!(
                 "a majority of the replicas of partition {} have no journal space: their disks are full, or they are \
                  at journal.max_bytes; publishes resume automatically once space is available",
@@ -348,7 +348,7 @@ impl Partition {
             if self.pipeline.has_waiting() { None } else { Some(core.host.propose(self.replica.group, context, data)) };
         match proposed {
             Some(Ok(proposed)) => self.changes.push_back((proposed.index, origin)),
-            None | Some(Err(ProposeError::TooManyUncommitted { .. } | ProposeError::HandingOver)) => {
+            None | Some(Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TransferInProgress)) => {
                 let message = format!("partition {} is at its limit of in-flight work; retry shortly", self.id);
                 core.refuse(origin, &Error::new(ErrorKind::Overloaded, message));
             }
@@ -430,7 +430,7 @@ impl Partition {
             // Another one may take the place of this one only when others are there, and one at a time. Readers need not wait for that.
             if have_others && now >= self.replica.leave_again_at {
                 self.replica.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
-                core.host.hand_over_to_any(self.replica.group);
+                core.host.transfer_leadership_to_any(self.replica.group);
             }
         }
         error

@@ -129,7 +129,7 @@ impl Partition {
             let entries = core.host.entries_from(group, *staged.start());
             let entries = entries.take_while(|entry| staged.contains(&entry.index));
             let bytes: u64 = entries.map(|entry| (entry.context.len() + entry.data.len()) as u64).sum();
-            if core.journals.synced.room_for(Purpose::Carrying).is_some_and(|room| bytes < room)
+            if core.journals.synced.capacity_for(Purpose::Carrying).is_some_and(|room| bytes < room)
                 && core.host.rewrite_entries(group, staged, &mut core.journals).is_ok()
             {
                 self.staging.rewritten_at = Some(Sequence(core.journals.synced.next_sequence().0 - 1));

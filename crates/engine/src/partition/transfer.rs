@@ -70,7 +70,9 @@ impl Outgoing {
         self.retained.retain(|replica, (.., until)| {
             now < *until && core.host.followers(group).any(|other| other.replica == *replica && !other.is_in_sync)
         });
-        self.retained.values().for_each(|(index, bytes, _)| core.host.keep_for(group, *index, *bytes as usize));
+        self.retained
+            .values()
+            .for_each(|(index, bytes, _)| core.host.retain_for_snapshot(group, *index, *bytes as usize));
         self.snapshots.retain(|_, (_, used)| now.ms_since(*used) < 2 * COPY_PIECE_MS);
     }
 }

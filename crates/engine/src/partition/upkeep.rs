@@ -143,7 +143,7 @@ impl Upkeep {
 
     /// Whether the disk refuses the partition's files, and neither room nor other means would change that.
     pub(super) fn is_refused(&self) -> bool {
-        self.error().is_some_and(|error| !error.is_full() && !error.is_want_of_means())
+        self.error().is_some_and(|error| !error.is_full() && !error.is_resource_exhausted())
     }
 
     /// The journal can wait no longer for what the disk refuses.
@@ -342,7 +342,7 @@ impl Partition {
             self.checkpoint(core, stopping);
             self.replica.follow_assignment(core, self.damaged.is_of_log(self.log.segments.start_offset()));
             let would_leave = self.would_leave(core);
-            core.host.set_would_leave(self.replica.group, would_leave);
+            core.host.set_avoids_leadership(self.replica.group, would_leave);
             self.replica.return_lead(core);
         }
         self.advance_move(core);

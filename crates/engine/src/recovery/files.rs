@@ -77,10 +77,10 @@ pub(crate) fn recover_files(
     let (segments, opened) = if group.check(applied.0, applied.1).is_ok() {
         survey.settle(disk).map_err(|error| RecoveryError::Segments(id, error))?
     } else {
-        (survey.leave(), OpenReport::default())
+        (survey.into_unrepaired(), OpenReport::default())
     };
     report.findings.extend(opened.findings().into_iter().map(|what| format!("partition {id}: {what}")));
-    Ok(RecoveredFiles { segments, state, checkpoints: loaded.indices, make: opened.make, applied })
+    Ok(RecoveredFiles { segments, state, checkpoints: loaded.indices, make: opened.create_ops, applied })
 }
 
 /// Whether the device does not give back a file, or a directory: of all others that says nothing.

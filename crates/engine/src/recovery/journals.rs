@@ -38,8 +38,8 @@ pub(crate) fn read_journals(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) 
 impl ReadJournals {
     /// Whether something of the group may be lost. What is not marked has nothing in the buffered journal.
     pub(super) fn is_suspect(&self, group: GroupId) -> bool {
-        let in_buffered = self.marked.contains(&group) && self.buffered.doubts.is_suspect(group);
-        self.synced.doubts.is_suspect(group) || in_buffered
+        let in_buffered = self.marked.contains(&group) && self.buffered.suspects.is_suspect(group);
+        self.synced.suspects.is_suspect(group) || in_buffered
     }
 
     /// Takes out the replicas of which something may be lost.

@@ -7,7 +7,7 @@ use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
 use lockgate_catalog::view::{Assignment, ClusterView, TopicView};
 use lockgate_consensus::{Configuration, ConsensusError, Nodes};
 use lockgate_storage::disk::FileOp;
-use lockgate_storage::journal::{Doubts, JournalKind, Sequence};
+use lockgate_storage::journal::{JournalKind, Sequence, SuspectGroups};
 use lockgate_storage::segment::Segments;
 use lockgate_wire::{GroupId, PartitionId, ReplicaId};
 
@@ -32,10 +32,10 @@ impl Replicas {
     pub(crate) fn new(
         leftover: BTreeMap<PartitionId, bool>,
         removed: BTreeSet<(GroupId, ReplicaId)>,
-        doubts: Doubts,
+        doubts: SuspectGroups,
         set_aside: SetAside,
     ) -> Self {
-        Self { leftover, removed, doubts: Some(doubts).filter(Doubts::has_gap), set_aside, ..Self::default() }
+        Self { leftover, removed, doubts: Some(doubts).filter(SuspectGroups::has_gap), set_aside, ..Self::default() }
     }
 
     /// Opens what recovery has found.

@@ -80,6 +80,6 @@ pub(crate) fn advance(core: &mut Core, replicas: &mut Replicas) -> Vec<Partition
 
 /// The data of a partition is safe.
 pub(crate) fn rebuild(core: &mut Core, partition: &mut Partition) {
-    core.host.lose(partition.replica.group);
+    core.host.retire_as_lost(partition.replica.group);
     partition.fail_for_good(core, "its data is set aside, and it has to be rebuilt from the leader".into());
 }

@@ -76,7 +76,7 @@ impl Replicas {
             metrics.replicas_lagging += (places
                 .max(host.followers(group).filter(|one| !is_moving(group, one.replica)).count())
                 - in_sync) as u64;
-            metrics.replicas_lag_entries += host.followers(group).filter_map(|follower| follower.lacks).sum::<u64>();
+            metrics.replicas_lag_entries += host.followers(group).filter_map(|follower| follower.lag).sum::<u64>();
         }
     }
 

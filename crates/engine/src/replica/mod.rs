@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_catalog::movement::Recovery;
 use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::Event;
-use lockgate_storage::journal::{Doubts, Sequence};
+use lockgate_storage::journal::{Sequence, SuspectGroups};
 use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
 use rustc_hash::FxHashMap;
 
@@ -48,7 +48,7 @@ pub(crate) struct Replicas {
     /// Replicas that the previous process removed.
     removed: BTreeSet<(GroupId, ReplicaId)>,
     /// What the journal lost, until a view that is as recent as this node's last one shows which replicas are affected.
-    doubts: Option<Doubts>,
+    doubts: Option<SuspectGroups>,
     /// Replicas that have moved away, until their files are gone.
     departing: BTreeSet<PartitionId>,
     /// The recoveries of the groups here.
@@ -185,8 +185,8 @@ impl Replicas {
             Event::Serving { term, .. } => partition.serving(core, term),
             Event::SteppedDown { .. } => partition.stepped_down(core),
             // What was held back is proposed in this round.
-            Event::Resumed { .. } => {}
-            Event::SnapshotWanted { to, .. } => partition.snapshot_wanted(core, to),
+            Event::TransferAborted { .. } => {}
+            Event::SnapshotNeeded { to, .. } => partition.snapshot_wanted(core, to),
             Event::Restored { base, .. } => partition.restored(core, base),
             Event::Damaged { damage, .. } => contradiction::damaged(core, &mut self.set_aside, partition, damage),
         }

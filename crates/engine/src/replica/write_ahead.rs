@@ -39,10 +39,10 @@ impl Replicas {
         let due = core.journals.synced.due().filter(|record| record.is_entry && record.group == group);
         let entries: Vec<(Sequence, Vec<Bytes>)> = due.map(|record| (record.sequence, record.body.to_vec())).collect();
         let Some(ahead) = partition.write_ahead(core, entries) else { return };
-        core.journals.synced.put_elsewhere(ahead.bodies, ahead.data);
+        core.journals.synced.externalize(ahead.bodies, ahead.data);
         // Staged entries may stay uncommitted for long, and have to be carried forward then.
         if core.host.is_sole(group) {
-            core.host.went_external(group);
+            core.host.mark_external(group);
         }
         self.written_ahead.partitions.push(partition.id);
     }
@@ -50,7 +50,7 @@ impl Replicas {
     /// The synced journal's write has ended.
     pub(crate) fn write_ahead_done(&mut self, core: &Core, result: &DiskResult<()>) {
         let WrittenAhead { partitions, deleted } = std::mem::take(&mut self.written_ahead);
-        let is_full = core.journals.synced.is_without_room(result);
+        let is_full = core.journals.synced.is_data_out_of_space(result);
         if result.is_ok() || is_full {
             partitions.into_iter().for_each(|id| self.with(id, |partition| partition.ahead_done(core, !is_full)));
         }

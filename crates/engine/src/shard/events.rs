@@ -189,7 +189,7 @@ impl Shard {
                 }
             }
             Some(FileOwner::SetAside) => match replicas.set_aside.file_done(core, result) {
-                Some(CATALOG) => core.host.lose(METADATA_GROUP),
+                Some(CATALOG) => core.host.retire_as_lost(METADATA_GROUP),
                 Some(id) => replicas.with(id, |partition| contradiction::rebuild(core, partition)),
                 None => {}
             },

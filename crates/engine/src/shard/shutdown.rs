@@ -107,7 +107,7 @@ impl Shard {
         let catalog =
             self.metadata.as_ref().and_then(|metadata| metadata.controller.leads_in()).map(|_| METADATA_GROUP);
         let groups = led.map(|partition| partition.replica.group).chain(catalog);
-        groups.filter(|group| self.core.host.hand_over_to_any(*group)).count() == 0
+        groups.filter(|group| self.core.host.transfer_leadership_to_any(*group)).count() == 0
     }
 
     pub(super) fn advance_shutdown(&mut self) {

@@ -1,7 +1,7 @@
 //! Journal I/O: one write and one sync for everything that is pending, and the journals' files.
 
 use bytes::Bytes;
-use lockgate_consensus::Willingness;
+use lockgate_consensus::Eligibility;
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::{JournalKind, JournalWriter};
 use lockgate_wire::MonoTime;
@@ -33,14 +33,14 @@ impl JournalIo {
         let writing_ms = core.writing_ms();
         let is_stalled = writing_ms >= JOURNAL_STALL_MS;
         let eligibility = if is_stalled {
-            Willingness::Leaves
+            Eligibility::Ineligible
         } else if is_stopping || core.is_drained || writing_ms >= JOURNAL_SLOW_MS {
-            Willingness::LeadsLast
+            Eligibility::LastResort
         } else {
-            Willingness::Leads
+            Eligibility::Eligible
         };
-        let before = core.host.set_willingness(eligibility);
-        if !is_clustered || is_stalled == (before == Willingness::Leaves) {
+        let before = core.host.set_eligibility(eligibility);
+        if !is_clustered || is_stalled == (before == Eligibility::Ineligible) {
             return;
         }
         let shard = core.shard;

@@ -81,7 +81,7 @@ fn is_disk_full(core: &Core, replicas: &Replicas) -> bool {
 /// One line for each journal that is at `journal.max_bytes`.
 fn bound_impairments(core: &Core) -> impl Iterator<Item = String> {
     let (shard, max) = (core.shard, core.node.journal.max_bytes);
-    JOURNALS.into_iter().filter(|kind| core.journals.get(*kind).is_at_bound()).map(move |kind| {
+    JOURNALS.into_iter().filter(|kind| core.journals.get(*kind).is_at_limit()).map(move |kind| {
         format!(
             "shard {shard} rejects publishes: its {kind} journal is at its limit, journal.max_bytes = {max}, until \
              partitions are flushed"

@@ -39,7 +39,7 @@ pub(crate) struct Reclaimer {
 
 /// Whether a journal should release files, and may.
 pub(crate) fn wants_space(core: &Core, replicas: &Replicas) -> bool {
-    !replicas.may_have_lost_data(core) && JOURNALS.iter().any(|kind| core.journals.get(*kind).wants_room())
+    !replicas.may_have_lost_data(core) && JOURNALS.iter().any(|kind| core.journals.get(*kind).needs_reclaim())
 }
 
 impl Reclaimer {
@@ -68,7 +68,7 @@ impl Reclaimer {
         }
         for kind in JOURNALS {
             let decision = &mut self.decisions[journal_slot(kind)];
-            if core.journals.get(kind).wants_room() && decision.is_none() {
+            if core.journals.get(kind).needs_reclaim() && decision.is_none() {
                 *decision = empty_oldest(core, replicas, controller.as_deref_mut(), kind);
             }
         }
@@ -127,7 +127,8 @@ impl Reclaimer {
         }
         let journal = &core.journals.synced;
         let purposes = [Purpose::Publish, Purpose::Change, Purpose::Deletion];
-        let [for_batches, for_changes, for_deletions] = purposes.map(|purpose| journal.room_for(purpose).unwrap_or(0));
+        let [for_batches, for_changes, for_deletions] =
+            purposes.map(|purpose| journal.capacity_for(purpose).unwrap_or(0));
         let known = core.host.known_entries(group, after.index, entries);
         let mut kept = known;
         let proposed = &mut core.proposed_bytes[journal_slot(JournalKind::Synced)];
@@ -156,7 +157,7 @@ fn needs_catalog_for_space(core: &Core, replicas: &Replicas) -> bool {
     let is_lost =
         |replica: &Partition| replica.replica.has_lost_something() || replica.is_to_be_replaced(core.now.mono, true);
     replicas.may_have_lost_data(core)
-        || (core.journals.synced.is_at_bound() && replicas.partitions.values().any(is_lost))
+        || (core.journals.synced.is_at_limit() && replicas.partitions.values().any(is_lost))
 }
 
 /// Takes the next step toward releasing a journal's oldest file. Returns a decision once nothing needs that file.
@@ -166,7 +167,7 @@ fn empty_oldest(
     controller: Option<&mut Controller>,
     kind: JournalKind,
 ) -> Option<Decision> {
-    let end = core.journals.get(kind).oldest_ends()?;
+    let end = core.journals.get(kind).oldest_file_end()?;
     // Groups whose files are behind their base come first.
     let catalog = controller.as_ref().filter(|controller| controller.is_behind_base()).map(|_| METADATA_GROUP);
     let behind = replicas.partitions.values().filter(|partition| partition.is_behind_base());
@@ -175,10 +176,10 @@ fn empty_oldest(
     let (mut to_carry, mut has_long_tails) = (Vec::new(), false);
     if to_checkpoint.is_empty() {
         for (group, how) in core.host.laggards(kind, end) {
-            has_long_tails |= how == Laggard::CarryLong;
+            has_long_tails |= how == Laggard::CarryUncommitted;
             match how {
-                Laggard::Carry | Laggard::CarryLong => to_carry.push(group),
-                Laggard::WriteDown => to_checkpoint.push(group),
+                Laggard::Carry | Laggard::CarryUncommitted => to_carry.push(group),
+                Laggard::Checkpoint => to_checkpoint.push(group),
             }
         }
     }
@@ -204,8 +205,8 @@ fn empty_oldest(
 /// Whether uncommitted entries may be appended again. At the bound nothing else pins the oldest file, and it is unknown
 /// when a majority will return.
 fn can_carry_long_tails(core: &Core, kind: JournalKind) -> bool {
-    let bytes = core.host.long_ends_bytes();
-    let space = core.journals.get(kind).room_for(Purpose::Carrying);
+    let bytes = core.host.uncommitted_tails_bytes();
+    let space = core.journals.get(kind).capacity_for(Purpose::Carrying);
     bytes <= core.node.journal.max_bytes / LONG_ENDS_PART && space.is_some_and(|space| bytes < space)
 }
 
@@ -218,7 +219,7 @@ fn checkpoint(
     groups: &[GroupId],
 ) {
     let mut budget = checkpoints_at_once(groups.len());
-    let is_at_bound = core.journals.get(kind).is_at_bound();
+    let is_at_bound = core.journals.get(kind).is_at_limit();
     for group in groups {
         if budget == 0 {
             return;

@@ -1,7 +1,7 @@
-//! A disk on which changes stay in memory: what a start would do is tried by doing it, and nothing is changed.
+//! A copy-on-write overlay that keeps all changes in memory, for a dry run of recovery.
 //!
-//! Lies over another disk, of which it knows all names from the beginning and which it only reads. A file keeps what was
-//! written to it; writing what is there already is no change, so memory is taken only by what differs.
+//! It lists the base disk's names at creation and only ever reads from it. Writes that match the existing bytes are not
+//! stored, so only differences take memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,12 +10,12 @@ use bytes::Bytes;
 
 use super::{Disk, DiskError, DiskResult, Entry, parent};
 
-/// What a file system has in its uppermost directory for itself, mostly closed to all but root.
-const OF_FILE_SYSTEM: &str = "lost+found";
+/// The file system's own top-level directory, usually readable only by root.
+const LOST_AND_FOUND: &str = "lost+found";
 
-/// See the module. Shared by reference; calls exclude each other.
+/// The overlay disk. Shared by reference; calls are serialized.
 pub struct DryRun<'a> {
-    below: &'a dyn Disk,
+    base: &'a dyn Disk,
     tree: Mutex<Tree>,
 }
 
@@ -25,37 +25,37 @@ struct Tree {
     directories: BTreeSet<String>,
 }
 
-/// A file: bytes of a file below, and what was written over them.
+/// A base file with overlaid writes.
 #[derive(Clone, Default)]
 struct File {
-    below: String,
-    /// How many of its first bytes are those below.
+    base: String,
+    /// The length of the prefix that comes from the base file.
     kept_bytes: u64,
     bytes: u64,
-    /// In the order in which they were made.
+    /// Oldest first.
     writes: Vec<(u64, Bytes)>,
 }
 
 impl<'a> DryRun<'a> {
-    /// A trial over this disk, whose names are read now.
-    pub fn new(below: &'a dyn Disk) -> DiskResult<Self> {
+    /// Creates an overlay, and reads the base disk's names.
+    pub fn new(base: &'a dyn Disk) -> DiskResult<Self> {
         let mut tree = Tree::default();
         let mut unread = vec![String::new()];
         while let Some(directory) = unread.pop() {
-            for entry in below.list(&directory)? {
+            for entry in base.list(&directory)? {
                 let path = if directory.is_empty() { entry.name } else { format!("{directory}/{}", entry.name) };
                 if entry.is_directory {
                     tree.directories.insert(path.clone());
-                    if path != OF_FILE_SYSTEM {
+                    if path != LOST_AND_FOUND {
                         unread.push(path);
                     }
                 } else {
                     let (kept_bytes, bytes) = (entry.bytes, entry.bytes);
-                    tree.files.insert(path.clone(), File { below: path, kept_bytes, bytes, writes: Vec::new() });
+                    tree.files.insert(path.clone(), File { base: path, kept_bytes, bytes, writes: Vec::new() });
                 }
             }
         }
-        Ok(Self { below, tree: Mutex::new(tree) })
+        Ok(Self { base, tree: Mutex::new(tree) })
     }
 
     fn tree(&self) -> MutexGuard<'_, Tree> {
@@ -65,7 +65,7 @@ impl<'a> DryRun<'a> {
     fn read_file(&self, file: &File, offset: u64, len: usize) -> DiskResult<Bytes> {
         let end = offset.saturating_add(len as u64).min(file.bytes).max(offset);
         let kept = file.kept_bytes.min(end).saturating_sub(offset);
-        let kept = if kept > 0 { self.below.read(&file.below, offset, kept as usize)? } else { Bytes::new() };
+        let kept = if kept > 0 { self.base.read(&file.base, offset, kept as usize)? } else { Bytes::new() };
         if file.writes.is_empty() && kept.len() as u64 == end - offset {
             return Ok(kept);
         }
@@ -228,7 +228,7 @@ mod tests {
         ]
     }
 
-    fn carry_out(step: &Step, disk: &dyn Disk) -> DiskResult<()> {
+    fn apply(step: &Step, disk: &dyn Disk) -> DiskResult<()> {
         match step {
             Step::Write(file, at, bytes) => disk.write(FILES[*file], *at, &[bytes.clone().into()]),
             Step::Truncate(file, bytes) => disk.truncate(FILES[*file], *bytes),
@@ -241,28 +241,28 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_trial_gives_what_the_disk_would_give_and_leaves_the_disk_alone(
+        fn a_dry_run_matches_a_real_disk_and_leaves_its_base_unchanged(
             before in vec(step(), 0..20), steps in vec(step(), 0..40), (offset, len) in (0u64..70, 0usize..70),
         ) {
-            let below = MemoryDisk::new();
-            below.set_file("a/f", vec![1; 50]);
-            before.iter().for_each(|step| drop(carry_out(step, &below)));
-            let (untouched, real) = (below.clone(), below.clone());
-            let trial = DryRun::new(&below).unwrap();
+            let base = MemoryDisk::new();
+            base.set_file("a/f", vec![1; 50]);
+            before.iter().for_each(|step| drop(apply(step, &base)));
+            let (untouched, real) = (base.clone(), base.clone());
+            let dry_run = DryRun::new(&base).unwrap();
             for step in &steps {
-                prop_assert_eq!(carry_out(step, &trial).is_ok(), carry_out(step, &real).is_ok(), "{:?}", step);
+                prop_assert_eq!(apply(step, &dry_run).is_ok(), apply(step, &real).is_ok(), "{:?}", step);
                 for directory in DIRECTORIES {
-                    prop_assert_eq!(trial.list(directory), real.list(directory));
+                    prop_assert_eq!(dry_run.list(directory), real.list(directory));
                 }
                 for file in FILES {
-                    prop_assert_eq!(trial.size(file), real.size(file));
-                    prop_assert_eq!(trial.read(file, offset, len), real.read(file, offset, len));
-                    prop_assert_eq!(trial.read(file, 0, 200), real.read(file, 0, 200));
+                    prop_assert_eq!(dry_run.size(file), real.size(file));
+                    prop_assert_eq!(dry_run.read(file, offset, len), real.read(file, offset, len));
+                    prop_assert_eq!(dry_run.read(file, 0, 200), real.read(file, 0, 200));
                 }
             }
-            prop_assert_eq!(below.paths(), untouched.paths());
-            for path in below.paths() {
-                prop_assert_eq!(below.file(&path), untouched.file(&path));
+            prop_assert_eq!(base.paths(), untouched.paths());
+            for path in base.paths() {
+                prop_assert_eq!(base.file(&path), untouched.file(&path));
             }
         }
     }

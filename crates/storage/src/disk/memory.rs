@@ -1,5 +1,5 @@
-//! A disk in memory, for tests of this crate and of those above it. It keeps everything it is given and loses nothing:
-//! the disk that crashes, tears and rots is the simulator's.
+//! An in-memory disk for tests of this crate and its users. It never loses data; crashes, torn writes and corruption
+//! are in the simulator's disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ struct Tree {
 }
 
 impl Clone for MemoryDisk {
-    /// A copy with the same bytes, on its own from now on.
+    /// An independent copy.
     fn clone(&self) -> Self {
         Self { tree: Mutex::new(self.tree().clone()) }
     }
@@ -33,15 +33,15 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// All bytes of a file, if it is there.
+    /// A file's contents, if it exists.
     pub fn file(&self, path: &str) -> Option<Vec<u8>> {
         self.tree().files.get(path).cloned()
     }
 
-    /// Puts a file there as a whole, with the directories above it.
+    /// Sets a file's contents, creating its parent directories.
     pub fn set_file(&self, path: &str, bytes: Vec<u8>) {
         let mut tree = self.tree();
-        tree.make_directories(parent(path));
+        tree.create_directories(parent(path));
         tree.files.insert(path.to_owned(), bytes);
     }
 
@@ -60,7 +60,7 @@ impl Tree {
         path.is_empty() || self.directories.contains(path)
     }
 
-    fn make_directories(&mut self, path: &str) {
+    fn create_directories(&mut self, path: &str) {
         let mut rest = path;
         while !rest.is_empty() {
             self.directories.insert(rest.to_owned());
@@ -165,7 +165,7 @@ impl Disk for MemoryDisk {
     }
 
     fn create_directory(&self, path: &str) -> DiskResult<()> {
-        self.tree().make_directories(path);
+        self.tree().create_directories(path);
         Ok(())
     }
 
@@ -180,7 +180,7 @@ mod tests {
     use crate::disk::FileOp;
 
     #[test]
-    fn what_was_written_is_read_and_holes_are_zero() {
+    fn reads_return_written_bytes_and_zeros_for_holes() {
         let disk = MemoryDisk::new();
         disk.create_directory("a/b").unwrap();
         disk.write("a/b/f", 2, &[Bytes::from_static(b"xy"), Bytes::from_static(b"z")]).unwrap();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_said_to_be_missing() {
+    fn missing_paths_report_enoent() {
         let disk = MemoryDisk::new();
         assert!(disk.list("a").unwrap_err().is_missing());
         assert!(disk.write("a/f", 0, &[]).unwrap_err().is_missing());

@@ -6,38 +6,39 @@ use super::format::{BLOCK_BYTES, RECORD_HEADER_BYTES, WRITE_HEADER_BYTES};
 use super::{JournalIdentity, JournalKind};
 use crate::disk::Path;
 
-/// Where a journal lives and how large its parts are.
+/// A journal's location and sizes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalConfig {
     /// Synced or buffered.
     pub kind: JournalKind,
     /// Its directory, which holds nothing else.
     pub directory: Path,
-    /// Whose it is.
+    /// Its owner.
     pub identity: JournalIdentity,
     /// Size of a file.
     pub file_bytes: u64,
     /// Most bytes in one write, header and padding included.
     pub max_write_bytes: u32,
-    /// Most bytes in all files together. At the bound only what makes room is still taken.
+    /// The limit on all files together. At the limit, only records that free space are accepted.
     pub max_bytes: u64,
-    /// How long after a write that nothing follows a mark is written.
+    /// The idle time after a write at which a mark is written.
     pub mark_after_ms: u64,
-    /// From this size on a record's data will mostly go elsewhere: its checksum waits until that is decided.
+    /// Records of at least this size are usually externalized, so their checksums are deferred until that is decided.
     pub external_min_bytes: u64,
-    /// Whether it takes space only as needed: a start's first file holds one write, the next is prepared once that is
-    /// in use, and files of another size, or all old ones on a full disk, are reclaimed without waiting for the bound.
+    /// Whether to allocate space only as needed: an incarnation's first file holds one write, and the next is prepared
+    /// once that is in use. Files of another size, and all old files on a full disk, are reclaimed regardless of the
+    /// limit.
     pub allocates_on_demand: bool,
 }
 
-/// A setting out of its bounds, or two that do not fit each other.
+/// A setting that is out of range or conflicts with another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigError {
     /// The setting.
     pub setting: &'static str,
     /// Its value.
     pub value: u64,
-    /// What must hold, in words.
+    /// The violated rule, in words.
     pub rule: String,
 }
 
@@ -57,19 +58,19 @@ impl JournalConfig {
     pub const DEFAULT_MAX_WRITE_BYTES: u32 = 4 * 1024 * 1024;
     /// Most bytes in all files unless configured.
     pub const DEFAULT_MAX_BYTES: u64 = 1024 * 1024 * 1024;
-    /// The fewest files that the bound may be: two to be filled and emptied in turn, two in reserve.
+    /// The smallest limit, in files: two that are filled and reclaimed in turn, and two in reserve.
     pub const FILES_MIN: u64 = 4;
-    /// The largest bound.
+    /// The largest limit.
     pub const MAX_BYTES_MAX: u64 = 1024 * 1024 * 1024 * 1024;
     /// Time until a mark unless configured.
     pub const DEFAULT_MARK_AFTER_MS: u64 = 10;
-    /// Bounds of a file's size.
+    /// The smallest file size.
     pub const FILE_BYTES_MIN: u64 = 2 * BLOCK;
-    /// Bounds of a file's size.
+    /// The largest file size.
     pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
-    /// Bounds of a write's size.
+    /// The largest write size.
     pub const MAX_WRITE_BYTES_MAX: u64 = 256 * 1024 * 1024;
-    /// Bounds of the time until a mark.
+    /// The longest time until a mark.
     pub const MARK_AFTER_MS_MAX: u64 = 10_000;
 
     /// A journal with the default sizes.
@@ -117,7 +118,7 @@ impl JournalConfig {
         u64::from(self.max_write_bytes) + BLOCK
     }
 
-    /// How many files there may be.
+    /// The limit on the number of files.
     pub(super) fn max_files(&self) -> usize {
         usize::try_from(self.max_bytes / self.file_bytes).unwrap_or(usize::MAX)
     }

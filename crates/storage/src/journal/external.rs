@@ -1,8 +1,9 @@
-//! Records whose data goes elsewhere: which ones the next write takes, and what becomes of a write whose data found no room.
+//! External records, whose data is written to other files: selecting them, and retracting a write whose data hit a full
+//! disk.
 //!
-//! The journal does not know what the data is. It keeps the order: data, durable, then the record that refers to it. When
-//! the device has no room for the data, nothing of the write was begun in the journal's own files, which have their room
-//! since they were made: the records take their data with them after all.
+//! The data is opaque to the journal, which only keeps the order: the data is durable before the record that refers to
+//! it. If the data hits a full disk, the journal's own preallocated files are still untouched, and the write is
+//! replanned with the data inline.
 
 use bytes::Bytes;
 
@@ -11,34 +12,34 @@ use super::writer::JournalWriter;
 use super::{DataWrite, OpenFile, Sequence};
 use crate::disk::{DiskError, DiskResult};
 
-/// A write that is taken back if there is no room for its data.
+/// The state needed to retract a write whose external data hits a full disk.
 #[derive(Debug)]
 pub(super) struct Retractable {
     /// Its records as they were appended.
     records: Vec<Pending>,
     data: Vec<DataWrite>,
-    /// Where it begins in its file, and the chain's value there.
+    /// Its offset in the file, and the chain's value there.
     place: (u64, u32),
     open: Option<OpenFile>,
 }
 
 impl Retractable {
-    /// Bytes that go elsewhere.
+    /// The bytes of external data.
     pub(super) fn data_bytes(&self) -> u64 {
         self.data.iter().map(|data| data.bytes as u64).sum()
     }
 }
 
-/// What the next write takes elsewhere.
+/// The next write's external data.
 #[derive(Default, Debug)]
 pub(super) struct External {
-    /// Records of that write as they were appended, first to last; empty: it takes all its data along.
+    /// The write's records as they were appended, in order. Empty if it has no external data.
     inside: Vec<Pending>,
     data: Vec<DataWrite>,
 }
 
 impl External {
-    /// Passes on what is needed to take the write back.
+    /// Returns the data writes, and the state needed to retract them.
     pub(super) fn start(
         &mut self,
         place: (u64, u32),
@@ -53,35 +54,35 @@ impl External {
 }
 
 impl JournalWriter {
-    /// The records that the next write takes; none while it cannot be started. All of them go into one write, whatever is
-    /// put elsewhere.
+    /// The records of the next write; none while it cannot start. All of them go into one write, regardless of which
+    /// are externalized.
     pub fn due(&self) -> impl Iterator<Item = DueRecord<'_>> {
         let count = if self.can_write() { self.due_records().0 } else { 0 };
-        self.pending.iter().take(count).map(Pending::look)
+        self.pending.iter().take(count).map(Pending::as_due)
     }
 
-    /// Has data of records that are [`due`](Self::due) written elsewhere: `bodies` refer to it, by sequence. The next
-    /// write begins with `data`.
+    /// Externalizes records that are [`due`](Self::due). `bodies` replace their bodies, by sequence, and refer to
+    /// `data`, which the next write executes first.
     ///
     /// # Panics
-    /// If a record is not due, or was put elsewhere before.
-    pub fn put_elsewhere(&mut self, bodies: Vec<(Sequence, Vec<Bytes>)>, data: Vec<DataWrite>) {
+    /// If a record is not due, or was already externalized.
+    pub fn externalize(&mut self, bodies: Vec<(Sequence, Vec<Bytes>)>, data: Vec<DataWrite>) {
         let (count, _) = self.due_records();
         if self.external.data.is_empty() {
             self.external.inside = self.pending.range(..count).cloned().collect();
         }
-        let first = self.pending.front().map(|record| record.look().sequence.0);
+        let first = self.pending.front().map(|record| record.as_due().sequence.0);
         for (sequence, body) in bodies {
             let at = first.and_then(|first| sequence.0.checked_sub(first)).filter(|at| *at < count as u64);
-            let record = &mut self.pending[at.expect("only what is due is put elsewhere") as usize];
-            assert!(record.look().is_entry, "record {sequence} has no data to be put elsewhere");
+            let record = &mut self.pending[at.expect("only due records are externalized") as usize];
+            assert!(record.as_due().is_entry, "record {sequence} has no data to externalize");
             *record = record.clone().external(body);
         }
         self.external.data.extend(data);
     }
 
-    /// Whether this is how a write ended whose data found no room: nothing was begun in the journal's own files.
-    pub fn is_without_room(&self, result: &DiskResult<()>) -> bool {
+    /// Whether the write failed because its external data hit a full disk, before the journal's own files were touched.
+    pub fn is_data_out_of_space(&self, result: &DiskResult<()>) -> bool {
         let Err(error) = result else { return false };
         let write = self.in_flight.as_ref().and_then(|write| write.retractable.as_ref());
         let is_of_data =
@@ -89,7 +90,7 @@ impl JournalWriter {
         error.is_full() && !error.is_sync() && is_of_data(error)
     }
 
-    /// Takes a write back that was not begun: its records wait again, with their data.
+    /// Retracts a write that never reached the journal's files. Its records are pending again, with their data inline.
     pub(super) fn retract(&mut self, write: Retractable) {
         let file = self.file.as_mut().expect("a write has a file");
         (file.offset, file.chain) = write.place;

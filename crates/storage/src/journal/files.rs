@@ -1,10 +1,9 @@
-//! A journal's files: which there are, how many there may be, which of them nobody needs any more, and the order in which
-//! such a file goes.
+//! A journal's file list, its size limit, and the reclamation of old files.
 //!
-//! A file goes in three steps. It is *released*: nobody needs a record in it. Then a write or a file's header *states* that
-//! files before the next one are not needed, and is durable. Only then it is removed, one file after another. A start that
-//! finds fewer files than the newest statement asks for has lost some; one that finds more ends what was begun. Within the
-//! bound files are not removed but kept for another life, which saves the zeros of new ones.
+//! A file is reclaimed in three steps. It is *released* when it holds no live record. Then a write or file header
+//! durably *declares* the oldest file still needed. Only then are older files removed, in order. If recovery finds
+//! fewer files than the newest declaration requires, some were lost; if it finds more, it completes the removal. Within
+//! the limit, files are recycled instead of removed, which avoids zero-filling new ones.
 
 use std::collections::VecDeque;
 
@@ -13,9 +12,9 @@ use lockgate_wire::MonoTime;
 use super::JournalConfig;
 use crate::disk::{DiskResult, Path};
 
-/// The last files of the bound, which publishes may not use: what makes room goes there.
+/// The last files below the limit, which publishes may not use. They hold the records that free space.
 pub(super) const RESERVE_FILES: usize = 2;
-/// How long after a removal that failed it is tried again.
+/// The delay before a failed removal is retried.
 const REMOVE_RETRY_MS: u64 = 1000;
 
 /// A file with records, or the one that is being written.
@@ -29,16 +28,17 @@ pub(super) struct InUse {
     pub(super) bytes: u64,
 }
 
-/// Whose records need room.
+/// The class of records that needs journal space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// Batches: the reserve is not theirs.
+    /// Batches. They may not use the reserve.
     Publish,
-    /// Cursors and changes of topics: half of the reserve, so that the other half is left to what makes room.
+    /// Cursors and topic changes. They may use half of the reserve, which leaves the other half for reclamation.
     Change,
-    /// Deletions of topics, which make room: as changes, and on a full disk somewhat longer.
+    /// Topic deletions, which free space. Like changes, with a somewhat larger share on a full disk.
     Deletion,
-    /// What is written once more so that the oldest file can go: all of the reserve but a quarter of a file, in which that is said.
+    /// Records carried forward to release the oldest file. They may use the whole reserve except a quarter of a file,
+    /// which is left for the declaration.
     Carrying,
 }
 
@@ -55,34 +55,34 @@ impl Purpose {
 /// The files of one journal.
 #[derive(Debug)]
 pub(super) struct Files {
-    /// Oldest first. The last one is written, once this start has opened it.
+    /// Oldest first. The last one is being written, once this incarnation has opened it.
     in_use: VecDeque<InUse>,
     max: usize,
-    /// With so many, the next one is only for what makes room once the reserve is used up.
+    /// The hard limit: up to this count, one more file may be created for reclamation once the reserve is used up.
     most: usize,
     /// Files before it are released.
     needed: u64,
-    /// The last file in which records are missing. Up to there all go together: what is before the gap proves that those who
-    /// are behind it lost nothing.
+    /// The last file with missing records. All files up to it are released together, since the records before the gap
+    /// prove that the groups that continue after it lost nothing.
     gap_in: u64,
-    /// The newest such number in a write that was begun…
-    stating: u64,
+    /// The newest value of `needed` in a write that was started…
+    declaring: u64,
     /// …and in one that is durable.
-    stated: u64,
+    declared: u64,
     removing: bool,
     retry_at: Option<MonoTime>,
-    /// The size of a file that can be used again.
+    /// The size of a recyclable file.
     file_bytes: u64,
-    /// Files before this one are reclaimed whatever the bound.
+    /// Files before this one are reclaimed regardless of the limit.
     unwanted_before: u64,
 }
 
 impl Files {
     pub(super) fn new(config: &JournalConfig, in_use: VecDeque<InUse>, needed: u64, gap_in: u64) -> Self {
         let (max, file_bytes) = (config.max_files(), config.file_bytes);
-        // A move, or starts one after another, may have left more than the bound, and this start opens one as well.
+        // Resharding or repeated restarts may have exceeded the limit, and this incarnation opens one more file.
         let most = max.max(in_use.len() + 1);
-        // An earlier start's first file, or one from before the size was changed.
+        // An earlier incarnation's first file, or one from before the size was changed.
         let other_size = in_use.iter().rfind(|file| config.allocates_on_demand && file.bytes != file_bytes);
         let unwanted_before = other_size.map_or(0, |file| file.sequence + 1);
         Self {
@@ -92,33 +92,33 @@ impl Files {
             most,
             needed,
             gap_in,
-            stating: needed,
-            stated: 0,
+            declaring: needed,
+            declared: 0,
             removing: false,
             retry_at: None,
             file_bytes,
         }
     }
 
-    /// Files before it are not needed: what a write or header that is planned now has to state.
-    pub(super) fn state(&mut self) -> u64 {
-        self.stating = self.needed;
+    /// Returns the oldest needed file, which a write or header that is planned now must declare.
+    pub(super) fn declare(&mut self) -> u64 {
+        self.declaring = self.needed;
         self.needed
     }
 
-    /// A write or header with this statement is durable.
-    pub(super) fn stated(&mut self, needed: u64) {
-        self.stated = self.stated.max(needed);
+    /// Records that a declaration is durable.
+    pub(super) fn declared(&mut self, needed: u64) {
+        self.declared = self.declared.max(needed);
     }
 
-    /// Whether nothing durable says as much as this statement.
-    pub(super) fn is_unproven(&self, states: u64) -> bool {
-        states > self.stated
+    /// Whether this declaration goes beyond the durable one.
+    pub(super) fn is_unproven(&self, declares: u64) -> bool {
+        declares > self.declared
     }
 
-    /// Whether some file waits for a statement that nothing planned so far makes.
-    pub(super) fn has_unstated(&self) -> bool {
-        self.needed > self.stating
+    /// Whether a released file awaits a declaration that no planned write makes.
+    pub(super) fn has_undeclared(&self) -> bool {
+        self.needed > self.declaring
     }
 
     pub(super) fn opened(&mut self, sequence: u64, path: Path, last: u64, bytes: u64) {
@@ -141,63 +141,64 @@ impl Files {
         self.in_use.len()
     }
 
-    /// Whether one more is within the bound.
-    pub(super) fn has_room(&self) -> bool {
+    /// Whether one more file fits within the limit.
+    pub(super) fn is_below_limit(&self) -> bool {
         self.in_use.len() < self.max
     }
 
-    /// Whether one more may be made beyond it: when none is open in this start, when the next write is the one that lets a
-    /// file go, or when something waits that no file of the reserve has room for: only what makes room gets that far.
+    /// Whether one more file may exceed the limit: if this incarnation has none open, if the next write's declaration
+    /// frees a file, or if pending records fit in no reserve file. Only records that free space get that far.
     pub(super) fn may_exceed(&self, is_open: bool, waits: bool) -> bool {
-        !is_open || self.has_unstated() || (waits && self.in_use.len() <= self.most)
+        !is_open || self.has_undeclared() || (waits && self.in_use.len() <= self.most)
     }
 
-    /// Files that may still be opened for this.
+    /// How many more files may be opened for this purpose.
     pub(super) fn left_for(&self, purpose: Purpose) -> Option<usize> {
         self.max.saturating_sub(purpose.spared_files()).checked_sub(self.in_use.len())
     }
 
-    /// From half of the bound on, files have to go. Unwanted ones go as soon as there is a newer one.
-    pub(super) fn wants_room(&self) -> bool {
+    /// Whether to reclaim files: from half of the limit on, or as soon as an unwanted file has a successor.
+    pub(super) fn needs_reclaim(&self) -> bool {
         let kept = self.in_use.iter().filter(|file| file.sequence >= self.needed).count();
         kept >= (self.max / 2).max(RESERVE_FILES) || (kept >= 2 && self.needed < self.unwanted_before)
     }
 
     /// The last record of the oldest file that is not released, unless that is the newest one.
-    pub(super) fn oldest_ends(&self) -> Option<u64> {
-        Some(self.next_to_go()?.0)
+    pub(super) fn oldest_file_end(&self) -> Option<u64> {
+        Some(self.next_to_release()?.0)
     }
 
-    /// The last record of the file that goes next, with all before it, and the number of the one behind it. Never the newest.
-    fn next_to_go(&self) -> Option<(u64, u64)> {
+    /// The last record of the next files to release, and the number of the file after them. Never includes the newest
+    /// file.
+    fn next_to_release(&self) -> Option<(u64, u64)> {
         let at = self.in_use.iter().position(|file| file.sequence >= self.needed.max(self.gap_in))?;
-        // A file that is missing is not needed: what it cost was decided when the journal was read.
+        // Missing files are skipped: recovery has already accounted for their loss.
         Some((self.in_use[at].last, self.in_use.get(at + 1)?.sequence))
     }
 
-    /// Nobody needs a record before `floor`. The newest file stays whatever is in it.
+    /// Releases the files whose records are all before `floor`, except for the newest file.
     pub(super) fn release(&mut self, floor: u64) {
-        while let Some((_, next)) = self.next_to_go().filter(|(last, _)| *last < floor) {
+        while let Some((_, next)) = self.next_to_release().filter(|(last, _)| *last < floor) {
             self.needed = next;
         }
     }
 
-    /// The next file to go, one at a time, and whether it is kept for another life beside so many others that are made or
-    /// kept ahead of need. One always may be, more while all files together are within the bound: where one partition is
-    /// written to, nearly all go at once, and the journal needs as many again before the next ones go.
+    /// The next file to reclaim, one at a time, and whether to recycle it given `upcoming` prepared and spare files.
+    /// One may always be recycled, and more while the total is within the limit: with a single active partition nearly
+    /// all files are released at once, and the journal needs as many again before the next release.
     pub(super) fn next_removal(&mut self, now: MonoTime, upcoming: usize) -> Option<(Path, bool)> {
         if self.removing || self.retry_at.is_some_and(|at| at > now) {
             return None;
         }
-        let oldest = self.in_use.front().filter(|oldest| oldest.sequence < self.stated)?;
+        let oldest = self.in_use.front().filter(|oldest| oldest.sequence < self.declared)?;
         self.removing = true;
         self.retry_at = None;
-        let has_place =
+        let has_space =
             upcoming == 0 || (self.in_use.len() + upcoming <= self.max && oldest.sequence >= self.unwanted_before);
-        Some((oldest.path.clone(), has_place && oldest.bytes == self.file_bytes))
+        Some((oldest.path.clone(), has_space && oldest.bytes == self.file_bytes))
     }
 
-    /// The removal ended; one that failed is tried again after a pause.
+    /// Completes a removal. A failed one is retried after a delay.
     pub(super) fn removed(&mut self, result: &DiskResult<()>, now: MonoTime) {
         assert!(std::mem::take(&mut self.removing), "a removal that was started is reported once");
         match result {

@@ -1,12 +1,12 @@
 //! The journal's bytes: file header, write header, record header. Little endian, sizes checked at compile time.
 //!
-//! A file is a header block and then writes, each from the start of a block: a write header, `count` records (header,
-//! body, padding to 8 bytes), padding to the next block. Nothing here reads or writes files, and no bytes panic.
+//! A file is a header block followed by block-aligned writes: a write header, `count` records (header, body, padding to
+//! 8 bytes), padding to the next block. This module does no I/O, and no input makes it panic.
 //!
-//! Checksums are CRC-32C. The *salt* (cluster, node, shard, kind) goes into every write header's CRC, so that a
-//! foreign journal's writes, or a client's payload that looks like one, are not taken for ours. The *chain* starts with
-//! the file header's CRC and runs through every record header, over writes: a write header states the value it starts
-//! with, so a write that follows another proves that nothing between them is missing.
+//! Checksums are CRC-32C. The *salt* (cluster, node, shard, kind) goes into every write header's CRC, so that neither a
+//! foreign journal's write nor a crafted client payload is mistaken for a write. The *chain* starts with the file
+//! header's CRC and runs through every record header, across writes. Each write header holds the chain's starting
+//! value, which proves that nothing is missing between two writes.
 
 use bytes::{Buf, BufMut};
 use lockgate_wire::{GroupId, NodeId, ReplicaId, ShardId, Uid};
@@ -15,7 +15,7 @@ use super::{JournalIdentity, JournalKind, RecordKind};
 
 /// Every write starts on a multiple of this, and every write's size is one.
 pub use crate::disk::BLOCK_BYTES;
-/// What a disk writes as a whole: a file header fits into one.
+/// The unit of atomic disk writes. A file header fits into one.
 pub(super) const SECTOR_BYTES: usize = 512;
 /// The version this code writes and reads.
 pub const FORMAT_VERSION: u32 = 1;
@@ -27,7 +27,8 @@ pub const RECORD_HEADER_BYTES: usize = 3 * 4 + 4 + 4 * 8;
 pub(super) const RECORD_ALIGN: usize = 8;
 
 const FILE_MAGIC: [u8; 8] = *b"lockgate";
-/// Magic, version and this place of the CRC stay the same in every version, so that an unknown one is told from rot.
+/// Magic, version and CRC keep their positions in every version, so that an unknown version can be told from
+/// corruption.
 const FILE_CRC_AT: usize = SECTOR_BYTES - 4;
 const FILE_FIELDS_BYTES: usize = 8 + 4 + 4 + 16 + 4 + 4 + 6 * 8 + 4;
 
@@ -36,9 +37,9 @@ const _: () = assert!(BLOCK_BYTES.is_multiple_of(SECTOR_BYTES));
 const _: () = assert!(WRITE_HEADER_BYTES == 64 && WRITE_HEADER_BYTES.is_multiple_of(RECORD_ALIGN));
 const _: () = assert!(RECORD_HEADER_BYTES == 48 && RECORD_HEADER_BYTES.is_multiple_of(RECORD_ALIGN));
 
-/// An empty write that says what was synced before it.
+/// An empty write that declares the last synced record.
 pub(super) const FLAG_MARK: u32 = 1;
-/// The last write of an orderly stop.
+/// The last write of a graceful shutdown.
 pub(super) const FLAG_END: u32 = 2;
 
 /// The first block of a file.
@@ -50,26 +51,26 @@ pub(super) struct FileHeader {
     pub(super) file_sequence: u64,
     /// The first record that may be in this file: all earlier ones are in earlier files.
     pub(super) first_sequence: u64,
-    /// The start that opened the file. Every start opens its own files, so all writes of a file have this epoch.
+    /// The incarnation that opened the file. Each one opens its own files, so all writes of a file have this epoch.
     pub(super) epoch: u64,
-    /// The file's size when it was made.
+    /// The file's size at creation.
     pub(super) file_bytes: u64,
     /// The highest record that was synced when the file was opened.
     pub(super) synced: u64,
     /// Files before this one were no longer needed.
     pub(super) oldest_file: u64,
-    /// The file had an earlier life: what follows the last write may be left of it.
+    /// The file was recycled, so stale bytes may follow its last write.
     pub(super) reused: bool,
 }
 
 /// Why the first sector is not a file header that this code can use.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum FileHeaderFault {
-    /// Nothing but zeros, or nothing at all.
+    /// All zeros, or no bytes.
     Empty,
     /// Not a header, or a damaged one.
     Bad,
-    /// A good header of another version.
+    /// A valid header of another version.
     UnknownVersion(u32),
 }
 
@@ -133,7 +134,7 @@ impl FileHeader {
     }
 }
 
-/// What goes into the CRC of all write headers of one journal.
+/// The CRC seed of all write headers of one journal.
 pub(super) fn salt(identity: &JournalIdentity, kind: JournalKind) -> u32 {
     let mut bytes = Vec::with_capacity(32);
     bytes.put_slice(&identity.cluster.0);
@@ -143,7 +144,7 @@ pub(super) fn salt(identity: &JournalIdentity, kind: JournalKind) -> u32 {
     crc32c::crc32c(&bytes)
 }
 
-/// The start of a write. Verified alone: a reader needs no other write to believe it.
+/// The header of a write. It can be verified without any other write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct WriteHeader {
     pub(super) file_sequence: u64,
@@ -161,7 +162,7 @@ pub(super) struct WriteHeader {
     /// The chain's value before the first record.
     pub(super) chain: u32,
     pub(super) flags: u32,
-    /// Where the write starts in its file, in blocks: a misplaced copy does not count.
+    /// The write's offset in its file, in blocks, which invalidates a misplaced copy.
     pub(super) block: u32,
 }
 
@@ -183,7 +184,7 @@ impl WriteHeader {
         out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// The header at the start of these bytes; `None` if its CRC says that there is none.
+    /// Decodes the header at the start of these bytes; `None` if its CRC is wrong.
     pub(super) fn decode(bytes: &[u8], salt: u32) -> Option<Self> {
         let header: &[u8; WRITE_HEADER_BYTES] = bytes.first_chunk()?;
         let mut rest: &[u8] = header;
@@ -220,7 +221,7 @@ impl WriteHeader {
     }
 }
 
-/// What stands before a record's body.
+/// The header before a record's body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RecordHeader {
     pub(super) body_crc: u32,
@@ -234,7 +235,7 @@ pub(super) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Appends the header; gives the chain's value after it.
+    /// Appends the header, and returns the chain's value after it.
     pub(super) fn encode(&self, chain: u32, out: &mut Vec<u8>) -> u32 {
         let start = out.len();
         out.put_u32_le(0);
@@ -271,7 +272,7 @@ impl RecordHeader {
     }
 }
 
-/// What a record with a body of this size takes in a write.
+/// The size in a write of a record with this body size.
 pub(super) fn record_bytes(body_bytes: usize) -> usize {
     RECORD_HEADER_BYTES + body_bytes.next_multiple_of(RECORD_ALIGN)
 }
@@ -315,8 +316,8 @@ impl RecordKind {
 const FILE_SUFFIX: &str = ".journal";
 const FREE_PREFIX: &str = "free-";
 
-/// A file's name: its number and its first record. Two files may begin with the same record (the first one held nothing
-/// that counted), so the number is part of the name.
+/// A file's name: its number and its first record. Two files may start with the same record if the first held no valid
+/// one, so the name needs the number.
 pub(super) fn file_name(file_sequence: u64, first_sequence: u64) -> String {
     format!("{file_sequence:010}-{first_sequence:020}{FILE_SUFFIX}")
 }
@@ -326,7 +327,7 @@ pub(super) fn free_name(number: u64) -> String {
     format!("{FREE_PREFIX}{number}")
 }
 
-/// What a name in the journal's directory means.
+/// The type of a name in the journal's directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Name {
     /// A journal file: its number and its first record.

@@ -1,5 +1,5 @@
-//! What one journal file holds, write by write, for people: reads anything, believes no more than checksums prove, and
-//! decides nothing. What counts is decided by [`recover`](super::recover) alone.
+//! Lists a journal file's writes for diagnostics. It accepts any input and trusts only checksums. Only
+//! [`recover`](super::recover) decides which records are valid.
 
 use std::collections::BTreeMap;
 
@@ -11,40 +11,40 @@ use super::{FORMAT_VERSION, JournalIdentity, JournalKind, RecordKind, Sequence};
 use crate::disk::{Disk, DiskResult};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// How much is read at once where no write is.
+/// The read size when scanning for the next write.
 const SCAN_CHUNK_BYTES: usize = 256 * BLOCK_BYTES;
 
-/// What the first block of a journal file says.
+/// The contents of a journal file's header.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FileFacts {
+pub struct FileInfo {
     /// Which of a shard's journals.
     pub kind: JournalKind,
-    /// Whose journal.
+    /// The journal's owner.
     pub identity: JournalIdentity,
     /// The file's number in its journal.
     pub file_sequence: u64,
     /// The first record that may be in it.
     pub first_sequence: Sequence,
-    /// The start that opened it.
+    /// The incarnation that opened it.
     pub epoch: u64,
-    /// Its size when it was made.
+    /// Its size at creation.
     pub file_bytes: u64,
     /// The highest record that was synced when it was opened.
     pub synced: Sequence,
     /// Files before this one were no longer needed.
     pub oldest_file: u64,
-    /// It had an earlier life, of which something may be left behind its last write.
+    /// It was recycled, so stale bytes may follow its last write.
     pub reused: bool,
 }
 
-/// What stands at one place of a journal file, in the order of the places.
+/// One region of a journal file. Items are reported in offset order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Item {
     /// The file's header; comes first.
-    File(FileFacts),
-    /// A write whose header is good.
-    Write(WriteFacts),
-    /// Bytes that are no write of this file's present life.
+    File(FileInfo),
+    /// A write with a valid header.
+    Write(WriteInfo),
+    /// Bytes that are not part of a current write.
     Void {
         /// Where they begin.
         offset: u64,
@@ -52,19 +52,19 @@ pub enum Item {
         bytes: u64,
         /// Whether all of them are zero.
         is_zero: bool,
-        /// Whether they may be left of the file's earlier life.
+        /// Whether they may be stale bytes of a recycled file.
         is_reused: bool,
     },
 }
 
 /// One write of a journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WriteFacts {
+pub struct WriteInfo {
     /// Where it begins in its file.
     pub offset: u64,
     /// Its size with its padding.
     pub bytes: u64,
-    /// The start that wrote it.
+    /// The incarnation that wrote it.
     pub epoch: u64,
     /// Its first record; the next one if it has none.
     pub first_sequence: Sequence,
@@ -74,22 +74,22 @@ pub struct WriteFacts {
     pub synced: Sequence,
     /// Files before this one were no longer needed.
     pub oldest_file: u64,
-    /// The last write of an orderly stop.
+    /// The last write of a graceful shutdown.
     pub is_end: bool,
     /// Its records by group and kind.
     pub records: BTreeMap<(GroupId, RecordKind), u32>,
     /// Bytes of their bodies.
     pub body_bytes: u64,
-    /// Why its records, or its place behind the write before it, cannot be believed.
+    /// Why its records, or its link to the previous write, are invalid.
     pub fault: Option<String>,
 }
 
-impl WriteFacts {
+impl WriteInfo {
     /// The last record; the one before it if it has none.
     pub fn last_sequence(&self) -> Sequence {
         Sequence((self.first_sequence.0.saturating_add(self.count.into())).saturating_sub(1))
     }
-    /// An empty write that says what was synced before it.
+    /// Whether it is an empty write that declares the last synced record.
     pub fn is_mark(&self) -> bool {
         self.count == 0
     }
@@ -105,7 +105,7 @@ pub fn is_free_name(name: &str) -> bool {
     matches!(format::parse_name(name), Name::Free(_))
 }
 
-/// Reads one journal file. The inner error says why there is no usable header, without which nothing can be told.
+/// Reads one journal file. The inner error explains why it has no usable header, without which it cannot be parsed.
 pub fn inspect(disk: &dyn Disk, path: &str, item: &mut dyn FnMut(Item)) -> DiskResult<Result<(), String>> {
     let (header, chain) = match FileHeader::decode(&disk.read(path, 0, BLOCK_BYTES)?) {
         Ok(good) => good,
@@ -115,7 +115,7 @@ pub fn inspect(disk: &dyn Disk, path: &str, item: &mut dyn FnMut(Item)) -> DiskR
             return Ok(Err(format!("it has format version {found}, this release supports version {FORMAT_VERSION}")));
         }
     };
-    item(Item::File(FileFacts {
+    item(Item::File(FileInfo {
         kind: header.kind,
         identity: header.identity,
         file_sequence: header.file_sequence,
@@ -148,23 +148,23 @@ impl Reader<'_> {
                 offset += bytes;
                 continue;
             };
-            let facts;
-            (facts, chain) = self.write(&header, offset, chain)?;
-            offset += facts.bytes;
-            item(Item::Write(facts));
+            let info;
+            (info, chain) = self.write(&header, offset, chain)?;
+            offset += info.bytes;
+            item(Item::Write(info));
         }
         Ok(())
     }
 
-    /// The header of a write of this file, at its place. A leftover of the file's earlier life is none.
+    /// The write header at `offset`, unless it is misplaced or a stale one from before the file was recycled.
     fn write_header(&self, block: &[u8], offset: u64) -> Option<WriteHeader> {
         let header = WriteHeader::decode(block, self.salt)?;
         let ours = header.file_sequence == self.header.file_sequence && u64::from(header.block) * BLOCK == offset;
         ours.then_some(header)
     }
 
-    fn write(&self, header: &WriteHeader, offset: u64, chain: u32) -> DiskResult<(WriteFacts, u32)> {
-        let mut facts = WriteFacts {
+    fn write(&self, header: &WriteHeader, offset: u64, chain: u32) -> DiskResult<(WriteInfo, u32)> {
+        let mut info = WriteInfo {
             offset,
             bytes: header.padded_bytes().max(BLOCK),
             epoch: header.epoch,
@@ -178,30 +178,30 @@ impl Reader<'_> {
             fault: None,
         };
         let bytes = self.disk.read(self.path, offset, header.length as usize)?;
-        // Where the records do not tell, the chain goes on with whatever follows.
+        // Invalid records leave the chain's value unchanged.
         let mut after = chain;
         match records_of(header, &bytes) {
             Ok((records, end)) => {
                 after = end;
                 for record in records {
-                    *facts.records.entry((record.group, record.kind)).or_default() += 1;
-                    facts.body_bytes += record.body.len() as u64;
+                    *info.records.entry((record.group, record.kind)).or_default() += 1;
+                    info.body_bytes += record.body.len() as u64;
                 }
             }
-            Err(RecordsFault::Broken(why) | RecordsFault::Contradiction(why)) => facts.fault = Some(why),
+            Err(RecordsFault::Broken(why) | RecordsFault::Contradiction(why)) => info.fault = Some(why),
         }
         if header.epoch != self.header.epoch {
-            facts.fault = Some(format!(
+            info.fault = Some(format!(
                 "it belongs to incarnation {}, but its file to incarnation {}",
                 header.epoch, self.header.epoch
             ));
-        } else if header.chain != chain && facts.fault.is_none() {
-            facts.fault = Some("it does not follow the preceding write".into());
+        } else if header.chain != chain && info.fault.is_none() {
+            info.fault = Some("it does not follow the preceding write".into());
         }
-        Ok((facts, after))
+        Ok((info, after))
     }
 
-    /// How far it is to the next write, and whether only zeros are on the way.
+    /// The distance to the next write, and whether all bytes before it are zero.
     fn void(&self, offset: u64) -> DiskResult<(u64, bool)> {
         let (mut at, mut is_zero) = (offset, true);
         while at < self.bytes {

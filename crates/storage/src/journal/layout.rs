@@ -1,5 +1,5 @@
-//! Records into the pieces of one write: headers, padding and small pieces of bodies are put together here, large ones go
-//! by reference.
+//! Lays out records as the buffers of one write. Headers, padding and small body pieces are copied; large pieces are
+//! shared.
 
 use bytes::Bytes;
 
@@ -8,24 +8,24 @@ use lockgate_wire::GroupId;
 use super::format::{BLOCK_BYTES, RECORD_HEADER_BYTES, RecordHeader, WRITE_HEADER_BYTES, WriteHeader, record_bytes};
 use super::{Draft, RecordKind, Sequence};
 
-/// A record that was taken and numbered, and waits for a write.
+/// A numbered record that waits for a write.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     header: RecordHeader,
     body: Vec<Bytes>,
-    /// What it takes with everything that was appended, wherever that goes.
+    /// Its size as appended, including data that was externalized since.
     weight: usize,
     /// Whether the header has the body's checksum already.
-    is_summed: bool,
+    has_checksum: bool,
 }
 
 impl Pending {
     pub(super) fn new(draft: Draft, body_bytes: u32, sequence: u64, counter: u64) -> Self {
-        Self::unsummed(draft, body_bytes, sequence, counter).summed()
+        Self::without_checksum(draft, body_bytes, sequence, counter).with_checksum()
     }
 
-    /// The body's checksum is left until it is known that the body is written here.
-    pub(super) fn unsummed(draft: Draft, body_bytes: u32, sequence: u64, counter: u64) -> Self {
+    /// Defers the body's checksum until it is known that the body stays in the journal.
+    pub(super) fn without_checksum(draft: Draft, body_bytes: u32, sequence: u64, counter: u64) -> Self {
         let header = RecordHeader {
             body_crc: 0,
             body_bytes,
@@ -35,56 +35,56 @@ impl Pending {
             replica: draft.replica,
             counter,
         };
-        Self { header, body: draft.body, weight: record_bytes(body_bytes as usize), is_summed: false }
+        Self { header, body: draft.body, weight: record_bytes(body_bytes as usize), has_checksum: false }
     }
 
-    fn summed(mut self) -> Self {
-        if !std::mem::replace(&mut self.is_summed, true) {
+    fn with_checksum(mut self) -> Self {
+        if !std::mem::replace(&mut self.has_checksum, true) {
             self.header.body_crc = self.body.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece));
         }
         self
     }
 
-    /// The same record with a body that refers to where the data went.
+    /// The same record, with a body that refers to its external data.
     pub(super) fn external(self, body: Vec<Bytes>) -> Self {
         let RecordHeader { sequence, group, replica, counter, .. } = self.header;
         let bytes = body.iter().map(Bytes::len).sum::<usize>();
-        let bytes = u32::try_from(bytes).expect("a reference is smaller than what it refers to");
+        let bytes = u32::try_from(bytes).expect("a reference is smaller than its data");
         let draft = Draft { group, replica, kind: RecordKind::ExternalEntry, body };
         Self { weight: self.weight, ..Self::new(draft, bytes, sequence, counter) }
     }
 
-    /// What it is, to whom it belongs and what it holds.
-    pub(super) fn look(&self) -> DueRecord<'_> {
+    /// A view of the record's sequence, group, kind and body.
+    pub(super) fn as_due(&self) -> DueRecord<'_> {
         let RecordHeader { sequence, group, kind, .. } = self.header;
         let is_entry = kind == RecordKind::Entry as u8;
         DueRecord { sequence: Sequence(sequence), group, is_entry, body: &self.body }
     }
 
-    /// Whether its data is elsewhere.
+    /// Whether its data is external.
     pub(super) fn is_external(&self) -> bool {
         self.header.kind == RecordKind::ExternalEntry as u8
     }
 
-    /// What it counts towards a write's size and the journal's room: also what is written elsewhere.
+    /// Its charge against the write size and the journal's capacity, including external data.
     pub(super) fn weight(&self) -> usize {
         self.weight
     }
 
-    /// What it takes in a write.
+    /// Its size in a write.
     pub(super) fn bytes(&self) -> usize {
         record_bytes(self.header.body_bytes as usize)
     }
 }
 
-/// A record that the next write takes.
+/// A record of the next write.
 #[derive(Clone, Copy, Debug)]
 pub struct DueRecord<'a> {
     /// Its number.
     pub sequence: Sequence,
     /// The group it belongs to.
     pub group: GroupId,
-    /// Whether it is a log entry that has its data with it.
+    /// Whether it is a log entry with inline data.
     pub is_entry: bool,
     /// The body, in the pieces in which it was appended.
     pub body: &'a [Bytes],
@@ -101,16 +101,16 @@ pub(super) struct Layout {
 
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
-/// Pieces of bodies up to this size are copied: a reference, which another thread gives back, costs more.
+/// Body pieces up to this size are copied, which is cheaper than a reference that another thread drops.
 const COPIED_BYTES_MAX: usize = 64;
 
-/// Lays out `records` behind `header`, whose length and count are filled in here.
+/// Lays out `records` after `header`, whose length and count are filled in here.
 pub(super) fn lay_out(mut header: WriteHeader, salt: u32, records: Vec<Pending>) -> Layout {
     let length = WRITE_HEADER_BYTES + records.iter().map(Pending::bytes).sum::<usize>();
     header.length = u32::try_from(length).expect("a write is at most max_write_bytes, which is 32 bits");
     header.count = records.len() as u32;
 
-    // All but the large pieces goes into one buffer, which is cut where these belong once it is complete.
+    // Build one buffer without the large pieces, then split it at their positions.
     let sizes = records.iter().flat_map(|record| &record.body).map(Bytes::len);
     let large_bytes = sizes.filter(|bytes| *bytes > COPIED_BYTES_MAX).sum::<usize>();
     let mut built = Vec::with_capacity(length - large_bytes);
@@ -118,7 +118,7 @@ pub(super) fn lay_out(mut header: WriteHeader, salt: u32, records: Vec<Pending>)
     header.encode(salt, &mut built);
     let mut chain = header.chain;
     for record in records {
-        let record = record.summed();
+        let record = record.with_checksum();
         let padding_bytes = record.bytes() - RECORD_HEADER_BYTES - record.header.body_bytes as usize;
         chain = record.header.encode(chain, &mut built);
         for piece in record.body {

@@ -1,12 +1,11 @@
-//! The journal: everything of a shard that must be durable before somebody is answered. One write, one sync, for all
-//! groups that wait.
+//! The journal: a shard's write-ahead log, with group commit. One write and one sync serve all waiting groups.
 //!
-//! Two journals per shard, same format: the *synced* one, whose writes are durable when they are finished, and the
-//! *buffered* one for topics with `fsync = interval`. [`JournalWriter`] collects records and plans writes; somebody else
-//! carries them out ([`JournalWrite::execute`] gives the meaning) and reports back. [`recover`] reads a journal before the
-//! shard starts and decides what counts.
+//! Each shard has two journals of the same format: the *synced* one, whose writes are durable when they complete, and
+//! the *buffered* one for topics with `fsync = interval`. [`JournalWriter`] collects records and plans writes; the
+//! caller executes them ([`JournalWrite::execute`] defines how) and reports the result. [`recover`] reads a journal
+//! before the shard starts and decides which records are valid.
 //!
-//! Lives on its shard's thread. Bodies have no meaning here: consensus gives them one.
+//! A journal lives on its shard's thread. Record bodies are opaque here; the consensus crate defines them.
 
 mod config;
 mod external;
@@ -32,7 +31,7 @@ pub use files::Purpose;
 pub use format::{BLOCK_BYTES, FORMAT_VERSION, RECORD_HEADER_BYTES, WRITE_HEADER_BYTES};
 pub use layout::DueRecord;
 pub use outcome::{AppendRefused, JournalCounters, Poison};
-pub use recovery::{Cut, Damage, Doubts, Lost, Position, Recovered, RecoveredRecord, RecoveryError, recover};
+pub use recovery::{Cut, Damage, Lost, Position, Recovered, RecoveredRecord, RecoveryError, SuspectGroups, recover};
 pub use write::{DataWrite, JournalWrite, OpenFile};
 pub use writer::JournalWriter;
 
@@ -51,15 +50,15 @@ impl fmt::Display for Sequence {
 pub enum JournalKind {
     /// Finished writes are durable.
     Synced,
-    /// Finished writes are with the operating system; a sync follows now and then.
+    /// Finished writes are in the page cache, and are synced periodically.
     Buffered,
 }
 
-/// What a record is, for whoever wrote it.
+/// The type of a record, which the appender interprets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum RecordKind {
-    /// A replica's beginning.
+    /// A replica's first record.
     Bootstrap = 1,
     /// A log entry.
     Entry = 2,
@@ -67,7 +66,7 @@ pub enum RecordKind {
     HardState = 3,
     /// An applied configuration.
     Configuration = 4,
-    /// The log ends here; what followed is void.
+    /// A log truncation, which voids the entries from an index on.
     Truncate = 5,
     /// A snapshot was installed.
     SnapshotMark = 6,
@@ -75,10 +74,10 @@ pub enum RecordKind {
     CheckpointMark = 7,
     /// A log entry whose data is in the segments of its partition, written ahead of the record.
     ExternalEntry = 8,
-    /// The replica is gone for good.
+    /// The replica was removed permanently.
     Removed = 9,
-    /// An operator gave up what the replica may have lost before: from here on its records count on. In the synced journal it
-    /// says what the replica's log is.
+    /// An operator accepted the replica's possible data loss, and its records are trusted again from here on. In the
+    /// synced journal, the record also defines the replica's log.
     Accepted = 10,
 }
 
@@ -89,13 +88,13 @@ pub struct Draft {
     pub group: GroupId,
     /// The group's replica on this shard.
     pub replica: ReplicaId,
-    /// What it is.
+    /// Its type.
     pub kind: RecordKind,
     /// The body, in pieces that are written one after another. Large ones are not copied.
     pub body: Vec<Bytes>,
 }
 
-/// Whose journal it is. A journal of another cluster, node or shard is refused.
+/// A journal's owner. A journal of another cluster, node or shard is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalIdentity {
     /// The cluster.
@@ -124,7 +123,7 @@ impl fmt::Display for JournalKind {
 /// A shard's two journals.
 #[derive(Debug)]
 pub struct Journals {
-    /// For everything that must survive the machine.
+    /// For all records that must survive a power loss.
     pub synced: JournalWriter,
     /// For entries of topics with `fsync = interval`.
     pub buffered: JournalWriter,

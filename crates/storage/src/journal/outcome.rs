@@ -1,4 +1,4 @@
-//! What a writer answers when it does not take or confirm a record, and what it counts.
+//! The writer's errors and counters.
 
 use std::fmt;
 
@@ -9,11 +9,11 @@ use crate::disk::{DiskError, Path};
 pub struct Poison {
     /// The operation that failed.
     pub stage: &'static str,
-    /// The operating system's number.
+    /// The OS error number.
     pub errno: i32,
     /// The file.
     pub path: Path,
-    /// The operating system's words.
+    /// The OS error message.
     pub message: String,
 }
 
@@ -34,7 +34,7 @@ impl From<DiskError> for Poison {
     }
 }
 
-/// Why a record was not taken. Nothing has changed.
+/// Why a record was rejected. Nothing has changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AppendRefused {
     /// It would never fit one write.
@@ -46,7 +46,7 @@ pub enum AppendRefused {
     },
     /// The journal failed earlier.
     Poisoned(Poison),
-    /// An orderly stop has begun.
+    /// A graceful shutdown has begun.
     Ending,
 }
 
@@ -64,7 +64,7 @@ impl fmt::Display for AppendRefused {
 }
 impl std::error::Error for AppendRefused {}
 
-/// What a journal has done since the start, for metrics.
+/// A journal's counters since startup, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct JournalCounters {
     /// Finished writes, marks included.
@@ -73,7 +73,7 @@ pub struct JournalCounters {
     pub records: u64,
     /// Their bytes with padding.
     pub bytes: u64,
-    /// Of the records, those whose data went elsewhere.
+    /// The records among them with external data.
     pub external_records: u64,
     /// The bytes of that data, with padding.
     pub external_bytes: u64,
@@ -81,6 +81,6 @@ pub struct JournalCounters {
     pub syncs: u64,
     /// Files opened.
     pub files: u64,
-    /// Files that went, as nobody needed them any more.
+    /// Files reclaimed.
     pub files_freed: u64,
 }

@@ -1,15 +1,16 @@
-//! Recovery: reads a journal before its shard starts, decides what counts, says what it decided, and repairs.
+//! Recovery: reads a journal before its shard starts, decides which records are valid, repairs it and reports the
+//! result.
 //!
-//! Straight-line code over a [`Disk`]. Afterwards everything that was handed out is durable, whatever was cut can never
-//! count again, and a second recovery gives the same records. What was confirmed is either handed out or reported as
-//! [`Damage`]; nothing is skipped in silence.
+//! It runs synchronously over a [`Disk`]. Afterwards every returned record is durable, truncated data can never become
+//! valid again, and a second recovery returns the same records. Each confirmed record is either returned or reported as
+//! [`Damage`].
 
-mod doubts;
 mod error;
 mod inventory;
 mod repair;
+mod rewrite_last;
 mod scan;
-mod take_over;
+mod suspects;
 mod walk;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -18,16 +19,16 @@ use std::fmt;
 use bytes::Bytes;
 use lockgate_wire::{GroupId, ReplicaId};
 
-pub use doubts::Doubts;
 pub use error::{Damage, Lost, RecoveryError};
 use inventory::FoundFile;
 pub(super) use scan::{RecordsFault, records as records_of};
+pub use suspects::SuspectGroups;
 
 use super::files::{InUse, RESERVE_FILES};
 use super::{JournalConfig, RecordKind, Sequence, format};
 use crate::disk::{Disk, Path};
 
-/// A record that counts.
+/// A valid record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveredRecord {
     /// Its number.
@@ -36,7 +37,7 @@ pub struct RecoveredRecord {
     pub group: GroupId,
     /// The group's replica.
     pub replica: ReplicaId,
-    /// What it is.
+    /// Its type.
     pub kind: RecordKind,
     /// Previous + 1 within the group.
     pub counter: u64,
@@ -44,24 +45,24 @@ pub struct RecoveredRecord {
     pub body: Bytes,
 }
 
-/// Where a journal goes on. From recovery to the writer.
+/// The state from which the writer continues after recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Position {
     /// The next record's number, 1 or more.
     pub(super) next_sequence: u64,
     /// The next file's number, 1 or more.
     pub(super) next_file: u64,
-    /// The files that are there, oldest first.
+    /// The existing files, oldest first.
     pub(super) files: VecDeque<InUse>,
     /// Files before this one are not needed.
     pub(super) needed: u64,
     /// The last file in which records are missing; 0 if there is none.
     pub(super) gap_in: u64,
-    /// The newest of them, if this start goes on in it.
+    /// The newest file, if this incarnation continues in it.
     pub(super) current: Option<Current>,
-    /// The newest of them, if this start could go on in it: for a disk that has no room for another one.
+    /// The newest file, if this incarnation could continue in it. The fallback for a disk with no space for another.
     pub(super) last: Option<Current>,
-    /// This start's number, 1 or more.
+    /// This incarnation's number, 1 or more.
     pub(super) epoch: u64,
     /// A prepared file that was found.
     pub(super) free: Option<Free>,
@@ -75,7 +76,7 @@ pub struct Position {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Free {
     pub(super) path: Path,
-    /// It had an earlier life.
+    /// It was recycled.
     pub(super) reused: bool,
     pub(super) bytes: u64,
 }
@@ -85,9 +86,9 @@ pub(super) struct Free {
 pub(super) struct Current {
     pub(super) sequence: u64,
     pub(super) path: Path,
-    /// The start that opened it.
+    /// The incarnation that opened it.
     pub(super) epoch: u64,
-    /// The size that it was made with, which may not be the configured one any more: a start counts nothing behind it.
+    /// Its size at creation, which may differ from the configured one. Recovery ignores bytes beyond it.
     pub(super) bytes: u64,
     /// Where the next write starts.
     pub(super) offset: u64,
@@ -96,7 +97,7 @@ pub(super) struct Current {
 }
 
 impl Current {
-    /// Bytes that it has room for.
+    /// The remaining bytes.
     pub(super) fn left(&self) -> u64 {
         self.bytes - self.offset
     }
@@ -125,14 +126,13 @@ impl Position {
         Sequence(self.next_sequence)
     }
 
-    /// This start's number: higher than that of every start before it that opened a file.
+    /// This incarnation's number: higher than that of every earlier one that opened a file.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 }
 
-/// Bytes that were made void, or a file that was removed: the log's end was torn by a crash. Nothing that was confirmed
-/// was in them.
+/// A torn tail that recovery zeroed, or a file that it removed. It held no confirmed record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cut {
     /// The file.
@@ -141,7 +141,7 @@ pub struct Cut {
     pub offset: u64,
     /// How many bytes.
     pub bytes: u64,
-    /// What was found there.
+    /// The reason.
     pub why: String,
 }
 
@@ -151,32 +151,32 @@ impl fmt::Display for Cut {
     }
 }
 
-/// What recovery found and where the journal goes on.
+/// The result of recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recovered {
     /// For the writer.
     pub position: Position,
-    /// What was cut, to be logged.
+    /// The truncations, to be logged.
     pub cuts: Vec<Cut>,
-    /// What is lost although it was confirmed; empty for a journal that is whole. The first places, if there are many.
+    /// Damage to confirmed data; empty for an intact journal. Only the first sites are listed.
     pub damages: Vec<Damage>,
-    /// Of whom that may have been.
-    pub doubts: Doubts,
+    /// The groups that may have lost records.
+    pub suspects: SuspectGroups,
     /// Journal files that are in use.
     pub files: usize,
-    /// Records handed out.
+    /// The number of records returned.
     pub records: u64,
     /// Bytes of their bodies.
     pub bytes: u64,
-    /// The journal ends with an end mark: an orderly stop, and nothing since.
+    /// Whether the journal ends with the end mark of a graceful shutdown.
     pub ended_cleanly: bool,
 }
 
-/// Reads the journal, in order, and repairs its end. Called once per start and journal, before anything is written; a
-/// journal that is not there is begun. After an error the records that were handed out count for nothing.
+/// Reads the journal in order and repairs its tail, creating the journal if it is missing. Call it once per journal at
+/// startup, before any write. After an error, discard the records that were returned.
 ///
-/// Damage is told, and stays as it is: every later start finds it again, until the files that have it are not needed. What
-/// was lost may have been of any group for which [`Doubts`] says so.
+/// Damage is reported but not repaired: every later recovery finds it again, until its files are no longer needed.
+/// [`SuspectGroups`] tells which groups may have lost records.
 pub fn recover(
     disk: &dyn Disk,
     config: &JournalConfig,
@@ -187,7 +187,7 @@ pub fn recover(
     let mut walk = walk::Walk::new(disk, config, record);
     let end = walk.all(&inventory)?;
     let is_damaged = !walk.damages.is_empty();
-    // Numbers go on with its own: it may be what tells of damage before it.
+    // Keep an unused file that continues the sequence: it may be the evidence of the damage before it.
     let is_next = inventory.unused.as_ref().is_some_and(|unused| unused.first_sequence == walk.expected);
     let keeps_unused = is_damaged && end.tail.is_none() && is_next;
     let keeps = repair::Keeps { unused: keeps_unused, freed: walk.reached_needed < inventory.needed };
@@ -200,8 +200,8 @@ pub fn recover(
     let mut next_free = inventory.free.last().map_or(1, |free| free.number.saturating_add(1));
     let mut current = None;
     let oldest = kept.first().map_or(1, |oldest| oldest.number);
-    // Files that are missing are missed for as long as nobody can do without them; what proves that somebody lost nothing
-    // stays as long as the damage.
+    // Missing files keep being reported for as long as they are needed, and the files that prove a group intact stay as
+    // long as the damage.
     let needed = if is_damaged {
         walk.oldest_needed.min(oldest)
     } else if walk.has_skipped {
@@ -209,24 +209,27 @@ pub fn recover(
     } else {
         oldest
     };
-    let is_at_bound = kept.len() + RESERVE_FILES >= config.max_files();
-    if let Some(last) = kept.last().filter(|_| is_at_bound && unused.is_none()) {
+    let is_at_limit = kept.len() + RESERVE_FILES >= config.max_files();
+    if let Some(last) = kept.last().filter(|_| is_at_limit && unused.is_none()) {
         let made = config.path(&format::free_name(next_free));
-        let start = take_over::Start {
+        let start = rewrite_last::Start {
             epoch: walk.epoch + 1,
             next_sequence: walk.expected,
-            // What the file that goes has stated decided this start, and has to decide the next one.
+            // The replaced file's declaration decided this recovery, and must decide the next one too.
             oldest_file: walk.oldest_needed,
             free: free.clone().ok_or(made),
         };
-        current = take_over::take_over(disk, config, last, &start)?;
+        current = rewrite_last::rewrite_last(disk, config, last, &start)?;
         if current.is_some() {
             next_free += u64::from(free.take().is_none());
         }
     }
-    let may_lack_room = free.is_none() && current.is_none() && !is_damaged && unused.is_none();
-    let last =
-        if may_lack_room && walk.end_mark.is_none() { last_file_of(disk, config, kept, walk.chain_end)? } else { None };
+    let may_lack_space = free.is_none() && current.is_none() && !is_damaged && unused.is_none();
+    let last = if may_lack_space && walk.end_mark.is_none() {
+        last_file_of(disk, config, kept, walk.chain_end)?
+    } else {
+        None
+    };
     let is_last = |file: usize| file + 1 == inventory.files.len();
     Ok(Recovered {
         position: Position {
@@ -244,7 +247,7 @@ pub fn recover(
         },
         ended_cleanly: cuts.is_empty() && !is_damaged && walk.end_mark.is_some_and(is_last),
         damages: std::mem::take(&mut walk.damages),
-        doubts: std::mem::take(&mut walk.doubts),
+        suspects: std::mem::take(&mut walk.suspects),
         cuts,
         files: kept.len(),
         records: walk.records,
@@ -252,7 +255,8 @@ pub fn recover(
     })
 }
 
-/// The last file, to go on in if no other can be made: nothing of its present life is behind its chain's end.
+/// The last file, if it has no current data beyond the end of its chain. The writer continues in it if it cannot create
+/// another.
 fn last_file_of(
     disk: &dyn Disk,
     config: &JournalConfig,
@@ -270,7 +274,7 @@ fn last_file_of(
     Ok(Some(Current { sequence, path, epoch, bytes, offset, chain }))
 }
 
-/// The files that count. `next`: the number of the next record.
+/// The valid files. `next` is the next record's sequence.
 fn in_use<'a>(files: impl Iterator<Item = &'a FoundFile> + Clone, next: u64) -> VecDeque<InUse> {
     let ends = files.clone().skip(1).map(|file| file.first_sequence).chain([next]);
     let file = |(file, end): (&FoundFile, u64)| InUse {

@@ -1,20 +1,20 @@
-//! A planned write and what carrying it out means.
+//! A planned journal write, and its execution.
 
 use bytes::Bytes;
 
 use super::{JournalKind, Sequence};
 use crate::disk::{Disk, DiskResult, Path, parent};
 
-/// One write of a journal. At most one per journal is under way at a time.
+/// One write of a journal. At most one per journal is in flight.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalWrite {
     /// Which journal.
     pub kind: JournalKind,
-    /// What its records refer to, in other files: durable, one after the other, before anything else is done.
+    /// External data that its records refer to. Each is made durable, in order, before any other step.
     pub data: Vec<DataWrite>,
     /// The file.
     pub path: Path,
-    /// The file is to be opened first, out of a prepared one.
+    /// Set if a prepared file must first be turned into this one.
     pub open: Option<OpenFile>,
     /// Where in the file, a multiple of the block size.
     pub offset: u64,
@@ -29,7 +29,7 @@ pub struct JournalWrite {
 }
 
 /// How a prepared file becomes a journal file: write the header into `free`, sync, rename to the write's path, sync the
-/// directory. Until all of that is done nothing is written behind the header.
+/// directory. No data follows the header until all of that is done.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OpenFile {
     /// The prepared file.
@@ -38,26 +38,27 @@ pub struct OpenFile {
     pub header: Bytes,
 }
 
-/// Bytes that go to another file than the journal's, at its end, and are durable before the journal refers to them.
+/// Bytes that are appended to a file outside the journal, and are durable before the journal refers to them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DataWrite {
     /// The file.
     pub path: Path,
-    /// Where in it. Mostly a multiple of the block size, at or beyond the file's end; else somebody else may write the same
-    /// bytes at the same time.
+    /// The offset: usually block-aligned, at or beyond the file's end. Otherwise a file worker may write the same bytes
+    /// concurrently.
     pub offset: u64,
-    /// The bytes, in order. None: the file is to be made durable as it is.
+    /// The bytes, in order. If empty, the file is only synced.
     pub pieces: Vec<Bytes>,
     /// How many bytes: a multiple of the block size if the offset is one.
     pub bytes: usize,
-    /// All that the file has before them is durable already.
-    pub is_whole: bool,
+    /// Whether the file's earlier bytes are already durable.
+    pub is_prefix_durable: bool,
     /// The file's name may not be durable yet.
     pub is_new: bool,
 }
 
 impl DataWrite {
-    /// Carries it out. What else does it must do the same; with `is_whole` it may make durable these bytes alone.
+    /// Executes the write. Other implementations must be equivalent; with `is_prefix_durable` they may sync only these
+    /// bytes.
     pub fn execute(&self, disk: &dyn Disk) -> DiskResult<()> {
         if !self.pieces.is_empty() {
             disk.write(&self.path, self.offset, &self.pieces)?;
@@ -68,7 +69,7 @@ impl DataWrite {
 }
 
 impl JournalWrite {
-    /// Carries the write out. What else does it (direct I/O in the server) must do the same in the same order.
+    /// Executes the write. Other implementations (direct I/O in the server) must take the same steps in the same order.
     pub fn execute(&self, disk: &dyn Disk) -> DiskResult<()> {
         self.data.iter().try_for_each(|data| data.execute(disk))?;
         if let Some(open) = &self.open {

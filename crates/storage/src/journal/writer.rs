@@ -1,10 +1,10 @@
-//! The writer: collects records, numbers them, plans one write at a time, prepares files ahead, and stops for good after
-//! a failure. Pure: it is told what time it is and how its plans went.
+//! The writer: collects and numbers records, plans one write at a time, and preallocates files. It is pure: the caller
+//! supplies the time and the results of its plans.
 //!
-//! What it confirms is what the finished write held, never what was appended since. A failed write or sync poisons it: the
-//! kernel may have dropped the bytes, so a later success would prove nothing.
+//! It confirms only the records of the finished write, never ones appended since. A failed write or sync poisons it
+//! permanently: the kernel may have dropped the bytes, so a later success would prove nothing.
 
-mod upcoming;
+mod preallocation;
 
 use std::collections::VecDeque;
 
@@ -30,11 +30,11 @@ pub(super) struct InFlight {
     opened: bool,
     sync: bool,
     end: bool,
-    /// Files before it are not needed, it states.
-    states: u64,
-    /// Records whose data is elsewhere.
+    /// The oldest needed file that it declares.
+    declares: u64,
+    /// The number of its external records.
     external: u64,
-    /// It begins with data elsewhere.
+    /// Set if it starts with external data.
     pub(super) retractable: Option<Retractable>,
 }
 
@@ -43,8 +43,8 @@ pub(super) struct InFlight {
 struct Dirty {
     path: Path,
     last: u64,
-    /// Files before it are not needed, the newest write there states.
-    states: u64,
+    /// The oldest needed file that its newest write declares.
+    declares: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,36 +72,36 @@ pub struct JournalWriter {
     pub(super) pending_bytes: usize,
     pub(super) external: External,
     pub(super) file: Option<Current>,
-    /// The file of an earlier start that this one goes on in if the disk has no room for its own.
+    /// An earlier incarnation's file to continue in if the disk has no space for a new one.
     last_file: Option<Current>,
-    /// The current file was planned to be opened, and the write that was to do it was taken back.
+    /// The pending opening of the current file, after the write that was to open it was retracted.
     pub(super) unopened: Option<OpenFile>,
     next_file: u64,
     free: Option<Free>,
-    /// Taken for the next files once the prepared one is used: they had an earlier life.
+    /// Recycled files, used once the prepared one is taken.
     spares: Vec<Path>,
-    /// What the file that is being let go will be called as a spare one.
-    sparing: Option<Path>,
-    /// That failed the last time.
-    sparing_failed: bool,
+    /// The new name of the file that is being recycled.
+    recycling: Option<Path>,
+    /// Whether the last attempt to recycle a file failed.
+    recycling_failed: bool,
     next_free: u64,
     preparing: Option<Free>,
-    /// The next file could not be made; try again then.
+    /// When to retry after the next file could not be created.
     retry_prepare_at: Option<MonoTime>,
     pub(super) in_flight: Option<InFlight>,
     dirty: VecDeque<Dirty>,
-    /// The last record and the newest statement that a running sync will have made durable.
+    /// The last record and the declaration that the in-flight sync covers.
     syncing: Option<(u64, u64)>,
     mark_at: Option<MonoTime>,
     ending: Ending,
     poison: Option<Poison>,
     counters: JournalCounters,
-    /// The latest time it was told.
+    /// The latest time supplied by the caller.
     clock: MonoTime,
 }
 
 impl JournalWriter {
-    /// A writer that goes on where recovery ended.
+    /// Creates a writer that continues where recovery ended.
     ///
     /// # Panics
     /// If the configuration is not valid; recovery has checked it before.
@@ -126,8 +126,8 @@ impl JournalWriter {
             next_file: position.next_file,
             free: position.free,
             spares: Vec::new(),
-            sparing: None,
-            sparing_failed: false,
+            recycling: None,
+            recycling_failed: false,
             next_free: position.next_free,
             preparing: None,
             retry_prepare_at: None,
@@ -142,7 +142,7 @@ impl JournalWriter {
         }
     }
 
-    /// Takes a record for the next write and numbers it. What collects here is bounded by those who append: they watch
+    /// Queues a record for the next write and returns its sequence. Callers bound the queue by watching
     /// [`Self::pending_bytes`].
     pub fn append(&mut self, draft: Draft) -> Result<Sequence, AppendRefused> {
         if let Some(poison) = &self.poison {
@@ -162,14 +162,14 @@ impl JournalWriter {
         let sequence = self.next;
         self.next += 1;
         let is_large = u64::from(body_bytes) >= self.config.external_min_bytes;
-        let make = if is_large { Pending::unsummed } else { Pending::new };
+        let make = if is_large { Pending::without_checksum } else { Pending::new };
         let pending = make(draft, body_bytes, sequence, *counter);
         self.pending_bytes += pending.weight();
         self.pending.push_back(pending);
         Ok(Sequence(sequence))
     }
 
-    /// The largest body of a record that it takes.
+    /// The largest accepted record body.
     pub fn max_body_bytes(&self) -> usize {
         self.config.max_body_bytes()
     }
@@ -179,7 +179,7 @@ impl JournalWriter {
         self.pending_bytes
     }
 
-    /// The next write, if something is due, none is under way, and there is a file for it.
+    /// The next write, if one is due, none is in flight, and a file is available.
     pub fn start_write(&mut self, now: MonoTime) -> Option<JournalWrite> {
         self.clock = self.clock.max(now);
         if !self.can_write() {
@@ -188,32 +188,32 @@ impl JournalWriter {
         let (count, length) = self.due_records();
         let all = count == self.pending.len();
         let end = all && self.ending == Ending::Requested && self.synced == self.written;
-        let mark = all && (self.mark_due().is_some_and(|at| at <= self.clock) || self.files.has_unstated());
-        if length > self.room() || (count == 0 && !end && !mark) {
+        let mark = all && (self.mark_due().is_some_and(|at| at <= self.clock) || self.files.has_undeclared());
+        if length > self.write_capacity() || (count == 0 && !end && !mark) {
             return None;
         }
         let open = if self.fits(length) { self.unopened.take() } else { Some(self.open_file()?) };
         Some(self.plan(count, end, open))
     }
 
-    /// Whether nothing but a missing file can keep the next write from being started.
+    /// Whether a write can start, provided that a file is available.
     pub(super) fn can_write(&self) -> bool {
         self.in_flight.is_none() && self.poison.is_none() && self.ending != Ending::Done
     }
 
-    /// When a mark is due. One is not worth a file of the reserve.
+    /// When a mark is due. A mark never opens a reserve file.
     fn mark_due(&self) -> Option<MonoTime> {
-        let has_place = self.fits(BLOCK_BYTES) || self.files.left_for(Purpose::Publish).is_some_and(|files| files > 0);
-        self.mark_at.filter(|_| has_place)
+        let has_space = self.fits(BLOCK_BYTES) || self.files.left_for(Purpose::Publish).is_some_and(|files| files > 0);
+        self.mark_at.filter(|_| has_space)
     }
 
     /// How many records the next write takes, and its bytes with header and padding.
     pub(super) fn due_records(&self) -> (usize, usize) {
-        let room = self.room();
+        let capacity = self.write_capacity();
         let (mut weight, mut length) = (WRITE_HEADER_BYTES, WRITE_HEADER_BYTES);
         let mut count = 0;
         for record in &self.pending {
-            if weight + record.weight() > room {
+            if weight + record.weight() > capacity {
                 break;
             }
             weight += record.weight();
@@ -223,8 +223,8 @@ impl JournalWriter {
         (count, length.next_multiple_of(BLOCK_BYTES))
     }
 
-    /// The largest write that can be started. Without a prepared file that is what the current one has left.
-    fn room(&self) -> usize {
+    /// The largest write that can start. Without a prepared file, that is the rest of the current one.
+    fn write_capacity(&self) -> usize {
         let max = self.config.max_write_bytes as usize;
         match &self.file {
             _ if self.free.is_some() => max,
@@ -248,11 +248,11 @@ impl JournalWriter {
             epoch: self.epoch,
             file_bytes: bytes,
             synced: self.synced,
-            oldest_file: self.files.state(),
+            oldest_file: self.files.declare(),
             reused,
         };
         let header_bytes = header.encode();
-        let (_, chain) = FileHeader::decode(&header_bytes).expect("what was encoded is decoded");
+        let (_, chain) = FileHeader::decode(&header_bytes).expect("a freshly encoded header decodes");
         let path = self.config.path(&format::file_name(header.file_sequence, header.first_sequence));
         self.files.opened(self.next_file, path.clone(), self.written, bytes);
         let (sequence, epoch) = (self.next_file, self.epoch);
@@ -263,9 +263,9 @@ impl JournalWriter {
     }
 
     fn plan(&mut self, count: usize, end: bool, open: Option<OpenFile>) -> JournalWrite {
-        // Nothing is ever begun behind an end mark, and the next start may have to go on in this file.
+        // No write may follow an end mark, and on a full disk the next incarnation may have to continue in this file.
         let end_flag = if end && !self.is_full() { FLAG_END } else { 0 };
-        let file = self.file.as_mut().expect("a write is planned once its file is there");
+        let file = self.file.as_mut().expect("a write is planned only with an open file");
         let records: Vec<Pending> = self.pending.drain(..count).collect();
         self.pending_bytes -= records.iter().map(Pending::weight).sum::<usize>();
         let (data, retractable) = self.external.start((file.offset, file.chain), open.as_ref());
@@ -275,7 +275,7 @@ impl JournalWriter {
             epoch: file.epoch,
             first_sequence: self.written + 1,
             synced: self.synced,
-            oldest_file: self.files.state(),
+            oldest_file: self.files.declare(),
             length: 0,
             count: 0,
             chain: file.chain,
@@ -298,7 +298,7 @@ impl JournalWriter {
             opened: open.is_some(),
             sync,
             end,
-            states: header.oldest_file,
+            declares: header.oldest_file,
             external,
             retractable,
         });
@@ -306,18 +306,18 @@ impl JournalWriter {
         JournalWrite { kind: self.config.kind, data, path, open, offset, pieces, bytes, sync, last: Sequence(last) }
     }
 
-    /// The write that was started is done. Gives the last record that is now durable (synced journal) or with the
-    /// operating system (buffered journal); an error stops the journal for good. Only a write that
-    /// [found no room](Self::is_without_room) for its data elsewhere is planned once more.
+    /// Completes the in-flight write. Returns the last record that is now durable (synced journal) or in the page cache
+    /// (buffered journal). An error poisons the journal, except that a write whose external data [hit a full
+    /// disk](Self::is_data_out_of_space) is replanned.
     ///
     /// # Panics
-    /// If no write is under way.
+    /// If no write is in flight.
     pub fn finished(&mut self, result: DiskResult<()>, now: MonoTime) -> Result<Sequence, Poison> {
         self.clock = self.clock.max(now);
-        let without_room = self.is_without_room(&result);
+        let out_of_space = self.is_data_out_of_space(&result);
         let write = self.in_flight.take().expect("a write that was started is finished once");
         let data_bytes = write.retractable.as_ref().map_or(0, Retractable::data_bytes);
-        if let Some(retractable) = write.retractable.filter(|_| without_room) {
+        if let Some(retractable) = write.retractable.filter(|_| out_of_space) {
             self.retract(retractable);
             return Ok(Sequence(self.written));
         }
@@ -329,16 +329,16 @@ impl JournalWriter {
         self.counters.bytes += write.bytes;
         self.counters.files += u64::from(write.opened);
         self.written = write.last;
-        // A file's header is synced before anything is written behind it, in either journal. It counts if everything before
-        // it does: where the end is torn, the files behind it go, with what their headers state.
+        // Both journals sync a new file's header before writing after it. Its declaration holds only if all earlier
+        // writes are durable: recovery removes the files after a torn tail, with their declarations.
         if write.sync || (write.opened && self.dirty.is_empty()) {
-            self.files.stated(write.states);
+            self.files.declared(write.declares);
         }
         if write.sync {
             self.counters.syncs += 1;
             self.synced = write.last;
-        } else if write.records > 0 || self.files.is_unproven(write.states) {
-            self.note_dirty(Dirty { path: write.path, last: write.last, states: write.states });
+        } else if write.records > 0 || self.files.is_unproven(write.declares) {
+            self.note_dirty(Dirty { path: write.path, last: write.last, declares: write.declares });
         }
         if write.end {
             self.ending = Ending::Done;
@@ -355,16 +355,16 @@ impl JournalWriter {
         }
     }
 
-    /// The disk has no room for the next file, or the machine lacks what it takes to make one. What is left of the current one
-    /// still takes writes, meant for what makes room.
+    /// Whether the next file could not be created for lack of space, memory or descriptors. The rest of the current
+    /// file remains available for records that free space.
     pub fn is_full(&self) -> bool {
         self.retry_prepare_at.is_some()
     }
 
-    /// How many more bytes of records may be appended for this before the journal is at its bound; `None` at the bound. On a
-    /// full disk what is left of the file is the reserve: its first half is for changes, a further quarter for deletions
-    /// and carrying, and the rest for what makes room.
-    pub fn room_for(&self, purpose: Purpose) -> Option<u64> {
+    /// How many more bytes of records may be appended for this purpose; `None` at the limit. On a full disk the rest of
+    /// the current file is the reserve: its first half is for changes, a further quarter for deletions and carrying,
+    /// and the remainder for reclamation.
+    pub fn capacity_for(&self, purpose: Purpose) -> Option<u64> {
         let header = WRITE_HEADER_BYTES as u64;
         let (file_bytes, left) =
             self.file.as_ref().map_or((0, 0), |file| (file.bytes, file.left().saturating_sub(header)));
@@ -374,41 +374,43 @@ impl JournalWriter {
                 Purpose::Change => file_bytes / 2,
                 Purpose::Deletion | Purpose::Carrying => file_bytes / 4,
             };
-            return left.checked_sub(spared + self.pending_bytes as u64).filter(|room| *room > 0);
+            return left.checked_sub(spared + self.pending_bytes as u64).filter(|capacity| *capacity > 0);
         }
         let files = self.files.left_for(purpose)? as u64;
         // A small first file is not counted.
         let files = files.saturating_sub(self.awaits_small_file().into());
-        // Two writes one after the other take more than one full one, and each file has room for one at least.
+        // A file wastes less than one maximum write at its end. It also holds at least one write, and two consecutive
+        // writes together exceed a maximum one.
         let max_write = u64::from(self.config.max_write_bytes);
         let in_a_file = (self.config.file_bytes - BLOCK_BYTES as u64 - max_write).max(max_write / 2);
         let spared = if purpose == Purpose::Carrying { self.config.file_bytes / 4 } else { 0 };
-        (left + files * in_a_file).checked_sub(spared + self.pending_bytes as u64).filter(|room| *room > 0)
+        (left + files * in_a_file).checked_sub(spared + self.pending_bytes as u64).filter(|capacity| *capacity > 0)
     }
 
     /// Whether no publish may use another file.
-    pub fn is_at_bound(&self) -> bool {
-        self.room_for(Purpose::Publish).is_none()
+    pub fn is_at_limit(&self) -> bool {
+        self.capacity_for(Purpose::Publish).is_none()
             && self.files.left_for(Purpose::Publish).is_none_or(|files| files == 0)
     }
 
-    /// Bytes that the file that is written has left; 0 without one.
+    /// The remaining bytes of the current file; 0 without one.
     #[cfg(test)]
-    pub(super) fn room_in_file(&self) -> u64 {
+    pub(super) fn space_in_file(&self) -> u64 {
         self.file.as_ref().map_or(0, Current::left)
     }
 
-    /// Whether files have to go: from half of the bound on.
-    pub fn wants_room(&self) -> bool {
-        self.poison.is_none() && self.files.wants_room()
+    /// Whether old files should be reclaimed: from half of the limit on.
+    pub fn needs_reclaim(&self) -> bool {
+        self.poison.is_none() && self.files.needs_reclaim()
     }
 
-    /// The last record of the file that has to go next.
-    pub fn oldest_ends(&self) -> Option<Sequence> {
-        self.files.oldest_ends().map(Sequence)
+    /// The last record of the next file to reclaim.
+    pub fn oldest_file_end(&self) -> Option<Sequence> {
+        self.files.oldest_file_end().map(Sequence)
     }
 
-    /// Nobody needs a record before this one: the files that hold only such records go, once a write has said so.
+    /// Releases the records before `floor`. Files that hold only such records are reclaimed once a write has declared
+    /// that.
     pub fn release(&mut self, floor: Sequence) {
         self.files.release(floor.0);
     }
@@ -433,82 +435,81 @@ impl JournalWriter {
         self.poison.as_ref()
     }
 
-    /// When [`Self::start_write`] or [`Self::prepare`] should be asked again although nothing was appended or finished.
+    /// When to call [`Self::start_write`] or [`Self::prepare`] again in the absence of appends and completions.
     pub fn next_deadline(&self) -> Option<MonoTime> {
         if self.poison.is_some() || self.ending == Ending::Done {
             return None;
         }
-        // Records that wait for a file are no mark, and time alone does not move them.
-        let can_mark = self.in_flight.is_none() && self.pending.is_empty() && self.room() >= BLOCK_BYTES;
+        // No mark is due while records wait for a file, and a timer would not unblock them.
+        let can_mark = self.in_flight.is_none() && self.pending.is_empty() && self.write_capacity() >= BLOCK_BYTES;
         let mark = self.mark_due().filter(|_| can_mark);
         let retry = self.retry_prepare_at.filter(|_| self.preparing.is_none() && self.may_prepare());
         mark.into_iter().chain(retry).chain(self.files.deadline()).min()
     }
 
-    /// An orderly stop: nothing more is appended, and the write that empties the journal says so. A buffered journal
-    /// says so only after what was written before is synced.
+    /// Starts a graceful shutdown: appends are rejected, and the write that drains the journal carries the end mark. A
+    /// buffered journal writes the mark only after its earlier writes are synced.
     pub fn end(&mut self) {
         if self.ending == Ending::No {
             self.ending = Ending::Requested;
         }
     }
 
-    /// The end mark is durable: the journal has nothing more to do.
+    /// Whether the final write is durable.
     pub fn is_ended(&self) -> bool {
         self.ending == Ending::Done
     }
 
-    /// Whether something was written that no sync has covered.
+    /// Whether there are unsynced writes.
     pub fn needs_sync(&self) -> bool {
         !self.dirty.is_empty()
     }
 
-    /// A sync of the oldest file with records that none has covered; one at a time, buffered journals only.
+    /// Plans a sync of the oldest dirty file. One at a time, and only for buffered journals.
     pub fn start_sync(&mut self, now: MonoTime) -> Option<FileOp> {
         self.clock = self.clock.max(now);
         if self.syncing.is_some() || self.poison.is_some() {
             return None;
         }
         let oldest = self.dirty.front()?;
-        self.syncing = Some((oldest.last, oldest.states));
+        self.syncing = Some((oldest.last, oldest.declares));
         Some(FileOp::Sync { path: oldest.path.clone() })
     }
 
-    /// The sync that was started is done. Gives the last record that is now durable; what was written since the sync
-    /// started is not.
+    /// Completes the in-flight sync. Returns the last durable record, which excludes writes since the sync started.
     ///
     /// # Panics
-    /// If no sync is under way.
+    /// If no sync is in flight.
     pub fn synced(&mut self, result: DiskResult<()>, now: MonoTime) -> Result<Sequence, Poison> {
         self.clock = self.clock.max(now);
-        let (covered, states) = self.syncing.take().expect("a sync that was started is reported once");
+        let (covered, declares) = self.syncing.take().expect("a sync that was started is reported once");
         self.check(result)?;
-        self.files.stated(states);
+        self.files.declared(declares);
         self.counters.syncs += 1;
         self.synced = self.synced.max(covered);
-        if self.dirty.front().is_some_and(|oldest| oldest.last <= covered && oldest.states <= states) {
+        if self.dirty.front().is_some_and(|oldest| oldest.last <= covered && oldest.declares <= declares) {
             self.dirty.pop_front();
         }
         self.mark_at = Some(self.clock.plus_ms(self.config.mark_after_ms));
         Ok(Sequence(self.synced))
     }
 
-    /// Everything up to here is with the operating system, or durable.
+    /// The last record that is in the page cache or durable.
     pub fn written_sequence(&self) -> Sequence {
         Sequence(self.written)
     }
 
-    /// Everything up to here is durable.
+    /// The last durable record.
     pub fn synced_sequence(&self) -> Sequence {
         Sequence(self.synced)
     }
 
-    /// What was done since the start.
+    /// The counters since startup.
     pub fn counters(&self) -> JournalCounters {
         self.counters
     }
 
-    /// The first failure stays; from then on nothing succeeds.
+    /// Poisons the journal on the first failure, after which every result is an error.
     fn check(&mut self, result: DiskResult<()>) -> Result<(), Poison> {
         if let (Err(error), None) = (result, &self.poison) {
             self.poison = Some(error.into());

@@ -1,4 +1,4 @@
-//! Appending: which bytes go where, and when a new segment begins.
+//! Planning appends and rolling segments.
 
 use bytes::{Bytes, BytesMut};
 use lockgate_wire::Offset;
@@ -12,15 +12,15 @@ use super::{Segments, StoredBatch, log_path};
 use crate::disk::FileOp;
 
 impl Segments {
-    /// Plans to append `batches`: one write per file that they go to. They may be read after [`Segments::written`].
+    /// Plans to append `batches`, with one write per target file. They are readable after [`Segments::written`].
     ///
-    /// The writes may be repeated as they are (after a full disk, say): they put the same bytes at the same places.
+    /// The writes are idempotent, so they may be retried, for example after a full disk.
     ///
     /// # Panics
-    /// If a batch does not continue the log (offset, index, term), has no records or is no batch.
+    /// If a batch does not continue the log (offset, index, term), is empty or is malformed.
     pub fn append<'a>(&mut self, batches: impl IntoIterator<Item = &'a StoredBatch>) -> Vec<FileOp> {
-        // The batches themselves are read first, one right after the other. They have left the processor's cache since they
-        // were applied, and so several are waited for at once.
+        // Read all batch headers in a tight loop first. They have left the CPU cache since they were applied, and this
+        // overlaps the cache misses.
         let batches: Vec<(&StoredBatch, i64)> =
             batches.into_iter().map(|batch| (batch, max_timestamp(batch))).collect();
         let mut ops: Vec<FileOp> = Vec::new();
@@ -49,7 +49,7 @@ impl Segments {
         ops
     }
 
-    /// Says that the appends up to `end`, the end of some call's batches, were carried out.
+    /// Reports that the appends up to `end`, the end of one call's batches, have completed.
     pub fn written(&mut self, end: Offset) {
         while let Some(next) = self.unwritten.pop_front_if(|next| next.offset <= end) {
             self.written = next;
@@ -69,29 +69,29 @@ impl Segments {
         );
     }
 
-    /// Batches of one entry share a segment, so that the end of a segment is the end of an entry.
+    /// Whether the batch starts a new segment. Batches of one entry share a segment, so a segment ends with an entry.
     ///
-    /// Time is what the log says, not a clock: so what is copied or comes from the journal is divided too. Where nothing is
-    /// appended no segment has to end, as [`Segments::expire`] takes the last one as it is.
+    /// Age is measured in append times and not by a clock, so transferred and replayed batches roll too. An idle log
+    /// needs no roll, as [`Segments::expire`] can remove the active segment.
     pub(super) fn needs_new_segment(&self, batch: &StoredBatch) -> bool {
         self.segments.back().is_none_or(|last| self.is_closed_to(last, batch))
     }
 
-    /// Whether the batch has to begin a new segment after this one.
+    /// Whether the batch must start a new segment after `last`.
     pub(super) fn is_closed_to(&self, last: &Segment, batch: &StoredBatch) -> bool {
         let full = last.bytes.saturating_add(frame_bytes(batch)) > self.config.segment_bytes;
         let since = last.first_append_time.unwrap_or(batch.append_time);
         let old = self.config.segment_ms.is_some_and(|ms| is_older(since, batch.append_time, ms));
-        last.sealed || self.is_going(last) || (full || old) && last.last_index != batch.index
+        last.sealed || self.is_expiring(last) || (full || old) && last.last_index != batch.index
     }
 }
 
-/// The greatest timestamp of a batch's records, as its header says.
+/// The greatest record timestamp, from the batch's header.
 pub(super) fn max_timestamp(batch: &StoredBatch) -> i64 {
     BatchHeader::parse(&batch.batch).expect("batches are validated before they are proposed").max_timestamp
 }
 
-/// What the segments take account of when this batch is appended.
+/// The frame metadata of an appended batch, without the payload.
 pub(super) fn written_frame(batch: &StoredBatch, max_timestamp: i64, version: u8) -> Frame {
     let StoredBatch { index, term, append_time, base_offset, count, .. } = *batch;
     Frame {

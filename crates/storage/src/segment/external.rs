@@ -1,11 +1,12 @@
-//! Writing ahead of the journal: large batches go straight into the segments, durably, and the journal refers to them.
+//! Writing ahead of the journal: large batches go directly and durably into the segments, and the journal refers to
+//! them.
 //!
-//! A write of the journal that brings much for one partition does not carry the batches. They are written here first, from
-//! the next block on, together with everything that waits before them; when all of it is durable, and all of the log
-//! before it too, the journal's records say where they are. So a frame written ahead is in one place only, and what is
-//! before it in the log never ends where a power loss wants.
+//! A journal write with much data for one partition omits the batches. They are written here first, from the next block
+//! boundary, together with all batches pending before them. Once they and the whole earlier log are durable, the
+//! journal records their locations. A frame written ahead is thus the only copy, and a power loss cannot tear the log
+//! before it.
 //!
-//! What a crash leaves of it without a record is cut at the next open: nobody was told of it.
+//! Frames that a crash leaves without a record were never acknowledged, and the next open truncates them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use lockgate_wire::Offset;
@@ -19,21 +20,21 @@ use crate::disk::{BLOCK_BYTES, FileOp};
 use crate::field::{get_u32, get_u64};
 use crate::journal::DataWrite;
 
-/// Where a frame is that was written ahead.
+/// The location of a frame that was written ahead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct FrameLocation {
     /// The base offset of its segment.
     pub segment: Offset,
-    /// Where it begins in the segment's log.
+    /// Its byte offset in the segment's log.
     pub byte: u64,
     /// Its size, the batch included.
     pub bytes: u64,
-    /// The checksum in its header, which stands for all of it.
+    /// The checksum in its header, which covers the whole frame.
     pub crc: u32,
 }
 
-impl Place {
-    /// Its size on a disk.
+impl FrameLocation {
+    /// The encoded size.
     pub const ENCODED_BYTES: usize = 8 + 8 + 8 + 4;
 
     /// Appends it, little endian.
@@ -44,7 +45,7 @@ impl Place {
         out.put_u32_le(self.crc);
     }
 
-    /// The place that these bytes state.
+    /// Decodes a location.
     pub fn decode(bytes: &[u8; Self::ENCODED_BYTES]) -> Self {
         Self {
             segment: Offset(get_u64(bytes, 0)),
@@ -57,16 +58,15 @@ impl Place {
 
 /// A plan to write ahead.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Ahead {
-    /// To be carried out in this order, each durable before the journal write that refers to it begins.
+pub struct WriteAhead {
+    /// The writes to execute in order. Each is durable before the journal write that refers to it starts.
     pub writes: Vec<DataWrite>,
-    /// Where each of the batches will be.
-    pub places: Vec<Place>,
+    /// The location of each batch.
+    pub places: Vec<FrameLocation>,
 }
 
-impl Ahead {
-    /// The same bytes at the same places without a word about durability, for when there was no room and the journal has
-    /// the batches after all.
+impl WriteAhead {
+    /// The same writes as unsynced appends, for when the disk was full and the journal took the batches inline.
     pub fn into_appends(self) -> Vec<FileOp> {
         let append = |write: DataWrite| FileOp::Write { path: write.path, offset: write.offset, pieces: write.pieces };
         self.writes.into_iter().filter(|write| !write.pieces.is_empty()).map(append).collect()
@@ -74,17 +74,16 @@ impl Ahead {
 }
 
 impl Segments {
-    /// Plans to write `batches` ahead of the journal, behind `waiting`, which the journal has and no file yet. Confirmed by
-    /// [`Segments::written`], as an append is, and by [`Segments::durable`]. Appends that are planned and not confirmed are
-    /// to be given again: they are made durable here, whether they are carried out before or after.
+    /// Plans to write `batches` ahead of the journal, after `waiting`, which are journaled but not yet in a segment.
+    /// Confirm with [`Segments::written`], as for an append, and with [`Segments::durable`]. Pass all planned,
+    /// unconfirmed appends as `appends`: they are made durable here, whether the originals execute before or after.
     ///
     /// # Panics
-    /// As [`Segments::append`]; if an append is planned and not confirmed, and not given; if there is nothing to be written
-    /// ahead.
-    pub fn append_ahead(&mut self, appends: &[FileOp], waiting: &[StoredBatch], batches: &[StoredBatch]) -> Ahead {
-        assert_eq!(self.unwritten.is_empty(), appends.is_empty(), "what is written ahead follows what is in the files");
-        assert!(!batches.is_empty(), "nothing to be written ahead");
-        let mut writes: Vec<DataWrite> = appends.iter().filter_map(again).collect();
+    /// As [`Segments::append`]; if an unconfirmed append is not passed; if `batches` is empty.
+    pub fn append_ahead(&mut self, appends: &[FileOp], waiting: &[StoredBatch], batches: &[StoredBatch]) -> WriteAhead {
+        assert_eq!(self.unwritten.is_empty(), appends.is_empty(), "a write-ahead includes all unconfirmed appends");
+        assert!(!batches.is_empty(), "a write-ahead needs batches");
+        let mut writes: Vec<DataWrite> = appends.iter().filter_map(as_durable_write).collect();
         writes.extend(self.syncs_before(waiting.first().unwrap_or(&batches[0])));
         let mut places = Vec::with_capacity(batches.len());
         let mut headers = BytesMut::with_capacity((waiting.len() + batches.len()) * HEADER_BYTES);
@@ -93,16 +92,23 @@ impl Segments {
         for (batch, is_ahead) in both {
             self.assert_continues(batch);
             if self.needs_new_segment(batch) {
-                fill_block(self.segments.back_mut().filter(|last| target == Some(last.base)), &mut writes);
+                pad_to_block(self.segments.back_mut().filter(|last| target == Some(last.base)), &mut writes);
                 self.segments.push_back(Segment::new(batch.base_offset));
             }
             let segment = self.segments.back_mut().expect("one was added if there was none");
             if target.replace(segment.base) != Some(segment.base) {
-                let is_whole = segment.durable_bytes == segment.bytes;
+                let is_prefix_durable = segment.durable_bytes == segment.bytes;
                 let is_new = segment.durable_bytes == 0;
-                segment.fill_block();
+                segment.pad_to_block();
                 let path = log_path(&self.config.directory, segment.base);
-                writes.push(DataWrite { path, offset: segment.bytes, pieces: Vec::new(), bytes: 0, is_whole, is_new });
+                writes.push(DataWrite {
+                    path,
+                    offset: segment.bytes,
+                    pieces: Vec::new(),
+                    bytes: 0,
+                    is_prefix_durable,
+                    is_new,
+                });
             }
             let version = if is_ahead { VERSION_AHEAD } else { VERSION };
             let header = encode_header(batch, version);
@@ -115,61 +121,61 @@ impl Segments {
             let bytes = segment.bytes - byte;
             write.bytes += bytes as usize;
             if is_ahead {
-                places.push(Place { segment: segment.base, byte, bytes, crc });
+                places.push(FrameLocation { segment: segment.base, byte, bytes, crc });
             }
         }
-        fill_block(self.segments.back_mut(), &mut writes);
+        pad_to_block(self.segments.back_mut(), &mut writes);
         let last = self.segments.back().expect("it has the batches");
         self.unwritten.push_back(Position { segment: last.base, byte: last.bytes, offset: last.end });
-        Ahead { writes, places }
+        WriteAhead { writes, places }
     }
 
-    /// What was planned ahead is durable, with all of the log before it.
+    /// Reports that the write-ahead is durable, with the whole log before it.
     pub fn durable(&mut self) {
         self.segments.iter_mut().for_each(|segment| segment.durable_bytes = segment.bytes);
     }
 
-    /// Whether all segments that take no more frames are durable: a sync of one that fails takes nothing along, and what
-    /// is written ahead does not sync them.
+    /// Whether all closed segments are durable. If so, a write-ahead does not sync them, and a failed sync of one loses
+    /// no data.
     pub fn closed_are_durable(&self) -> bool {
         let closed = self.segments.len().saturating_sub(1);
         self.segments.iter().take(closed).all(|segment| segment.durable_bytes == segment.bytes)
     }
 
-    /// Whether a segment that may be removed soon would have to be synced before anything can be written ahead.
-    pub fn moves_start_over_what_is_not_durable(&self) -> bool {
-        self.segments.iter().any(|segment| self.is_going(segment) && segment.durable_bytes < segment.bytes)
+    /// Whether a write-ahead would have to sync a segment that is about to be removed.
+    pub fn is_expiring_unsynced(&self) -> bool {
+        self.segments.iter().any(|segment| self.is_expiring(segment) && segment.durable_bytes < segment.bytes)
     }
 
-    /// The logs that have something that is not durable, but for the one that `batch` goes to.
+    /// Syncs for all logs with unsynced data, except the one that `batch` goes to.
     pub(super) fn syncs_before(&self, batch: &StoredBatch) -> Vec<DataWrite> {
-        let goes_on = !self.needs_new_segment(batch);
-        let others = self.segments.len() - usize::from(goes_on);
+        let continues = !self.needs_new_segment(batch);
+        let others = self.segments.len() - usize::from(continues);
         let behind = self.segments.iter().take(others).filter(|segment| segment.durable_bytes < segment.bytes);
         let sync = |segment: &Segment| DataWrite {
             path: log_path(&self.config.directory, segment.base),
             offset: segment.bytes,
             pieces: Vec::new(),
             bytes: 0,
-            is_whole: false,
+            is_prefix_durable: false,
             is_new: segment.durable_bytes == 0,
         };
         behind.map(sync).collect()
     }
 }
 
-/// An append once more, this time to be durable.
-pub(super) fn again(append: &FileOp) -> Option<DataWrite> {
+/// Repeats an append as a durable write.
+pub(super) fn as_durable_write(append: &FileOp) -> Option<DataWrite> {
     let FileOp::Write { path, offset, pieces } = append else { return None };
     let bytes = pieces.iter().map(Bytes::len).sum();
     let (path, pieces) = (path.clone(), pieces.clone());
-    Some(DataWrite { path, offset: *offset, pieces, bytes, is_whole: false, is_new: true })
+    Some(DataWrite { path, offset: *offset, pieces, bytes, is_prefix_durable: false, is_new: true })
 }
 
-/// Ends a segment's write with zeros at the end of a block.
-pub(super) fn fill_block(segment: Option<&mut Segment>, writes: &mut [DataWrite]) {
+/// Pads a segment's last write with zeros to a block boundary.
+pub(super) fn pad_to_block(segment: Option<&mut Segment>, writes: &mut [DataWrite]) {
     let (Some(segment), Some(write)) = (segment, writes.last_mut()) else { return };
-    segment.fill_block();
+    segment.pad_to_block();
     let bytes = write.bytes.next_multiple_of(BLOCK_BYTES);
     write.pieces.push(Bytes::from_static(&ZEROS[..bytes - write.bytes]));
     write.bytes = bytes;

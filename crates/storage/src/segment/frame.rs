@@ -1,4 +1,4 @@
-//! A frame: what the log knows about a batch, then the batch.
+//! A frame: a header with the batch's log metadata, then the batch.
 //!
 //! ```text
 //!   0  CRC-32C u32, over 4 to 48 and the first 21 bytes of the batch
@@ -8,13 +8,14 @@
 //!                                     44  batch bytes u32
 //!  48  the batch, with its own CRC over its bytes from 21 on
 //! ```
-//! Little endian. The header's checksum goes on over what the batch's does not cover, so every byte is under one of the
-//! two, and a size is believed only when it is proven.
+//! Little endian. The header's checksum also covers the batch bytes that the batch's own does not, so every byte is
+//! under one of the two, and a size is trusted only after it is verified.
 //!
-//! The version says whether the journal had the batch before: 1, it had; 2, the frame was written *ahead* of its journal
-//! record, which refers to it. Frames written ahead begin at a block and end with zeros up to the next one, the *filler*:
-//! what is durable and in no other place shares no block with what is written later. Version 3 is version 2 for
-//! a replicated partition: the frame was *staged* before it was committed, and only the journal knows whether it counts.
+//! Version 1 means that the batch was journaled first. Version 2 means that the frame was written *ahead* of its
+//! journal record, which refers to it. Such writes start at a block boundary and end with zero *padding* up to the
+//! next, so the only copy of durable data never shares a block with a later write. Version 3 is version 2 for a
+//! replicated partition: the frame was *staged* before it was committed, and only the journal knows whether it is
+//! valid.
 
 use bytes::Bytes;
 use lockgate_wire::batch::{BatchHeader, HEADER_BYTES as BATCH_HEADER_BYTES};
@@ -26,9 +27,9 @@ use crate::field::{get_u32, get_u64};
 
 /// Bytes before the batch.
 pub(super) const HEADER_BYTES: usize = 48;
-/// The smallest frame: what must be there before anything is believed.
+/// The smallest frame, and the bytes needed to verify a header.
 pub(super) const MIN_FRAME_BYTES: usize = HEADER_BYTES + BATCH_HEADER_BYTES;
-/// The version of a batch that the journal had before.
+/// The version of a batch that was journaled first.
 pub(super) const VERSION: u8 = 1;
 /// The version of a batch that is written ahead of its journal record.
 pub(super) const VERSION_AHEAD: u8 = 2;
@@ -46,7 +47,7 @@ pub(super) struct Frame {
     pub(super) bytes: usize,
     /// The greatest timestamp of its records.
     pub(super) max_timestamp: i64,
-    /// The header's checksum, which goes over the batch's: it stands for all of the frame.
+    /// The header's checksum. It covers the batch's checksum, and so identifies the whole frame.
     pub(super) crc: u32,
     pub(super) version: u8,
 }
@@ -65,9 +66,9 @@ impl Frame {
 /// Why there is no frame at the front of some bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
-    /// It takes this many bytes; fewer are there.
+    /// The frame needs this many bytes, and fewer are available.
     Incomplete(usize),
-    /// It is whole, and of a version that is not known.
+    /// The header is valid, but its version is unknown.
     Version(u8),
     /// It is not a frame.
     Bad(&'static str),
@@ -78,13 +79,13 @@ pub(super) fn frame_bytes(batch: &StoredBatch) -> u64 {
     (HEADER_BYTES + batch.batch.len()) as u64
 }
 
-/// How many zeros stand before the next block, where `bytes`, which begin at this place of the file, begin with no frame,
-/// for this reason. All of them may not be there. `is_end`: the file ends with the bytes.
-pub(super) fn filler(bytes: &[u8], position: u64, fault: Fault, is_end: bool) -> Option<usize> {
+/// The length of the padding to the next block, if `bytes` at file offset `position` start with padding. `fault` is the
+/// reason they are no frame, and `is_end` means that the file ends with them. The padding may extend beyond `bytes`.
+pub(super) fn padding(bytes: &[u8], position: u64, fault: Fault, is_end: bool) -> Option<usize> {
     let len = (position.next_multiple_of(BLOCK_BYTES as u64) - position) as usize;
     let is_no_frame = match fault {
         Fault::Bad(_) => len > 0,
-        // Too few bytes to say so: a frame may begin with zeros, unless nothing follows them.
+        // Too few bytes to tell: a frame may start with zeros, so they are padding only at the end of the file.
         Fault::Incomplete(_) => is_end && len > 0 && bytes.len() == len,
         Fault::Version(_) => false,
     };
@@ -112,7 +113,7 @@ fn header_crc(header: &[u8], batch: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&header[4..HEADER_BYTES]), &batch[..BATCH_CRC_FROM])
 }
 
-/// Reads the frame at the front of `bytes`, which may go on.
+/// Decodes the frame at the front of `bytes`, ignoring any that follow.
 pub(super) fn decode(bytes: &Bytes) -> Result<Frame, Fault> {
     if bytes.len() < MIN_FRAME_BYTES {
         return Err(Fault::Incomplete(MIN_FRAME_BYTES));

@@ -1,4 +1,4 @@
-//! The file `.index`: a seal, which says that the log beside it is durable and whole, and the log's sparse index.
+//! The `.index` file: a seal, which certifies that its log is durable and complete, and the log's sparse index.
 //!
 //! ```text
 //!   0  CRC-32C u32, over 4 to the end   40  last term u64
@@ -8,8 +8,8 @@
 //!  24  log bytes u64                    68  marks: offset u64, byte u64, greatest timestamp before i64
 //!  32  last index u64
 //! ```
-//! Little endian. It only saves reading the log at start: one that is missing or wrong is made anew from the log. Time
-//! needs no file of its own: a mark's greatest timestamp never falls, so the same marks are searched by either.
+//! Little endian. It only saves scanning the log at startup; a missing or invalid one is rebuilt from the log. No
+//! separate time index is needed: a mark's greatest timestamp never decreases, so the same marks serve both lookups.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
@@ -22,7 +22,7 @@ const MAGIC: [u8; 4] = *b"LGX\x01";
 const HEADER_BYTES: usize = 68;
 const MARK_BYTES: usize = 24;
 
-/// The most that a seal takes; a larger file is none and is not read.
+/// The largest seal. A larger file is invalid and is not read.
 pub(super) const MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Whether the index of a segment of twice this size, with a mark at most every `interval_bytes`, is within
@@ -55,7 +55,7 @@ pub(super) fn encode(segment: &Segment) -> Bytes {
     out.freeze()
 }
 
-/// The segment that these bytes seal, or `None` if they are no seal of the segment with this base.
+/// Decodes a seal; `None` unless it is valid for the segment with this base.
 pub(super) fn decode(bytes: &[u8], base: Offset) -> Option<Segment> {
     if bytes.len() < HEADER_BYTES || bytes[4..8] != MAGIC || get_u32(bytes, 0) != crc32c::crc32c(&bytes[4..]) {
         return None;

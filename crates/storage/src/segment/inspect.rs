@@ -1,5 +1,5 @@
-//! What one file of a partition's segments holds, for people: reads anything and decides nothing. What counts is decided
-//! by [`Segments::open`](super::Segments::open) alone.
+//! Lists the contents of a segment file for diagnostics. It accepts any input; only
+//! [`Segments::open`](super::Segments::open) decides which frames are valid.
 
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
@@ -12,7 +12,7 @@ const READ_BYTES: usize = 1024 * 1024;
 
 /// One frame of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FrameFacts {
+pub struct FrameInfo {
     /// Where it begins in its file.
     pub position: u64,
     /// Its size, the batch included.
@@ -36,15 +36,15 @@ pub struct FrameFacts {
 /// Where the frames of a log end, and why if that is before the file does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogEnd {
-    /// The place after the last good frame, and the filler behind it.
+    /// The offset after the last valid frame and its padding.
     pub position: u64,
-    /// What is wrong with the bytes that follow.
+    /// The defect of the bytes that follow.
     pub fault: Option<String>,
 }
 
-/// What a seal says of the log beside it.
+/// The contents of a seal.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SealFacts {
+pub struct SealInfo {
     /// The offset after the log's last record.
     pub end_offset: Offset,
     /// The log's size.
@@ -71,9 +71,9 @@ pub fn seal_base(name: &str) -> Option<Offset> {
     super::open::base_of(name, ".index")
 }
 
-/// Reads a log frame by frame, to the first place that is neither a frame nor filler.
-pub fn frames(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(FrameFacts)) -> DiskResult<LogEnd> {
-    walk(disk, path, &mut |found, position| frame(facts(&found, position)))
+/// Reads a log frame by frame, up to the first bytes that are neither a frame nor padding.
+pub fn frames(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(FrameInfo)) -> DiskResult<LogEnd> {
+    walk(disk, path, &mut |found, position| frame(info(&found, position)))
 }
 
 /// Like [`frames`], with each frame's batch.
@@ -95,14 +95,16 @@ fn walk(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(frame::Frame, u64)) -
                     frame(found, position);
                     position += bytes as u64;
                 }
-                Err(fault) => match frame::filler(&rest, position, fault, position + rest.len() as u64 == file_bytes) {
-                    Some(len) if len <= rest.len() => {
-                        drop(rest.split_to(len));
-                        position += len as u64;
+                Err(fault) => {
+                    match frame::padding(&rest, position, fault, position + rest.len() as u64 == file_bytes) {
+                        Some(len) if len <= rest.len() => {
+                            drop(rest.split_to(len));
+                            position += len as u64;
+                        }
+                        Some(len) => break Fault::Incomplete(len),
+                        None => break fault,
                     }
-                    Some(len) => break Fault::Incomplete(len),
-                    None => break fault,
-                },
+                }
             }
         };
         let fault = match fault {
@@ -121,9 +123,9 @@ fn walk(disk: &dyn Disk, path: &str, frame: &mut dyn FnMut(frame::Frame, u64)) -
     }
 }
 
-fn facts(frame: &frame::Frame, position: u64) -> FrameFacts {
+fn info(frame: &frame::Frame, position: u64) -> FrameInfo {
     let batch = &frame.batch;
-    FrameFacts {
+    FrameInfo {
         position,
         bytes: frame.bytes as u64,
         index: batch.index,
@@ -136,14 +138,14 @@ fn facts(frame: &frame::Frame, position: u64) -> FrameFacts {
     }
 }
 
-/// Reads the seal of the log with this base; `None` if it is none.
-pub fn seal(disk: &dyn Disk, path: &str, base: Offset) -> DiskResult<Option<SealFacts>> {
+/// Reads the seal of the log with this base; `None` if it is invalid.
+pub fn seal(disk: &dyn Disk, path: &str, base: Offset) -> DiskResult<Option<SealInfo>> {
     let bytes = disk.size(path)?;
     if bytes > index::MAX_BYTES {
         return Ok(None);
     }
     let segment = index::decode(&disk.read(path, 0, bytes as usize)?, base);
-    Ok(segment.map(|segment| SealFacts {
+    Ok(segment.map(|segment| SealInfo {
         end_offset: segment.end,
         log_bytes: segment.bytes,
         last_index: segment.last_index,
@@ -154,7 +156,7 @@ pub fn seal(disk: &dyn Disk, path: &str, base: Offset) -> DiskResult<Option<Seal
     }))
 }
 
-/// Reads a file `start`: where the log begins; `None` if it does not say.
+/// Reads the log's start from a `start` file; `None` if it is invalid.
 pub fn log_start(disk: &dyn Disk, path: &str) -> DiskResult<Option<LogPoint>> {
     Ok(start::decode(&disk.read(path, 0, start::BYTES + 1)?))
 }

@@ -1,13 +1,13 @@
 //! Segments: a partition's committed, applied batches in the form in which they are read.
 //!
-//! Owns the files `<base offset, 20 digits>.log` (frames), `<base offset>.index` (a seal with a sparse index) and `start`
-//! (where the log begins) in the partition's directory. Lives in the shard of its partition; pure: it plans
-//! [`FileOp`](crate::disk::FileOp)s, which the caller carries out in the order in which they were planned, and hears of them by
-//! [`Segments::written`], [`Segments::sealed`] and [`Segments::expired`].
+//! Owns the files `<base offset, 20 digits>.log` (frames), `<base offset>.index` (a seal with a sparse index) and
+//! `start` (the log's start) in the partition's directory. It lives on its partition's shard and is pure: it plans
+//! [`FileOp`](crate::disk::FileOp)s, which the caller executes in order and reports through [`Segments::written`],
+//! [`Segments::sealed`] and [`Segments::expired`].
 //!
-//! The rule that recovery rests on: what is not in a sealed segment is still in the journal. So whatever is unsealed may
-//! be cut at the first bad frame, and nothing that was sealed is ever cut: a fault there is damage, and is named. Frames
-//! that were written ahead of the journal are the exception: it refers to them, and what it refers to is not cut either.
+//! Recovery relies on one rule: data that is not in a sealed segment is still in the journal. So an unsealed segment
+//! may be truncated at its first bad frame, while a sealed one never is: a fault there is reported as damage. Frames
+//! written ahead of the journal are the exception. The journal only refers to them, so those are not truncated either.
 //!
 //! Memory: 24 bytes per started `index_interval_bytes` of log and about 120 per segment: at 256 KiB and 1 GiB segments,
 //! 96 KiB per GiB of log, and never more than one entry per frame.
@@ -35,11 +35,11 @@ use bytes::Bytes;
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
 use crate::disk::{DiskError, Path};
-pub use external::{Ahead, Place};
+pub use external::{FrameLocation, WriteAhead};
 pub use open::{Cut, Limit, OpenReport, Survey, sealed_end};
 pub use read::{Parsed, Position};
 pub use retention::Retention;
-pub use scrub::{Damage, Scrub, ScrubPlace, Scrubbed};
+pub use scrub::{Damage, Scrub, ScrubPosition, Scrubbed};
 use staging::Stage;
 pub use staging::ToStage;
 use summary::Segment;
@@ -47,21 +47,21 @@ use summary::Segment;
 /// Default distance of two entries of a segment's index.
 pub const INDEX_INTERVAL_BYTES: u32 = 256 * 1024;
 
-/// Where a partition's segments are and how they are divided.
+/// A partition's directory, and the limits at which its segments roll.
 #[derive(Clone, Debug)]
 pub struct SegmentConfig {
     /// The partition's directory.
     pub directory: Path,
     /// A segment is closed before it would grow beyond this. Only a single entry larger than it makes a larger one.
     pub segment_bytes: u64,
-    /// It is also closed before it would get an entry that was appended so many milliseconds after its first one. `None`:
-    /// only when it is full.
+    /// A segment is also closed before an entry appended this many milliseconds after its first one. `None` rolls by
+    /// size only.
     pub segment_ms: Option<u64>,
     /// Bytes of log per entry of the index; [`INDEX_INTERVAL_BYTES`] by default.
     pub index_interval_bytes: u32,
 }
 
-/// A batch with what the log knows about it: the content of a frame.
+/// A batch with its log metadata: the content of a frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredBatch {
     /// The Raft entry it came in. Several small batches may share one.
@@ -84,18 +84,18 @@ impl StoredBatch {
         self.base_offset.plus(u64::from(self.count))
     }
 
-    /// The place after its last record.
+    /// The log position after its last record.
     pub fn end(&self) -> LogPoint {
         LogPoint { offset: self.end_offset(), index: self.index, term: self.term }
     }
 }
 
-/// A place in the log between two entries: the next offset, and the entry before it (0 and 0 when there is none).
+/// A log position between two entries: the next offset, and the preceding entry (0 and 0 if there is none).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogPoint {
-    /// The first offset after this place.
+    /// The first offset after this position.
     pub offset: Offset,
-    /// Index of the last entry with records before this place.
+    /// Index of the last entry with records before this position.
     pub index: LogIndex,
     /// That entry's term.
     pub term: Term,
@@ -106,20 +106,20 @@ pub struct LogPoint {
 pub enum SegmentError {
     /// The disk failed.
     Disk(DiskError),
-    /// Bytes that were durable are gone or changed. Nothing was cut or removed.
+    /// Durable bytes are missing or corrupt. No file was changed.
     Damaged {
         /// The file.
         path: Path,
         /// The byte from which it is bad.
         position: u64,
-        /// What is wrong.
+        /// The defect.
         reason: &'static str,
     },
-    /// A file of a later release. Nothing was cut or removed.
+    /// A file of a later release. No file was changed.
     UnknownVersion {
         /// The file.
         path: Path,
-        /// The version it states.
+        /// The file's version.
         found: u8,
         /// The latest version that is known.
         known: u8,
@@ -131,8 +131,8 @@ impl fmt::Display for SegmentError {
         match self {
             Self::Disk(error) => error.fmt(f),
             Self::Damaged { path, position, reason } => {
-                let what_to_do = "restore it from a backup or, if it is replicated, from its peers";
-                write!(f, "{path} is damaged at byte {position}: {reason}; {what_to_do}")
+                let remedy = "restore it from a backup or, if it is replicated, from its peers";
+                write!(f, "{path} is damaged at byte {position}: {reason}; {remedy}")
             }
             Self::UnknownVersion { path, found, known } => {
                 write!(f, "{path} has format version {found}, this release supports {known}: run a later release")
@@ -152,20 +152,20 @@ impl From<DiskError> for SegmentError {
 #[derive(Debug)]
 pub struct Segments {
     config: SegmentConfig,
-    /// Where the log begins: the end of what retention removed.
+    /// The log's start: the end of the data that retention removed.
     start: LogPoint,
     /// Oldest first, contiguous from `start`, each with at least one frame. The last one grows unless it is sealed.
     segments: VecDeque<Segment>,
     /// Ends of the appends that were planned and are not yet confirmed, oldest first. As many as the caller has in
     /// flight.
     unwritten: VecDeque<Position>,
-    /// Everything before is in the files and may be read.
+    /// The end of the readable data in the files.
     written: Position,
-    /// Everything before is in sealed segments, or durably removed.
+    /// The end of the data that is sealed or durably removed.
     synced: LogPoint,
     /// The one seal or removal in flight.
     in_flight: Option<Maintenance>,
-    /// A sync of a log failed: what it held may never reach the device, so nothing is sealed until the next open.
+    /// A log's sync failed. Its data may never reach the device, so sealing stops until the next open.
     sync_failed: bool,
     stage: Stage,
 }
@@ -182,11 +182,11 @@ enum Maintenance {
 }
 
 impl Segments {
-    /// From the next segment on, they are divided by this size and this time.
-    pub fn divide(&mut self, segment_bytes: u64, segment_ms: Option<u64>) {
+    /// Sets the size and age at which segments roll from now on.
+    pub fn set_roll_limits(&mut self, segment_bytes: u64, segment_ms: Option<u64>) {
         (self.config.segment_bytes, self.config.segment_ms) = (segment_bytes, segment_ms);
     }
-    /// The first offset that is kept. Never falls, also over restarts.
+    /// The first retained offset. It never decreases, even across restarts.
     pub fn start_offset(&self) -> Offset {
         self.start.offset
     }
@@ -210,7 +210,7 @@ impl Segments {
     pub fn written_offset(&self) -> Offset {
         self.written.offset
     }
-    /// Everything before is in sealed segments or durably removed: journal records of these entries may go.
+    /// The end of the data that is sealed or durably removed. The journal records of earlier entries may be reclaimed.
     pub fn synced_end(&self) -> LogPoint {
         self.synced
     }
@@ -222,11 +222,11 @@ impl Segments {
     pub fn count(&self) -> usize {
         self.segments.len()
     }
-    /// The latest append time of what is kept.
+    /// The latest append time in the log.
     pub fn max_append_time(&self) -> Option<WallMs> {
         self.segments.iter().map(|segment| segment.max_append_time).max()
     }
-    /// The greatest record timestamp of what is kept.
+    /// The greatest record timestamp in the log.
     pub fn max_timestamp(&self) -> Option<i64> {
         self.segments.iter().map(|segment| segment.max_timestamp).max()
     }

@@ -1,7 +1,7 @@
-//! Opening: what is on disk, what of it counts, what is cut.
+//! Opening a log: finding the valid segments and truncating the rest.
 //!
-//! First everything is looked at and nothing is changed; only when the outcome is known to be sound is the tail cut and
-//! what does not belong removed. Sound means: no fault lies before a sealed segment.
+//! A read-only survey comes first. The tail is truncated and stray files are removed only once the outcome is known to
+//! be sound, which means that no fault precedes a sealed segment.
 
 mod unconfirmed;
 
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use lockgate_wire::{LogIndex, Offset};
 
 use self::unconfirmed::Unconfirmed;
-use super::external::Place;
+use super::external::FrameLocation;
 use super::frame::{self, Fault, Frame, VERSION_STAGED};
 use super::read::Position;
 use super::staging::{Stage, StagedFrame};
@@ -21,7 +21,7 @@ use crate::disk::{Disk, FileOp, Path};
 /// A log is scanned in reads of this size, or of one frame's where that is larger.
 const SCAN_READ_BYTES: usize = 1024 * 1024;
 
-/// What opening found and did.
+/// The findings and repairs of an open.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct OpenReport {
     /// Segments that were trusted by their seals.
@@ -30,19 +30,19 @@ pub struct OpenReport {
     pub scanned: usize,
     /// Their bytes.
     pub scanned_bytes: u64,
-    /// Index files that are no seals of their logs; they are made anew when the segment is sealed, or removed with it.
+    /// Index files that are not valid seals. Each is rewritten when its segment is sealed, or removed with it.
     pub bad_indexes: Vec<Path>,
-    /// The cut of the last segment that counts.
+    /// The truncation of the last valid segment.
     pub cut: Option<Cut>,
-    /// Files that were removed: behind a cut or hole, below the start, or left by a write that did not end.
+    /// Removed files: after a truncation or hole, below the start, or left by an interrupted write.
     pub removed: Vec<Path>,
-    /// The disk had no room for the directory of a log that has nothing yet: to be carried out before anything else that
-    /// is planned here.
-    pub make: Vec<FileOp>,
+    /// The operations that create an empty log's directory, if the disk was full. Execute them before any other
+    /// operation on this log.
+    pub create_ops: Vec<FileOp>,
 }
 
 impl OpenReport {
-    /// What is not as an orderly stop leaves it, a line each.
+    /// One line for each deviation from the state after a graceful shutdown.
     pub fn findings(&self) -> Vec<String> {
         let cut = self.cut.iter().map(|cut| {
             let Cut { path, kept_bytes, cut_bytes, reason } = cut;
@@ -57,20 +57,20 @@ impl OpenReport {
     }
 }
 
-/// Bytes that were cut from the end of a log.
+/// Bytes that were truncated from the end of a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cut {
     /// The file.
     pub path: Path,
     /// Its size now.
     pub kept_bytes: u64,
-    /// How many bytes went.
+    /// The number of bytes removed.
     pub cut_bytes: u64,
-    /// Why the first of them does not count.
+    /// Why the first of them is invalid.
     pub reason: &'static str,
 }
 
-/// The files of a directory that are of segments.
+/// The segment files in a directory.
 #[derive(Default, Debug)]
 struct Files {
     /// Sizes of the logs, by base.
@@ -78,33 +78,33 @@ struct Files {
     /// Sizes of the indexes, by base.
     indexes: BTreeMap<Offset, u64>,
     has_start: bool,
-    /// Left by a replacement that did not end.
+    /// Temporary files of interrupted replacements.
     unfinished: Vec<Path>,
 }
 
-/// What a scan found in a log.
+/// The result of scanning a log.
 struct Scan {
     segment: Segment,
     /// Its frames that were written ahead.
-    ahead: Vec<(Offset, Place)>,
+    ahead: Vec<(Offset, FrameLocation)>,
     /// Why it ends before its file does.
     fault: Option<&'static str>,
 }
 
-/// Which frames of unsealed segments do not count although they are whole.
+/// Which intact frames of unsealed segments to discard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Limit {
-    /// All count.
+    /// Keep all frames.
     None,
-    /// Those of later entries do not: what a buffered journal lost with the power, and the segment happened to keep, or
-    /// what was written ahead of a record that nobody lived to write.
+    /// Discard the frames of later entries: a buffered journal lost those in a power failure while the segment happened
+    /// to keep them, or they were written ahead of a record that a crash prevented.
     UpTo(LogIndex),
-    /// Those of later entries do not if they were written ahead: nobody lived to write the record that refers to them.
+    /// Discard the frames of later entries only if they were written ahead, since a crash prevented their record.
     AheadUpTo(LogIndex),
 }
 
 impl Limit {
-    /// Why the frame does not count, if so.
+    /// The reason to discard the frame, if any.
     fn excludes(self, frame: &Frame) -> Option<&'static str> {
         match self {
             Self::UpTo(last) if frame.batch.index > last => Some("an entry that the journal does not have"),
@@ -116,7 +116,7 @@ impl Limit {
     }
 }
 
-/// What a partition's files hold, looked at and not changed, so that it can be compared with the journal first.
+/// A read-only view of a partition's files, for comparison with the journal before any repair.
 #[derive(Debug)]
 pub struct Survey {
     config: SegmentConfig,
@@ -124,32 +124,32 @@ pub struct Survey {
     start: LogPoint,
     found: VecDeque<Segment>,
     /// Frames of unsealed segments that were written ahead, by offset.
-    ahead: BTreeMap<Offset, Place>,
+    ahead: BTreeMap<Offset, FrameLocation>,
     unconfirmed: Unconfirmed,
-    /// Frames behind `found` that stay in the files.
+    /// Frames after `found` that stay in the files.
     staged: VecDeque<StagedFrame>,
     report: OpenReport,
 }
 
 impl Survey {
-    /// Index of the last entry that counts; 0 if there is none.
+    /// Index of the last valid entry; 0 if there is none.
     pub fn end_index(&self) -> LogIndex {
         self.end().index
     }
 
-    /// The end of what counts.
+    /// The end of the valid log.
     pub fn end(&self) -> LogPoint {
         self.found.back().map_or(self.start, Segment::end)
     }
 
-    /// The bytes of the segments that count.
+    /// The bytes of the valid segments.
     pub fn bytes(&self) -> u64 {
         self.found.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// Says that a frame which the journal refers to is where it says, or was in a log that retention has removed. What a
-    /// seal covers is believed.
-    pub fn check(&self, offset: Offset, place: &Place) -> Result<(), SegmentError> {
+    /// Checks that a frame that the journal refers to is at its location, or was removed by retention. Sealed segments
+    /// are trusted.
+    pub fn check(&self, offset: Offset, place: &FrameLocation) -> Result<(), SegmentError> {
         let holder = self.found.get(self.found.partition_point(|segment| segment.end <= offset));
         let is_sealed = holder.is_some_and(|segment| segment.sealed);
         if offset < self.start.offset || is_sealed || self.ahead.get(&offset) == Some(place) {
@@ -166,19 +166,19 @@ impl Survey {
         Err(self.report.cut.as_ref().filter(|cut| cut.path <= path).map_or(missing, because))
     }
 
-    /// Changes nothing, and gives what counts: for a log that its journal cannot bring to its end again. What does not count may
-    /// be all that there is, once what is missing has been put back.
-    pub fn leave(self) -> Segments {
+    /// Returns the valid segments without changing any file, for a log that its journal cannot complete. The invalid
+    /// part may be the only copy of its data, and be usable once the missing part is restored.
+    pub fn into_unrepaired(self) -> Segments {
         Segments::with(self.config, self.start, self.found)
     }
 
-    /// Cuts what does not count, and gives what does.
+    /// Truncates the invalid data, and returns the valid segments.
     pub fn settle(mut self, disk: &dyn Disk) -> Result<(Segments, OpenReport), SegmentError> {
-        if self.files.is_of_nothing() {
-            let make = make(&self.config.directory);
-            match make.iter().try_for_each(|op| op.execute(disk).map(drop)) {
+        if self.files.is_uninitialized() {
+            let create_ops = create_ops(&self.config.directory);
+            match create_ops.iter().try_for_each(|op| op.execute(disk).map(drop)) {
                 Err(error) if error.is_full() => {
-                    let report = OpenReport { make, ..OpenReport::default() };
+                    let report = OpenReport { create_ops, ..OpenReport::default() };
                     return Ok((Segments::with(self.config, LogPoint::default(), VecDeque::new()), report));
                 }
                 made => made?,
@@ -192,13 +192,14 @@ impl Survey {
 }
 
 impl Segments {
-    /// Opens a partition's segments, making the directory if it is missing; on a full disk that is left to be done.
+    /// Opens a partition's segments, creating the directory if it is missing; on a full disk that is deferred.
     ///
-    /// Sealed segments are trusted without a scan. The others are scanned; at the first bad frame or missing segment the
-    /// log ends, and the rest is removed: it is in the journal still, and the caller puts it back (and checks that it can:
-    /// from [`Segments::end`], skipping what is below its offset, since a cut may fall between the batches of one entry).
+    /// Sealed segments are trusted without a scan. The others are scanned; the log ends at the first bad frame or
+    /// missing segment, and the rest is removed. The journal still has that data, and the caller must check that and
+    /// replay it from [`Segments::end`], skipping lower offsets, since a truncation may fall between the batches of one
+    /// entry.
     ///
-    /// What may refer to frames that were written ahead takes a [`Segments::survey`], and looks before it cuts.
+    /// If the journal may refer to frames that were written ahead, use [`Segments::survey`] and check them first.
     ///
     /// # Panics
     /// If the index of a full segment would take more than 64 MiB: settings are validated before.
@@ -206,7 +207,7 @@ impl Segments {
         Self::survey(disk, config, limit)?.settle(disk)
     }
 
-    /// Looks at a partition's files and changes nothing, but for making durable what is believed.
+    /// Surveys a partition's files without changing them, except for syncing the data that it trusts.
     pub fn survey(disk: &dyn Disk, config: SegmentConfig, limit: Limit) -> Result<Survey, SegmentError> {
         let files = Files::list(disk, &config.directory)?;
         let mut survey = Survey {
@@ -219,23 +220,23 @@ impl Segments {
             files,
             config,
         };
-        if survey.files.is_of_nothing() {
+        if survey.files.is_uninitialized() {
             return Ok(survey);
         }
-        // A process may have died between a rename and the sync of its directory: what is seen here has to last.
+        // A process may have died between a rename and its directory sync, and the names seen here must be durable.
         disk.sync_directory(&survey.config.directory)?;
         survey.start = open_start(disk, &survey.config.directory, &survey.files)?;
         survey.find(disk, limit)?;
         Ok(survey)
     }
 
-    /// The segments of a partition that is new, so that nothing of it is on disk, and the plan that makes its directory.
-    /// To be carried out before anything else that is planned here.
+    /// The segments of a new partition without any files, and the operations that create its directory. Execute them
+    /// before any other operation on this log.
     ///
     /// # Panics
     /// As [`Segments::open`].
     pub fn create(config: SegmentConfig) -> (Self, Vec<FileOp>) {
-        let ops = make(&config.directory);
+        let ops = create_ops(&config.directory);
         (Self::with(config, LogPoint::default(), VecDeque::new()), ops)
     }
 
@@ -263,8 +264,8 @@ impl Segments {
     }
 }
 
-/// The place up to which a partition's log is in sealed segments, or durably removed. Reads seals only; what it finds
-/// wrong, it leaves to [`Segments::open`] to name.
+/// The end of the data that is sealed or durably removed. Reads only seals, and leaves faults for [`Segments::open`] to
+/// report.
 pub fn sealed_end(disk: &dyn Disk, directory: &Path) -> Result<LogPoint, SegmentError> {
     let files = Files::list(disk, directory)?;
     let start = open_start(disk, directory, &files)?;
@@ -279,13 +280,13 @@ pub fn sealed_end(disk: &dyn Disk, directory: &Path) -> Result<LogPoint, Segment
     Ok(end)
 }
 
-/// What makes the directory of a log that has nothing yet.
-fn make(directory: &Path) -> Vec<FileOp> {
+/// The operations that create an empty log's directory.
+fn create_ops(directory: &Path) -> Vec<FileOp> {
     vec![FileOp::CreateDirectory { path: directory.clone() }, start::replace(directory, LogPoint::default())]
 }
 
 impl Files {
-    /// The files of a directory; one that is not there has none.
+    /// Lists a directory; a missing one is empty.
     fn list(disk: &dyn Disk, directory: &str) -> Result<Self, SegmentError> {
         let mut files = Self::default();
         let entries = match disk.list(directory) {
@@ -307,13 +308,13 @@ impl Files {
         Ok(files)
     }
 
-    /// Whether the log was never begun, or nobody lived to write down where.
-    fn is_of_nothing(&self) -> bool {
+    /// Whether the log was never created, or a crash preceded its `start` file.
+    fn is_uninitialized(&self) -> bool {
         !self.has_start && self.logs.is_empty()
     }
 }
 
-/// The base offset in a file's name that ends so.
+/// The base offset in a file name with this suffix.
 pub(super) fn base_of(name: &str, end: &str) -> Option<Offset> {
     let digits = name.strip_suffix(end)?;
     let plain = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -323,7 +324,7 @@ pub(super) fn base_of(name: &str, end: &str) -> Option<Offset> {
 /// Where the log begins.
 fn open_start(disk: &dyn Disk, directory: &str, files: &Files) -> Result<LogPoint, SegmentError> {
     let path = start::path(directory);
-    if files.is_of_nothing() {
+    if files.is_uninitialized() {
         return Ok(LogPoint::default());
     }
     if !files.has_start {
@@ -338,13 +339,14 @@ fn open_start(disk: &dyn Disk, directory: &str, files: &Files) -> Result<LogPoin
     if files.logs.keys().next().is_none_or(|first| *first >= start.offset) {
         return Ok(start);
     }
-    // Segments before it are about to go. On a full disk the file was written over, and the sync of that may have failed.
+    // Earlier segments are about to be removed. On a full disk the file was overwritten in place, and that sync may
+    // have failed.
     disk.forget_cached(&path)?;
     read()
 }
 
 impl Survey {
-    /// Finds the segments that count, from `start` to the first fault. Changes nothing.
+    /// Finds the valid segments, from `start` to the first fault, without changing any file.
     fn find(&mut self, disk: &dyn Disk, limit: Limit) -> Result<(), SegmentError> {
         let directory = self.config.directory.clone();
         let mut sealed = find_sealed(disk, &directory, &self.files, self.start, &mut self.report)?;
@@ -368,7 +370,7 @@ impl Survey {
                     (segment, None)
                 }
                 None => {
-                    // Its sync may have failed in an earlier process: what is believed here is sealed one day.
+                    // A sync may have failed in an earlier process, and the data trusted here will be sealed later.
                     disk.forget_cached(&path)?;
                     let scan = scan(disk, &self.config, &path, file_bytes, (end, limit), &mut self.unconfirmed)?;
                     self.report.scanned += 1;
@@ -429,7 +431,7 @@ fn find_sealed(
     Ok(sealed)
 }
 
-/// Reads a log frame by frame, up to the first that does not follow `previous` and so on.
+/// Scans a log that should continue from `previous`, up to the first invalid or discontinuous frame.
 fn scan(
     disk: &dyn Disk,
     config: &SegmentConfig,
@@ -465,10 +467,10 @@ fn scan(
                 Err(fault) => fault,
             };
             let is_end = segment.bytes + rest.len() as u64 == file_bytes;
-            match frame::filler(&rest, segment.bytes, fault, is_end) {
+            match frame::padding(&rest, segment.bytes, fault, is_end) {
                 Some(len) if len <= rest.len() => {
                     drop(rest.split_to(len));
-                    segment.fill_block();
+                    segment.pad_to_block();
                     unconfirmed.padded(&segment);
                 }
                 Some(len) => break Fault::Incomplete(len),
@@ -492,8 +494,8 @@ fn scan(
     Ok(Scan { segment, ahead, fault })
 }
 
-fn place(segment: &Segment, frame: &Frame) -> Place {
-    Place { segment: segment.base, byte: segment.bytes, bytes: frame.bytes as u64, crc: frame.crc }
+fn place(segment: &Segment, frame: &Frame) -> FrameLocation {
+    FrameLocation { segment: segment.base, byte: segment.bytes, bytes: frame.bytes as u64, crc: frame.crc }
 }
 
 fn follows(frame: &Frame, end: LogPoint) -> bool {
@@ -501,7 +503,7 @@ fn follows(frame: &Frame, end: LogPoint) -> bool {
     batch.base_offset == end.offset && batch.index >= end.index && batch.term >= end.term
 }
 
-/// Cuts the last log and removes every file that does not belong to a segment that counts.
+/// Truncates the last log, and removes every file that does not belong to a valid segment.
 fn tidy(
     disk: &dyn Disk,
     directory: &str,

@@ -1,6 +1,6 @@
-//! Reading: from an offset or a time to a place, from a place to bytes, from bytes to batches.
+//! Reading: locating an offset or time, planning the read, and parsing its bytes into batches.
 //!
-//! An index is needed once, to begin; a reader then goes on from [`Parsed::next`].
+//! Only the first read needs the index; a reader then continues from [`Parsed::next`].
 
 use std::cmp::Ordering;
 
@@ -30,15 +30,15 @@ impl Position {
     }
 }
 
-/// What was found in the bytes of a read.
+/// The result of parsing a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Parsed {
     /// The whole batches, slices of the bytes that were read.
     pub batches: Vec<StoredBatch>,
-    /// Where to go on.
+    /// The position of the next read.
     pub next: Position,
-    /// The bytes that the next batch takes, when not even one fitted. Without one there may be no batch either, if only
-    /// filler was read.
+    /// The size of the next frame, if not even one fitted. `batches` can also be empty without it, if only padding was
+    /// read.
     pub need: Option<usize>,
 }
 
@@ -60,17 +60,17 @@ impl Segments {
         later.map(|segment| self.written_bytes(segment)).sum::<u64>().saturating_sub(position.byte)
     }
 
-    /// A position before which every record is older than `timestamp`, so that reading on from there finds the first
-    /// batch whose greatest timestamp is not. `None` when there is no such batch. It may still be on its way to the file.
+    /// A position before which every record is older than `timestamp`, so that reading from there finds the first batch
+    /// whose greatest timestamp is not. `None` if there is no such batch. The batch's write may still be in flight.
     pub fn locate_time(&self, timestamp: i64) -> Option<Position> {
         let segment = self.segments.iter().find(|segment| segment.max_timestamp >= timestamp)?;
         Some(segment.locate_time(timestamp))
     }
 
-    /// Plans to read up to `max_bytes` of what is written. `None` when there is nothing: at the end, or because retention
-    /// removed the segment; the reader then compares its next offset with start and end and locates it anew.
+    /// Plans to read up to `max_bytes` of written data. `None` at the end, or if retention removed the segment; the
+    /// reader then compares its next offset with start and end, and locates it again.
     ///
-    /// A file may be removed while its read is on its way: one that is missing then (`is_missing`) means the same.
+    /// A file may be removed while its read is in flight, so an `is_missing` error means the same.
     pub fn read(&self, position: Position, max_bytes: usize) -> Option<FileOp> {
         let at = self.settle(position);
         let left = self.written_bytes(self.segment(at.segment)?).checked_sub(at.byte).filter(|left| *left > 0)?;
@@ -78,13 +78,13 @@ impl Segments {
         Some(FileOp::Read { path: log_path(&self.config.directory, at.segment), offset: at.byte, len })
     }
 
-    /// Takes the batches out of `bytes`, the answer to a read of `asked` bytes that was planned at `position`.
+    /// Parses `bytes`, the result of a read of `requested` bytes at `position`.
     ///
-    /// Whole batches only, each checked. Damage behind good batches is reported by the next call.
-    pub fn parse(&self, position: Position, asked: usize, bytes: Bytes) -> Result<Parsed, SegmentError> {
+    /// Returns only complete, verified batches. Damage after valid batches is reported by the next call.
+    pub fn parse(&self, position: Position, requested: usize, bytes: Bytes) -> Result<Parsed, SegmentError> {
         let at = self.settle(position);
         let segment = self.segment(at.segment);
-        if bytes.len() < asked {
+        if bytes.len() < requested {
             return Err(self.damage(at, bytes.len(), "the file is shorter than the data written to it"));
         }
         let mut batches: Vec<StoredBatch> = Vec::new();
@@ -100,14 +100,15 @@ impl Segments {
                     batches.push(frame.batch);
                 }
                 Ok(_) => break Fault::Bad("a valid frame that belongs at another position"),
-                Err(fault) => match frame::filler(&rest, next.byte, fault, next.byte + rest.len() as u64 == end) {
+                Err(fault) => match frame::padding(&rest, next.byte, fault, next.byte + rest.len() as u64 == end) {
                     Some(len) if len <= rest.len() => {
                         drop(rest.split_to(len));
                         next.byte += len as u64;
                     }
                     Some(len) => break Fault::Incomplete(len),
                     None => {
-                        // Too little may be left for a frame: whether it is filler, all of it tells.
+                        // The remainder may be too short for a frame. Only reading all of it shows whether it is
+                        // padding.
                         let left = end.saturating_sub(next.byte) as usize;
                         break match fault {
                             Fault::Incomplete(needed) if needed > left && rest.len() < left => Fault::Incomplete(left),
@@ -117,7 +118,7 @@ impl Segments {
                 },
             }
         };
-        // Filler alone is no batch, but the reader gets on.
+        // Padding alone yields no batch, but is progress.
         let need = if next.byte > at.byte { None } else { Some(self.needed(at, segment, fault)?) };
         Ok(Parsed { batches, next: self.settle(next), need })
     }
@@ -151,7 +152,7 @@ impl Segments {
         self.segments.get(at)
     }
 
-    /// Crosses to the following segment from the end of one that takes no more frames.
+    /// Moves a position at the end of a closed segment to the start of the next.
     fn settle(&self, position: Position) -> Position {
         let Ok(at) = self.segments.binary_search_by_key(&position.segment, |segment| segment.base) else {
             return position;

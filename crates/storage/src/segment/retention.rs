@@ -1,8 +1,8 @@
-//! Retention: whole segments go from the front.
+//! Retention: removing whole segments from the front of the log.
 //!
-//! The new start is durable before anybody is told of it, and before a file is removed. The order of the removals is then
-//! free: what a crash leaves lies below the start, and the next open removes it. It also frees retention from sealing: a
-//! segment that was never synced may go, since no recovery looks for it.
+//! The new start is durable before it becomes visible and before any file is removed. So files can be removed in any
+//! order: leftovers of a crash lie below the start, and the next open removes them. Retention is also independent of
+//! sealing: an unsynced segment may be removed, since recovery never looks for it.
 
 use lockgate_wire::{Offset, WallMs};
 
@@ -11,23 +11,23 @@ use super::summary::Segment;
 use super::{LogPoint, Maintenance, Segments, index_path, log_path, start};
 use crate::disk::{FileOp, Path};
 
-/// What is kept. `None` is without bound.
+/// A retention policy. `None` means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Retention {
-    /// A segment goes when its latest append is at least this old, in milliseconds. By the leaders' clocks: a producer's
-    /// clock neither keeps nor deletes data.
+    /// A segment expires when its latest append is at least this old, in milliseconds. This uses the leaders' clocks: a
+    /// producer's clock neither keeps nor deletes data.
     pub max_age_ms: Option<u64>,
-    /// A segment goes when those after it still have at least this many bytes.
+    /// A segment expires when the later ones still have at least this many bytes.
     pub max_bytes: Option<u64>,
-    /// A segment goes when all of it is below this offset: somebody deleted it.
+    /// A segment expires when it lies entirely below this purge offset.
     pub purged: Offset,
 }
 
 impl Segments {
-    /// Plans to move the start over the segments that `policy` lets go, none with offsets from `keep_from` on. To be
-    /// answered by [`Segments::started`]. Nothing while another seal or removal is in flight.
+    /// Plans to move the start past the segments that `policy` expires, sparing any with offsets from `keep_from` on.
+    /// Confirm with [`Segments::started`]. `None` while another seal or removal is in flight.
     ///
-    /// The last segment goes by age too; the log is then empty and goes on at its end.
+    /// The last segment also expires by age; the log is then empty and continues at its end.
     pub fn expire(&mut self, now: WallMs, policy: &Retention, keep_from: Option<Offset>) -> Option<FileOp> {
         if self.in_flight.is_some() {
             return None;
@@ -52,26 +52,26 @@ impl Segments {
         Some(start::advance(&self.config.directory, start))
     }
 
-    /// Plans to let everything go and to begin anew at a place behind the end: the log that goes on there is not this one's.
-    /// Nothing may be in flight.
+    /// Plans to remove all segments and restart the log at a position beyond its end, from which another replica's log
+    /// continues.
     ///
     /// # Panics
-    /// If the place is not behind the end, or a plan is in flight.
-    pub fn begin_anew(&mut self, start: LogPoint) -> Vec<FileOp> {
+    /// If the position is not beyond the end, or an operation is in flight.
+    pub fn reset_to(&mut self, start: LogPoint) -> Vec<FileOp> {
         assert!(start.offset > self.end_offset() && self.in_flight.is_none() && self.unwritten.is_empty());
         assert!(!self.has_stage(), "the journal may refer to staged frames");
         let directory = &self.config.directory;
         let files = |segment: &Segment| [log_path(directory, segment.base), index_path(directory, segment.base)];
         let paths: Vec<Path> = self.segments.iter().flat_map(files).collect();
-        // What a crash leaves lies below the start, and the next open removes it.
+        // Leftovers of a crash lie below the start, and the next open removes them.
         let ops = vec![start::replace(directory, start), FileOp::Remove { paths }];
         self.segments.clear();
         (self.start, self.synced, self.written) = (start, start, Position::first(start.offset));
         ops
     }
 
-    /// Says that the new start is durable: the log begins there now. Gives the removal of what lies before it, to be
-    /// answered by [`Segments::expired`].
+    /// Reports that the new start is durable, and moves the log's start there. Returns the removal of the earlier
+    /// segments; confirm it with [`Segments::expired`].
     ///
     /// # Panics
     /// If no start is in flight.
@@ -90,7 +90,7 @@ impl Segments {
         FileOp::Remove { paths }
     }
 
-    /// Says that the removal was carried out. One that failed may be repeated as it is.
+    /// Reports that the removal has completed. A failed one may be retried unchanged.
     ///
     /// # Panics
     /// If no removal is in flight.
@@ -102,13 +102,13 @@ impl Segments {
         self.advance_synced();
     }
 
-    /// Whether a segment goes as soon as the new start is durable: nothing may be appended to it.
-    pub(super) fn is_going(&self, segment: &Segment) -> bool {
+    /// Whether a segment is removed as soon as the new start is durable, and so accepts no appends.
+    pub(super) fn is_expiring(&self, segment: &Segment) -> bool {
         matches!(self.in_flight, Some(Maintenance::Start(start)) if segment.end <= start.offset)
     }
 }
 
-/// Whether what was appended at `time` has this age.
+/// Whether data appended at `time` is at least `age_ms` old.
 pub(super) fn is_older(time: WallMs, now: WallMs, age_ms: u64) -> bool {
     u64::try_from(now.0.saturating_sub(time.0)).is_ok_and(|age| age >= age_ms)
 }

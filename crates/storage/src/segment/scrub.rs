@@ -1,8 +1,8 @@
-//! Scrubbing: sealed segments are read again, each frame by frame and then its seal, so that damage is found before a
-//! reader or a start comes to it.
+//! Scrubbing: rereads each sealed segment frame by frame and then its seal, to find damage before a reader or recovery
+//! does.
 //!
-//! It says what is damaged, and mends nothing. Behind a damaged place it goes on at the next one that the index in memory
-//! knows, so that no place hides those further on.
+//! It reports damage but repairs none. After damage it resumes at the next entry of the in-memory index, so that one
+//! damaged region does not hide later ones.
 
 use bytes::Bytes;
 use lockgate_wire::Offset;
@@ -12,44 +12,44 @@ use super::summary::Segment;
 use super::{LogPoint, Position, SegmentError, Segments, index, index_path, log_path};
 use crate::disk::{DiskError, DiskResult, FileOp, Path};
 
-/// A walk over the sealed segments of a log, oldest first. One read of it is under way at a time.
+/// A pass over the sealed segments of a log, oldest first, with one read in flight at a time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scrub {
     /// Where the next read begins; at a segment's end its seal is read.
     at: Position,
-    /// The log up to there; `None` behind damage in the same segment.
+    /// The log position there; `None` after damage in the same segment.
     before: Option<LogPoint>,
     /// Bytes that a frame needs, when a read was too short for it.
     need: usize,
-    /// Bytes that the read under way asked for.
-    asked: usize,
+    /// The size of the in-flight read.
+    requested: usize,
 }
 
-/// A place in the sealed segments of a log: the segment's base and a byte of its log. Where that is its end, it stands for
-/// the seal.
-pub type ScrubPlace = (Offset, u64);
+/// A position in the sealed segments: the segment's base and a byte offset in its log. The log's end stands for the
+/// seal.
+pub type ScrubPosition = (Offset, u64);
 
-/// What a read of a scrub found.
+/// The result of one scrub read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Scrubbed {
-    /// Everything from this place to where the scrub is now is as it was written.
-    Good(ScrubPlace),
-    /// This place is damaged.
-    Damaged(ScrubPlace, Damage),
-    /// Nothing was read, for want of means or because retention removed the segment: to be gone on with.
+    /// The data from this position to the scrub's current one is intact.
+    Good(ScrubPosition),
+    /// The data at this position is damaged.
+    Damaged(ScrubPosition, Damage),
+    /// No data was read, for lack of resources or because retention removed the segment. The scrub should continue.
     Nothing,
 }
 
-/// What is damaged.
+/// The kind of damage.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Damage {
-    /// Frames: whoever reads there is refused.
+    /// Damaged frames, whose readers get an error.
     Log(SegmentError),
-    /// A seal: no reader needs it, and the next open reads the log instead.
+    /// A damaged seal. Readers do not need it, and the next open scans the log instead.
     Seal {
         /// The file.
         path: Path,
-        /// What is wrong.
+        /// The defect.
         reason: String,
     },
 }
@@ -62,18 +62,18 @@ impl Default for Scrub {
 
 impl Scrub {
     fn of(base: Offset, before: LogPoint) -> Self {
-        Self { at: Position::first(base), before: Some(before), need: 0, asked: 0 }
+        Self { at: Position::first(base), before: Some(before), need: 0, requested: 0 }
     }
 
     /// Where the next read begins.
-    pub fn place(&self) -> ScrubPlace {
+    pub fn place(&self) -> ScrubPosition {
         (self.at.segment, self.at.byte)
     }
 }
 
 impl Segments {
-    /// Plans the scrub's next read, of up to `max_bytes` unless a frame or a seal is larger; it is to be answered by
-    /// [`Segments::scrubbed`]. `None` at the end of what is sealed.
+    /// Plans the scrub's next read, of up to `max_bytes` unless a frame or a seal is larger. Pass the result to
+    /// [`Segments::scrubbed`]. `None` at the end of the sealed segments.
     pub fn scrub(&self, scrub: &mut Scrub, max_bytes: usize) -> Option<FileOp> {
         let from = self.segments.partition_point(|segment| segment.base < scrub.at.segment);
         let number = from + self.segments.range(from..).position(|segment| segment.sealed)?;
@@ -84,22 +84,22 @@ impl Segments {
         }
         let left = segment.bytes - scrub.at.byte;
         let (path, offset) = if left == 0 {
-            // One byte more shows that it ends where it should.
-            scrub.asked = index::encode(segment).len() + 1;
+            // Request one extra byte to detect trailing data.
+            scrub.requested = index::encode(segment).len() + 1;
             (index_path(&self.config.directory, segment.base), 0)
         } else {
-            scrub.asked = usize::try_from(left).unwrap_or(usize::MAX).min(max_bytes.max(scrub.need).max(1));
+            scrub.requested = usize::try_from(left).unwrap_or(usize::MAX).min(max_bytes.max(scrub.need).max(1));
             (log_path(&self.config.directory, segment.base), scrub.at.byte)
         };
-        Some(FileOp::Reread { path, offset, len: scrub.asked })
+        Some(FileOp::Reread { path, offset, len: scrub.requested })
     }
 
-    /// Takes the answer to the scrub's read, and moves it on.
+    /// Checks the result of the scrub's read, and advances the scrub.
     pub fn scrubbed(&self, scrub: &mut Scrub, result: DiskResult<Bytes>) -> Scrubbed {
         let number = self.segments.binary_search_by_key(&scrub.at.segment, |segment| segment.base);
         // A segment that is gone was removed by retention meanwhile; its file may be gone too.
         let Some(segment) = number.ok().map(|number| &self.segments[number]) else { return Scrubbed::Nothing };
-        if result.as_ref().is_err_and(DiskError::is_want_of_means) {
+        if result.as_ref().is_err_and(DiskError::is_resource_exhausted) {
             return Scrubbed::Nothing;
         }
         let place = scrub.place();
@@ -125,8 +125,8 @@ impl Segments {
         Err(Damage::Seal { path: index_path(&self.config.directory, segment.base), reason })
     }
 
-    /// Checks the frames of a read as a reader would, and that entries are in order and end with the segment. Behind what
-    /// is damaged the scrub goes on where the next frame is known to begin.
+    /// Checks the frames of a read as a reader would, and that the entries are in order and end as the seal says. After
+    /// damage, the scrub resumes at the next known frame boundary.
     fn check_frames(
         &self,
         scrub: &mut Scrub,
@@ -138,21 +138,21 @@ impl Segments {
         let bytes = match result {
             Ok(bytes) => bytes,
             Err(error) => {
-                // Of a file that cannot be read at all nothing else has to be said.
+                // Report a file that cannot be read at all only once.
                 let is_part = error.stage == "read" && !error.is_missing();
-                skip(scrub, segment, if is_part { at.byte + scrub.asked as u64 } else { segment.bytes });
+                skip(scrub, segment, if is_part { at.byte + scrub.requested as u64 } else { segment.bytes });
                 return Err(if error.is_missing() { damaged(0, "it is missing") } else { error.into() });
             }
         };
-        let is_short = bytes.len() < scrub.asked;
-        let parsed = match self.parse(at, scrub.asked, bytes) {
+        let is_short = bytes.len() < scrub.requested;
+        let parsed = match self.parse(at, scrub.requested, bytes) {
             Ok(parsed) => parsed,
             Err(error) => {
                 skip(scrub, segment, if is_short { segment.bytes } else { at.byte + 1 });
                 return Err(error);
             }
         };
-        // A frame that is larger than a read is rarely alone.
+        // Keep the larger read size: a large frame rarely comes alone.
         scrub.need = scrub.need.max(parsed.need.unwrap_or(0));
         let mut before = scrub.before;
         let mut position = at.byte;
@@ -175,7 +175,7 @@ impl Segments {
     }
 }
 
-/// Goes on at the first frame that is known to begin at or behind this byte, else at the seal.
+/// Resumes at the first known frame boundary at or after `from`, or else at the seal.
 fn skip(scrub: &mut Scrub, segment: &Segment, from: u64) {
     let next = segment.marks.iter().find(|mark| mark.byte >= from);
     let known = |mark: &super::summary::Mark| Position { segment: segment.base, byte: mark.byte, offset: mark.offset };

@@ -1,14 +1,13 @@
-//! Sealing: making a segment durable, ahead of the freeing of journal files, one at a time.
+//! Sealing: makes segments durable, one at a time, so that journal files can be reclaimed.
 
 use super::summary::Segment;
 use super::{Maintenance, Segments, index, index_path, log_path};
 use crate::disk::{DiskError, FileOp};
 
 impl Segments {
-    /// Plans to seal the oldest unsealed segment that takes no more frames: sync its log, then put the seal beside it. To
-    /// be answered by [`Segments::sealed`], with the error if one of them fails: the plan is not to be repeated as it is. One
-    /// of which nothing was begun may be [given up](Segments::seal_given_up).
-    /// `None` when there is none, or while another seal or removal is in flight.
+    /// Plans to seal the oldest closed, unsealed segment: sync its log, then write the seal. Report the result to
+    /// [`Segments::sealed`]; a failed plan must not be retried unchanged. A plan that has not started may be
+    /// [cancelled](Segments::cancel_seal). `None` if there is no such segment, or another seal or removal is in flight.
     pub fn next_seal(&mut self) -> Option<Vec<FileOp>> {
         if self.in_flight.is_some() || self.sync_failed {
             return None;
@@ -26,7 +25,7 @@ impl Segments {
         Some(vec![FileOp::Sync { path }, seal])
     }
 
-    /// Whether a segment that takes no more frames is not sealed yet.
+    /// Whether a closed segment is not sealed yet.
     pub fn has_rolled(&self) -> bool {
         self.oldest_unsealed().is_some()
     }
@@ -36,21 +35,21 @@ impl Segments {
         self.segments.iter().take(closed).find(|segment| !segment.sealed)
     }
 
-    /// Plans to sync the logs that no seal covers, ahead of the freeing of journal files. What was planned to be appended
-    /// before is durable afterwards, if it was carried out in that order. A failure has to be told by
-    /// [`Segments::sync_failed`].
+    /// Plans to sync the unsealed logs, so that journal files can be reclaimed. Earlier appends are durable afterwards
+    /// if the plans execute in order. Report a failure with [`Segments::sync_failed`].
     pub fn sync_unsealed(&self) -> Vec<FileOp> {
         let unsealed = self.segments.iter().filter(|segment| !segment.sealed);
         unsealed.map(|segment| FileOp::Sync { path: log_path(&self.config.directory, segment.base) }).collect()
     }
 
-    /// Whether this is the log of a segment. One that retention removed since a sync was planned needs none.
+    /// Whether `path` is a current segment's log. One that retention has removed since a sync was planned needs no
+    /// sync.
     pub fn has_log(&self, path: &str) -> bool {
         self.segments.iter().any(|segment| *log_path(&self.config.directory, segment.base) == *path)
     }
 
-    /// A sync of a log failed: a later one that succeeds would prove nothing, so nothing is durable from here on until the
-    /// segments are opened again.
+    /// Reports a failed sync of a log. A later success would prove nothing, so no more data counts as durable until the
+    /// segments are reopened.
     pub fn sync_failed(&mut self) {
         self.sync_failed = true;
     }
@@ -60,7 +59,7 @@ impl Segments {
         self.sync_failed
     }
 
-    /// Says how the seal ended. It may be planned again unless a sync of the log failed, or of its directory.
+    /// Completes the in-flight seal. It may be planned again unless a sync of the log or its directory failed.
     ///
     /// # Panics
     /// If no seal is in flight.
@@ -76,20 +75,20 @@ impl Segments {
                 self.advance_synced();
             }
             Err(error) => {
-                // The seal itself is written anew each time.
-                let beside = format!("{}.new", index_path(&self.config.directory, base));
-                self.sync_failed |= error.is_sync() && *error.path != *beside;
+                // A failed sync of the temporary seal is harmless, since each attempt rewrites it.
+                let temporary = format!("{}.new", index_path(&self.config.directory, base));
+                self.sync_failed |= error.is_sync() && *error.path != *temporary;
             }
         }
     }
 
-    /// Says that the seal was given up before anything of it was carried out. It is planned anew.
+    /// Cancels a seal that has not started. It will be planned again.
     ///
     /// # Panics
     /// If no seal is in flight.
-    pub fn seal_given_up(&mut self) {
-        let given_up = self.in_flight.take();
-        assert!(matches!(given_up, Some(Maintenance::Seal(_))), "no seal is in flight");
+    pub fn cancel_seal(&mut self) {
+        let cancelled = self.in_flight.take();
+        assert!(matches!(cancelled, Some(Maintenance::Seal(_))), "no seal is in flight");
     }
 
     /// Moves the synced end over the sealed segments at the front.

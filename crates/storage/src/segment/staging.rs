@@ -1,8 +1,8 @@
-//! Staging: a replica writes large uncommitted batches behind the end of its segments, and the journal refers to them.
+//! Staging: a replica writes large uncommitted batches after the end of its segments, and the journal refers to them.
 //!
 //! Staged frames are not part of the log. Readers, seals and retention see them only once they are committed and
 //! [adopted](Segments::adopt), which takes no I/O. Frames whose entries were replaced are *stale*, and are truncated
-//! from the files before anything else is appended.
+//! from the files before the next append.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,10 +10,10 @@ use bytes::{Bytes, BytesMut};
 use lockgate_wire::Offset;
 
 use super::append::{max_timestamp, written_frame};
-use super::external::{again, fill_block};
+use super::external::{as_durable_write, pad_to_block};
 use super::frame::{Frame, HEADER_BYTES, VERSION_STAGED, encode_header};
 use super::summary::Segment;
-use super::{Ahead, LogPoint, Place, Position, Segments, StoredBatch, log_path};
+use super::{FrameLocation, LogPoint, Position, Segments, StoredBatch, WriteAhead, log_path};
 use crate::disk::{DiskError, FileOp};
 use crate::field::get_u32;
 use crate::journal::DataWrite;
@@ -32,7 +32,7 @@ pub struct ToStage {
 #[derive(Debug)]
 pub(super) struct StagedFrame {
     pub(super) frame: Frame,
-    pub(super) place: Place,
+    pub(super) place: FrameLocation,
     /// Where it ends, with its padding.
     pub(super) end_byte: u64,
 }
@@ -50,7 +50,7 @@ impl StagedFrame {
     }
 }
 
-/// What the files hold behind the end of the log.
+/// The frames in the files beyond the end of the log.
 #[derive(Default, Debug)]
 pub(super) struct Stage {
     /// Contiguous from the end of the log.
@@ -64,12 +64,12 @@ pub(super) struct Stage {
 }
 
 impl Segments {
-    /// Whether the files have frames behind the end of the log, or may have. Nothing can be appended then.
+    /// Whether the files may have frames beyond the end of the log, which blocks appends.
     pub fn has_stage(&self) -> bool {
         !self.stage.frames.is_empty() || self.is_stage_busy()
     }
 
-    /// Whether frames are being staged, or stale ones have yet to go.
+    /// Whether frames are being staged, or stale ones await removal.
     pub fn is_stage_busy(&self) -> bool {
         self.is_staging() || !self.stage.stale.is_empty() || !self.stage.discarding.is_empty()
     }
@@ -99,16 +99,16 @@ impl Segments {
         self.stage.frames.partition_point(|staged| staged.frame.batch.base_offset < offset)
     }
 
-    /// Plans to stage batches. To be answered by [`Segments::staged`]. `appends` are as in [`Segments::append_ahead`].
+    /// Plans to stage batches; confirm with [`Segments::staged`]. `appends` are as in [`Segments::append_ahead`].
     ///
     /// # Panics
     /// If the stage is busy, if there are no batches, or if they do not continue the staged ones.
-    pub fn stage(&mut self, appends: &[FileOp], batches: &[ToStage]) -> Ahead {
+    pub fn stage(&mut self, appends: &[FileOp], batches: &[ToStage]) -> WriteAhead {
         assert!(!self.is_stage_busy(), "one change of the stage at a time");
-        assert_eq!(self.unwritten.is_empty(), appends.is_empty(), "staged frames follow what is in the files");
-        let first = &batches.first().expect("there is something to stage").batch;
+        assert_eq!(self.unwritten.is_empty(), appends.is_empty(), "a staging write includes all unconfirmed appends");
+        let first = &batches.first().expect("a staging write needs batches").batch;
         let mut last = self.last_with_stage();
-        let mut writes: Vec<DataWrite> = appends.iter().filter_map(again).collect();
+        let mut writes: Vec<DataWrite> = appends.iter().filter_map(as_durable_write).collect();
         if self.stage.frames.is_empty() {
             writes.extend(self.syncs_before(first));
         }
@@ -124,16 +124,23 @@ impl Segments {
                 }
                 last = Some(Segment::new(batch.base_offset));
             }
-            let segment = last.as_mut().expect("one was begun if there was none");
+            let segment = last.as_mut().expect("one was added if there was none");
             if !std::mem::replace(&mut is_open, true) {
-                let (is_whole, is_new) = (segment.durable_bytes == segment.bytes, segment.durable_bytes == 0);
-                segment.fill_block();
+                let (is_prefix_durable, is_new) = (segment.durable_bytes == segment.bytes, segment.durable_bytes == 0);
+                segment.pad_to_block();
                 let path = log_path(&self.config.directory, segment.base);
-                writes.push(DataWrite { path, offset: segment.bytes, pieces: Vec::new(), bytes: 0, is_whole, is_new });
+                writes.push(DataWrite {
+                    path,
+                    offset: segment.bytes,
+                    pieces: Vec::new(),
+                    bytes: 0,
+                    is_prefix_durable,
+                    is_new,
+                });
             }
             let header = encode_header(batch, VERSION_STAGED);
             let frame = written_frame(batch, max_timestamp(batch), VERSION_STAGED);
-            let place = Place {
+            let place = FrameLocation {
                 segment: segment.base,
                 byte: segment.bytes,
                 bytes: frame.bytes as u64,
@@ -153,13 +160,13 @@ impl Segments {
         }
         self.pad(last.as_mut(), &mut writes);
         self.stage.writing_from = Some(first.base_offset);
-        Ahead { writes, places }
+        WriteAhead { writes, places }
     }
 
     /// Pads the last staged frame, which is in this segment, to a block boundary.
     fn pad(&mut self, segment: Option<&mut Segment>, writes: &mut [DataWrite]) {
         let (Some(segment), Some(staged)) = (segment, self.stage.frames.back_mut()) else { return };
-        fill_block(Some(segment), writes);
+        pad_to_block(Some(segment), writes);
         staged.end_byte = segment.bytes;
     }
 
@@ -200,13 +207,13 @@ impl Segments {
         self.stage.stale.extend(self.stage.frames.drain(kept..).map(|staged| staged.place.segment));
     }
 
-    /// Whether [`Segments::discard`] has something to plan.
+    /// Whether [`Segments::discard`] has work to plan.
     pub fn has_stale(&self) -> bool {
         !self.stage.stale.is_empty() && self.stage.discarding.is_empty() && !self.is_staging()
     }
 
-    /// Plans the next step of removing stale frames: first whole files, then the end of the last one that stays. To be
-    /// answered by [`Segments::discarded`].
+    /// Plans the next step of removing stale frames: first whole files, then the end of the last one that stays. Report
+    /// the result to [`Segments::discarded`].
     pub fn discard(&mut self) -> Option<FileOp> {
         if !self.has_stale() {
             return None;
@@ -223,7 +230,7 @@ impl Segments {
         })
     }
 
-    /// Says how the discard ended. After a failure the frames are still stale.
+    /// Completes the discard. After a failure the frames are still stale.
     pub fn discarded(&mut self, result: Result<(), &DiskError>) {
         let segments = std::mem::take(&mut self.stage.discarding);
         if let Err(error) = result {

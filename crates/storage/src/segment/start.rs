@@ -4,9 +4,9 @@
 //!   0  CRC-32C u32, over 4 to the end   8  first offset u64
 //!   4  magic "LGB", version u8         16  index u64, term u64 of the last entry before it
 //! ```
-//! Little endian. It is written when the partition's directory is made and before every removal, so that a first
-//! segment whose name was lost in a crash is never taken for one that retention removed, a removal that was cut short is
-//! ended at the next start, and offsets go on where they were when everything was removed.
+//! Little endian. It is written when the partition's directory is created and before every removal. So a first segment
+//! whose name was lost in a crash is never mistaken for an expired one, the next open completes an interrupted removal,
+//! and offsets continue after all segments were removed.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use lockgate_wire::{LogIndex, Offset, Term};
@@ -29,8 +29,8 @@ pub(super) fn replace(directory: &str, start: LogPoint) -> FileOp {
     FileOp::Replace { path: path(directory), pieces: vec![encode(start)] }
 }
 
-/// The same for a log that has a start, and all of its segments still: their removal may be what makes room, and must not
-/// need any.
+/// Like [`replace`] for an existing file, but works on a full disk, since the removal that follows may be the only way
+/// to free space.
 pub(super) fn advance(directory: &str, start: LogPoint) -> FileOp {
     FileOp::ReplaceSector { path: path(directory), bytes: encode(start) }
 }
@@ -47,7 +47,7 @@ fn encode(start: LogPoint) -> Bytes {
     out.freeze()
 }
 
-/// The start that these bytes state, if they are whole.
+/// Decodes a `start` file; `None` if it is invalid.
 pub(super) fn decode(bytes: &Bytes) -> Option<LogPoint> {
     if bytes.len() != BYTES || bytes[4..8] != MAGIC || get_u32(bytes, 0) != crc32c::crc32c(&bytes[4..]) {
         return None;

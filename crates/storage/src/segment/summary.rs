@@ -1,4 +1,4 @@
-//! What is kept in memory of a segment: its bounds and a sparse index by offset and time.
+//! A segment's in-memory summary: its bounds, and a sparse index by offset and time.
 
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
@@ -6,7 +6,7 @@ use super::frame::Frame;
 use super::{LogPoint, Position};
 use crate::disk::BLOCK_BYTES;
 
-/// An entry of the sparse index: what is known where a frame begins.
+/// An entry of the sparse index, at a frame boundary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Mark {
     /// The frame's base offset.
@@ -25,11 +25,11 @@ pub(super) struct Segment {
     /// Index and term of its last frame.
     pub(super) last_index: LogIndex,
     pub(super) last_term: Term,
-    /// Over its records.
+    /// The greatest timestamp of its records.
     pub(super) max_timestamp: i64,
-    /// Of its first frame. A sealed one, which takes no more, does not have it.
+    /// The append time of its first frame. `None` once sealed.
     pub(super) first_append_time: Option<WallMs>,
-    /// Over its frames.
+    /// The latest append time of its frames.
     pub(super) max_append_time: WallMs,
     /// Bytes of its frames.
     pub(super) bytes: u64,
@@ -37,12 +37,12 @@ pub(super) struct Segment {
     pub(super) marks: Vec<Mark>,
     /// It is durable and takes no more frames.
     pub(super) sealed: bool,
-    /// So many bytes of it, and its name, are durable, sealed or not.
+    /// The length of its durable prefix, sealed or not. If nonzero, its name is durable too.
     pub(super) durable_bytes: u64,
 }
 
 impl Segment {
-    /// A segment that is to get its first frame at `base`.
+    /// An empty segment that starts at `base`.
     pub(super) fn new(base: Offset) -> Self {
         Self {
             base,
@@ -64,7 +64,7 @@ impl Segment {
         Self { marks: Vec::new(), ..*self }
     }
 
-    /// Takes account of a frame at the segment's end.
+    /// Adds a frame at the segment's end.
     pub(super) fn add(&mut self, frame: &Frame, index_interval_bytes: u32) {
         let batch = &frame.batch;
         let marked = self.marks.last().map_or(0, |mark| mark.byte);
@@ -84,12 +84,12 @@ impl Segment {
         self.bytes += frame.bytes as u64;
     }
 
-    /// The next frame begins at a block.
-    pub(super) fn fill_block(&mut self) {
+    /// Makes the next frame start at a block boundary.
+    pub(super) fn pad_to_block(&mut self) {
         self.bytes = self.bytes.next_multiple_of(BLOCK_BYTES as u64);
     }
 
-    /// The place after its last frame.
+    /// The log position after its last frame.
     pub(super) fn end(&self) -> LogPoint {
         LogPoint { offset: self.end, index: self.last_index, term: self.last_term }
     }
@@ -104,7 +104,7 @@ impl Segment {
         self.last_of(self.marks.partition_point(|mark| mark.max_timestamp_before < timestamp))
     }
 
-    /// Where the last of the first `marks` marks stands.
+    /// The position of the last of the first `marks` marks.
     fn last_of(&self, marks: usize) -> Position {
         let Some(last) = marks.checked_sub(1) else { return Position::first(self.base) };
         let Mark { offset, byte, .. } = self.marks[last];

@@ -1,4 +1,4 @@
-//! The promises of segments, by example and by chance.
+//! The guarantees of segments, in examples and property tests.
 
 mod appending;
 mod damage;
@@ -141,14 +141,14 @@ impl<D: Disk> Log<D> {
         self.read_on(position, 64 * 1024).unwrap()
     }
 
-    /// What was appended between two offsets.
+    /// The batches appended between two offsets.
     fn between(&self, start: Offset, end: Offset) -> &[StoredBatch] {
         let from = self.appended.partition_point(|batch| batch.base_offset < start);
         let to = self.appended.partition_point(|batch| batch.end_offset() <= end);
         &self.appended[from..to]
     }
 
-    /// The log is exactly what was appended from its start to its end.
+    /// Checks that the log, from its start to its end, equals the appended batches.
     fn assert_whole(&self) {
         let (start, end) = (self.segments.start_offset(), self.segments.end_offset());
         let expected = self.between(start, end);

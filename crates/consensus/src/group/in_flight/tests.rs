@@ -1,4 +1,4 @@
-//! What is confirmed of entries that went out together.
+//! Partial confirmation of a ready's entries.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Whom a leader may rely on, and who may rely on a follower.
+//! Leases: the leader's quorum, and the follower's promise to withhold its vote.
 
 use super::*;
 
@@ -15,14 +15,14 @@ fn a_lease_counts_from_the_heartbeat_that_a_majority_answered() {
     let mut peers = Peers::default();
     for (replica, sent) in [(6, 900), (2, 700), (3, 500)] {
         assert!(!peers.has_lease(&five, OWN, MonoTime(1000)), "{replica} is missing");
-        peers.saw_heartbeat(ReplicaId(replica), MonoTime(sent));
+        peers.record_heartbeat_ack(ReplicaId(replica), MonoTime(sent));
     }
     let end = MonoTime(500).plus_ms(LEASE_MS);
     assert!(peers.has_lease(&five, OWN, MonoTime(end.0 - 1)) && !peers.has_lease(&five, OWN, end));
-    // An older answer that comes late takes nothing back.
-    peers.saw_heartbeat(ReplicaId(3), MonoTime(100));
-    assert_eq!(peers.followed_at(&five, OWN), MonoTime(500));
-    peers.leading.has_asked = true;
+    // A late response to an older heartbeat does not shorten the lease.
+    peers.record_heartbeat_ack(ReplicaId(3), MonoTime(100));
+    assert_eq!(peers.quorum_acked_at(&five, OWN), MonoTime(500));
+    peers.leading.transfer_requested = true;
     assert!(!peers.has_lease(&five, OWN, MonoTime(501)));
 }
 
@@ -32,7 +32,7 @@ fn nobody_is_silent_for_what_was_before_it_could_answer() {
     let mut peers = Peers { now: second(10), ..Peers::default() };
     peers.leading.silence_from = second(8);
     assert!(peers.is_silent(other, 2_000) && !peers.is_silent(other, 2_001));
-    peers.saw_heartbeat(other, second(9));
+    peers.record_heartbeat_ack(other, second(9));
     assert!(peers.is_silent(other, 1_000) && !peers.is_silent(other, 1_001));
 }
 
@@ -44,26 +44,26 @@ fn while_a_configuration_replaces_another_both_majorities_count() {
         ..Configuration::default()
     };
     let mut peers = Peers::default();
-    peers.saw_heartbeat(ReplicaId(2), MonoTime(900));
-    peers.saw_heartbeat(ReplicaId(4), MonoTime(800));
-    assert_eq!(peers.followed_at(&joint, OWN), MonoTime(0));
-    peers.saw_heartbeat(ReplicaId(6), MonoTime(700));
-    assert_eq!(peers.followed_at(&joint, OWN), MonoTime(700));
+    peers.record_heartbeat_ack(ReplicaId(2), MonoTime(900));
+    peers.record_heartbeat_ack(ReplicaId(4), MonoTime(800));
+    assert_eq!(peers.quorum_acked_at(&joint, OWN), MonoTime(0));
+    peers.record_heartbeat_ack(ReplicaId(6), MonoTime(700));
+    assert_eq!(peers.quorum_acked_at(&joint, OWN), MonoTime(700));
 }
 
 #[test]
 fn a_vote_is_promised_for_the_shortest_timeout_and_after_a_restart_for_the_longest() {
     let mut peers = Peers::default();
-    assert!(!peers.has_promised());
-    peers.was_there_before();
+    assert!(!peers.withholds_vote());
+    peers.mark_restarted();
     peers.heard_leader();
     peers.ticks = ELECTION_TICKS_MAX as u64 - 1;
-    assert!(peers.has_promised());
+    assert!(peers.withholds_vote());
     peers.ticks += 1;
-    assert!(!peers.has_promised());
+    assert!(!peers.withholds_vote());
     peers.heard_leader();
     peers.ticks += ELECTION_TICKS_MIN as u64 - 1;
-    assert!(peers.has_promised());
+    assert!(peers.withholds_vote());
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! Several hosts over real journals, on disks that a crash tears and a network that loses, delays, doubles, reorders and is
-//! cut one way, all in one thread and from one seed. A toy state machine keeps what it was told; the ledger knows what must
-//! hold.
+//! A seeded, single-threaded cluster of hosts over real journals. Crashes tear writes, and the network loses, delays,
+//! duplicates and reorders messages and partitions one way. A toy state machine stores the applied entries, and the
+//! ledger checks the invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -35,12 +35,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// From 0 to `below`, without it.
+    /// A number in `0..below`.
     fn below(&mut self, below: u64) -> u64 {
         self.next() % below.max(1)
     }
 
-    /// True in so many of a hundred cases.
+    /// True with this probability in percent.
     fn percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
@@ -50,7 +50,7 @@ impl Random {
     }
 }
 
-/// Something that will happen to a node. What was meant for an earlier life of its process does not.
+/// A scheduled event of a node. Events for an earlier incarnation are dropped.
 enum What {
     Tick {
         node: NodeId,
@@ -66,7 +66,7 @@ enum What {
         to: NodeId,
         frame: Bytes,
     },
-    /// The state of a group has been copied to another node.
+    /// A snapshot transfer to another node has completed.
     Staged {
         from: NodeId,
         to: NodeId,
@@ -77,7 +77,7 @@ enum What {
 }
 
 impl What {
-    /// Whose process it concerns.
+    /// The node that it concerns.
     fn node(&self) -> NodeId {
         match self {
             Self::Tick { node, .. } | Self::Written { node, .. } => *node,
@@ -86,13 +86,13 @@ impl What {
     }
 }
 
-/// How the network and the disks are just now.
+/// The current network and disk conditions.
 struct Weather {
     loses_percent: u64,
     doubles_percent: u64,
     delay_ms: u64,
     write_ms: u64,
-    /// Now and then a node does nothing for a while.
+    /// Whether nodes pause occasionally.
     stalls: bool,
 }
 
@@ -103,9 +103,9 @@ struct Cluster {
     now: u64,
     nodes: BTreeMap<NodeId, Node>,
     weather: Weather,
-    /// Ways that nothing takes.
+    /// Links that drop all messages.
     cuts: BTreeSet<(NodeId, NodeId)>,
-    /// Ways on which everything waits.
+    /// Links that hold all messages.
     held: BTreeMap<(NodeId, NodeId), Vec<Bytes>>,
     queue: BTreeMap<(u64, u64), What>,
     queued: u64,
@@ -154,7 +154,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a new replica on a node, and tells everybody where it is.
+    /// Creates a replica on a node, and locates it on all hosts.
     fn join_new(&mut self, id: NodeId, group: GroupId) -> ReplicaId {
         let replica = self.ledger.new_replica(group, id);
         self.join(id, group, replica);
@@ -164,7 +164,7 @@ impl Cluster {
         replica
     }
 
-    /// Starts a node's process over what its disk has.
+    /// Starts a node's process from its disk.
     fn start(&mut self, id: NodeId) {
         let (now, seed, ledger) = (self.now, self.random.next(), &self.ledger);
         let node = self.nodes.get_mut(&id).unwrap();
@@ -177,7 +177,7 @@ impl Cluster {
         }
     }
 
-    /// A replica of which there is no trace has never said anything: it is made once more.
+    /// A replica that left no trace has never sent a message, so it is created again.
     fn make_missing(&mut self, id: NodeId) {
         for group in self.ledger.groups() {
             let is_missing = self.node(id).running().host.replica(group).is_none();
@@ -190,7 +190,7 @@ impl Cluster {
         }
     }
 
-    /// The process dies. What was written stays; of what was being written, any sectors.
+    /// Kills the process. Completed writes survive, and any sectors of in-flight ones.
     fn crash(&mut self, id: NodeId) {
         let mut random = Random(self.random.next());
         self.node(id).crash(&mut random);
@@ -201,7 +201,7 @@ impl Cluster {
         self.queue.insert((self.now + ns, self.queued), what);
     }
 
-    /// Lets what is planned happen for so long.
+    /// Runs the scheduled events for this long.
     fn run_ms(&mut self, ms: u64) {
         let until = self.now + ms * MS;
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= until) {
@@ -212,7 +212,7 @@ impl Cluster {
         self.now = until;
     }
 
-    /// Lets things happen until something holds, within a bound.
+    /// Runs until a condition holds, within a time limit.
     fn run_until(&mut self, what: &str, bound_ms: u64, holds: impl Fn(&Self) -> bool) {
         for _ in 0..bound_ms {
             if holds(self) {
@@ -223,7 +223,7 @@ impl Cluster {
         panic!("{what}: not within {bound_ms} ms{}", self.standing());
     }
 
-    /// How every replica stands, a line each.
+    /// The status of every replica, a line each.
     fn standing(&self) -> String {
         let mut lines = String::new();
         for (group, node) in
@@ -288,7 +288,7 @@ impl Cluster {
         self.pump(to);
     }
 
-    /// Lets a node do everything that it can do now.
+    /// Runs a node until it has no more work.
     fn pump(&mut self, id: NodeId) {
         let (now, write_ms) = (self.now, self.weather.write_ms);
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.process.is_some()) else { return };
@@ -300,7 +300,7 @@ impl Cluster {
                 other => format!("{other:?}"),
             };
             self.trace.write(format!("{now} {id} {} {what}", event.group()).as_bytes());
-            if let Event::SnapshotWanted { group, to } = event {
+            if let Event::SnapshotNeeded { group, to } = event {
                 self.copy(id, group, to);
             }
         }
@@ -324,7 +324,7 @@ impl Cluster {
             return held.push(frame);
         }
         if self.cuts.contains(&(from, to)) || self.random.percent(self.weather.loses_percent) {
-            // Sometimes the sender knows.
+            // Sometimes the sender learns of the loss.
             if self.random.percent(50) {
                 self.node(from).running().host.undelivered(envelopes);
             }
@@ -337,7 +337,7 @@ impl Cluster {
         }
     }
 
-    /// Copies the state of a group to a follower that is too far behind, beside its log.
+    /// Transfers a group's state out of band to a follower that is too far behind.
     fn copy(&mut self, from: NodeId, group: GroupId, replica: ReplicaId) {
         let machine = self.node(from).running().machines[&group].clone();
         if let Some(to) = self.ledger.replicas(group).get(&replica).copied() {
@@ -349,7 +349,7 @@ impl Cluster {
         self.cuts.insert((from, to));
     }
 
-    /// Nothing goes between a node and the others, either way.
+    /// Partitions a node from the others, in both directions.
     fn isolate(&mut self, id: NodeId) {
         for other in self.nodes.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
             self.cut(id, other);
@@ -357,7 +357,7 @@ impl Cluster {
         }
     }
 
-    /// Everything goes everywhere again.
+    /// Heals all partitions.
     fn heal(&mut self) {
         self.cuts.clear();
         for ((from, to), frames) in std::mem::take(&mut self.held) {
@@ -365,7 +365,7 @@ impl Cluster {
         }
     }
 
-    /// The node that serves a group and knows that nobody else does.
+    /// The node that holds a group's lease.
     fn leader(&self, group: GroupId) -> Option<NodeId> {
         let leads =
             |node: &&Node| node.process.as_ref().is_some_and(|it| it.host.has_lease(group, node.clock(self.now)));
@@ -374,11 +374,12 @@ impl Cluster {
         leaders.first().copied()
     }
 
-    /// The node that leads a group as far as is known, maybe without a lease, as after a hand-over that did not come about.
+    /// The group's apparent leader, which may lack a lease, as after an aborted transfer.
     fn acting(&self, group: GroupId) -> Option<NodeId> {
         let leads = |node: &&Node| {
-            let led_at = node.process.as_ref().and_then(|process| process.host.led_at(group));
-            led_at.is_some_and(|at| at.plus_ms(crate::LEASE_MS) > node.clock(self.now))
+            let leadership_confirmed_at =
+                node.process.as_ref().and_then(|process| process.host.leadership_confirmed_at(group));
+            leadership_confirmed_at.is_some_and(|at| at.plus_ms(crate::LEASE_MS) > node.clock(self.now))
         };
         let term = |node: &&Node| node.process.as_ref().and_then(|it| it.host.status(group)).map(|status| status.term);
         self.nodes.values().filter(leads).max_by_key(term).map(|node| node.id)
@@ -389,7 +390,7 @@ impl Cluster {
         self.acting(group).unwrap()
     }
 
-    /// Proposes something that nobody else proposes, where a replica leads or thinks so.
+    /// Proposes a unique payload on a replica that considers itself the leader.
     fn propose(&mut self, id: NodeId, group: GroupId) -> Option<Proposed> {
         let bytes = self.random.below(3000) as usize;
         let payload = self.ledger.payload(bytes);
@@ -398,7 +399,7 @@ impl Cluster {
         proposed
     }
 
-    /// Everybody who takes part has everything that was committed.
+    /// Whether all members have all committed entries.
     fn agrees(&self, group: GroupId) -> bool {
         let configuration = self.ledger.configuration(group);
         let has_all = |replica: ReplicaId| {

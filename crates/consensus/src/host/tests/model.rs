@@ -1,5 +1,5 @@
-//! Random proposals, rounds, confirmations, changes of journal and crashes, against a model of a few lines: what was
-//! appended where, and how much of it was confirmed.
+//! Random proposals, rounds, confirmations, journal switches and crashes, checked against a small model of each
+//! journal's appended and confirmed records.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ enum Step {
         bytes: u8,
     },
     Advance,
-    /// Confirms a share (of 255) of what a journal was given and has not confirmed.
+    /// Confirms a share (of 255) of a journal's unconfirmed records.
     Confirm {
         buffered: bool,
         share: u8,
@@ -31,7 +31,7 @@ enum Step {
         group: u64,
         buffered: bool,
     },
-    /// The process dies; of what was not confirmed, a share of each journal is there afterwards.
+    /// The process dies; a share of each journal's unconfirmed records survives.
     Crash {
         synced: u8,
         buffered: u8,
@@ -56,22 +56,22 @@ fn kind(buffered: bool) -> JournalKind {
     if buffered { Buffered } else { Synced }
 }
 
-/// Part of the records between what is confirmed and the end.
+/// A share of the unconfirmed records.
 fn part(confirmed: u64, end: Sequence, share: u8) -> u64 {
     confirmed + (end.0 - confirmed) * u64::from(share) / 255
 }
 
-/// What is known of a group by what its host said.
+/// A group's state according to its host's events.
 #[derive(Default)]
 struct Known {
     committed: BTreeMap<LogIndex, Entry>,
-    /// The last entry handed out since the last start.
+    /// The last entry delivered since the last restart.
     delivered: LogIndex,
     applied: LogIndex,
     term: Term,
     serving: Option<Term>,
     durability: Option<JournalKind>,
-    /// What this process proposed, in order.
+    /// This process's proposals, in order.
     proposed: Vec<(Proposed, Bytes)>,
 }
 
@@ -80,7 +80,7 @@ struct World {
     paper: Paper,
     confirmed: [u64; 2],
     known: BTreeMap<GroupId, Known>,
-    /// Everything that the host said, for comparing runs.
+    /// All events of the host, for comparing runs.
     transcript: Vec<Event>,
 }
 
@@ -224,7 +224,7 @@ impl World {
         }
     }
 
-    /// Everything is confirmed: everybody serves, and what was proposed is committed, in order and with its bytes.
+    /// With all writes confirmed, every group serves, and all proposals are committed in order and intact.
     fn heal(&mut self) {
         for _ in 0..6 {
             self.advance();

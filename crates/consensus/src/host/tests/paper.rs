@@ -1,4 +1,4 @@
-//! Two journals on paper: what was appended, in order, and nothing else. The test decides what is confirmed.
+//! Two fake journals that only list the appended records. The test decides which are confirmed.
 
 use lockgate_storage::journal::RecoveredRecord;
 
@@ -13,11 +13,11 @@ const RECORDS_IN_A_FILE: u64 = 8;
 pub(super) struct Paper {
     pub(super) synced: Vec<Draft>,
     pub(super) buffered: Vec<Draft>,
-    /// So many records at the beginning of each are gone.
+    /// The number of freed records at the start of each.
     freed: [usize; 2],
-    /// Refuses everything, as a journal that failed.
+    /// Refuses all records, like a failed journal.
     pub(super) refuses: bool,
-    /// Takes what it gets, and has no room for publishes.
+    /// Accepts records, but reports no space for publishes.
     pub(super) is_full: bool,
 }
 
@@ -52,7 +52,7 @@ impl Paper {
         self.read()?.finish()
     }
 
-    /// What a start reads.
+    /// The result of recovery.
     pub(super) fn read(&self) -> Result<Recovery, ConsensusError> {
         let mut recovery = Recovery::new();
         for kind in [JournalKind::Buffered, JournalKind::Synced] {
@@ -88,7 +88,7 @@ impl Append for Paper {
         self.end(journal).0 / RECORDS_IN_A_FILE
     }
 
-    fn has_room(&self, _: JournalKind) -> bool {
+    fn has_space(&self, _: JournalKind) -> bool {
         !self.is_full
     }
 }

@@ -1,11 +1,11 @@
-//! What a host says of records that are not needed, and what a start makes of the rest.
+//! Reclaiming journal records, and recovering from the rest.
 
 use lockgate_wire::Offset;
 
 use super::*;
 use crate::Base;
 
-/// Everything of the synced journal up to its end is not needed after this, but for what is carried.
+/// Carries the live records forward, so that none is needed up to the previous end of the journal. Returns that end.
 fn carry(host: &mut Host, paper: &mut Paper, kind: JournalKind) -> usize {
     let end = paper.end(kind);
     for (group, how) in host.laggards(kind, end) {
@@ -44,7 +44,7 @@ fn entries_below_a_base_may_go_and_the_log_goes_on_behind_it() {
     settle(&mut host, &mut paper);
     host.applied(GROUP, LogIndex(3));
     let end = paper.end(Synced);
-    assert_eq!(host.laggards(Synced, end), [(GROUP, Laggard::WriteDown)]);
+    assert_eq!(host.laggards(Synced, end), [(GROUP, Laggard::Checkpoint)]);
     let base = Base { index: LogIndex(3), term: Term(2), next_offset: Offset(1) };
     host.mark_base(GROUP, base, &mut paper).unwrap();
     let end = carry(&mut host, &mut paper, Synced);

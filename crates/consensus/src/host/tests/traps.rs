@@ -1,4 +1,4 @@
-//! Where the library would panic, or take for true what cannot be: each is met at the door.
+//! Inputs that would make the library panic or accept the impossible are caught before they reach it.
 
 use lockgate_wire::replication::{Election, Envelope, LogEntry, Message, Position};
 use lockgate_wire::{MonoTime, NodeId, Offset};
@@ -7,12 +7,12 @@ use super::*;
 use crate::group::{MESSAGE_BYTES_MAX, MESSAGES_IN_FLIGHT_MAX};
 use crate::{Base, ChangeError, Damage, TICK_MS};
 
+mod eligibility;
 mod losses;
 mod members;
-mod patience;
 mod probes;
 mod snapshots;
-mod willingness;
+mod suppression;
 
 const OTHER: ReplicaId = ReplicaId(12);
 const THIRD: ReplicaId = ReplicaId(13);
@@ -44,7 +44,7 @@ impl Replica {
         Self { host, paper: Paper::default(), now: MonoTime(1), events, said }
     }
 
-    /// Takes a message, and writes without confirming anything.
+    /// Steps a message, and writes without confirming.
     fn hears(&mut self, from: ReplicaId, term: u64, message: Message) {
         let envelope = Envelope { group: GROUP, from, to: REPLICA, term: Term(term), message };
         self.host.step(NodeId(from.0 as u32), envelope);
@@ -74,7 +74,7 @@ impl Replica {
         self.host.status(GROUP).unwrap()
     }
 
-    /// Lets it be elected by the two others, and gives the term.
+    /// Has the two others elect it, and returns the term.
     fn elect(&mut self) -> u64 {
         self.ticks(40);
         self.settle();
@@ -114,7 +114,7 @@ fn heartbeat(commit: u64) -> Message {
     Message::Heartbeat { commit: LogIndex(commit), everywhere: LogIndex(0), sent: MonoTime(5) }
 }
 
-/// The answer to a heartbeat that was sent at this time, by one that would lead.
+/// An eligible follower's response to the heartbeat sent at this time.
 fn follows(commit: u64, sent: MonoTime) -> Message {
     Message::HeartbeatSeen { commit: LogIndex(commit), sent, has_room: true, would_lead: true }
 }
@@ -125,7 +125,7 @@ fn a_heartbeat_that_knows_more_than_the_log_ends_the_replica() {
     replica.hears(OTHER, 1, heartbeat(9));
     assert_eq!(replica.damage(), None, "an earlier leader's says nothing");
     replica.hears(OTHER, 2, heartbeat(4));
-    assert_eq!(replica.damage(), Some(Damage::LogEnds { vouched: LogIndex(4), last: LogIndex(3) }));
+    assert_eq!(replica.damage(), Some(Damage::LogEnds { acknowledged: LogIndex(4), last: LogIndex(3) }));
     replica.said.clear();
     replica.hears(OTHER, 2, heartbeat(3));
     replica.hears(THIRD, 9, request(Election::Real, 9));
@@ -236,7 +236,7 @@ fn a_follower_says_nothing_before_it_is_durable() {
 
 #[test]
 fn a_leader_sends_entries_while_it_writes_them_but_not_before_its_term_is_durable() {
-    // Alone it wins in the same call that makes the term.
+    // A sole voter wins in the same call that starts the term.
     let mut replica = Replica::new(&[REPLICA]);
     replica.ticks(40);
     replica.settle();
@@ -263,7 +263,7 @@ fn a_leader_sends_entries_while_it_writes_them_but_not_before_its_term_is_durabl
 fn a_promise_to_a_leader_outlives_news_of_a_later_term() {
     let mut replica = follower();
     replica.hears(OTHER, 2, heartbeat(3));
-    // A late answer to what this replica asked when it led: the library forgets its leader.
+    // A late response from this replica's time as leader makes the library forget its current leader.
     replica.hears(THIRD, 7, Message::Appended { last: LogIndex(0), commit: LogIndex(0), has_room: true });
     assert_eq!(replica.status().term, Term(7));
     replica.ticks(19);
@@ -331,7 +331,7 @@ fn a_late_refusal_does_not_take_a_follower_back() {
     let link = replica.said.clone();
     replica.host.undelivered(&link);
     replica.said.clear();
-    // It lost the later entries, says so, and an older refusal comes behind.
+    // It lost the later entries and reports that, and an older rejection arrives afterwards.
     for (after, hint) in [(4, at(1, 1)), (5, at(1, 1))] {
         replica.hears(OTHER, term, Message::Refused { after: LogIndex(after), hint, commit: LogIndex(1) });
     }
@@ -386,7 +386,7 @@ fn a_snapshot_that_is_lost_is_sent_again_and_one_that_is_not_taken_is_brought_an
         replica.hears(THIRD, term, follows(1, sent));
     };
     seen(&mut replica);
-    assert!(replica.events.contains(&Event::SnapshotWanted { group: GROUP, to: THIRD }), "{:?}", replica.events);
+    assert!(replica.events.contains(&Event::SnapshotNeeded { group: GROUP, to: THIRD }), "{:?}", replica.events);
     let base = |index| Base { index: LogIndex(index), term: Term(term), next_offset: Offset(7) };
     for (index, to, is_taken) in [(2, THIRD, false), (4, THIRD, false), (3, ReplicaId(99), false), (3, THIRD, true)] {
         assert_eq!(replica.host.offer_snapshot(GROUP, to, base(index), &data("it")), is_taken, "{index} to {to}");
@@ -399,7 +399,7 @@ fn a_snapshot_that_is_lost_is_sent_again_and_one_that_is_not_taken_is_brought_an
     seen(&mut replica);
     let sent = snapshots(&mut replica);
     assert_eq!(sent.len(), 1);
-    // The network lost it and said so; then it said nothing.
+    // The network loses it, first with a report and then silently.
     replica.host.undelivered(&sent);
     seen(&mut replica);
     assert_eq!(snapshots(&mut replica).len(), 1);
@@ -411,7 +411,7 @@ fn a_snapshot_that_is_lost_is_sent_again_and_one_that_is_not_taken_is_brought_an
         seen(&mut replica);
     }
     assert_eq!(snapshots(&mut replica).len(), 0);
-    assert!(replica.events.contains(&Event::SnapshotWanted { group: GROUP, to: THIRD }), "it has to be brought anew");
+    assert!(replica.events.contains(&Event::SnapshotNeeded { group: GROUP, to: THIRD }), "it has to be brought anew");
 }
 
 #[test]
@@ -447,12 +447,13 @@ fn a_new_leader_among_several_serves_nothing_before_its_own_first_entry_is_commi
     replica.settle();
     let (term, now) = (replica.elect(), replica.now);
     replica.hears(OTHER, term, follows(3, now));
-    // A majority has the last leader's entry, which may have been answered: only one of its own proves that.
+    // A majority has the last leader's entry, which may have been acknowledged: only committing an entry of its own
+    // term proves that.
     replica.hears(OTHER, term, Message::Appended { last: LogIndex(4), commit: LogIndex(3), has_room: true });
     replica.settle();
     let serving = Event::Serving { group: GROUP, term: Term(term) };
     assert!(replica.host.is_leader(GROUP) && !replica.events.contains(&serving));
-    assert_eq!((replica.host.has_lease(GROUP, now), replica.host.led_at(GROUP)), (false, None));
+    assert_eq!((replica.host.has_lease(GROUP, now), replica.host.leadership_confirmed_at(GROUP)), (false, None));
 
     replica.hears(OTHER, term, Message::Appended { last: LogIndex(5), commit: LogIndex(3), has_room: true });
     replica.settle();
@@ -494,7 +495,7 @@ fn what_is_brought_back_is_not_taken_for_written_when_only_a_vote_is() {
     assert_eq!(committed(&replica.events).len(), 4);
 }
 
-/// An entry that makes this the configuration.
+/// A configuration entry.
 fn change(term: u64, voters: &[ReplicaId], voters_outgoing: &[ReplicaId]) -> LogEntry {
     let (voters, voters_outgoing) = (voters.to_vec(), voters_outgoing.to_vec());
     let next = Configuration { voters, voters_outgoing, ..Configuration::default() };
@@ -524,10 +525,10 @@ fn a_learner_that_has_said_nothing_does_not_vote() {
     let new = ReplicaId(14);
     replica.hears(OTHER, term, Message::Appended { last: LogIndex(2), commit: LogIndex(1), has_room: true });
     let voters = || vec![REPLICA, OTHER, THIRD];
-    assert_eq!(replica.host.change(GROUP, voters(), vec![new]), Err(ChangeError::Nowhere { replica: new }));
+    assert_eq!(replica.host.change(GROUP, voters(), vec![new]), Err(ChangeError::UnknownNode { replica: new }));
     replica.host.locate(GROUP, new, NodeId(14));
     replica.host.change(GROUP, voters(), vec![new]).unwrap();
-    assert_eq!(replica.host.change(GROUP, voters(), vec![]), Err(ChangeError::UnderWay));
+    assert_eq!(replica.host.change(GROUP, voters(), vec![]), Err(ChangeError::InProgress));
     replica.settle();
     replica.hears(OTHER, term, Message::Appended { last: LogIndex(3), commit: LogIndex(2), has_room: true });
     replica.settle();
@@ -558,7 +559,7 @@ fn while_members_change_only_who_votes_before_and_after_is_in_sync() {
         replicas
     };
     assert_eq!(in_sync(&mut replica, 5), [OTHER], "all have everything, and answer");
-    // The leader ends the change.
+    // The leader leaves the joint configuration.
     replica.ticks(1);
     replica.settle();
     assert_eq!(in_sync(&mut replica, 6), [OTHER, new]);

@@ -69,7 +69,7 @@ proptest! {
         expected.push(Entry { index, term, kind: EntryKind::Empty, context: Bytes::new(), data: Bytes::new() });
         prop_assert_eq!(committed(&events), expected);
         prop_assert_eq!(events.pop(), Some(Event::Serving { group: GROUP, term }));
-        // And what was written on top is recovered again.
+        // The records written since are recoverable too.
         prop_assert_eq!(paper.recover().unwrap()[0].last_index(), index);
     }
 }

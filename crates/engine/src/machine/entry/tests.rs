@@ -43,7 +43,7 @@ fn commands_come_back() {
 fn batches_that_are_in_the_segments_leave_their_places_and_headers() {
     let batch = |n: u8| External {
         stamp: stamp(n.into(), 300),
-        place: Place { segment: Offset(5), byte: 4096, bytes: 348, crc: n.into() },
+        place: FrameLocation { segment: Offset(5), byte: 4096, bytes: 348, crc: n.into() },
         header: Bytes::from(vec![n; 300]),
     };
     let batches = [batch(1), batch(2)];

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lockgate_storage::disk::DiskResult;
-use lockgate_storage::segment::{ScrubPlace, SegmentError};
+use lockgate_storage::segment::{ScrubPosition, SegmentError};
 use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, CloseReason};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, SubscriptionId};
@@ -285,11 +285,11 @@ impl Readers {
         partition: PartitionId,
         (segment, error): (Option<Offset>, &SegmentError),
         have_others: bool,
-    ) -> (Error, Option<(ScrubPlace, String)>) {
+    ) -> (Error, Option<(ScrubPosition, String)>) {
         let message = format!("cannot read partition {partition} at this position: {error}");
         let (told, place) = match error {
             // What a disk cannot read is as good as damaged, unless it was only for want of means.
-            SegmentError::Disk(error) if !have_others || error.is_want_of_means() => {
+            SegmentError::Disk(error) if !have_others || error.is_resource_exhausted() => {
                 (Error::new(ErrorKind::StorageFailed, message.as_str()), None)
             }
             SegmentError::Disk(_) | SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {

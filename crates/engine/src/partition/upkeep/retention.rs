@@ -27,7 +27,7 @@ impl Partition {
         // A seal that waits behind what has no room would keep retention from making some.
         if self.has_no_room() && self.upkeep.background.take_back(&Done::Sealed) {
             self.upkeep.seals_durable = false;
-            self.log.segments.seal_given_up();
+            self.log.segments.cancel_seal();
         }
         let now = self.clock.for_ages(core.now);
         if let Some(start) = self.log.segments.expire(now, &policy, Some(durable)) {

@@ -1,4 +1,4 @@
-//! Why a journal cannot be used, in an operator's words.
+//! Recovery errors, worded for operators.
 
 use std::fmt;
 
@@ -6,58 +6,58 @@ use crate::disk::{DiskError, Path};
 use crate::journal::format::FORMAT_VERSION;
 use crate::journal::{ConfigError, JournalIdentity, JournalKind, Sequence};
 
-/// Something that was confirmed is not there any more, or cannot be believed.
+/// Confirmed data that is missing or corrupt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
     /// The file.
     pub file: Path,
-    /// Where in it.
+    /// The offset in the file.
     pub offset: u64,
-    /// What was found there, and what should have been.
+    /// The defect: found versus expected.
     pub what: String,
-    /// What that cost.
+    /// The records lost.
     pub lost: Lost,
 }
 
-/// What damage cost.
+/// The records lost to damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lost {
     /// No record is missing.
     Nothing,
     /// These records, the last one included.
     Records(Sequence, Sequence),
-    /// This one and those behind it, nobody knows how many.
+    /// This record and an unknown number after it.
     From(Sequence),
 }
 
-/// Why recovery refused.
+/// Why recovery failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RecoveryError {
-    /// The configuration does not hold together.
+    /// The configuration is invalid.
     Config(ConfigError),
     /// The disk failed.
     Disk(DiskError),
-    /// A journal of somebody else.
+    /// The journal has another owner or kind.
     WrongOwner {
         /// The file.
         file: Path,
-        /// Whose it is.
+        /// The owner and kind in the file.
         found: (JournalIdentity, JournalKind),
-        /// Whose it should be.
+        /// The expected owner and kind.
         expected: (JournalIdentity, JournalKind),
     },
-    /// Written by a version that this one does not know.
+    /// The format version is unknown.
     UnknownVersion {
         /// The file.
         file: Path,
         /// Its format version.
         found: u32,
     },
-    /// Something confirmed is lost, and nobody can go on without it.
+    /// Confirmed data is lost, and the node cannot continue without it.
     Damage(Damage),
 }
 
-const WHAT_TO_DO: &str = "Keep the files as they are, and restore the data directory from a backup";
+const REMEDY: &str = "Keep the files as they are, and restore the data directory from a backup";
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -85,7 +85,7 @@ impl fmt::Display for RecoveryError {
                 "{file} has journal format version {found}, this release supports version {FORMAT_VERSION}: run the \
                  release that wrote it"
             ),
-            Self::Damage(damage) => write!(f, "{damage}. {WHAT_TO_DO}"),
+            Self::Damage(damage) => write!(f, "{damage}. {REMEDY}"),
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What is in the directory: the journal files in order, each with what is wrong with it as a whole, and the prepared files.
+//! Lists a journal's directory: the journal files in order, with their file-level faults, and the prepared files.
 //!
-//! Refuses what is not this journal's. What a crash cannot have left is a *fault*: files are opened and removed one at a
-//! time, each step made durable before the next.
+//! Files of another journal are rejected. A *fault* is a state that no crash can leave, given that files are opened and
+//! removed one at a time and each step is durable before the next.
 
 use super::error::{Damage, Lost, RecoveryError};
 use super::scan::{self, FileView};
@@ -11,20 +11,20 @@ use crate::journal::{JournalConfig, Sequence};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// No journal counts its files and starts further than this: what says so is damaged, and counting on cannot overflow.
+/// The largest plausible file number, sequence or epoch. A larger one is damage, so incrementing cannot overflow.
 const NUMBER_MAX: u64 = u64::MAX / 2;
 
 /// A journal file that may hold records.
 pub(super) struct FoundFile {
     pub(super) path: Path,
-    /// How many there are to be read.
+    /// The readable size.
     pub(super) bytes: u64,
-    /// The numbers of its name.
+    /// The numbers in its name.
     pub(super) number: u64,
     pub(super) first_sequence: u64,
-    /// The header and its CRC, with which the chain starts; `None` if it cannot be believed.
+    /// The header and its CRC, with which the chain starts; `None` if it is invalid.
     pub(super) header: Option<(FileHeader, u32)>,
-    /// What is wrong with the file as a whole, and where.
+    /// A file-level fault: its offset and description.
     pub(super) fault: Option<(u64, String)>,
 }
 
@@ -38,27 +38,27 @@ pub(super) struct FreeFile {
 pub(super) struct Inventory {
     /// In order of their numbers.
     pub(super) files: Vec<FoundFile>,
-    /// Files that were freed before, whose removal got lost.
+    /// Files that were freed, but whose removal was not durable.
     pub(super) freed: Vec<FoundFile>,
-    /// Files before this one are not needed, say those behind a gap in the numbers; 1 if there is no gap.
+    /// The oldest needed file, as declared by the files after a gap in the numbers; 1 if there is no gap.
     pub(super) needed: u64,
-    /// The newest file, if it was made and never used.
+    /// The newest file, if it was created but never used.
     pub(super) unused: Option<FoundFile>,
     /// In order of their numbers.
     pub(super) free: Vec<FreeFile>,
 }
 
 impl Inventory {
-    /// What the next file begins with; nothing limits the last one.
+    /// The next file's first sequence; unlimited for the last file.
     pub(super) fn limit(&self, index: usize) -> u64 {
         self.files.get(index + 1).map_or(u64::MAX, |next| next.first_sequence)
     }
 }
 
 impl FoundFile {
-    /// Whether nobody knows what came behind `offset`, the end of what is there: the file is short, or has neither a header
-    /// nor a write.
-    pub(super) fn has_lost_its_end(&self, offset: u64) -> bool {
+    /// Whether the contents after `offset`, the end of the valid data, are unknown: the file is short, or has neither a
+    /// header nor a write.
+    pub(super) fn has_lost_tail(&self, offset: u64) -> bool {
         self.fault.is_some() && (self.header.is_some() || offset == BLOCK)
     }
 }
@@ -69,7 +69,7 @@ pub(super) fn take(disk: &dyn Disk, config: &JournalConfig) -> Result<Inventory,
         other => other?,
     };
     if entries.is_empty() {
-        // One that is there may have been made by a process that did not live to sync its name.
+        // It may already exist, created by a process that died before syncing its name.
         disk.create_directory(&config.directory)?;
     }
     let mut named = Vec::new();
@@ -110,7 +110,7 @@ pub(super) fn take(disk: &dyn Disk, config: &JournalConfig) -> Result<Inventory,
     Ok(Inventory { files, freed, needed, unused, free })
 }
 
-/// How a file's writes are looked at.
+/// A view for scanning a file's writes.
 pub(super) fn view<'a>(disk: &'a dyn Disk, config: &JournalConfig, file: &'a FoundFile) -> FileView<'a> {
     FileView {
         disk,
@@ -131,7 +131,7 @@ fn check_name(number: u64, first_sequence: u64, path: &Path) -> Result<(), Recov
     Err(Damage { file: path.clone(), offset: 0, what, lost: Lost::From(Sequence(1)) }.into())
 }
 
-/// Reads a file's header. `Ok(Err)` says what is wrong with one that cannot be believed.
+/// Reads a file's header. `Ok(Err)` describes an invalid one.
 fn open(
     disk: &dyn Disk,
     config: &JournalConfig,
@@ -153,7 +153,7 @@ fn open(
     if (number, first) != (file.number, file.first_sequence) {
         return Ok(Err(format!("its header says file {number} from record {first}, which does not match its name")));
     }
-    // A file that was taken over has the writes of the start that did it, and no crash leaves an older header before them.
+    // A rewritten file has the writes of the rewriting incarnation, and no crash leaves an older header before them.
     let epoch = scan::first_epoch(&view(disk, config, file))?;
     if epoch.is_some_and(|epoch| epoch > header.epoch) {
         return Ok(Err(format!(
@@ -164,7 +164,7 @@ fn open(
     Ok(Ok((header, chain)))
 }
 
-/// Finds what no crash leaves: files are made whole, and opened one after another.
+/// Detects states that no crash leaves: files are created at full size, and opened in order.
 fn check_size_and_place(file: &mut FoundFile, previous: Option<&FoundFile>) {
     let Some((header, _)) = &file.header else { return };
     if file.bytes < header.file_bytes {
@@ -179,9 +179,8 @@ fn check_size_and_place(file: &mut FoundFile, previous: Option<&FoundFile>) {
     }
 }
 
-/// Takes out the files before a gap in the numbers, if something behind it says that nobody needed them any more: files are
-/// freed one after another, but the removal of one may get lost although that of a later one did not.
-/// Gives them, and the file that is said to be the first one needed.
+/// Removes and returns the files before a gap in the numbers, if a later file declares them unneeded. Files are freed
+/// in order, but one removal can be lost while a later one persists. Also returns the declared oldest needed file.
 fn freed(
     disk: &dyn Disk,
     config: &JournalConfig,

@@ -1,7 +1,7 @@
-//! Making the decision last: what counts is durable, what was cut is zero, what was never used is gone.
+//! Makes recovery's decision durable: syncs the valid records, zeroes the torn tail, and removes unused files.
 //!
-//! Any of this may be interrupted by the next crash: each step only makes void what was void, so the next recovery decides
-//! the same.
+//! A crash may interrupt any step. Each one only erases data that was already invalid, so the next recovery reaches the
+//! same decision.
 
 use bytes::Bytes;
 
@@ -13,18 +13,18 @@ use crate::disk::{Disk, DiskResult, Path};
 use crate::journal::JournalConfig;
 use crate::journal::format::BLOCK_BYTES;
 
-/// How many zeros are written at once.
+/// The chunk size for writing zeros.
 const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 
-/// Files that do not count and tell something.
+/// Files without valid records that are kept as evidence.
 pub(super) struct Keeps {
-    /// The newest one, which was never used: it tells of damage before it.
+    /// The newest, unused file, which reveals damage before it.
     pub(super) unused: bool,
-    /// Those that were freed before: the gap behind them has who reads the journal look for what says so.
+    /// Already freed files: the gap after them makes recovery scan ahead for the declaration that frees them.
     pub(super) freed: bool,
 }
 
-/// What `keeps` stays, as the next start needs it to decide the same.
+/// Repairs the journal. The files in `keeps` stay, since the next recovery needs them to reach the same decision.
 pub(super) fn repair(
     disk: &dyn Disk,
     config: &JournalConfig,
@@ -38,7 +38,7 @@ pub(super) fn repair(
         cuts.push(remove(disk, config, &file.path, file.bytes, why)?);
     }
     if let Some(unused) = inventory.unused.as_ref().filter(|_| !keeps.unused) {
-        let (_, what) = unused.fault.as_ref().expect("that is why it is unused");
+        let (_, what) = unused.fault.as_ref().expect("an unused file has a header fault");
         cuts.push(remove(disk, config, &unused.path, unused.bytes, format!("created but never used: {what}"))?);
     }
     for index in end.removed(inventory) {
@@ -52,9 +52,9 @@ pub(super) fn repair(
         zero(disk, &file.path, tail.offset, bytes)?;
         cuts.push(Cut { file: file.path.clone(), offset: tail.offset, bytes, why: tail.why.clone() });
     }
-    // A process may have died, or a sync failed, between a write and its sync. Writing the same bytes again makes the sync
-    // below mean something even where the kernel gave up on them; where they are durable nothing changes.
-    for write in &end.doubtful {
+    // The process may have died, or a sync failed, after a write. Rewriting the same bytes dirties their pages again,
+    // so the sync below covers them even if the kernel gave up on them. Bytes that were durable do not change.
+    for write in &end.unsynced {
         let path = &inventory.files[write.file].path;
         let bytes = disk.read(path, write.offset, usize::try_from(write.bytes).unwrap_or(usize::MAX))?;
         disk.write(path, write.offset, &[bytes])?;
@@ -67,8 +67,8 @@ pub(super) fn repair(
     Ok(cuts)
 }
 
-/// Keeps one prepared file of the right size, with whatever is in it: bytes of an earlier life never count. Its end is
-/// written again, so that its size is durable even if the one who made it did not get that far.
+/// Keeps one prepared file of the right size, regardless of its contents: stale bytes are never valid. Its last block
+/// is rewritten, so that its size is durable even if its creator died first.
 pub(super) fn tidy_free_files(
     disk: &dyn Disk,
     config: &JournalConfig,
@@ -82,12 +82,12 @@ pub(super) fn tidy_free_files(
     let Some(path) = keep.cloned() else { return Ok(None) };
     let last = config.file_bytes - BLOCK_BYTES as u64;
     zero(disk, &path, last, BLOCK_BYTES as u64)?;
-    // One that was only made has no header.
+    // A newly created file has no header.
     let reused = disk.read(&path, 0, BLOCK_BYTES)?.iter().any(|byte| *byte != 0);
     Ok(Some(Free { path, reused, bytes: config.file_bytes }))
 }
 
-/// One at a time and durably, so that a crash leaves no gap in the files' numbers.
+/// Removes one file durably, so that a crash leaves no gap in the file numbers.
 fn remove(disk: &dyn Disk, config: &JournalConfig, file: &Path, bytes: u64, why: String) -> DiskResult<Cut> {
     disk.remove(file)?;
     disk.sync_directory(&config.directory)?;

@@ -1,5 +1,5 @@
-//! Looking at one file: the write at an offset, record by record, and the writes that may stand behind a bad place.
-//! Says what is there; what follows from it is decided in `walk`.
+//! Scans one file: the write at an offset, record by record, and the writes after an invalid region. `walk` draws the
+//! conclusions.
 
 use bytes::Bytes;
 
@@ -10,27 +10,27 @@ use crate::journal::format::{
 };
 use crate::journal::{RecordKind, Sequence};
 
-/// How much is read at once when looking for later writes.
+/// The read size when scanning for later writes.
 const SCAN_CHUNK_BYTES: usize = 256 * BLOCK_BYTES;
 
-/// Bodies below this size are copied out of what was read.
+/// Bodies below this size are copied out of the read buffer.
 const COPY_BELOW_BYTES: usize = BLOCK_BYTES;
 
-/// A file, and which writes in it count.
+/// A file, with the values that identify its writes.
 pub(super) struct FileView<'a> {
     pub(super) disk: &'a dyn Disk,
     pub(super) path: &'a Path,
     pub(super) bytes: u64,
     pub(super) salt: u32,
     pub(super) file_sequence: u64,
-    /// The start that opened the file; `None` if its header cannot say.
+    /// The incarnation that opened the file; `None` if its header is invalid.
     pub(super) epoch: Option<u64>,
-    /// Whether bytes that are no write of the file's may be left of an earlier life.
+    /// Whether the file was recycled, and may hold stale bytes.
     pub(super) reused: bool,
 }
 
 impl FileView<'_> {
-    /// The header at `offset`, if it is one of this file: not a leftover of the file's earlier life, not misplaced.
+    /// The write header at `offset`, unless it is misplaced or a stale one from before the file was recycled.
     fn header_of(&self, bytes: &[u8], offset: u64) -> Option<WriteHeader> {
         let header = WriteHeader::decode(bytes, self.salt)?;
         let ours = header.file_sequence == self.file_sequence
@@ -39,8 +39,8 @@ impl FileView<'_> {
         ours.then_some(header)
     }
 
-    /// Where what stands in a block ends, if anything of the file's present life may be there: the block's last byte that is
-    /// not zero, or in a file that was used before the end of the write that begins there.
+    /// The end of the possibly current data in a block: after its last nonzero byte or, in a recycled file, the end of
+    /// the write that starts there.
     fn end_of(&self, block: &[u8], at: u64, header: Option<&WriteHeader>) -> Option<u64> {
         if self.reused {
             return header.map(|header| at.saturating_add(header.padded_bytes()).min(self.bytes));
@@ -48,30 +48,30 @@ impl FileView<'_> {
         block.iter().rposition(|byte| *byte != 0).map(|last| at + last as u64 + 1)
     }
 
-    /// The bytes at `offset`, as many as are read at once; none at the end.
+    /// Reads one chunk at `offset`; empty at the end of the file.
     fn chunk(&self, offset: u64) -> DiskResult<Bytes> {
         let left = self.bytes.saturating_sub(offset).min(SCAN_CHUNK_BYTES as u64);
         self.disk.read(self.path, offset, left as usize)
     }
 }
 
-/// The start that the first write is of, whichever start the file's header is of.
+/// The epoch of the file's first write. Pass a view without an epoch to accept any.
 pub(super) fn first_epoch(view: &FileView<'_>) -> DiskResult<Option<u64>> {
     let block = view.disk.read(view.path, BLOCK_BYTES as u64, BLOCK_BYTES)?;
     Ok(view.header_of(&block, BLOCK_BYTES as u64).map(|header| header.epoch))
 }
 
-/// What stands at the place of a write.
+/// The contents at a write's expected offset.
 pub(super) enum Found {
-    /// A write, all of it.
+    /// A complete write, with its records and the chain's value after them.
     Write(WriteHeader, Vec<RecoveredRecord>, u32),
-    /// No whole write: a tear can look like this, and so can rot. With the header, if that much is there.
+    /// An incomplete write, either torn or corrupt. Includes the header if that is valid.
     Broken(Option<WriteHeader>, String),
-    /// Checksums are right and the contents are not: no crash leaves that.
+    /// Valid checksums over invalid contents, which no crash leaves.
     Contradiction(String),
 }
 
-/// Why records of a write do not count.
+/// Why a write's records are invalid.
 #[derive(Debug)]
 pub(in crate::journal) enum RecordsFault {
     Broken(String),
@@ -159,15 +159,15 @@ pub(in crate::journal) fn records(
     Err(RecordsFault::Contradiction(format!("{} bytes follow the last of {} records", rest.len(), header.count)))
 }
 
-/// The next write behind a place where the chain does not go on.
+/// The next write after a break in the chain.
 pub(super) struct NextWrite {
-    /// Where it is, and its header.
+    /// Its offset and header.
     pub(super) write: Option<(u64, WriteHeader)>,
-    /// Behind the last byte before it that may be of this life; the place itself if there is none.
+    /// The end of the possibly current data scanned so far; the starting offset if there is none.
     pub(super) end: u64,
 }
 
-/// Looks at everything from `offset` on, for a write from `writes_from` on.
+/// Scans from `offset` for the first write at or after `writes_from`.
 pub(super) fn next_write(view: &FileView<'_>, offset: u64, writes_from: u64) -> DiskResult<NextWrite> {
     let mut next = NextWrite { write: None, end: offset };
     each_block(view, offset, &mut |at, block| {
@@ -179,17 +179,17 @@ pub(super) fn next_write(view: &FileView<'_>, offset: u64, writes_from: u64) -> 
     Ok(next)
 }
 
-/// What stands behind a place where the chain does not go on, to the file's end.
+/// A summary of a file from a break in the chain to its end.
 pub(super) struct Beyond {
-    /// The highest record that a write states as synced; 0 if there is no write.
+    /// The highest record that a write declares synced; 0 if there is no write.
     pub(super) synced: u64,
-    /// The highest file that a write states as the oldest one needed; 0 if there is no write.
+    /// The highest oldest-needed file that a write declares; 0 if there is no write.
     pub(super) oldest_file: u64,
-    /// Behind the last byte that may be of this life; the place itself if there is none.
+    /// The end of the possibly current data; the starting offset if there is none.
     pub(super) end: u64,
 }
 
-/// Looks at everything from `offset` on, for writes from `writes_from` on.
+/// Scans from `offset` to the end, considering the writes at or after `writes_from`.
 pub(super) fn beyond(view: &FileView<'_>, offset: u64, writes_from: u64) -> DiskResult<Beyond> {
     let mut found = Beyond { synced: 0, oldest_file: 0, end: offset };
     each_block(view, offset, &mut |at, block| {
@@ -204,7 +204,7 @@ pub(super) fn beyond(view: &FileView<'_>, offset: u64, writes_from: u64) -> Disk
     Ok(found)
 }
 
-/// Gives each block from `offset` on, until one is the last that is wanted.
+/// Visits each block from `offset` on, until `is_last` returns true.
 fn each_block(view: &FileView<'_>, offset: u64, is_last: &mut dyn FnMut(u64, &[u8]) -> bool) -> DiskResult<()> {
     let mut at = offset;
     loop {

@@ -1,11 +1,11 @@
-//! Following the chain through all files, and deciding where it does not go on: an end, a torn tail, or damage.
+//! Follows the CRC chain through all files, and classifies each break as the end, a torn tail, or damage.
 //!
-//! The one rule behind every decision: a record that anything later states as synced was confirmed, so if it is not there
-//! it is damage; a record that nothing states was confirmed to nobody, so it may be cut. Writes of a synced journal
-//! always state what was before them; those of a buffered one state what a sync has covered.
+//! One rule decides. A record that a later write or header declares synced was confirmed, so its absence is damage. Any
+//! other record was never confirmed, and may be truncated. A synced journal's writes always declare all earlier
+//! records; a buffered journal's declare those that a sync has covered.
 //!
-//! Behind damage the walk goes on with the next write that can be believed, of which every header can be verified alone.
-//! What that means for the groups is with [`Doubts`].
+//! After damage the walk resumes at the next valid write, whose header can be verified alone. [`SuspectGroups`] tracks
+//! the consequences for the groups.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,15 +14,15 @@ use lockgate_wire::GroupId;
 use super::error::{Damage, Lost, RecoveryError};
 use super::inventory::{self, FoundFile, Inventory};
 use super::scan::{self, Found};
-use super::{Doubts, RecoveredRecord};
+use super::{RecoveredRecord, SuspectGroups};
 use crate::disk::Disk;
 use crate::journal::format::{BLOCK_BYTES, WriteHeader};
 use crate::journal::{JournalConfig, JournalKind, RecordKind, Sequence};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// So many places of damage are told; all count.
-const DAMAGES_TOLD: usize = 16;
+/// The most damage sites that are reported. Further ones still take effect.
+const REPORTED_DAMAGES_MAX: usize = 16;
 
 pub(super) struct Walk<'a> {
     disk: &'a dyn Disk,
@@ -35,30 +35,31 @@ pub(super) struct Walk<'a> {
     pub(super) bytes: u64,
     /// The file whose last write is an end mark, if that is the last write of all.
     pub(super) end_mark: Option<usize>,
-    /// Where the chain stands: the file, the place behind its last write that counts, the chain's value.
+    /// The end of the chain: the file index, the offset after its last valid write, and the chain's value.
     pub(super) chain_end: Option<(usize, u64, u32)>,
-    /// Files before this one are not needed, says whatever came last.
+    /// The oldest needed file, by the latest declaration.
     pub(super) oldest_needed: u64,
-    /// What of that the walk has come to. The rest was found by looking ahead, and may be in what is cut.
+    /// The same for the declarations that the walk has reached. Later ones were found by scanning ahead, and may be in
+    /// a torn tail.
     pub(super) reached_needed: u64,
-    /// The highest start that any file or write is of.
+    /// The highest epoch of any file or write.
     pub(super) epoch: u64,
-    /// Whether everything behind the first damage was looked at for what is needed.
-    has_looked: bool,
-    /// Whether files were passed over that nobody needs.
+    /// Whether the files after the first damage were scanned for declarations.
+    has_scanned_ahead: bool,
+    /// Whether unneeded files were skipped.
     pub(super) has_skipped: bool,
     pub(super) damages: Vec<Damage>,
-    pub(super) doubts: Doubts,
+    pub(super) suspects: SuspectGroups,
     /// The last file in which records are missing; 0 if there is none.
     pub(super) gap_in: u64,
-    /// Writes that nothing has stated as synced yet.
-    doubtful: VecDeque<Doubtful>,
-    /// The highest record that what was read so far states as synced: beyond what was read, in a file that was taken over.
-    stated: u64,
+    /// Writes that are not declared synced yet.
+    unsynced: VecDeque<UnsyncedWrite>,
+    /// The highest record declared synced so far. In a rewritten file it can be ahead of the walk.
+    declared: u64,
 }
 
-/// A write that counts although it may not be durable yet.
-pub(super) struct Doubtful {
+/// A valid write that may not be durable yet.
+pub(super) struct UnsyncedWrite {
     pub(super) file: usize,
     pub(super) offset: u64,
     pub(super) bytes: u64,
@@ -67,22 +68,22 @@ pub(super) struct Doubtful {
 
 /// Where the log ends.
 pub(super) struct LogEnd {
-    /// What must be made durable before anybody relies on it.
-    pub(super) doubtful: VecDeque<Doubtful>,
+    /// Writes that must be synced before they are relied on.
+    pub(super) unsynced: VecDeque<UnsyncedWrite>,
     pub(super) tail: Option<Tail>,
 }
 
-/// From here on nothing counts: to the end of this file, and no later file.
+/// A torn tail: the rest of this file and all later files are invalid.
 pub(super) struct Tail {
     pub(super) file: usize,
     pub(super) offset: u64,
-    /// Behind the last byte of the file that is not zero.
+    /// The offset after the file's last nonzero byte.
     pub(super) end: u64,
     pub(super) why: String,
 }
 
 impl LogEnd {
-    /// The files that no longer count, newest first.
+    /// The files to remove, newest first.
     pub(super) fn removed(&self, inventory: &Inventory) -> impl Iterator<Item = usize> + use<> {
         let files = inventory.files.len();
         let kept = self.tail.as_ref().map_or(files, |tail| tail.file + 1);
@@ -90,47 +91,47 @@ impl LogEnd {
     }
 }
 
-/// A place where the chain does not go on.
+/// A break in the chain.
 struct Stop {
     offset: u64,
     why: String,
-    /// Writes from here on may say more.
+    /// The offset from which to scan for later writes.
     behind: u64,
-    /// What goes on from here, if the next write does.
+    /// The chain's state at the break.
     chain: Chain,
 }
 
-/// Which write would follow.
+/// Which write can continue the chain.
 #[derive(Clone, Copy)]
 enum Chain {
-    /// None: what stands here breaks it.
+    /// None: the write here is broken.
     Broken,
-    /// One that states this value. Only marks can have stood before it.
+    /// One that starts with this value. Only marks can be missing before it.
     At(u32),
-    /// The first one: the value in the file's header is lost.
+    /// The first one found, since the value in the file's header is lost.
     Unknown,
-    /// None, and no crash leaves that.
+    /// None, and no crash can have caused the break.
     Contradicted,
 }
 
-/// Where the walk goes behind a file.
+/// Where the walk continues after a file.
 enum Next {
-    /// To the next one.
+    /// At the next file.
     File,
-    /// Nobody needs it, nor any other before this one.
+    /// At this file, since all earlier ones are unneeded.
     Needed(usize),
     /// Nowhere: the log has ended.
     End(Tail),
 }
 
-/// What a stop is.
+/// The classification of a break.
 enum Decision {
-    /// The end of what this file has.
+    /// The end of this file's data.
     End,
-    /// It goes on here, and nothing is missing.
-    GoesOn(u64, u32),
+    /// The chain continues at this offset and value, and no record is missing.
+    Continues(u64, u32),
     Torn(Tail),
-    /// Damage; everything up to this record was confirmed, if anybody says so.
+    /// Damage, with the last record declared synced, if any.
     Damage(Option<u64>),
 }
 
@@ -153,17 +154,17 @@ impl<'a> Walk<'a> {
             oldest_needed: 1,
             reached_needed: 1,
             epoch: 0,
-            has_looked: false,
+            has_scanned_ahead: false,
             has_skipped: false,
             damages: Vec::new(),
-            doubts: Doubts::default(),
+            suspects: SuspectGroups::default(),
             gap_in: 0,
-            doubtful: VecDeque::new(),
-            stated: 0,
+            unsynced: VecDeque::new(),
+            declared: 0,
         }
     }
 
-    /// Hands out every record that counts.
+    /// Emits every valid record.
     pub(super) fn all(&mut self, inventory: &Inventory) -> Result<LogEnd, RecoveryError> {
         let files = &inventory.files;
         self.expected = files.first().map_or(1, |file| file.first_sequence);
@@ -177,9 +178,9 @@ impl<'a> Walk<'a> {
                 self.now_needed(header.oldest_file);
                 self.now_synced(header.synced);
             }
-            if index > 0 && !follows(&files[index - 1], file) && !self.is_told(file) {
+            if index > 0 && !follows(&files[index - 1], file) && !self.is_reported(file) {
                 if self.first_needed(inventory, index - 1)? == Some(index) {
-                    self.begin_with(file);
+                    self.restart_at(file);
                     begin = index;
                 } else {
                     self.damaged(file, 0, out_of_order(&files[index - 1], file), Lost::Nothing);
@@ -191,7 +192,7 @@ impl<'a> Walk<'a> {
             match self.file(inventory, index)? {
                 Next::File => index += 1,
                 Next::Needed(needed) => {
-                    self.begin_with(&files[needed]);
+                    self.restart_at(&files[needed]);
                     (index, begin) = (needed, needed);
                 }
                 Next::End(torn) => {
@@ -209,12 +210,12 @@ impl<'a> Walk<'a> {
                 next => Lost::Records(Sequence(1), Sequence(next - 1)),
             };
             self.damaged(first, 0, what, lost);
-            self.doubts.gap_at_the_front();
+            self.suspects.gap_at_the_front();
         }
-        Ok(LogEnd { doubtful: std::mem::take(&mut self.doubtful), tail })
+        Ok(LogEnd { unsynced: std::mem::take(&mut self.unsynced), tail })
     }
 
-    /// Reads one file from end to end, past what is damaged in it.
+    /// Reads one whole file, skipping damage.
     fn file(&mut self, inventory: &Inventory, index: usize) -> Result<Next, RecoveryError> {
         let file = &inventory.files[index];
         let mut stop = match &file.header {
@@ -225,12 +226,12 @@ impl<'a> Walk<'a> {
             let place = match self.decide(inventory, index, &stop)? {
                 Decision::End => return Ok(Next::File),
                 Decision::Torn(tail) => return Ok(Next::End(tail)),
-                Decision::GoesOn(offset, chain) => Some((offset, chain)),
-                Decision::Damage(stated) => {
+                Decision::Continues(offset, chain) => Some((offset, chain)),
+                Decision::Damage(declared) => {
                     if let Some(needed) = self.first_needed(inventory, index)? {
                         return Ok(Next::Needed(needed));
                     }
-                    self.go_on_behind(inventory, index, stop, stated)?
+                    self.resume_after_damage(inventory, index, stop, declared)?
                 }
             };
             let Some((offset, chain)) = place else { return Ok(Next::File) };
@@ -238,10 +239,11 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The first file that is needed, if something behind a damaged one says that this is not: then its damage is nobody's.
+    /// The first needed file, if a later declaration shows that the damaged one is unneeded. Its damage then affects no
+    /// group.
     fn first_needed(&mut self, inventory: &Inventory, damaged: usize) -> Result<Option<usize>, RecoveryError> {
-        let looked = std::mem::replace(&mut self.has_looked, true);
-        for file in inventory.files[damaged..].iter().filter(|_| !looked) {
+        let scanned = std::mem::replace(&mut self.has_scanned_ahead, true);
+        for file in inventory.files[damaged..].iter().filter(|_| !scanned) {
             let header = file.header.as_ref().map_or(0, |(header, _)| header.oldest_file);
             let written = scan::beyond(&inventory::view(self.disk, self.config, file), BLOCK, BLOCK)?.oldest_file;
             self.oldest_needed = self.oldest_needed.max(header).max(written);
@@ -250,17 +252,17 @@ impl<'a> Walk<'a> {
         Ok(first.filter(|first| *first > damaged))
     }
 
-    /// As if the files before this one were gone already.
-    fn begin_with(&mut self, first: &FoundFile) {
+    /// Resets the walk as if the files before `first` were already removed.
+    fn restart_at(&mut self, first: &FoundFile) {
         self.expected = first.first_sequence;
         self.counters.clear();
         self.damages.clear();
-        (self.doubts, self.gap_in, self.doubtful) = (Doubts::default(), 0, VecDeque::new());
+        (self.suspects, self.gap_in, self.unsynced) = (SuspectGroups::default(), 0, VecDeque::new());
         self.has_skipped = true;
     }
 
-    /// Follows the chain from a place until it does not go on. Records that the next file begins with, and later ones, were
-    /// cut here once and stay so.
+    /// Follows the chain from an offset to its next break. Records at or above the next file's first sequence were
+    /// truncated by an earlier recovery, and stay invalid.
     fn follow(
         &mut self,
         inventory: &Inventory,
@@ -288,7 +290,7 @@ impl<'a> Walk<'a> {
                     offset += header.padded_bytes();
                     continue;
                 }
-                // The bad write ends where its header says: what its records hold is not looked at.
+                // Skip the broken write by its header's length, without scanning its record bodies.
                 Found::Broken(Some(header), why) => (why, header.padded_bytes(), Chain::Broken),
                 Found::Broken(None, why) => (why, BLOCK, Chain::At(chain)),
                 Found::Contradiction(why) => (why, BLOCK, Chain::Contradicted),
@@ -308,16 +310,16 @@ impl<'a> Walk<'a> {
         for record in &records {
             let (group, counter) = (record.group, record.counter);
             let before = self.counters.insert(group, counter);
-            if !self.doubts.record(group, before, counter) {
+            if !self.suspects.record(group, before, counter) {
                 let what = format!(
                     "record {} is number {counter} of group {group}, which is out of sequence",
                     record.sequence
                 );
                 self.damaged(file, offset, what, Lost::Nothing);
             }
-            // Nobody needs what a removed replica had; the next one of its group begins with nothing.
+            // A removed replica's records are unneeded, and its successor starts empty.
             if matches!(record.kind, RecordKind::Accepted | RecordKind::Removed) {
-                self.doubts.accepted(group);
+                self.suspects.accepted(group);
             }
         }
         self.now_needed(header.oldest_file);
@@ -327,7 +329,7 @@ impl<'a> Walk<'a> {
         self.end_mark = header.is_end().then_some(index);
         self.records += u64::from(header.count);
         self.bytes += records.iter().map(|record| record.body.len() as u64).sum::<u64>();
-        self.doubtful.push_back(Doubtful {
+        self.unsynced.push_back(UnsyncedWrite {
             file: index,
             offset,
             bytes: header.padded_bytes(),
@@ -342,13 +344,13 @@ impl<'a> Walk<'a> {
     }
 
     fn now_synced(&mut self, synced: u64) {
-        self.stated = self.stated.max(synced);
-        while self.doubtful.front().is_some_and(|write| write.last <= synced) {
-            self.doubtful.pop_front();
+        self.declared = self.declared.max(synced);
+        while self.unsynced.front().is_some_and(|write| write.last <= synced) {
+            self.unsynced.pop_front();
         }
     }
 
-    /// The chain ends in `files[index]`, and what follows does not go on from there.
+    /// Classifies a break in the chain in `files[index]`.
     fn decide(&self, inventory: &Inventory, index: usize, stop: &Stop) -> Result<Decision, RecoveryError> {
         let (file, later) = (&inventory.files[index], &inventory.files[index + 1..]);
         let limit = inventory.limit(index);
@@ -360,58 +362,58 @@ impl<'a> Walk<'a> {
         }
         let view = inventory::view(self.disk, self.config, file);
         let next = scan::next_write(&view, stop.offset, stop.behind)?;
-        let (mut stated, mut end) = (self.stated, next.end);
+        let (mut declared, mut end) = (self.declared, next.end);
         if let Some((offset, next)) = next.write {
-            let goes_on = match stop.chain {
+            let continues = match stop.chain {
                 Chain::At(chain) => next.chain == chain,
                 Chain::Unknown => true,
                 Chain::Broken | Chain::Contradicted => false,
             };
-            if goes_on && next.first_sequence == self.expected {
-                return Ok(Decision::GoesOn(offset, next.chain));
+            if continues && next.first_sequence == self.expected {
+                return Ok(Decision::Continues(offset, next.chain));
             }
-            // Only if it does not say it alone, everything behind it is looked at.
+            // Scan the rest only if this write's declaration does not already prove damage.
             if next.synced >= self.expected {
                 return Ok(Decision::Damage(Some(next.synced)));
             }
             let beyond = scan::beyond(&view, stop.offset, stop.behind)?;
-            (stated, end) = (stated.max(beyond.synced), beyond.end);
+            (declared, end) = (declared.max(beyond.synced), beyond.end);
         }
         for file in later {
             let beyond = scan::beyond(&inventory::view(self.disk, self.config, file), BLOCK, BLOCK)?;
             let header = file.header.as_ref().map_or(0, |(header, _)| header.synced);
-            stated = stated.max(header).max(beyond.synced);
+            declared = declared.max(header).max(beyond.synced);
         }
         if let (Some(unused), JournalKind::Synced) = (&inventory.unused, self.config.kind) {
-            stated = stated.max(unused.first_sequence - 1);
+            declared = declared.max(unused.first_sequence - 1);
         }
-        if stated >= self.expected {
-            return Ok(Decision::Damage(Some(stated)));
+        if declared >= self.expected {
+            return Ok(Decision::Damage(Some(declared)));
         }
         let is_ended = self.end_mark == Some(index);
-        if later.is_empty() && !is_ended && file.has_lost_its_end(stop.offset) {
+        if later.is_empty() && !is_ended && file.has_lost_tail(stop.offset) {
             return Ok(Decision::Damage(None));
         }
-        // Nothing was ever begun behind an end mark: what is there was there before.
+        // No write ever follows an end mark, so any bytes there are stale.
         let torn = end > stop.offset && !is_ended;
         if !torn && later.is_empty() {
             return Ok(Decision::End);
         }
-        // What would be cut may be what tells of damage before it, or alone says that it is in a file that nobody needs:
-        // everything stays where it is, or the next start would decide otherwise.
+        // The tail may be the evidence of earlier damage, or the only declaration that the damaged file is unneeded.
+        // Keep it, or the next recovery would decide differently.
         if !self.damages.is_empty() || self.reached_needed < self.oldest_needed {
             return Ok(if later.is_empty() { Decision::End } else { Decision::Damage(None) });
         }
         Ok(Decision::Torn(Tail { file: index, offset: stop.offset, end, why: stop.why.clone() }))
     }
 
-    /// Notes damage and finds where the journal goes on: in this file, or (`None`) with the next one.
-    fn go_on_behind(
+    /// Records damage, and finds where the journal continues: in this file, or (`None`) in the next.
+    fn resume_after_damage(
         &mut self,
         inventory: &Inventory,
         index: usize,
         stop: Stop,
-        stated: Option<u64>,
+        declared: Option<u64>,
     ) -> Result<Option<(u64, u32)>, RecoveryError> {
         let (file, next_file) = (&inventory.files[index], inventory.files.get(index + 1));
         let limit = inventory.limit(index);
@@ -427,10 +429,10 @@ impl<'a> Walk<'a> {
         let next = match (&resumed, next_file) {
             (Some((_, header)), _) => Some(header.first_sequence),
             (None, Some(next)) => Some(next.first_sequence),
-            // Behind what nobody can read, numbers go on with those of the file that was made for what came next.
+            // After an unreadable end, continue at the first sequence of the unused file that was created to follow it.
             (None, None) => {
                 let made_for = inventory.unused.as_ref().map(|unused| unused.first_sequence);
-                stated.map(|stated| stated + 1).max(made_for.filter(|next| *next > self.expected))
+                declared.map(|declared| declared + 1).max(made_for.filter(|next| *next > self.expected))
             }
         };
         let first = self.expected;
@@ -447,27 +449,27 @@ impl<'a> Walk<'a> {
             }
         }
         if lost != Lost::Nothing {
-            self.doubts.gap();
+            self.suspects.gap();
             self.gap_in = file.number;
-            // Where nobody knows how many, the next start has to find a gap here as well.
+            // If the number of lost records is unknown, skip one so that the next recovery finds a gap too.
             self.expected = next.unwrap_or(first + 1);
             self.end_mark = None;
         }
         Ok(resumed.map(|(at, header)| (at, header.chain)))
     }
 
-    fn is_told(&self, file: &FoundFile) -> bool {
+    fn is_reported(&self, file: &FoundFile) -> bool {
         self.damages.iter().any(|damage| damage.file == file.path)
     }
 
     fn damaged(&mut self, file: &FoundFile, offset: u64, what: String, lost: Lost) {
-        if self.damages.len() < DAMAGES_TOLD {
+        if self.damages.len() < REPORTED_DAMAGES_MAX {
             self.damages.push(Damage { file: file.path.clone(), offset, what, lost });
         }
     }
 }
 
-/// Whether a file's number is the next one after this.
+/// Whether `file` has the number after that of `before`.
 fn follows(before: &FoundFile, file: &FoundFile) -> bool {
     before.number + 1 == file.number
 }

@@ -1,4 +1,4 @@
-//! Lives of a journal that end at any operation, in recovery too, by loss of power or by the death of the process.
+//! A journal crashes at any operation, including during recovery, by power loss or process death.
 
 use proptest::prelude::*;
 
@@ -18,9 +18,9 @@ enum Step {
     Mark,
     Sync,
     FailedSync,
-    /// Nobody needs the first so many of ten durable records.
+    /// Releases this many tenths of the durable records.
     Release(usize),
-    /// A file that was let go goes, or becomes a spare one.
+    /// Removes or recycles a released file.
     Remove,
 }
 
@@ -32,7 +32,7 @@ struct Life {
     power_loss: Option<u64>,
 }
 
-/// What the journal was given and what it has promised.
+/// The records appended to the journal, and its guarantees for them.
 #[derive(Default)]
 struct Model {
     appended: Vec<(u64, Vec<u8>)>,
@@ -40,13 +40,13 @@ struct Model {
     durable: usize,
     /// So many records must survive the death of the process: at least the durable ones.
     written: usize,
-    /// So many of the first may be gone.
+    /// This many leading records may have been reclaimed.
     released: usize,
 }
 
 impl Model {
-    /// What was found is a prefix of what was appended, byte by byte, with everything promised, but for what was let go. From
-    /// now on it is all.
+    /// Checks that the recovered records are a byte-exact prefix of the appended ones, with all guaranteed records
+    /// except released ones. They become the new baseline.
     fn check(&mut self, found: &Found) -> Result<(), TestCaseError> {
         let count = (found.recovered.position.next_sequence().0 - 1) as usize;
         let gone = count - found.records.len();
@@ -174,7 +174,7 @@ proptest! {
     }
 }
 
-/// Every moment of one life, and every moment of the recovery after it.
+/// Crashes at every point of one run, and at every point of the following recovery.
 #[test]
 fn a_crash_in_the_repair_of_a_crash_changes_nothing() {
     let append = |bytes| Step::Append { group: 1, bytes };

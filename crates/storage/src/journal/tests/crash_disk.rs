@@ -1,5 +1,5 @@
-//! A small disk that crashes: after a number of operations everything fails, and a crash keeps what was synced and any
-//! sectors and names besides. For the journal's own tests; the simulator has the full model.
+//! A small disk that crashes: after a number of operations all calls fail, and a crash keeps the synced state plus
+//! arbitrary unsynced sectors and names. For the journal's own tests; the simulator has the full model.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,12 +89,12 @@ impl CrashDisk {
         disk
     }
 
-    /// One sync fails, the kernel forgets what it should have written, and later syncs succeed.
+    /// One sync fails, the kernel drops its dirty data, and later syncs succeed.
     pub(super) fn fail_next_sync(&self) {
         self.0.borrow_mut().next_sync_fails = true;
     }
 
-    /// The disk as the next process finds it after a loss of power: what was synced, and by the seed more.
+    /// The disk after a power loss: the synced state, plus unsynced changes chosen by the seed.
     pub(super) fn after_power_loss(&self, seed: u64) -> Self {
         let mut state = self.0.borrow().clone();
         let mut coins = body(seed, 64 * 1024).into_iter().cycle();

@@ -1,4 +1,4 @@
-//! Rot in what was confirmed: found, or harmless, never handed out.
+//! Corruption of confirmed data is detected or harmless, and never returned.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::journal::format::file_name;
 use JournalKind::{Buffered, Synced};
 
-/// Three files, two lives, and a mark at the end.
+/// Three files, two incarnations, and a mark at the end.
 fn journal(kind: JournalKind) -> Rig {
     let mut rig = Rig::new(kind);
     for blocks in [1, 3, 2, 4, 1, 4] {
@@ -44,7 +44,7 @@ fn never_silent(kind: JournalKind, rot: impl Fn(&str, &mut Vec<u8>, usize)) -> R
         let end = if *path == last { mark } else { FILE_BYTES as usize };
         let before = rig.disk.file(path).unwrap();
         rig.change(path, |bytes| rot(path, bytes, end));
-        // The same at every start, as long as the file is there.
+        // Every recovery finds the same, as long as the file exists.
         for _ in 0..2 {
             let found = rig.recover().unwrap();
             let damages = &found.recovered.damages;
@@ -66,13 +66,13 @@ fn who_is_not_suspect_lost_nothing(found: &Found, good: &[RecoveredRecord]) -> R
     prop_assert!(found.records.iter().all(|record| good.contains(record)), "something that was never written");
     for group in 0..3 {
         let (left, had) = (of_group(&found.records, group), of_group(good, group));
-        let is_suspect = found.recovered.doubts.is_suspect(GroupId(group));
+        let is_suspect = found.recovered.suspects.is_suspect(GroupId(group));
         prop_assert!(left == had || is_suspect, "group {group} lost something: {:?}", found.recovered.damages);
     }
     Ok(())
 }
 
-/// The next start's files hide nothing, whatever is written to them.
+/// The next incarnation's files do not hide the damage, regardless of their contents.
 fn goes_on_with_the_same_suspects(rig: &Rig, found: &Found) -> Result<(), TestCaseError> {
     let (mut next, _) = Rig::start(rig.disk.clone(), rig.config.clone());
     next.append(9, 10);
@@ -80,9 +80,9 @@ fn goes_on_with_the_same_suspects(rig: &Rig, found: &Found) -> Result<(), TestCa
     let again = next.recover().unwrap();
     prop_assert_eq!(again.records.len(), found.records.len() + 1);
     prop_assert_eq!(again.recovered.damages.is_empty(), found.recovered.damages.is_empty());
-    prop_assert_eq!(again.recovered.doubts.has_gap(), found.recovered.doubts.has_gap());
+    prop_assert_eq!(again.recovered.suspects.has_gap(), found.recovered.suspects.has_gap());
     for group in 0..3 {
-        let is_suspect = |found: &Found| found.recovered.doubts.is_suspect(GroupId(group));
+        let is_suspect = |found: &Found| found.recovered.suspects.is_suspect(GroupId(group));
         prop_assert_eq!(is_suspect(&again), is_suspect(found), "group {}", group);
     }
     Ok(())
@@ -277,7 +277,7 @@ fn a_buffered_tail_that_a_sync_had_confirmed_is_damage() {
     assert_eq!(rig.damage().lost, Lost::Records(Sequence(1), Sequence(1)));
 }
 
-/// Writes with the groups of one record each, and a mark that states them.
+/// Writes with one record per listed group, and a mark that declares them synced.
 fn written(groups: &[u64]) -> (Rig, Vec<JournalWrite>) {
     let mut rig = Rig::new(Synced);
     let writes = groups.iter().map(|group| rig.write_blocks(*group, 1)).collect();
@@ -286,7 +286,7 @@ fn written(groups: &[u64]) -> (Rig, Vec<JournalWrite>) {
 }
 
 fn suspects(found: &Found) -> Vec<u64> {
-    (1..=4).filter(|group| found.recovered.doubts.is_suspect(GroupId(*group))).collect()
+    (1..=4).filter(|group| found.recovered.suspects.is_suspect(GroupId(*group))).collect()
 }
 
 #[test]
@@ -300,12 +300,12 @@ fn behind_damage_the_journal_goes_on() {
 
 #[test]
 fn the_next_number_of_a_group_proves_that_nothing_of_it_was_lost() {
-    // 1 and 3 go on with their next number, 2 does not; nobody can tell whether there was more of 4.
+    // 1 and 3 continue with their next counter, 2 does not, and 4 may have had more records.
     let (rig, writes) = written(&[1, 2, 4, 3, 2, 1, 2, 3]);
     rig.flip(&writes[4].path, writes[4].offset + 3000);
     let found = rig.recover().unwrap();
     assert_eq!(suspects(&found), [2, 4]);
-    assert!(found.recovered.doubts.has_gap());
+    assert!(found.recovered.suspects.has_gap());
 }
 
 #[test]
@@ -361,7 +361,7 @@ fn a_missing_file_is_missed_at_every_start() {
     for _ in 0..3 {
         let (next, found) = rig.restart();
         assert!(found.recovered.damages[0].what.contains("files from 1 on are needed"));
-        assert!([0, 1].iter().all(|group| found.recovered.doubts.is_suspect(GroupId(*group))));
+        assert!([0, 1].iter().all(|group| found.recovered.suspects.is_suspect(GroupId(*group))));
         rig = next;
         rig.write_blocks(3, 1);
     }

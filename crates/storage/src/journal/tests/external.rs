@@ -1,4 +1,4 @@
-//! Records whose data goes elsewhere: in which order, and what becomes of them when there is no room.
+//! External records: the write order, and the fallback on a full disk.
 
 use super::*;
 use crate::journal::DataWrite;
@@ -8,7 +8,7 @@ const LOG: &str = "partitions/1-0/log";
 fn data(disk: &MemoryDisk, bytes: usize) -> DataWrite {
     disk.create_directory("partitions/1-0").unwrap();
     let pieces = vec![Bytes::from(body(9, bytes))];
-    DataWrite { path: LOG.into(), offset: 0, pieces, bytes, is_whole: true, is_new: true }
+    DataWrite { path: LOG.into(), offset: 0, pieces, bytes, is_prefix_durable: true, is_new: true }
 }
 
 /// A journal with an open file, and three records that are due.
@@ -35,7 +35,7 @@ fn the_data_is_durable_before_the_record_that_refers_to_it() {
     let mut rig = rig();
     assert_eq!(due(&rig), [2, 3, 4]);
     let waits = rig.writer.pending_bytes();
-    rig.writer.put_elsewhere(vec![(Sequence(3), vec!["it is there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
+    rig.writer.externalize(vec![(Sequence(3), vec!["it is there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
     assert_eq!(
         (due(&rig), rig.writer.pending_bytes()),
         (vec![2, 3, 4], waits),
@@ -59,11 +59,11 @@ fn the_data_is_durable_before_the_record_that_refers_to_it() {
 fn data_without_room_goes_into_the_journal_after_all() {
     let mut rig = rig();
     let waits = rig.writer.pending_bytes();
-    rig.writer.put_elsewhere(vec![(Sequence(2), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
+    rig.writer.externalize(vec![(Sequence(2), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
     let write = rig.writer.start_write(rig.now).unwrap();
     let late = rig.append(1, 10);
     let full = Err(no_room(LOG));
-    assert!(rig.writer.is_without_room(&full) && !rig.writer.is_without_room(&Ok(())));
+    assert!(rig.writer.is_data_out_of_space(&full) && !rig.writer.is_data_out_of_space(&Ok(())));
     assert_eq!(rig.writer.finished(full, rig.now), Ok(Sequence(1)), "nothing new is durable");
     assert_eq!(rig.writer.pending_bytes(), waits + RECORD_HEADER_BYTES + 16);
     let again = rig.write();
@@ -80,7 +80,7 @@ fn a_file_that_such_a_write_was_to_open_is_opened_by_the_next_one() {
     let mut rig = Rig::new(JournalKind::Synced);
     prepare(&rig.disk, &mut rig.writer);
     rig.append(1, 3000);
-    rig.writer.put_elsewhere(vec![(Sequence(1), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
+    rig.writer.externalize(vec![(Sequence(1), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
     let write = rig.writer.start_write(rig.now).unwrap();
     assert!(write.open.is_some());
     rig.writer.finished(Err(no_room(LOG)), rig.now).unwrap();
@@ -93,7 +93,7 @@ fn a_file_that_such_a_write_was_to_open_is_opened_by_the_next_one() {
 fn every_other_failure_of_the_data_stops_the_journal() {
     for (path, stage, errno) in [(LOG, "write", 5), (LOG, "sync", DiskError::ENOSPC), ("shards/1", "write", 28)] {
         let mut rig = rig();
-        rig.writer.put_elsewhere(vec![(Sequence(2), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
+        rig.writer.externalize(vec![(Sequence(2), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
         rig.writer.start_write(rig.now).unwrap();
         let error = DiskError { path: path.into(), stage, ..failure(errno) };
         assert!(rig.writer.finished(Err(error), rig.now).is_err(), "{path} {stage} {errno}");
@@ -104,8 +104,8 @@ fn every_other_failure_of_the_data_stops_the_journal() {
 }
 
 #[test]
-#[should_panic(expected = "only what is due is put elsewhere")]
+#[should_panic(expected = "only due records are externalized")]
 fn what_is_not_due_is_not_put_elsewhere() {
     let mut rig = rig();
-    rig.writer.put_elsewhere(vec![(Sequence(5), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
+    rig.writer.externalize(vec![(Sequence(5), vec!["there".into()])], vec![data(&rig.disk, BLOCK_BYTES)]);
 }

@@ -1,4 +1,4 @@
-//! How many files there may be, and how the oldest goes.
+//! The file limit, and reclamation of the oldest file.
 
 use super::recovery::{SECTOR, torn};
 use super::*;
@@ -15,7 +15,7 @@ pub(super) fn bounded(kind: JournalKind) -> Rig {
 
 /// Fills so many files with records of one block each, fifteen to a file.
 fn fill(rig: &mut Rig, files: usize) {
-    while rig.writer.files() < files || rig.writer.room_in_file() > 0 {
+    while rig.writer.files() < files || rig.writer.space_in_file() > 0 {
         rig.write_blocks(1, 1);
     }
 }
@@ -33,11 +33,11 @@ pub(super) fn journal_files(rig: &Rig) -> usize {
 fn a_file_goes_only_when_a_durable_write_says_that_it_is_not_needed() {
     let mut rig = bounded(Synced);
     fill(&mut rig, 3);
-    assert_eq!(rig.writer.oldest_ends(), Some(Sequence(15)));
+    assert_eq!(rig.writer.oldest_file_end(), Some(Sequence(15)));
     rig.writer.release(Sequence(15));
-    assert_eq!(rig.writer.oldest_ends(), Some(Sequence(15)), "its last record is needed");
+    assert_eq!(rig.writer.oldest_file_end(), Some(Sequence(15)), "its last record is needed");
     rig.writer.release(Sequence(16));
-    assert_eq!(rig.writer.oldest_ends(), Some(Sequence(30)));
+    assert_eq!(rig.writer.oldest_file_end(), Some(Sequence(30)));
     assert_eq!(rig.writer.start_removal(rig.now), None, "nothing says so yet");
     let write = rig.write();
     assert_eq!((write.last, write.sync), (Sequence(45), true), "with nothing else to write, a mark says it at once");
@@ -63,7 +63,7 @@ fn a_start_after_any_step_finds_all_that_is_needed() {
         let first = [1, 1, 16, 31][step];
         let (mut rig, found) = rig.restart();
         assert_eq!(sequences(&found), (first..46).collect::<Vec<_>>(), "after step {step}");
-        // What was begun is ended.
+        // The interrupted removal is completed.
         rig.writer.release(Sequence(31));
         rig.write_blocks(1, 1);
         while let Some(op) = rig.writer.start_removal(rig.now) {
@@ -98,7 +98,7 @@ fn the_header_of_a_buffered_journals_file_lets_nothing_go_before_what_is_ahead_o
     sync(&mut rig);
     rig.write_blocks(1, 1);
     let before = journal_files(&rig);
-    // The next file's header says that the first one is not needed.
+    // The next file's header declares the first one unneeded.
     rig.writer.release(Sequence(16));
     while journal_files(&rig) == before {
         rig.write_blocks(1, 1);
@@ -119,7 +119,7 @@ fn damage_in_a_file_that_nobody_needs_is_nobodys() {
     rig.flip(&paths[0], 3 * BLOCK + 100);
     for _ in 0..2 {
         let found = rig.recover().unwrap();
-        assert_eq!((found.recovered.damages.len(), found.recovered.doubts.has_gap()), (0, false));
+        assert_eq!((found.recovered.damages.len(), found.recovered.suspects.has_gap()), (0, false));
         assert_eq!(sequences(&found).last(), Some(&60));
         let (next, _) = rig.restart();
         rig = next;
@@ -129,7 +129,7 @@ fn damage_in_a_file_that_nobody_needs_is_nobodys() {
     remove(&mut rig);
     assert!(!rig.files().contains(&paths[0]) && !rig.files().contains(&paths[1]), "what was stated goes on");
     rig.flip(&paths[2], 3 * BLOCK + 100);
-    assert!(rig.recover().unwrap().recovered.doubts.has_gap(), "this one is needed");
+    assert!(rig.recover().unwrap().recovered.suspects.has_gap(), "this one is needed");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_needed_file_is_missed_although_one_that_nobody_needs_is_still_there() {
     rig.disk.remove(&paths[1]).unwrap();
     for _ in 0..2 {
         let (next, found) = rig.restart();
-        assert!(found.recovered.doubts.is_suspect(GroupId(1)), "{:?}", found.recovered.damages);
+        assert!(found.recovered.suspects.is_suspect(GroupId(1)), "{:?}", found.recovered.damages);
         rig = next;
         rig.write_blocks(2, 1);
     }
@@ -162,7 +162,7 @@ fn a_start_at_the_bound_takes_back_nothing_of_what_was_stated() {
     rig.disk.remove(&paths[1]).unwrap();
     for start in 0..3 {
         let (next, found) = rig.restart();
-        let is_suspect = [1, 2].map(|group| found.recovered.doubts.is_suspect(GroupId(group)));
+        let is_suspect = [1, 2].map(|group| found.recovered.suspects.is_suspect(GroupId(group)));
         assert_eq!(is_suspect, [true, true], "start {start}: {:?}", found.recovered.damages);
         rig = next;
         assert!(rig.files().contains(&paths[0]), "nothing goes while somebody is suspect");
@@ -187,13 +187,13 @@ fn damage_stays_nobodys_where_only_a_torn_write_says_that_its_file_is_not_needed
         rig.flip(&paths[0], 3 * BLOCK + 100);
         for start in 0..3 {
             let (next, found) = rig.restart();
-            assert_eq!((found.recovered.damages, found.recovered.doubts.has_gap()), (vec![], false), "start {start}");
+            assert_eq!((found.recovered.damages, found.recovered.suspects.has_gap()), (vec![], false), "start {start}");
             rig = next;
         }
         rig.write_blocks(1, 1);
         let found = rig.recover().unwrap();
         assert_eq!(sequences(&found).last(), Some(&32), "what is torn does not count");
-        assert!(!found.recovered.doubts.has_gap());
+        assert!(!found.recovered.suspects.has_gap());
     }
 }
 
@@ -214,7 +214,7 @@ fn a_missing_file_stays_nobodys_where_only_a_torn_write_says_that_it_is_not_need
         rig.disk.remove(&paths[1]).unwrap();
         for start in 0..3 {
             let (next, found) = rig.restart();
-            assert_eq!((found.recovered.damages, found.recovered.doubts.has_gap()), (vec![], false), "start {start}");
+            assert_eq!((found.recovered.damages, found.recovered.suspects.has_gap()), (vec![], false), "start {start}");
             rig = next;
         }
     }
@@ -240,8 +240,8 @@ fn a_torn_end_that_alone_says_that_damage_is_nobodys_is_kept_with_the_files_behi
     for start in 0..3 {
         rig.write_blocks(2, 1);
         let (next, found) = rig.restart();
-        let told = (&found.recovered.damages, found.recovered.doubts.is_suspect(GroupId(1)));
-        let then = (&first.recovered.damages, first.recovered.doubts.is_suspect(GroupId(1)));
+        let told = (&found.recovered.damages, found.recovered.suspects.is_suspect(GroupId(1)));
+        let then = (&first.recovered.damages, first.recovered.suspects.is_suspect(GroupId(1)));
         assert_eq!(told, then, "start {start}");
         rig = next;
     }
@@ -257,15 +257,15 @@ fn what_is_before_damage_goes_only_together_with_it() {
     rig.write_blocks(2, 1);
     rig.flip(&bad.path, bad.offset + 100);
     let (mut rig, found) = rig.restart();
-    assert!(!found.recovered.doubts.is_suspect(GroupId(1)), "file 1 has what proves it");
+    assert!(!found.recovered.suspects.is_suspect(GroupId(1)), "file 1 has what proves it");
     rig.write_blocks(1, 1);
     rig.writer.release(Sequence(16));
-    assert_eq!((rig.writer.oldest_ends(), rig.writer.start_removal(rig.now)), (Some(Sequence(30)), None));
+    assert_eq!((rig.writer.oldest_file_end(), rig.writer.start_removal(rig.now)), (Some(Sequence(30)), None));
     rig.writer.release(Sequence(31));
     rig.write();
     remove(&mut rig);
-    // Between the two removals the damage is nobody's.
-    assert!(!rig.recover().unwrap().recovered.doubts.has_gap());
+    // Between the two removals the damage affects no group.
+    assert!(!rig.recover().unwrap().recovered.suspects.has_gap());
 }
 
 #[test]
@@ -289,13 +289,13 @@ fn a_freed_file_that_is_still_there_behind_a_gap_is_no_damage() {
 #[test]
 fn publishes_end_before_the_reserve_and_what_makes_room_still_fits() {
     let mut rig = bounded(Synced);
-    while let Some(room) = rig.writer.room_for(Purpose::Publish) {
+    while let Some(room) = rig.writer.capacity_for(Purpose::Publish) {
         assert!(room < FILES * FILE_BYTES);
         rig.write_blocks(1, 1);
     }
-    assert_eq!((rig.writer.files(), rig.writer.is_at_bound()), (3, true));
-    assert!(rig.writer.room_for(Purpose::Change).is_some());
-    while rig.writer.room_for(Purpose::Change).is_some() {
+    assert_eq!((rig.writer.files(), rig.writer.is_at_limit()), (3, true));
+    assert!(rig.writer.capacity_for(Purpose::Change).is_some());
+    while rig.writer.capacity_for(Purpose::Change).is_some() {
         rig.write_blocks(1, 1);
     }
     assert_eq!(rig.writer.files(), 4);
@@ -324,7 +324,7 @@ fn at_the_bound_no_file_is_made_or_kept_that_the_write_which_frees_one_does_not_
     rig.write();
     rig.writer.release(Sequence(31));
     assert_eq!(rig.writer.prepare(), None, "there is room in the newest one");
-    while rig.writer.room_in_file() > 0 {
+    while rig.writer.space_in_file() > 0 {
         rig.write_blocks(1, 1);
     }
     rig.writer.release(Sequence(46));
@@ -333,7 +333,7 @@ fn at_the_bound_no_file_is_made_or_kept_that_the_write_which_frees_one_does_not_
     assert!(matches!(op, Some(FileOp::Remove { .. })), "{op:?}");
 }
 
-/// A journal whose next file had an earlier life.
+/// A journal whose next file is recycled.
 fn reusing(kind: JournalKind) -> Rig {
     let mut rig = bounded(kind);
     fill(&mut rig, 3);
@@ -381,7 +381,7 @@ fn files_that_are_let_go_together_are_all_used_again_within_the_bound() {
         let config = JournalConfig { max_bytes: MAX as u64 * FILE_BYTES, ..config(Synced) };
         let (mut rig, _) = Rig::start(MemoryDisk::new(), config);
         fill(&mut rig, filled);
-        // All but the newest, of fifteen records each. The write that says so opens one more.
+        // All but the newest, of fifteen records each. The declaring write opens one more.
         rig.writer.release(Sequence(15 * (filled as u64 - 1) + 1));
         rig.write();
         while let Some(op) = rig.writer.start_removal(rig.now) {
@@ -399,7 +399,7 @@ fn what_waits_for_a_file_is_written_as_soon_as_one_was_let_go() {
     fill(&mut rig, 5);
     rig.writer.release(Sequence(16));
     assert!(rig.write().open.is_some(), "the write that says so gets a file beyond the bound");
-    while rig.writer.room_in_file() > 0 {
+    while rig.writer.space_in_file() > 0 {
         rig.write_blocks(1, 1);
     }
     rig.append(1, 100);
@@ -417,13 +417,13 @@ fn what_is_left_of_a_files_earlier_life_is_never_taken_for_this_ones() {
     let end = rig.writer.written_sequence().0;
     let found = rig.recover().unwrap();
     assert_eq!((found.recovered.cuts.len(), sequences(&found).last().copied()), (0, Some(end)));
-    // A write that is torn in any way is cut, and what is behind it stays what it was.
+    // Any torn write is truncated, and the bytes after it are unchanged.
     rig.append(1, 3000);
     rig.append(2, 8000);
     let last = rig.write();
     let after = rig.disk.file(&last.path).unwrap();
     let sectors = last.bytes / SECTOR;
-    // What pads the last block may be anything.
+    // The last block's padding is arbitrary.
     let used = (WRITE_HEADER_BYTES + 2 * RECORD_HEADER_BYTES + 3000 + 8000).div_ceil(SECTOR);
     for seed in 0..300_u64 {
         let arrived: Vec<bool> = match (seed as usize).checked_sub(sectors) {
@@ -475,7 +475,7 @@ fn a_buffered_journal_says_it_durably_too() {
     rig.sync();
     remove(&mut rig);
     assert_eq!(journal_files(&rig), 3);
-    // Saying so is said once.
+    // The declaration is written only once.
     assert_eq!((rig.mark().sync, rig.writer.start_sync(rig.now)), (false, None));
 }
 
@@ -503,15 +503,15 @@ fn what_makes_room_gets_a_file_beyond_the_bound_once_the_reserve_is_used_up() {
     rig.append(1, 10);
     rig.write();
     assert_eq!(journal_files(&rig), FILES as usize + 1);
-    while rig.writer.room_in_file() > 0 {
+    while rig.writer.space_in_file() > 0 {
         rig.write_blocks(1, 1);
     }
     rig.append(1, 10);
     assert_eq!(rig.writer.prepare(), None, "one and no more");
 }
 
-/// From seeds 106043533862 and 106043541169: a move had left more files than the bound, the one that its start opened was full
-/// to the last block, and what was carried to make room waited for ever.
+/// From seeds 106043533862 and 106043541169: resharding had exceeded the file limit, the file opened at startup was
+/// full to the last block, and the records carried forward to free space waited forever.
 #[test]
 fn a_start_at_or_beyond_the_bound_has_a_file_for_what_makes_room_too() {
     for starts in 1..=2 {
@@ -519,7 +519,7 @@ fn a_start_at_or_beyond_the_bound_has_a_file_for_what_makes_room_too() {
         fill(&mut rig, FILES as usize);
         let fill_last = |rig: &mut Rig| {
             rig.write_blocks(1, 1);
-            while rig.writer.room_in_file() > 0 {
+            while rig.writer.space_in_file() > 0 {
                 rig.write_blocks(1, 1);
             }
         };

@@ -1,4 +1,4 @@
-//! The journal's promises, by part: bytes, writer, recovery's decisions, crashes at any moment.
+//! The journal's guarantees, by part: format, writer, recovery, and crashes at any point.
 
 mod crash;
 mod crash_disk;
@@ -68,7 +68,7 @@ fn recover_all(disk: &dyn Disk, config: &JournalConfig) -> Result<Found, Recover
     Ok(Found { records, recovered })
 }
 
-/// Makes the files that the writer asks for.
+/// Prepares the files that the writer requests.
 fn prepare(disk: &dyn Disk, writer: &mut JournalWriter) {
     if let Some(op) = writer.prepare() {
         writer.prepared(op.execute(disk).map(drop));
@@ -109,7 +109,7 @@ impl Rig {
         self.writer.append(draft(group, body(seed, bytes))).unwrap()
     }
 
-    /// Starts, carries out and finishes one write. A file is prepared only when there is none for it.
+    /// Starts, executes and finishes one write. A file is prepared only if the write needs one.
     fn write(&mut self) -> JournalWrite {
         let write = self.writer.start_write(self.now).or_else(|| {
             prepare(&self.disk, &mut self.writer);
@@ -144,7 +144,7 @@ impl Rig {
         self.disk.paths()
     }
 
-    /// Changes a file's bytes behind everybody's back.
+    /// Corrupts a file's bytes directly.
     fn change(&self, path: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = self.disk.file(path).unwrap();
         change(&mut bytes);
@@ -159,7 +159,7 @@ impl Rig {
         recover_all(&self.disk, &self.config)
     }
 
-    /// The first damage that recovery tells of.
+    /// The first damage that recovery reports.
     fn damage(&self) -> Damage {
         self.recover().unwrap().recovered.damages.first().expect("damage").clone()
     }

@@ -1,4 +1,4 @@
-//! Which file a start writes to: one of its own, one that it takes over, or the last one.
+//! The file that an incarnation writes to: a new one, a rewritten one, or the previous last one.
 
 use super::files::{FILES, bounded, journal_files};
 use super::recovery::SECTOR;
@@ -8,7 +8,7 @@ use JournalKind::{Buffered, Synced};
 #[test]
 fn starts_that_end_early_leave_no_file_each() {
     let mut rig = bounded(Synced);
-    while !rig.writer.is_at_bound() {
+    while !rig.writer.is_at_limit() {
         rig.write_blocks(1, 1);
     }
     let mut written = 45;
@@ -32,7 +32,7 @@ fn starts_that_end_early_leave_no_file_each() {
 #[test]
 fn a_file_is_taken_over_whole_or_not_at_all() {
     let mut rig = bounded(Synced);
-    while !rig.writer.is_at_bound() {
+    while !rig.writer.is_at_limit() {
         rig.write_blocks(1, 1);
     }
     let (mut rig, _) = rig.restart();
@@ -56,7 +56,7 @@ fn a_file_is_taken_over_whole_or_not_at_all() {
 #[test]
 fn a_file_that_was_taken_over_says_itself_how_much_it_has() {
     let mut rig = bounded(Synced);
-    while !rig.writer.is_at_bound() {
+    while !rig.writer.is_at_limit() {
         rig.write_blocks(1, 1);
     }
     let (mut rig, _) = rig.restart();
@@ -70,8 +70,8 @@ fn a_file_that_was_taken_over_says_itself_how_much_it_has() {
     assert_eq!(rig.damage().lost, Lost::Records(Sequence(lost), Sequence(lost)), "and at the next start");
 }
 
-/// No file can be made for it.
-fn without_room(rig: &mut Rig) {
+/// No file can be created for it.
+fn out_of_space(rig: &mut Rig) {
     drop(rig.writer.prepare().expect("a file of its own is made first, if there is room"));
     rig.writer.prepared(Err(failure(DiskError::ENOSPC)));
 }
@@ -87,11 +87,11 @@ fn starts_that_have_no_room_for_a_file_go_on_in_the_last_one() {
         for start in 0..6 {
             let (again, found) = rig.restart();
             assert_eq!(sequences(&found), (1..=written).collect::<Vec<_>>(), "{kind:?}, start {start}");
-            // What the last start was writing when it died is cut once and for good.
+            // The previous incarnation's torn write is truncated permanently.
             let was_torn = start % 3 == 2;
             assert_eq!((found.recovered.cuts.len(), found.recovered.damages), (usize::from(was_torn), vec![]));
             rig = again;
-            without_room(&mut rig);
+            out_of_space(&mut rig);
             match start % 3 {
                 0 => {
                     assert!(rig.write_blocks(1, 1).open.is_none());
@@ -102,7 +102,7 @@ fn starts_that_have_no_room_for_a_file_go_on_in_the_last_one() {
                     rig.flip(&torn.path, torn.offset + BLOCK_BYTES as u64 + 9);
                 }
                 _ => {
-                    // An orderly stop, behind which the next start goes on all the same.
+                    // A graceful shutdown, after which the next incarnation still continues in the file.
                     rig.append(1, 10);
                     rig.write();
                     written += 1;
@@ -134,8 +134,8 @@ fn the_last_file_is_gone_on_in_as_large_as_it_was_made_whatever_is_configured_no
             }
             rig.config.file_bytes = file_bytes;
             let (mut rig, _) = rig.restart();
-            without_room(&mut rig);
-            while rig.writer.room_in_file() > 0 {
+            out_of_space(&mut rig);
+            while rig.writer.space_in_file() > 0 {
                 assert!(rig.write_blocks(1, 1).open.is_none());
                 written += 1;
             }
@@ -149,7 +149,7 @@ fn the_last_file_is_gone_on_in_as_large_as_it_was_made_whatever_is_configured_no
 #[test]
 fn a_file_that_was_taken_over_is_told_if_its_header_is_what_it_was_before() {
     let mut rig = bounded(Synced);
-    while !rig.writer.is_at_bound() {
+    while !rig.writer.is_at_limit() {
         rig.write_blocks(1, 1);
     }
     let (mut rig, _) = rig.restart();

@@ -82,7 +82,7 @@ fn small_pieces_are_written_with_the_headers_around_them() {
     for group in 1..=3 {
         rig.writer.append(Draft { body: pieces.to_vec(), ..draft(group, "") }).unwrap();
     }
-    // Each large piece with what is before it, then the last record's padding and the block's.
+    // Each large piece with the bytes before it, then the last record's padding and the block's.
     assert_eq!(rig.write().pieces.len(), 3 * 2 + 2);
     let (_, found) = rig.restart();
     let bodies: Vec<Vec<u8>> = found.records.iter().map(|record| record.body.to_vec()).collect();

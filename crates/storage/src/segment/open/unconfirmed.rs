@@ -1,5 +1,5 @@
 //! The staged frames at the end of a surveyed log. The files alone cannot tell whether they were committed, so they
-//! count as part of the log until the caller, who has the journal, says otherwise.
+//! count as part of the log until the caller has compared them with the journal.
 
 use std::collections::VecDeque;
 
@@ -8,7 +8,7 @@ use crate::disk::Disk;
 use crate::segment::frame::{self, Frame, VERSION_STAGED};
 use crate::segment::staging::StagedFrame;
 use crate::segment::summary::Segment;
-use crate::segment::{LogPoint, Place, SegmentError, StoredBatch, log_path};
+use crate::segment::{FrameLocation, LogPoint, SegmentError, StoredBatch, log_path};
 
 /// The staged frames that no other kind of frame and no seal follows.
 #[derive(Default, Debug)]
@@ -20,7 +20,7 @@ pub(super) struct Unconfirmed {
 
 impl Unconfirmed {
     /// A scan is about to add this frame to the segment. `end` is the end of the log before it.
-    pub(super) fn scanned(&mut self, end: LogPoint, segment: &Segment, frame: &Frame, place: Place) {
+    pub(super) fn scanned(&mut self, end: LogPoint, segment: &Segment, frame: &Frame, place: FrameLocation) {
         if frame.version != VERSION_STAGED {
             return self.confirm();
         }
@@ -35,7 +35,7 @@ impl Unconfirmed {
         }
     }
 
-    /// Something committed follows them.
+    /// Confirms all frames so far, because committed data follows them.
     pub(super) fn confirm(&mut self) {
         self.before = None;
         self.frames.clear();
@@ -100,7 +100,7 @@ impl Survey {
         dropped
     }
 
-    /// The segments with the extents that their files keep: the log and what stays staged.
+    /// The segments with the extents that their files keep: the log and the frames that stay staged.
     pub(super) fn kept(&self) -> VecDeque<Segment> {
         let mut kept = self.found.iter().map(Segment::without_marks).collect();
         self.staged.iter().for_each(|staged| staged.add_to(&mut kept, u32::MAX));

@@ -1,4 +1,4 @@
-//! What goes where, and what is believed at the next open.
+//! The placement of appends, and the state after reopening.
 
 use super::*;
 
@@ -136,7 +136,7 @@ fn sealed_segments_are_not_scanned_again() {
     let last_base = log.segments.segments.back().unwrap().base;
     assert_eq!(log.segments.synced_end(), log.segments.segments[sealed - 1].end());
     assert_eq!(log.segments.synced_end().offset, last_base);
-    // What was opened is durable.
+    // An opened log is durable.
     log.segments.durable();
     let before = log.segments.segments.clone();
     let report = log.reopen().unwrap();

@@ -5,7 +5,7 @@ use proptest::sample::Index;
 
 use super::*;
 
-/// What happens to a file.
+/// A kind of damage to a file.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Hurt {
     /// It ends here.
@@ -25,7 +25,7 @@ pub(super) fn hurt() -> impl Strategy<Value = Hurt> {
 }
 
 impl Hurt {
-    /// Changes the bytes; gives the first that is other than it was, or the new length.
+    /// Damages the bytes, and returns the first changed offset or the new length.
     pub(super) fn apply(self, bytes: &mut Vec<u8>) -> usize {
         let before = bytes.clone();
         match self {

@@ -1,4 +1,4 @@
-//! Frames that are written ahead of the journal: where they go, what is durable before them, what a start makes of them.
+//! Frames written ahead of the journal: their placement, the durability of earlier data, and recovery.
 
 use proptest::prelude::*;
 
@@ -21,8 +21,8 @@ impl Log<MemoryDisk> {
         batches
     }
 
-    /// Writes batches ahead, behind some that wait.
-    fn ahead(&mut self, waiting: &[usize], sizes: &[usize]) -> Vec<(Offset, Place)> {
+    /// Writes batches ahead, after some waiting ones.
+    fn ahead(&mut self, waiting: &[usize], sizes: &[usize]) -> Vec<(Offset, FrameLocation)> {
         let all = self.next_batches(&[waiting, sizes].concat());
         let (waiting, batches) = all.split_at(waiting.len());
         let ahead = self.segments.append_ahead(&[], waiting, batches);
@@ -42,7 +42,7 @@ impl Log<MemoryDisk> {
         Segments::survey(&self.disk, self.config.clone(), limit).unwrap()
     }
 
-    fn check(&self, places: &[(Offset, Place)]) -> Result<(), SegmentError> {
+    fn check(&self, places: &[(Offset, FrameLocation)]) -> Result<(), SegmentError> {
         let survey = self.survey(Limit::None);
         places.iter().try_for_each(|(offset, place)| survey.check(*offset, place))
     }
@@ -77,7 +77,8 @@ fn everything_before_it_in_the_log_is_made_durable_with_it() {
     assert!(small > 1);
     let batches = log.next_batches(&[100]);
     let ahead = log.segments.append_ahead(&[], &[], &batches);
-    let synced: Vec<_> = ahead.writes.iter().map(|write| (&*write.path, write.is_new, write.is_whole)).collect();
+    let synced: Vec<_> =
+        ahead.writes.iter().map(|write| (&*write.path, write.is_new, write.is_prefix_durable)).collect();
     let bases: Vec<String> =
         log.segments.segments.iter().map(|s| format!("{DIRECTORY}/{:020}.log", s.base.0)).collect();
     let expected: Vec<_> =
@@ -104,14 +105,14 @@ fn a_record_that_was_never_written_has_its_frames_cut_and_others_are_never_cut_f
     log.ahead(&[50], &[100, 100]);
     let end = log.segments.end_offset();
     let before = log.disk.clone();
-    // What waited is in the journal, what was ahead of it is not.
+    // The waiting batches are in the journal; those written ahead are not.
     let survey = log.survey(Limit::AheadUpTo(LogIndex(last.0 + 1)));
     assert_eq!(survey.end_index(), LogIndex(last.0 + 1));
     assert_eq!(log.disk.file(&format!("{DIRECTORY}/{FIRST}")), before.file(&format!("{DIRECTORY}/{FIRST}")));
     let (segments, report) = survey.settle(&log.disk).unwrap();
     assert_eq!(segments.end_offset(), kept.plus(2));
     assert!(report.cut.unwrap().reason.contains("never written"));
-    // A journal that has less than that lost it: nothing is cut, and whoever compares the two sees it.
+    // A shorter journal has lost data: no frame is truncated, and comparing the two reveals the loss.
     log.disk = before;
     let (segments, _) = log.survey(Limit::AheadUpTo(LogIndex(last.0 - 1))).settle(&log.disk).unwrap();
     assert_eq!((segments.end_index(), segments.end_offset() < end), (Some(LogIndex(last.0 + 1)), true));
@@ -127,7 +128,7 @@ fn what_the_journal_refers_to_is_missed_wherever_it_went_and_nothing_is_cut() {
     };
     let (log, places) = whole();
     assert_eq!(log.check(&places), Ok(()));
-    let other = Place { crc: places[1].1.crc ^ 1, ..places[1].1 };
+    let other = FrameLocation { crc: places[1].1.crc ^ 1, ..places[1].1 };
     assert!(log.check(&[(places[1].0, other)]).is_err(), "another batch at its place");
     for (at, lost_from) in [(places[0].1.byte + 60, 0), (places[1].1.byte + 2000, 1), (3, 0)] {
         let (log, places) = whole();
@@ -208,19 +209,19 @@ fn appends_under_way_are_made_durable_too_and_may_be_carried_out_before_or_after
     }
 }
 
-/// A frame may begin with zeros: what is skipped is never the beginning of one.
+/// A frame may start with zeros, which must not be skipped as padding.
 #[test]
 fn zeros_are_filler_only_where_no_frame_can_begin() {
     let at = BLOCK - 3;
     let bad = frame::Fault::Bad("no frame begins here");
     let few = frame::Fault::Incomplete(frame::MIN_FRAME_BYTES);
-    assert_eq!(frame::filler(&[0; 200], at, bad, false), Some(3));
-    assert_eq!(frame::filler(&[0, 0, 0], at, few, false), None, "what follows may make it a frame");
-    assert_eq!(frame::filler(&[0, 0, 0], at, few, true), Some(3));
-    assert_eq!(frame::filler(&[0, 0], at, few, true), None, "the file ends within a block");
-    assert_eq!(frame::filler(&[0, 1, 0], at, bad, true), None);
-    assert_eq!(frame::filler(&[0; 200], BLOCK, bad, false), None, "a block begins here");
-    assert_eq!(frame::filler(&[0; 200], at, frame::Fault::Version(9), false), None);
+    assert_eq!(frame::padding(&[0; 200], at, bad, false), Some(3));
+    assert_eq!(frame::padding(&[0, 0, 0], at, few, false), None, "what follows may make it a frame");
+    assert_eq!(frame::padding(&[0, 0, 0], at, few, true), Some(3));
+    assert_eq!(frame::padding(&[0, 0], at, few, true), None, "the file ends within a block");
+    assert_eq!(frame::padding(&[0, 1, 0], at, bad, true), None);
+    assert_eq!(frame::padding(&[0; 200], BLOCK, bad, false), None, "a block begins here");
+    assert_eq!(frame::padding(&[0; 200], at, frame::Fault::Version(9), false), None);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Power fails at any call of the disk; what was not synced is lost, torn or kept, names in any combination.
+//! Power fails at any disk call; unsynced data is lost, torn or kept, and names survive in any combination.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::disk::{DiskResult, Entry, parent};
 struct File {
     live: Vec<u8>,
     synced: Vec<u8>,
-    /// What a failed sync left in memory alone: no later one saves it.
+    /// Bytes that a failed sync left only in memory. No later sync saves them.
     given_up: std::ops::Range<usize>,
 }
 
@@ -54,7 +54,7 @@ impl FailingDisk {
         self.live_names.borrow().get(path).copied().ok_or_else(missing)
     }
 
-    /// Power comes back. `chance` decides about every name, and how much of what was not synced is there.
+    /// Restores power. `chance` decides each name, and how much unsynced data survives.
     fn restore(&self, mut chance: impl FnMut() -> u64) {
         self.fuse.set(None);
         let (mut live, mut synced) = (self.live_names.borrow_mut(), self.synced_names.borrow_mut());
@@ -180,7 +180,7 @@ fn what_a_failed_sync_left_in_memory_alone_is_not_taken_for_durable_by_the_next_
     let error = seal[0].execute(&log.disk).unwrap_err();
     log.segments.sealed(Err(&error));
     assert_eq!(log.segments.next_seal(), None, "a sync that succeeds now would prove nothing");
-    // The process is killed; the next one gets what is missing from the journal, and seals.
+    // The process is killed; the next one replays the missing data from the journal, and seals.
     let (segments, _) = Segments::open(&log.disk, log.config.clone(), Limit::None).unwrap();
     log.segments = segments;
     let end = log.segments.end_offset();
@@ -207,7 +207,7 @@ fn nothing_is_removed_on_the_word_of_a_start_that_a_failed_sync_left_in_memory_a
     let Some(FileOp::ReplaceSector { path, bytes }) = log.segments.expire(WallMs(0), &policy, None) else {
         panic!("the first segment is to go");
     };
-    // As it is written where there is no room for another file.
+    // Overwritten in place, as on a full disk.
     log.disk.write(&path, 0, &[bytes]).unwrap();
     log.disk.fails_next_sync.set(true);
     log.disk.sync(&path).unwrap_err();
@@ -238,14 +238,14 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a start after a crash must find, whatever was lost.
+/// The state that recovery must find after any crash.
 struct Promises {
     start_at_least: Offset,
     start_at_most: Offset,
     end_at_least: Offset,
 }
 
-/// Carries a step out until the power fails; says whether it did.
+/// Executes a step until the power fails, and returns whether it did.
 fn take(log: &mut Log<FailingDisk>, step: &Step, promises: &mut Promises) -> bool {
     let run = |log: &Log<FailingDisk>, ops: &[FileOp]| ops.iter().try_for_each(|op| op.execute(&log.disk).map(drop));
     let start = match step {

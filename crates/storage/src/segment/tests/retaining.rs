@@ -1,4 +1,4 @@
-//! What retention takes, what it leaves, and that offsets are never used twice.
+//! Retention removes only expired segments, and offsets are never reused.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

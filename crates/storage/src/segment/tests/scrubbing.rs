@@ -1,4 +1,4 @@
-//! What a scrub finds: all damage of sealed segments, and nothing else.
+//! A scrub finds all damage in sealed segments, and no false positives.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -14,8 +14,8 @@ impl<D: Disk> Log<D> {
         Some(self.segments.scrubbed(scrub, op.execute(&self.disk)))
     }
 
-    /// What a whole pass finds.
-    fn pass(&self, max_bytes: usize) -> Vec<(ScrubPlace, Damage)> {
+    /// The findings of a whole pass.
+    fn pass(&self, max_bytes: usize) -> Vec<(ScrubPosition, Damage)> {
         let mut scrub = Scrub::default();
         let mut found = Vec::new();
         for reads in 0.. {
@@ -106,7 +106,7 @@ proptest! {
         });
         let found = log.pass(500);
         prop_assert_eq!(found.len(), usize::from(changed));
-        let is_seal = |(place, damage): &(ScrubPlace, Damage)| {
+        let is_seal = |(place, damage): &(ScrubPosition, Damage)| {
             *place == (segment.base, segment.bytes) && matches!(damage, Damage::Seal { .. })
         };
         prop_assert!(found.iter().all(is_seal), "{found:?}");
@@ -141,7 +141,7 @@ fn two_places_of_one_segment_are_both_found() {
     assert!(marks.len() > 6, "{marks:?}");
     let hurt = [marks[1].byte, marks[5].byte];
     log.change(&file(Offset(0), "log"), |bytes| hurt.iter().for_each(|at| bytes[*at as usize + 60] ^= 4));
-    let places: Vec<ScrubPlace> = log.pass(1 << 20).into_iter().map(|(place, _)| place).collect();
+    let places: Vec<ScrubPosition> = log.pass(1 << 20).into_iter().map(|(place, _)| place).collect();
     assert_eq!(places, hurt.map(|byte| (Offset(0), byte)));
 }
 
@@ -153,7 +153,7 @@ fn a_log_that_lost_its_end_is_one_place_and_a_seal_that_got_a_longer_one_is_anot
     let bytes = log.segments.segments[0].bytes;
     log.change(&file(Offset(0), "log"), |bytes| bytes.truncate(900));
     log.change(&file(Offset(0), "index"), |bytes| bytes.push(0));
-    let places: Vec<ScrubPlace> = log.pass(500).into_iter().map(|(place, _)| place).collect();
+    let places: Vec<ScrubPosition> = log.pass(500).into_iter().map(|(place, _)| place).collect();
     assert!(places.len() == 2 && places[0].1 <= 900 && places[1] == (Offset(0), bytes), "{places:?}");
 }
 

@@ -1,12 +1,12 @@
-//! Seeds: proposals, reads, changes of members and of leaders, while everything fails that may. Then the faults end, and the
-//! groups have to agree and go on.
+//! Seeded runs of proposals, reads, membership changes and leadership transfers under all faults. Once the faults end,
+//! the groups must converge and make progress.
 
 use super::*;
 
 const GROUPS: [(GroupId, JournalKind); 3] = [(GroupId(1), Synced), (GroupId(2), Synced), (GroupId(3), Buffered)];
 const STEPS: u64 = 1500;
 
-/// Says which seed it was.
+/// Reports the seed.
 pub(super) struct Seed(pub(super) u64);
 
 impl Drop for Seed {
@@ -18,7 +18,7 @@ impl Drop for Seed {
 }
 
 impl Cluster {
-    /// One more fault, or one less.
+    /// Injects or heals one fault.
     pub(super) fn weathers(&mut self) {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let (one, other) = (self.random.pick(&nodes).unwrap(), self.random.pick(&nodes).unwrap());
@@ -37,7 +37,7 @@ impl Cluster {
         }
     }
 
-    /// Asks somebody who may answer alone.
+    /// Reads from a replica that holds a lease.
     fn read(&mut self, group: GroupId) {
         if let Some(leader) = self.leader(group) {
             let process = self.nodes[&leader].process.as_ref().unwrap();
@@ -45,7 +45,7 @@ impl Cluster {
         }
     }
 
-    /// Moves a replica to another node, one step at a time, or hands the group over.
+    /// Moves a replica to another node, one step at a time, or transfers leadership.
     fn manage(&mut self, group: GroupId) {
         self.clear_up(group);
         let Some(leader) = self.leader(group) else { return };
@@ -53,9 +53,9 @@ impl Cluster {
         let Configuration { voters, learners, .. } = host.configuration(group).unwrap().clone();
         let (gone, next) = (self.random.pick(&voters).unwrap(), self.random.pick(&voters).unwrap());
         if self.random.percent(30) {
-            self.node(leader).running().host.hand_over(group, next).ok();
+            self.node(leader).running().host.transfer_leadership(group, next).ok();
         } else if let Some(learner) = learners.first().copied() {
-            // Now and then it is given up.
+            // Sometimes the move is abandoned.
             let changed = voters.iter().copied().filter(|voter| *voter != gone).chain([learner]).collect();
             let voters = if self.random.percent(80) { changed } else { voters };
             self.node(leader).running().host.change(group, voters, Vec::new()).ok();
@@ -73,7 +73,7 @@ impl Cluster {
         self.random.pick(&free)
     }
 
-    /// Removes replicas that took part and do not any more.
+    /// Removes former members.
     fn clear_up(&mut self, group: GroupId) {
         let configuration = self.ledger.configuration(group).clone();
         let newest = configuration.members().max().unwrap();
@@ -90,14 +90,14 @@ impl Cluster {
         }
     }
 
-    /// Everything works again: the groups have to agree, and to take what is proposed.
+    /// Heals all faults; the groups must converge and accept proposals.
     pub(super) fn recover(&mut self) {
         self.weather = CALM;
         self.heal();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.start(id);
         }
-        // Whoever was away may bring a later term, and the leaders go once more.
+        // A returning replica may bring a later term, which deposes the leaders once more.
         self.run_ms(3000);
         for group in self.ledger.groups() {
             let leader = self.wait_for_leader(group);
@@ -110,18 +110,18 @@ impl Cluster {
     }
 }
 
-/// A run from a seed: what happened, in a number, and the ledger.
+/// Runs one seed, and returns a digest of the run and the ledger.
 fn run(seed: u64) -> (u64, Ledger) {
     let named = Seed(seed);
     let nodes = 3 + 2 * (seed % 2) as u32;
     let mut cluster = Cluster::new(seed, nodes, &GROUPS);
-    // A node more, where replicas can move to.
+    // A spare node for replicas to move to.
     let spare = NodeId(nodes + 1);
     cluster.nodes.insert(spare, Node::new(spare, 0));
     cluster.start(spare);
     for step in 0..STEPS {
         let (group, _) = cluster.random.pick(&GROUPS).unwrap();
-        // In the middle nobody wants anything, and less happens: groups rest, and are roused by faults.
+        // The middle phase has no requests and fewer events, so groups quiesce and faults wake them.
         let is_quiet = (STEPS / 3..STEPS * 2 / 3).contains(&step);
         if step == STEPS / 3 {
             cluster.recover();

@@ -1,4 +1,4 @@
-//! What must hold whatever happens, held against everything that hosts say.
+//! The invariants, checked against all output of the hosts.
 
 use lockgate_wire::replication::Election;
 
@@ -6,17 +6,17 @@ use super::process::Machine;
 use super::*;
 use crate::record;
 
-/// What is known of a group.
+/// A group's history.
 struct Known {
     durability: JournalKind,
     first: Configuration,
-    /// Where each of its replicas is or was.
+    /// The node of each current or former replica.
     replicas: BTreeMap<ReplicaId, NodeId>,
     /// The newest committed configuration.
     configuration: Configuration,
-    /// Every entry that anybody was told to be committed.
+    /// Every entry that any replica delivered as committed.
     committed: BTreeMap<LogIndex, (Term, Bytes)>,
-    /// The newest entry that a leader has answered.
+    /// The newest entry that a leader has acknowledged.
     answered: LogIndex,
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(ReplicaId, Term), ReplicaId>,
@@ -28,18 +28,18 @@ struct Known {
 pub(super) struct Ledger {
     groups: BTreeMap<GroupId, Known>,
     payloads: u64,
-    /// Replicas that found out that they had lost something.
+    /// Replicas that detected their own data loss.
     pub(super) damaged: Vec<(NodeId, Damage)>,
-    /// How often something happened that a run should not be without.
+    /// Coverage counters for events that a run should include.
     pub(super) restored: u64,
     pub(super) elected: u64,
     pub(super) reconfigured: u64,
     pub(super) stepped_down: u64,
     /// Of any kind.
     pub(super) messages: u64,
-    /// Those of single groups, and those for all that rest.
+    /// Per-group heartbeats, and coalesced ones.
     pub(super) heartbeats: [u64; 2],
-    /// Messages of leaders that bring no entries, and only say what is committed.
+    /// Appends without entries, which only carry the commit index.
     pub(super) bare_commits: u64,
 }
 
@@ -99,7 +99,7 @@ impl Ledger {
         replica
     }
 
-    /// Bytes that nobody else proposes.
+    /// A unique payload.
     pub(super) fn payload(&mut self, bytes: usize) -> Bytes {
         self.payloads += 1;
         let mut payload = self.payloads.to_le_bytes().to_vec();
@@ -107,7 +107,7 @@ impl Ledger {
         payload.into()
     }
 
-    /// A node was told something by its host.
+    /// Checks an event of a node's host.
     pub(super) fn hears(&mut self, node: NodeId, host: &Host, event: &Event) {
         let known = self.groups.get_mut(&event.group()).unwrap();
         match event {
@@ -128,7 +128,7 @@ impl Ledger {
         }
     }
 
-    /// How a replica stands in its group.
+    /// Checks a replica's status.
     pub(super) fn stands(&mut self, node: NodeId, group: GroupId, status: GroupStatus, machine: &Machine) {
         assert!(status.applied <= status.committed && status.committed <= status.last, "{node}: {status:?}");
         assert!(machine.applied.index <= status.committed, "{node} has applied {machine:?}, and knows {status:?}");
@@ -164,7 +164,7 @@ impl Ledger {
         }
     }
 
-    /// A node that may answer without asking anybody has everything that was answered before.
+    /// Checks that a node that may serve reads locally has every acknowledged entry.
     pub(super) fn reads(&self, node: NodeId, group: GroupId, machine: &Machine) {
         let answered = self.groups[&group].answered;
         assert!(answered <= machine.applied.index, "{node} reads an old state: {:?}, not {answered}", machine.applied);
@@ -172,7 +172,7 @@ impl Ledger {
 }
 
 impl Known {
-    /// An entry is committed, says a node. True if it changed the configuration, and is new.
+    /// Checks an entry that a node reports as committed. Returns true for a new configuration change.
     fn commits(&mut self, node: NodeId, entry: &Entry) -> bool {
         let (index, content) = (entry.index, (entry.term, entry.data.clone()));
         if let Some(before) = self.committed.get(&index) {

@@ -1,4 +1,4 @@
-//! A node: its disk, and the process that runs on it from time to time.
+//! A node: its disk, and the successive processes that run on it.
 
 use lockgate_storage::disk::Disk;
 use lockgate_storage::disk::memory::MemoryDisk;
@@ -9,12 +9,12 @@ use lockgate_wire::{Offset, ShardId, Uid};
 use super::*;
 use crate::Recovery;
 
-/// What a disk writes as a whole.
+/// The unit of atomic disk writes.
 const SECTOR_BYTES: usize = 512;
 const FILE_BYTES: u64 = 256 * 1024;
 const WRITE_BYTES: u32 = 16 * 1024;
 
-/// The state machine of a group: it keeps what it is told.
+/// A group's state machine, which stores the applied entries.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Machine {
     pub(super) applied: Position,
@@ -41,10 +41,10 @@ impl Machine {
 pub(super) struct Process {
     pub(super) host: Host,
     journals: Journals,
-    /// Writes under way.
+    /// In-flight writes.
     writes: BTreeMap<JournalKind, JournalWrite>,
     pub(super) machines: BTreeMap<GroupId, Machine>,
-    /// What the ledger has not seen yet.
+    /// Events that the ledger has not checked yet.
     news: Vec<Event>,
 }
 
@@ -61,13 +61,13 @@ pub(super) struct Node {
     /// Counts its processes.
     pub(super) life: u64,
     pub(super) process: Option<Process>,
-    /// What the state machines have written down.
+    /// The state machines' checkpoints.
     saved: BTreeMap<(GroupId, ReplicaId), Machine>,
-    /// States that were brought here, durably.
+    /// Durably received snapshots.
     pub(super) staged: BTreeMap<(GroupId, LogIndex), Machine>,
-    /// Until then the process does nothing, as if the machine did something else.
+    /// The process is paused until then.
     pub(super) busy_until: u64,
-    /// The process's clock began then, and goes wrong by so many millionths.
+    /// The origin of the process's clock, and its drift in parts per million.
     began: u64,
     drift: i64,
 }
@@ -83,7 +83,7 @@ impl Node {
         self.process.as_mut().expect("it runs")
     }
 
-    /// What the process's clock shows.
+    /// The time on the process's clock.
     pub(super) fn clock(&self, now: u64) -> MonoTime {
         let passed = (now - self.began) as i64;
         MonoTime(self.life * 7 * MS + (passed + passed / 1_000_000 * self.drift) as u64)
@@ -99,7 +99,7 @@ impl Node {
         }
     }
 
-    /// Reads what the disk has and goes on from there.
+    /// Recovers from the disk.
     pub(super) fn start(&mut self, now: u64, seed: u64, ledger: &Ledger) {
         self.life += 1;
         self.began = now;
@@ -139,7 +139,7 @@ impl Node {
         }
     }
 
-    /// Lets the host go on until it has nothing more to say, and does what it says.
+    /// Advances the host until it is idle, and acts on its output.
     pub(super) fn advance(&mut self) -> Vec<Event> {
         let (mut all, staged) = (Vec::new(), &self.staged);
         let Process { host, journals, machines, news, .. } = self.process.as_mut().expect("it runs");
@@ -168,7 +168,7 @@ impl Node {
         }
     }
 
-    /// Tells the ledger of what happened and of how the groups stand.
+    /// Reports the events and the groups' status to the ledger.
     pub(super) fn check(&mut self, ledger: &mut Ledger) {
         let (id, Process { host, news, machines, .. }) = (self.id, self.process.as_mut().expect("it runs"));
         for event in news.drain(..) {
@@ -207,7 +207,7 @@ impl Node {
         host.persisted(kind, up_to);
     }
 
-    /// The state machine writes down what it has, and says so.
+    /// Checkpoints the state machine, and marks the base.
     pub(super) fn save(&mut self, group: GroupId) {
         let Some(process) = &mut self.process else { return };
         let Some(machine) = process.machines.get(&group).filter(|machine| machine.applied.index > LogIndex(1)) else {

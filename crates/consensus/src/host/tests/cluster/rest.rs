@@ -1,4 +1,4 @@
-//! Groups in which nothing happens.
+//! Quiescence.
 
 use super::*;
 
@@ -6,7 +6,7 @@ mod away;
 
 const GROUPS: [GroupId; 6] = [GroupId(1), GroupId(2), GroupId(3), GroupId(4), GroupId(5), GroupId(6)];
 
-/// Three nodes, and groups that rest, each with something in its log.
+/// Three nodes with quiesced, non-empty groups.
 fn at_rest(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(seed, 3, &GROUPS.map(|group| (group, Synced)));
     for group in GROUPS {
@@ -18,7 +18,7 @@ fn at_rest(seed: u64) -> Cluster {
 }
 
 impl Cluster {
-    /// How many heartbeats of single groups are sent in a second, and how many for all that rest.
+    /// The per-group and coalesced heartbeats sent in a second.
     fn heartbeats_in_a_second(&mut self) -> [u64; 2] {
         let before = self.ledger.heartbeats;
         self.run_ms(1_000);
@@ -105,7 +105,7 @@ fn a_leader_hears_of_followers_that_were_roused_before_it_relies_on_them() {
             cluster.run_ms(1);
             let role = |node: &NodeId| cluster.nodes[node].process.as_ref().unwrap().host.status(group).unwrap().role;
             if others.iter().any(|other| role(other) == Role::Candidate) {
-                // If they elect somebody else, the leader does not hear of it.
+                // If they elect another leader, the old one does not learn of it.
                 for other in &others {
                     cluster.held.entry((*other, leader)).or_default();
                 }
@@ -116,18 +116,18 @@ fn a_leader_hears_of_followers_that_were_roused_before_it_relies_on_them() {
 }
 
 impl Cluster {
-    fn rests(&self, node: NodeId, group: GroupId) -> bool {
-        self.nodes[&node].process.as_ref().unwrap().host.groups[&group].rests
+    fn is_quiesced(&self, node: NodeId, group: GroupId) -> bool {
+        self.nodes[&node].process.as_ref().unwrap().host.groups[&group].is_quiesced
     }
 
-    /// Something happens to a group on one node alone.
-    fn rouse(&mut self, node: NodeId, group: GroupId) {
+    /// Wakes a group on one node only.
+    fn wake(&mut self, node: NodeId, group: GroupId) {
         self.node(node).running().host.prefer(group, None);
         self.pump(node);
     }
 }
 
-/// A group whose leader leads another one too, which rests.
+/// A group whose leader also leads another, quiesced one.
 fn one_of_several(cluster: &Cluster) -> (NodeId, GroupId) {
     let leaders: Vec<_> = GROUPS.iter().map(|group| (cluster.leader(*group).unwrap(), *group)).collect();
     let is_one =
@@ -138,31 +138,31 @@ fn one_of_several(cluster: &Cluster) -> (NodeId, GroupId) {
 #[test]
 fn a_leader_does_not_count_who_was_roused_while_it_waited_for_others_to_agree() {
     for seed in 0..100 {
-        let roused = || {
+        let woken = || {
             let mut cluster = at_rest(seed);
             let (leader, group) = one_of_several(&cluster);
             cluster.propose(leader, group).expect("it leads");
             cluster.run_ms(100);
             (cluster, leader, group)
         };
-        // Once to see when they are asked to rest.
-        let (mut cluster, leader, group) = roused();
+        // A first run finds when they are asked to quiesce.
+        let (mut cluster, leader, group) = woken();
         let others: Vec<NodeId> = cluster.nodes.keys().copied().filter(|node| *node != leader).collect();
         let (quick, slow) = (others[0], others[1]);
         let began = cluster.now;
-        cluster.run_until("one agrees", 3_000, |cluster| cluster.rests(quick, group));
+        cluster.run_until("one agrees", 3_000, |cluster| cluster.is_quiesced(quick, group));
         let asked_after_ms = (cluster.now - began) / MS;
 
-        let (mut cluster, ..) = roused();
+        let (mut cluster, ..) = woken();
         cluster.run_ms(asked_after_ms - 10);
         cluster.held.insert((slow, leader), Vec::new());
-        cluster.run_until("one agrees", 1_500, |cluster| cluster.rests(quick, group));
-        cluster.rouse(quick, group);
-        // Until the leader has heard of that with the answer to a pulse, and before its next heartbeat, if all goes well.
+        cluster.run_until("one agrees", 1_500, |cluster| cluster.is_quiesced(quick, group));
+        cluster.wake(quick, group);
+        // Run until the leader has the wake notice from a coalesced response, ideally before its next heartbeat.
         cluster.run_ms(10 + seed % 80);
         cluster.heal();
         cluster.run_ms(300);
-        assert!(!cluster.rests(leader, group) || cluster.rests(quick, group), "seed {seed}");
+        assert!(!cluster.is_quiesced(leader, group) || cluster.is_quiesced(quick, group), "seed {seed}");
     }
 }
 
@@ -171,7 +171,7 @@ fn a_leader_that_leaves_a_group_that_rests_is_missed_though_it_leads_others() {
     for seed in 0..10 {
         let mut cluster = at_rest(seed);
         let (leader, left) = one_of_several(&cluster);
-        // It has just taken something, and more than one thing fails.
+        // It has just accepted an entry, and several faults coincide.
         let payload = cluster.ledger.payload(0);
         let host = &mut cluster.node(leader).running().host;
         host.propose(left, data("stamp"), payload).expect("it leads");
@@ -188,7 +188,7 @@ fn a_group_whose_leader_left_it_does_not_rest_for_ever_though_others_do() {
         let mut cluster = at_rest(seed);
         let (leader, left) = one_of_several(&cluster);
         cluster.node(leader).running().host.withdraw(left);
-        // The last that it says is lost.
+        // Its last message is lost.
         cluster.node(leader).advance();
         cluster.node(leader).running().host.take_messages();
         cluster.run_ms(95_000);

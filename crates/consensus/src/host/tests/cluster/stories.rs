@@ -89,7 +89,7 @@ fn a_killed_leader_has_a_successor_within_a_second() {
 }
 
 impl Cluster {
-    /// The followers that their leader takes to be in sync.
+    /// The followers that their leader considers in sync.
     fn in_sync(&self, leader: NodeId) -> Vec<ReplicaId> {
         let host = &self.nodes[&leader].process.as_ref().unwrap().host;
         host.followers(GROUP).filter(|follower| follower.is_in_sync).map(|follower| follower.replica).collect()
@@ -106,11 +106,11 @@ fn a_follower_is_in_sync_while_it_answers_and_has_what_was_committed() {
         cluster.isolate(away);
         cluster.run_until("one is silent", 2000, |cluster| cluster.in_sync(leader) == [replica(other)]);
         let committed: Vec<_> = (0..5).map(|_| cluster.commit(leader)).collect();
-        // By then it is no news any more.
+        // By then the commit is no longer recent.
         cluster.run_ms(3000);
         let followers: Vec<_> = cluster.node(leader).running().host.followers(GROUP).collect();
-        let lacks = |node| followers.iter().find(|follower| follower.replica == replica(node)).unwrap().lacks;
-        assert_eq!((lacks(away), lacks(other)), (Some(5), Some(0)));
+        let lag = |node| followers.iter().find(|follower| follower.replica == replica(node)).unwrap().lag;
+        assert_eq!((lag(away), lag(other)), (Some(5), Some(0)));
         cluster.heal();
         cluster.run_until("it has everything", 2000, |cluster| {
             let status = cluster.nodes[&away].process.as_ref().unwrap().host.status(GROUP).unwrap();
@@ -129,7 +129,7 @@ fn followers_that_are_told_late_hear_what_is_committed_with_the_next_entries_or_
         let (mut cluster, leader) = three(7);
         cluster.run_until("all agree", 1000, |cluster| cluster.agrees(GROUP));
         if is_late {
-            cluster.node(leader).running().host.tell_commits_late(GROUP);
+            cluster.node(leader).running().host.skip_commit_broadcast(GROUP);
         }
         let before = cluster.ledger.bare_commits;
         for _ in 0..ENTRIES {
@@ -139,7 +139,7 @@ fn followers_that_are_told_late_hear_what_is_committed_with_the_next_entries_or_
         cluster.ledger.bare_commits - before
     };
     let (at_once, late) = (bare_commits(false), bare_commits(true));
-    // One may still go out when a heartbeat is answered while an entry is on its way.
+    // One may still go out if a heartbeat response arrives while an entry is in flight.
     assert!(at_once >= ENTRIES && late <= ENTRIES / 5, "{at_once} at once, {late} late");
 }
 
@@ -154,7 +154,7 @@ fn a_replica_that_comes_back_without_its_disk_takes_no_part() {
     cluster.start(wiped);
     cluster.run_until("it is found out", 1000, |cluster| !cluster.ledger.damaged.is_empty());
     assert!(matches!(cluster.ledger.damaged[..], [(node, Damage::LogEnds { .. })] if node == wiped));
-    // The others go on, and without them it elects nobody.
+    // The others continue, and it cannot win an election without them.
     cluster.commit(leader);
     cluster.crash(leader);
     cluster.run_ms(3000);
@@ -174,7 +174,7 @@ fn who_was_shown_to_have_forgotten_something_helps_to_elect_nobody_after_a_start
     cluster.start(forgetful);
     cluster.run_until("it is found out", 1000, |cluster| !cluster.ledger.damaged.is_empty());
     cluster.run_ms(100);
-    // Both die before anybody takes its place.
+    // Both die before it is replaced.
     cluster.crash(leader);
     cluster.crash(forgetful);
     cluster.heal();
@@ -194,9 +194,9 @@ fn a_handed_over_group_goes_on_in_a_tenth_of_a_second() {
         let (mut cluster, old) = three(seed);
         cluster.run_ms(200);
         let next = cluster.others(old)[seed as usize % 2];
-        cluster.node(old).running().host.hand_over(GROUP, replica(next)).unwrap();
+        cluster.node(old).running().host.transfer_leadership(GROUP, replica(next)).unwrap();
         let refused = cluster.node(old).running().host.propose(GROUP, data("stamp"), data("x"));
-        assert_eq!(refused, Err(ProposeError::HandingOver));
+        assert_eq!(refused, Err(ProposeError::TransferInProgress));
         cluster.pump(old);
         cluster.run_until("it takes over", 100, |cluster| {
             cluster.nodes[&next].process.as_ref().unwrap().host.status(GROUP).unwrap().role == Role::Leader
@@ -212,7 +212,7 @@ fn a_preferred_leader_can_hand_over_to_the_only_one_that_is_left() {
     cluster.node(old).running().host.prefer(GROUP, Some(replica(old)));
     cluster.crash(away);
     cluster.run_ms(200);
-    cluster.node(old).running().host.hand_over(GROUP, replica(next)).unwrap();
+    cluster.node(old).running().host.transfer_leadership(GROUP, replica(next)).unwrap();
     cluster.pump(old);
     cluster.run_until("it serves", 150, |cluster| cluster.leader(GROUP) == Some(next));
 }
@@ -223,15 +223,21 @@ fn a_hand_over_to_nobody_ends_and_the_leader_goes_on_without_its_lease() {
     cluster.run_ms(200);
     let next = cluster.others(leader)[0];
     cluster.cut(leader, next);
-    cluster.node(leader).running().host.hand_over(GROUP, replica(next)).unwrap();
+    cluster.node(leader).running().host.transfer_leadership(GROUP, replica(next)).unwrap();
     cluster.pump(leader);
     cluster.run_ms(170);
     cluster.commit(leader);
     assert_eq!(cluster.leader(GROUP), None, "somebody may still come with the votes that it gave away");
-    // Whoever asks it something waits for a heartbeat that is newer than the question.
+    // A read on it waits for a heartbeat sent after the request.
     let asked = cluster.nodes[&leader].clock(cluster.now);
     cluster.run_until("it led since", 300, |cluster| {
-        cluster.nodes[&leader].process.as_ref().unwrap().host.led_at(GROUP).is_some_and(|at| at >= asked)
+        cluster.nodes[&leader]
+            .process
+            .as_ref()
+            .unwrap()
+            .host
+            .leadership_confirmed_at(GROUP)
+            .is_some_and(|at| at >= asked)
     });
 }
 
@@ -241,12 +247,12 @@ fn who_was_asked_to_take_over_and_did_not_is_asked_last_the_next_time() {
     cluster.run_ms(200);
     let [first, second] = cluster.others(leader)[..] else { panic!("there are three") };
     cluster.cut(leader, first);
-    assert!(cluster.node(leader).running().host.hand_over_to_any(GROUP));
+    assert!(cluster.node(leader).running().host.transfer_leadership_to_any(GROUP));
     cluster.pump(leader);
     cluster.run_ms(50);
     cluster.heal();
     cluster.run_ms(150);
-    assert!(cluster.node(leader).running().host.hand_over_to_any(GROUP));
+    assert!(cluster.node(leader).running().host.transfer_leadership_to_any(GROUP));
     cluster.pump(leader);
     cluster.run_until("the other one serves", 150, |cluster| cluster.leader(GROUP) == Some(second));
 }
@@ -259,14 +265,14 @@ fn who_asks_for_votes_after_two_elections_without_it_deposes_nobody() {
         let [away, other] = cluster.others(first)[..] else { panic!("there are three") };
         cluster.isolate(away);
         for (from, to) in [(first, other), (other, first)] {
-            cluster.node(from).running().host.hand_over(GROUP, replica(to)).unwrap();
+            cluster.node(from).running().host.transfer_leadership(GROUP, replica(to)).unwrap();
             cluster.pump(from);
             cluster.run_until("it serves", 200, |cluster| cluster.leader(GROUP) == Some(to));
             cluster.commit(to);
             cluster.run_ms(200);
         }
         let term = cluster.term(first);
-        // It reaches the follower alone, lacks what was committed, and asks in a term that has passed.
+        // It reaches only the follower, lacks committed entries, and campaigns in a stale term.
         cluster.heal();
         cluster.cut(away, first);
         cluster.cut(first, away);
@@ -319,7 +325,7 @@ fn a_learner_gets_a_snapshot_catches_up_and_takes_a_voters_place() {
         let is_done =
             |cluster: &Cluster| cluster.ledger.configuration(GROUP).voters == changed && cluster.agrees(GROUP);
         cluster.run_until("it is a voter", 3000, is_done);
-        // An id that was there is never used again.
+        // A former id is never reused.
         let host = &mut cluster.node(leader).running().host;
         let again = host.change(GROUP, changed, vec![gone]);
         assert_eq!(again, Err(ChangeError::Reused { replica: gone, newest: learner }));
@@ -349,7 +355,7 @@ fn a_change_of_a_leader_without_a_majority_is_undone() {
         let (mut cluster, old, learner) = with_learner(seed);
         cluster.run_until("it has caught up", 3000, |cluster| cluster.has_caught_up(NodeId(4)));
         cluster.run_ms(200);
-        // The old leader and the learner would be a majority of the new voters, were the old ones not asked.
+        // The old leader and the learner would be a majority of the new voters if the old ones were not consulted.
         let kept = cluster.others(old);
         for (one, other) in [(old, kept[0]), (old, kept[1]), (NodeId(4), kept[0]), (NodeId(4), kept[1])] {
             cluster.cut(one, other);
@@ -371,7 +377,7 @@ fn a_change_of_a_leader_without_a_majority_is_undone() {
 fn a_snapshot_on_its_way_during_an_election_is_brought_by_the_next_leader() {
     for seed in 0..20 {
         let (mut cluster, old, _) = with_learner(seed);
-        // Somewhere between the question for it and its arrival.
+        // At some point between the request for it and its arrival.
         cluster.run_ms(10 + 7 * seed);
         cluster.crash(old);
         let new = cluster.wait_for_leader_but(old);
@@ -386,7 +392,7 @@ fn a_snapshot_on_its_way_during_an_election_is_brought_by_the_next_leader() {
 }
 
 impl Cluster {
-    /// Tells everybody who shall lead.
+    /// Sets the preferred leader on all hosts.
     fn prefer(&mut self, preferred: NodeId) {
         for node in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.node(node).running().host.prefer(GROUP, Some(replica(preferred)));

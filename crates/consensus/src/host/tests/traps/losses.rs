@@ -1,8 +1,8 @@
-//! What the journal keeps of the news that a replica lost something.
+//! The journal's marker that a replica lost data.
 
 use super::*;
 
-/// The replicas that a start takes no part with, though no journal is damaged.
+/// The replicas that recovery excludes although no journal is damaged.
 fn suspects(replica: &Replica) -> Vec<ReplicaId> {
     let suspects = replica.paper.read().unwrap().take_suspects(&|_| false);
     suspects.into_iter().map(|suspect| suspect.replica).collect()
@@ -15,7 +15,7 @@ fn every_start_knows_of_a_loss_that_was_shown_until_the_replica_is_removed() {
     replica.hears(OTHER, 2, heartbeat(4));
     assert!(replica.damage().is_some());
     assert_eq!(suspects(&replica), [REPLICA]);
-    // It outlives the file that has it.
+    // The marker outlives its file.
     let end = replica.paper.end(Synced);
     replica.host.carry(GROUP, Synced, end, &mut replica.paper).unwrap();
     replica.paper.free(Synced, end.0 as usize);
@@ -55,7 +55,7 @@ fn a_loss_that_the_engine_was_shown_is_known_to_every_start_too() {
     replica.host.withdraw(GROUP);
     replica.advance();
     assert_eq!(suspects(&replica), [], "what only fails may be well after a start");
-    replica.host.lose(GROUP);
+    replica.host.retire_as_lost(GROUP);
     replica.advance();
     assert_eq!(suspects(&replica), [REPLICA]);
 }

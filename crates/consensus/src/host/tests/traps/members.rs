@@ -1,4 +1,4 @@
-//! Members that change, and what those who come late are told of it.
+//! Membership changes, and how lagging replicas learn of them.
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn who_is_brought_a_change_after_a_restart_is_told_that_the_one_before_is_commit
     let known = again.status().committed;
     again.host.applied(GROUP, known);
     let term = again.elect();
-    // It has neither change: of the members that it knows it is one of three.
+    // It has neither change, and considers itself one of three members.
     let lacks_both = Message::Refused { after: LogIndex(5), hint: at(3, 2), commit: LogIndex(3) };
     again.hears(THIRD, term, lacks_both);
     let told = again.said.iter().find_map(|it| match &it.message {
@@ -35,7 +35,7 @@ fn a_leader_that_goes_asks_those_who_answer_in_turn() {
     replica.settle();
     replica.host.applied(GROUP, LogIndex(4));
     let term = replica.elect();
-    // All have the whole log, and one is heard no more.
+    // All have the whole log, and one goes silent.
     for other in [OTHER, THIRD, silent] {
         replica.hears(other, term, Message::Appended { last: LogIndex(5), commit: LogIndex(4), has_room: true });
     }
@@ -45,7 +45,7 @@ fn a_leader_that_goes_asks_those_who_answer_in_turn() {
     for other in [OTHER, THIRD] {
         replica.hears(other, term, follows(5, sent));
     }
-    // The first one does not take over, as its node is about to end.
+    // The first one does not take over, as its node is shutting down.
     replica.ticks(10);
     let asked = replica.said.iter().filter(|it| it.message == Message::TakeOver).map(|it| it.to);
     assert_eq!(asked.collect::<Vec<_>>(), [OTHER, THIRD]);

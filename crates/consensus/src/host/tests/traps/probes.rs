@@ -1,8 +1,8 @@
-//! Entries that are sent to a follower of which nobody knows where its log ends.
+//! Probes to a follower whose log end is unknown.
 
 use super::*;
 
-/// `THIRD` answers a heartbeat that was sent at this time. Gives how many messages with entries that brings it.
+/// `THIRD` acknowledges the heartbeat sent at this time. Returns how many messages with entries it gets in return.
 fn answers(replica: &mut Replica, term: u64, sent: MonoTime, has_room: bool) -> usize {
     replica.said.clear();
     replica.hears(THIRD, term, Message::HeartbeatSeen { commit: LogIndex(1), sent, has_room, would_lead: true });
@@ -46,11 +46,11 @@ fn what_a_follower_drops_comes_less_and_less_often_until_it_has_room() {
 #[test]
 fn a_follower_knows_that_it_lacks_something_until_it_has_what_its_leader_had_committed() {
     let mut replica = follower();
-    let mut lacks = |after, commit| {
+    let mut lag = |after, commit| {
         let entries = vec![entry(2, "more")];
         replica.hears(OTHER, 2, Message::Append { after: at(after, 2), commit: LogIndex(commit), entries });
         replica.settle();
         replica.host.lacks_committed(GROUP)
     };
-    assert_eq!([lacks(7, 8), lacks(3, 8), lacks(4, 5), lacks(5, 5)], [true, true, false, false]);
+    assert_eq!([lag(7, 8), lag(3, 8), lag(4, 5), lag(5, 5)], [true, true, false, false]);
 }

@@ -1,8 +1,8 @@
-//! A snapshot that takes the place of a log while something else is under way, and entries that are kept behind one.
+//! Installing a snapshot during other operations, and retaining entries after one.
 
 use super::*;
 use crate::RETAINED_BYTES_MAX;
-use crate::log::RETAINED_TOGETHER_BYTES_MAX;
+use crate::log::HOST_RETAINED_BYTES_MAX;
 
 /// The log up to 9, for a follower.
 fn snapshot() -> Message {
@@ -84,14 +84,14 @@ fn nothing_that_is_written_together_with_a_snapshot_is_handed_out_before_it() {
 fn who_does_not_lead_any_more_keeps_no_entries_for_others() {
     let mut replica = Replica::new(&[REPLICA, OTHER, THIRD]);
     let term = replica.elect();
-    replica.host.keep_for(GROUP, LogIndex(2), 0);
+    replica.host.retain_for_snapshot(GROUP, LogIndex(2), 0);
     let payload = Bytes::from(vec![7; 8192]);
     replica.host.propose(GROUP, Bytes::new(), payload.clone()).unwrap();
     replica.settle();
     replica.hears(OTHER, term, Message::Appended { last: LogIndex(3), commit: LogIndex(1), has_room: true });
     replica.settle();
     replica.host.applied(GROUP, LogIndex(3));
-    // Another one leads, and says that everybody has it.
+    // Another replica leads, and reports that all replicas have it.
     for sent in [5, 6].map(MonoTime) {
         replica.hears(OTHER, term + 1, Message::Heartbeat { commit: LogIndex(3), everywhere: LogIndex(3), sent });
         replica.settle();
@@ -103,7 +103,7 @@ fn who_does_not_lead_any_more_keeps_no_entries_for_others() {
 #[test]
 fn however_many_groups_lack_a_replica_what_they_keep_for_it_fits_one_bound() {
     const ENTRIES: usize = 16;
-    const GROUPS: usize = 2 * RETAINED_TOGETHER_BYTES_MAX / (RETAINED_BYTES_MAX / 2);
+    const GROUPS: usize = 2 * HOST_RETAINED_BYTES_MAX / (RETAINED_BYTES_MAX / 2);
     let (mut host, mut paper) = (Host::new(1), Paper::default());
     let first = Configuration { voters: vec![REPLICA, OTHER, THIRD], ..Configuration::default() };
     let nodes = [REPLICA, OTHER, THIRD].map(|replica| (replica, NodeId(replica.0 as u32))).into();
@@ -119,8 +119,8 @@ fn however_many_groups_lack_a_replica_what_they_keep_for_it_fits_one_bound() {
         host.applied(group, last);
     }
     let kept = |host: &Host| host.groups.values().map(Group::retained_bytes).sum::<usize>();
-    assert!(kept(&host) > 2 * RETAINED_TOGETHER_BYTES_MAX - RETAINED_BYTES_MAX, "each is within its own bound");
+    assert!(kept(&host) > 2 * HOST_RETAINED_BYTES_MAX - RETAINED_BYTES_MAX, "each is within its own bound");
     (1..=1_000 / TICK_MS).for_each(|tick| host.tick(MonoTime(1).plus_ms(tick * TICK_MS)));
     let left = kept(&host);
-    assert!((RETAINED_TOGETHER_BYTES_MAX / 2..=RETAINED_TOGETHER_BYTES_MAX).contains(&left), "{left}");
+    assert!((HOST_RETAINED_BYTES_MAX / 2..=HOST_RETAINED_BYTES_MAX).contains(&left), "{left}");
 }

@@ -1,9 +1,9 @@
-//! Groups in which nothing happens while a node is away.
+//! Quiescence while a node is unreachable.
 
 use super::super::chaos::Seed;
 use super::*;
 
-/// Three nodes, one of which died a while ago. Something was written since, and the groups rest again.
+/// Three nodes, one of which died a while ago. The groups have since taken writes and quiesced again.
 fn without_one(seed: u64) -> (Cluster, NodeId) {
     let mut cluster = at_rest(seed);
     let away = cluster.leader(GROUPS[0]).unwrap();
@@ -34,7 +34,7 @@ fn while_a_node_is_away_the_others_say_no_more_for_many_groups_than_for_one() {
         let before = cluster.ledger.messages;
         let [of_groups, _] = cluster.heartbeats_in_a_second();
         let messages = cluster.ledger.messages - before;
-        // Ten pulses each way, and their answers.
+        // Ten coalesced heartbeats each way, and their responses.
         assert!(of_groups == 0 && (10..=40).contains(&messages), "seed {seed}: {of_groups} of {messages}");
         for group in GROUPS {
             let leader = cluster.leader(group).expect("its lease goes on");
@@ -51,7 +51,7 @@ fn a_node_that_is_back_gets_what_it_missed_though_nobody_writes_and_rests_with_t
         cluster.start(away);
         cluster.run_until("all agree", 2_000, Cluster::all_agree);
         cluster.run_ms(5_000);
-        assert!(GROUPS.iter().all(|group| cluster.rests(away, *group)), "seed {seed}");
+        assert!(GROUPS.iter().all(|group| cluster.is_quiesced(away, *group)), "seed {seed}");
     }
 }
 
@@ -60,7 +60,7 @@ fn who_is_back_and_does_not_stand_is_called_once_it_is_connected_or_else_after_a
     for is_told in [true, false] {
         let (mut cluster, away) = without_one(1);
         cluster.start(away);
-        cluster.node(away).running().host.set_willingness(Willingness::Leaves);
+        cluster.node(away).running().host.set_eligibility(Eligibility::Ineligible);
         cluster.run_ms(2_000);
         assert!(!cluster.all_agree(), "nobody has noticed");
         if is_told {
@@ -86,9 +86,9 @@ fn a_node_that_is_connected_again_is_given_time_to_answer_however_short_it_was_a
         cluster.node(leader).running().host.connected(away);
         cluster.pump(leader);
         cluster.run_ms(2_500);
-        assert!(!cluster.rests(leader, group), "seed {seed}: it is still called");
+        assert!(!cluster.is_quiesced(leader, group), "seed {seed}: it is still called");
         cluster.run_ms(2_500);
-        assert!(cluster.rests(leader, group), "seed {seed}");
+        assert!(cluster.is_quiesced(leader, group), "seed {seed}");
     }
 }
 
@@ -112,18 +112,18 @@ fn a_node_that_is_back_with_a_later_term_finds_groups_that_rest_and_they_elect_a
         let mut cluster = at_rest(seed);
         let leader = cluster.leader(group).unwrap();
         let away = cluster.nodes.keys().copied().find(|node| *node != leader).unwrap();
-        // It is asked to take over, and nobody hears it stand.
+        // It is asked to take over, but its vote requests are lost.
         for other in cluster.nodes.keys().copied().filter(|node| *node != away).collect::<Vec<_>>() {
             cluster.cut(away, other);
         }
-        cluster.node(leader).running().host.hand_over(group, ReplicaId(u64::from(away.0))).unwrap();
+        cluster.node(leader).running().host.transfer_leadership(group, ReplicaId(u64::from(away.0))).unwrap();
         cluster.pump(leader);
         cluster.run_ms(300);
         cluster.isolate(away);
         cluster.run_ms(7_000);
         let [before, later] =
             [leader, away].map(|node| cluster.nodes[&node].process.as_ref().unwrap().host.status(group).unwrap().term);
-        assert!(before < later && cluster.rests(leader, group), "seed {seed}: {before} and {later}");
+        assert!(before < later && cluster.is_quiesced(leader, group), "seed {seed}: {before} and {later}");
         cluster.heal();
         cluster.run_until("a leader with a lease", 5_000, |cluster| cluster.leader(group).is_some());
     }

@@ -1,38 +1,39 @@
-//! Of which groups a damaged journal may have lost something.
+//! Determines which groups may have lost records in a damaged journal.
 //!
-//! Every group numbers its records in a journal without a hole. Where the journal has a gap, each group may have had records
-//! in it; the first one that follows tells: with the next number it proves that nothing of the group was lost.
+//! Each group numbers its records in a journal consecutively. A gap in the journal makes every group suspect until its
+//! next record: if that has the next number, the group lost nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_wire::GroupId;
 
-/// What a journal's gaps mean for the groups in it.
+/// The groups that a journal's gaps may affect.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Doubts {
+pub struct SuspectGroups {
     has_gap: bool,
-    /// The groups that have records here, and whether the first of them is the group's first.
+    /// The groups with records here, and whether their records start at counter 1.
     groups: BTreeMap<GroupId, bool>,
-    /// Groups of which nothing has come since the last gap.
+    /// Groups without a record since the last gap.
     open: BTreeSet<GroupId>,
-    /// Groups whose numbers say that something is missing.
+    /// Groups whose counters show missing records.
     lost: BTreeSet<GroupId>,
 }
 
-impl Doubts {
-    /// Records are missing here, of nobody knows whom.
+impl SuspectGroups {
+    /// Notes a gap, which may have held records of any group.
     pub(super) fn gap(&mut self) {
         self.has_gap = true;
         self.open.extend(self.groups.keys().copied());
     }
 
-    /// Records are missing before the first one that is there; to be said when everything was read.
+    /// Notes that records are missing before the first one. Call it after reading the whole journal.
     pub(super) fn gap_at_the_front(&mut self) {
         self.has_gap = true;
-        self.lost.extend(self.groups.iter().filter(|(_, is_whole)| !**is_whole).map(|(group, _)| *group));
+        self.lost.extend(self.groups.iter().filter(|(_, is_complete)| !**is_complete).map(|(group, _)| *group));
     }
 
-    /// A record, with its group's number for it and for the one before. False if no gap explains why it does not follow.
+    /// Notes a record, with its counter and the group's previous one. Returns false for a discontinuity that no gap
+    /// explains.
     pub(super) fn record(&mut self, group: GroupId, before: Option<u64>, counter: u64) -> bool {
         let was_open = self.open.remove(&group);
         self.groups.entry(group).or_insert(counter == 1);
@@ -47,19 +48,19 @@ impl Doubts {
         follows || is_explained
     }
 
-    /// What may have been lost of a group before is given up.
+    /// Clears a group's suspicion, because its possible loss was accepted.
     pub(super) fn accepted(&mut self, group: GroupId) {
         self.open.remove(&group);
         self.lost.remove(&group);
         self.groups.insert(group, true);
     }
 
-    /// Whether records are missing that may have been anybody's.
+    /// Whether records of unknown groups are missing.
     pub fn has_gap(&self) -> bool {
         self.has_gap
     }
 
-    /// Whether a group may have lost something. One that has nothing here may have lost everything, if anything is missing.
+    /// Whether a group may have lost records. If there is a gap, a group without any record may have lost all of them.
     pub fn is_suspect(&self, group: GroupId) -> bool {
         let is_unseen = !self.groups.contains_key(&group);
         self.open.contains(&group) || self.lost.contains(&group) || (self.has_gap && is_unseen)

@@ -1,12 +1,12 @@
-//! Long messages that are slowly on their way.
+//! Election suppression during large, slow messages.
 
 use super::*;
 
-/// Bytes come from the leader's node, and nothing is whole.
+/// Bytes arrive from the leader's node without completing a message.
 fn receives(replica: &mut Replica, ticks: u64) {
     for _ in 0..ticks {
         replica.ticks(1);
-        replica.host.progressed(NodeId(12));
+        replica.host.received_partial_frame(NodeId(12));
     }
 }
 

@@ -1,8 +1,8 @@
-//! A start at the bound takes the place of the file that the last start has begun and hardly used.
+//! Rewrites a barely used last file when starting at the size limit.
 //!
-//! Every start writes to a file of its own. Starts that end early, one after another, would leave a file each, and a
-//! journal at its bound would grow with every one of them. So the little that the last file holds is written to a new file
-//! of the same number, with the same records and this start's epoch, which takes its name in one step.
+//! Each incarnation writes to its own file, so a crash loop would grow a journal beyond its limit by one file per
+//! restart. Instead, the last file's few records are copied to a new file with the same number and the new epoch, which
+//! atomically replaces it.
 
 use bytes::Bytes;
 
@@ -16,18 +16,18 @@ use crate::journal::{Draft, JournalConfig, JournalKind};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// What this start is and where it stands.
+/// The new incarnation and its position.
 pub(super) struct Start {
     pub(super) epoch: u64,
     pub(super) next_sequence: u64,
     pub(super) oldest_file: u64,
-    /// A prepared file, or where to make one.
+    /// A prepared file, or the path at which to create one.
     pub(super) free: Result<Free, Path>,
 }
 
-/// Writes the records of `file`, which are durable, to a file that takes its place. `None` when they fill more than half
-/// of it: such a file is worth its place. One that is damaged stays as it is, and so does one on a full disk.
-pub(super) fn take_over(
+/// Copies the durable records of `file` to a file that replaces it. Returns `None` and changes nothing if they fill
+/// more than half of it, which justifies keeping it, if it is damaged, or if the disk is full.
+pub(super) fn rewrite_last(
     disk: &dyn Disk,
     config: &JournalConfig,
     file: &FoundFile,
@@ -44,7 +44,7 @@ pub(super) fn take_over(
         ..old.clone()
     };
     let block = header.encode();
-    let (_, mut chain) = FileHeader::decode(&block).expect("what was encoded is decoded");
+    let (_, mut chain) = FileHeader::decode(&block).expect("a freshly encoded header decodes");
     let mut pieces: Vec<Bytes> = vec![block.into()];
     let salt = format::salt(&config.identity, config.kind);
     let view = FileView {
@@ -87,7 +87,7 @@ pub(super) fn take_over(
             return Ok(None);
         }
     }
-    // A place that only the walk over all files gets past: the file stays as it is.
+    // The chain has a break that only the full walk can pass, so leave the file alone.
     if next_sequence != start.next_sequence {
         return Ok(None);
     }
@@ -96,7 +96,7 @@ pub(super) fn take_over(
     Ok(is_replaced.then_some(Current { sequence, path, epoch, bytes, offset, chain }))
 }
 
-/// False: the disk has no room for another file, and nothing was changed.
+/// Returns false, without any change, if the disk has no space for another file.
 fn replace(
     disk: &dyn Disk,
     config: &JournalConfig,

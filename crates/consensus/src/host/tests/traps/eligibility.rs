@@ -1,9 +1,9 @@
-//! Replicas that would rather not lead.
+//! Leadership eligibility.
 
 use super::*;
-use crate::Willingness;
+use crate::Eligibility;
 
-/// Whether it has asked for votes since the last time.
+/// Whether it has requested votes since the last call.
 fn stands(replica: &mut Replica) -> bool {
     replica.settle();
     let said = std::mem::take(&mut replica.said);
@@ -13,7 +13,7 @@ fn stands(replica: &mut Replica) -> bool {
 #[test]
 fn who_leads_last_stands_when_nobody_else_was_elected() {
     let mut replica = follower();
-    replica.host.set_willingness(Willingness::LeadsLast);
+    replica.host.set_eligibility(Eligibility::LastResort);
     replica.ticks(45);
     assert!(!stands(&mut replica), "all others would have stood by now");
     replica.ticks(15);
@@ -23,7 +23,7 @@ fn who_leads_last_stands_when_nobody_else_was_elected() {
 #[test]
 fn who_leads_last_takes_over_when_it_is_asked_once_more() {
     let mut replica = follower();
-    replica.host.set_willingness(Willingness::LeadsLast);
+    replica.host.set_eligibility(Eligibility::LastResort);
     replica.hears(OTHER, 2, Message::TakeOver);
     assert!(!stands(&mut replica), "another one may");
     replica.hears(OTHER, 2, Message::TakeOver);
@@ -33,18 +33,18 @@ fn who_leads_last_takes_over_when_it_is_asked_once_more() {
 #[test]
 fn who_is_to_leave_neither_stands_nor_takes_over_until_it_may_lead_again() {
     let mut replica = follower();
-    replica.host.set_willingness(Willingness::Leaves);
+    replica.host.set_eligibility(Eligibility::Ineligible);
     for _ in 0..3 {
         replica.hears(OTHER, 2, Message::TakeOver);
         replica.ticks(40);
         assert!(!stands(&mut replica));
     }
-    replica.host.set_willingness(Willingness::Leads);
+    replica.host.set_eligibility(Eligibility::Eligible);
     replica.ticks(1);
     assert!(stands(&mut replica), "it was due all the time");
 }
 
-/// Lets a replica lead whose followers have all of its log. Gives its term and the last entry.
+/// Elects a replica whose followers are caught up. Returns its term and last entry.
 fn lead(replica: &mut Replica) -> (u64, LogIndex) {
     let (term, last) = (replica.elect(), replica.status().last);
     for other in [OTHER, THIRD] {
@@ -68,7 +68,7 @@ fn who_is_to_leave_turns_to_those_who_would_lead_and_stays_where_nobody_would() 
             let (commit, would_lead) = (LogIndex(1), !unwilling.contains(&other));
             replica.hears(other, term, Message::HeartbeatSeen { commit, sent, has_room: true, would_lead });
         }
-        replica.host.set_willingness(Willingness::Leaves);
+        replica.host.set_eligibility(Eligibility::Ineligible);
         replica.ticks(4);
         assert_eq!(asked_to_take_over(&replica), expected, "{unwilling:?} would not");
     }
@@ -83,13 +83,13 @@ fn who_is_too_slow_to_take_over_is_not_asked_and_the_leader_keeps_its_lease() {
     replica.hears(THIRD, term, Message::Appended { last, commit: LogIndex(1), has_room: true });
     let sent = replica.now;
     [OTHER, THIRD].into_iter().for_each(|other| replica.hears(other, term, follows(1, sent)));
-    replica.host.hand_over(GROUP, OTHER).unwrap();
+    replica.host.transfer_leadership(GROUP, OTHER).unwrap();
     replica.ticks(6);
-    assert!(replica.events.contains(&Event::Resumed { group: GROUP }), "{:?}", replica.events);
+    assert!(replica.events.contains(&Event::TransferAborted { group: GROUP }), "{:?}", replica.events);
     assert!(asked_to_take_over(&replica).is_none() && replica.host.has_lease(GROUP, replica.now));
 
-    // This time it has everything soon.
-    replica.host.hand_over(GROUP, OTHER).unwrap();
+    // This time it catches up quickly.
+    replica.host.transfer_leadership(GROUP, OTHER).unwrap();
     replica.hears(OTHER, term, Message::Appended { last, commit: LogIndex(1), has_room: true });
     assert_eq!(asked_to_take_over(&replica), Some(OTHER));
     assert!(!replica.host.has_lease(GROUP, replica.now));

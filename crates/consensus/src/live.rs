@@ -1,9 +1,9 @@
-//! What a group still needs of the journals, so that their oldest files can go.
+//! A group's live journal records, which determine when old journal files can be reclaimed.
 //!
-//! Three kinds of records live on although newer ones follow: the *head* (bootstrap, term and vote, truncations, the mark of
-//! the buffered journal), the *base* mark, and the entries above the base. The base is the place in the log up to which the
-//! engine's files have everything, durably; it moves when the engine says so. A head, a short tail of entries, and whatever no
-//! majority has confirmed can be carried forward: appended once more with the same meaning.
+//! Three kinds of records stay live although newer ones follow: the *head* (bootstrap, term and vote, truncations, the
+//! buffered-journal marker), the *base* mark, and the entries above the base. The base is the log position that the
+//! engine's files durably cover; the engine advances it. The head, a short tail of entries, and all uncommitted entries
+//! can be *carried forward*: appended again with the same meaning.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -18,18 +18,19 @@ use crate::record::{
 };
 use crate::{Configuration, Entry};
 
-/// The most bytes of a group's applied entries that are kept in memory to be carried forward. A group with more above its base
-/// has to be written down by the engine before its journal files go. What is not applied cannot be, and is in memory anyway.
+/// The most bytes of a group's applied entries that stay in memory to be carried forward. A group with more above its
+/// base must be checkpointed before its journal files are reclaimed. Unapplied entries cannot be checkpointed, and are
+/// in memory anyway.
 pub(crate) const CARRY_BYTES_MAX: usize = 4 * 1024;
-/// Recovery does not see files: so many records count as one.
+/// Recovery does not see file boundaries, so it treats this many records as one file.
 const READ_RUN_RECORDS: u64 = 64;
-/// What an entry counts beside its context and data.
+/// The per-entry overhead charged in addition to context and data.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// A place in a group's log up to which the engine's files have everything, durably: a start needs no earlier entry.
+/// The log position that the engine's files durably cover. Recovery needs no earlier entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Base {
-    /// The last entry before it.
+    /// The last covered entry.
     pub index: LogIndex,
     /// That entry's term.
     pub term: Term,
@@ -48,7 +49,7 @@ impl Default for Base {
 pub(crate) struct Run {
     pub(crate) from: LogIndex,
     pub(crate) sequence: Sequence,
-    /// The file that was written when it was appended.
+    /// The journal's current file when the entry was appended.
     pub(crate) file: u64,
 }
 
@@ -60,8 +61,8 @@ pub(crate) struct Runs {
 }
 
 impl Runs {
-    /// An entry that recovery reads. What repeats or replaces an earlier one is taken to be needed as long as that one. If the earlier one went with
-    /// its file, what was carried forward may stand behind later entries.
+    /// Records an entry read by recovery. An entry that repeats or replaces an earlier one is treated as live for as
+    /// long as that one. If the earlier record was reclaimed, a carried entry may follow entries with higher indices.
     fn read(&mut self, index: LogIndex, sequence: Sequence) {
         if index > self.last {
             self.append(index, sequence, sequence.0 / READ_RUN_RECORDS);
@@ -70,7 +71,7 @@ impl Runs {
         }
     }
 
-    /// The entry at `index` was appended, with everything from there on void.
+    /// Records an appended entry, which supersedes all entries from `index` on.
     fn append(&mut self, index: LogIndex, sequence: Sequence, file: u64) {
         while self.runs.pop_back_if(|run| run.from >= index).is_some() {}
         if self.runs.back().is_none_or(|newest| newest.file != file) {
@@ -79,7 +80,7 @@ impl Runs {
         self.last = index;
     }
 
-    /// Entries up to `base` are not needed.
+    /// Releases the entries up to `base`.
     pub(crate) fn drop_up_to(&mut self, base: LogIndex) {
         if self.last <= base {
             self.runs.clear();
@@ -94,9 +95,9 @@ impl Runs {
     }
 }
 
-/// A replica's living records. Sequence 0 stands for "none".
+/// A replica's live records. Sequence 0 means "none".
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Living {
+pub(crate) struct LiveRecords {
     pub(crate) configuration: Configuration,
     pub(crate) tag: Bytes,
     /// Term, vote and commit as they were last written.
@@ -106,22 +107,22 @@ pub(crate) struct Living {
     pub(crate) truncations: Vec<(Truncation, Sequence)>,
     pub(crate) buffered_mark: Sequence,
     pub(crate) base_mark: Sequence,
-    /// The entry that brought the configuration; 0 is the bootstrap's.
+    /// The index of the configuration's entry; 0 for the bootstrap configuration.
     pub(crate) configured_at: LogIndex,
     pub(crate) configuration_mark: Sequence,
-    /// Says that the replica lost something: no start has it take part.
+    /// The marker that the replica lost data and must not participate after a restart.
     pub(crate) lost_mark: Sequence,
     pub(crate) base: Base,
     pub(crate) synced: Runs,
     pub(crate) buffered: Runs,
-    /// The last entries of the log: all that are not applied, and before them as many as are few. They can be carried forward.
+    /// The log's tail, which can be carried forward: all unapplied entries, and applied ones up to [`CARRY_BYTES_MAX`].
     kept: VecDeque<(JournalKind, Written)>,
     kept_bytes: usize,
     applied: LogIndex,
 }
 
-impl Living {
-    /// Nothing is written yet.
+impl LiveRecords {
+    /// The state of a replica without any record.
     pub(crate) fn new(configuration: Configuration, tag: Bytes) -> Self {
         Self { configuration, tag, ..Self::default() }
     }
@@ -148,13 +149,13 @@ impl Living {
         self.keep(journal, written);
     }
 
-    /// A truncation was written. Those that it covers are not needed any more.
+    /// Records a truncation, and releases the earlier ones that it covers.
     pub(crate) fn truncated(&mut self, cut: Truncation, sequence: Sequence) {
         self.truncations.retain(|(old, _)| old.from < cut.from || old.term > cut.term);
         self.truncations.push((cut, sequence));
     }
 
-    /// The recovered log ends here. What was read behind that is void, and must not be waited for.
+    /// Ends the recovered log at `last`. Entries read beyond it are void and must not pin the journal.
     pub(crate) fn end_at(&mut self, last: LogIndex) {
         for runs in [&mut self.synced, &mut self.buffered] {
             runs.last = runs.last.min(last);
@@ -166,7 +167,7 @@ impl Living {
     pub(crate) fn keep(&mut self, journal: JournalKind, written: Written) {
         self.kept_bytes += weight(&written.entry);
         self.kept.push_back((journal, written));
-        self.keep_few();
+        self.trim_kept();
     }
 
     /// Replaces the kept entry at the same index, if there is one.
@@ -177,7 +178,7 @@ impl Living {
         }
     }
 
-    /// Appends the kept entries of the synced journal in a range once more. Their earlier records stay needed.
+    /// Appends the kept entries of the synced journal in a range again. Their earlier records stay live.
     pub(crate) fn rewrite(
         &self,
         (group, replica): (GroupId, ReplicaId),
@@ -194,13 +195,13 @@ impl Living {
         Ok(())
     }
 
-    /// The engine has applied everything up to here, or is about to: it can write that down.
+    /// Records that the engine has applied, or is about to apply, the entries up to `index`, so it can checkpoint them.
     pub(crate) fn applied(&mut self, index: LogIndex) {
         self.applied = self.applied.max(index);
-        self.keep_few();
+        self.trim_kept();
     }
 
-    fn keep_few(&mut self) {
+    fn trim_kept(&mut self) {
         let applied = self.applied;
         while self.kept_bytes > CARRY_BYTES_MAX
             && let Some((_, oldest)) = self.kept.pop_front_if(|(_, kept)| kept.entry.index <= applied)
@@ -209,14 +210,14 @@ impl Living {
         }
     }
 
-    /// What is kept is not what was written: the data of entries went into the engine's files. Nothing is carried until
-    /// the base has passed them.
-    pub(crate) fn keep_nothing(&mut self) {
+    /// Drops the kept entries, for example because their data went to the engine's files and they no longer match their
+    /// records. No entry is carried until the base has passed them.
+    pub(crate) fn clear_kept(&mut self) {
         self.kept.clear();
         self.kept_bytes = 0;
     }
 
-    /// The engine's files have everything up to here.
+    /// Advances the base, and releases the entries that it covers.
     pub(crate) fn set_base(&mut self, base: Base, mark: Sequence) {
         (self.base, self.base_mark) = (base, mark);
         self.synced.drop_up_to(base.index);
@@ -234,13 +235,13 @@ impl Living {
         single.chain(truncations).filter(|sequence| *sequence > Sequence(0)).min()
     }
 
-    /// The lowest record of a journal that is needed.
+    /// The oldest live record in a journal.
     pub(crate) fn floor(&self, journal: JournalKind) -> Option<Sequence> {
         let head = if journal == JournalKind::Synced { self.head() } else { None };
         head.into_iter().chain(self.entries_floor(journal)).min()
     }
 
-    /// The lowest entry of a journal that is needed.
+    /// The oldest live entry in a journal.
     pub(crate) fn entries_floor(&self, journal: JournalKind) -> Option<Sequence> {
         match journal {
             JournalKind::Synced => self.synced.floor(),
@@ -254,12 +255,12 @@ impl Living {
         first.is_some_and(|first| first.0 <= self.base.index.0 + 1)
     }
 
-    /// The bytes of what is kept, if that is more than a few: entries that no majority has confirmed.
-    pub(crate) fn long_end_bytes(&self) -> Option<u64> {
+    /// The bytes of the kept entries if they exceed [`CARRY_BYTES_MAX`], which only uncommitted entries can cause.
+    pub(crate) fn uncommitted_tail_bytes(&self) -> Option<u64> {
         (self.kept_bytes > CARRY_BYTES_MAX).then_some(self.kept_bytes as u64)
     }
 
-    /// A snapshot took the place of everything up to its base; the record that says so voids what was there.
+    /// Records an installed snapshot, whose record voids the previous log.
     pub(crate) fn install(&mut self, installed: Installed, sequence: Sequence) {
         let Installed { base, written_in, configuration } = installed;
         self.truncations = vec![(Truncation::whole(written_in), sequence)];
@@ -267,12 +268,12 @@ impl Living {
         for journal in [JournalKind::Synced, JournalKind::Buffered] {
             *self.runs(journal) = Runs::default();
         }
-        self.keep_nothing();
+        self.clear_kept();
         self.set_base(base, sequence);
     }
 
-    /// What the records of a head say, but for the truncations: bootstrap, hard state, the mark of the buffered journal,
-    /// the base, the configuration, that something is lost.
+    /// The head's records except for truncations: bootstrap, hard state, buffered-journal marker, base, configuration
+    /// and loss marker.
     pub(crate) fn heads(&self, ballot: HardState) -> [(RecordKind, Vec<Bytes>); 6] {
         [
             (RecordKind::Bootstrap, record::encode_bootstrap(&self.configuration, self.tag.clone())),
@@ -284,17 +285,18 @@ impl Living {
         ]
     }
 
-    /// Forgets truncations up to a record of the synced journal that is not needed any more: all that they void stands before them there, and goes
-    /// with them. Each leader that had something else would leave one for good. What the buffered journal has is in no such order, and one that
-    /// alone says that its term is used up stays too.
+    /// Drops the truncations up to a reclaimable record of the synced journal. The entries that they void precede them
+    /// there and are reclaimed with them. Otherwise every conflicting leader would leave a truncation forever. They
+    /// stay if the group has used the buffered journal, which has no such order, and so does one that is the only
+    /// record of its term.
     fn forget_truncations(&mut self, up_to: Sequence) {
-        let said = if self.hard_state > Sequence(0) { self.ballot.term } else { Term(0) };
+        let recorded = if self.hard_state > Sequence(0) { self.ballot.term } else { Term(0) };
         if self.buffered_mark == Sequence(0) {
-            self.truncations.retain(|(cut, sequence)| *sequence > up_to || cut.term > said);
+            self.truncations.retain(|(cut, sequence)| *sequence > up_to || cut.term > recorded);
         }
     }
 
-    /// Appends once more what the journal has of this replica up to a record. Gives the number of records.
+    /// Appends this replica's live records up to `up_to` to the journal again. Returns the number of records.
     pub(crate) fn carry(
         &mut self,
         (group, replica): (GroupId, ReplicaId),

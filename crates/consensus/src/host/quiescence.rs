@@ -1,0 +1,275 @@
+//! Quiescence: idle groups are not ticked, and one *coalesced heartbeat* (`Message::Pulse`) between two hosts replaces
+//! the heartbeats of all groups that one leads and the other follows. See "Quiescence" in
+//! `docs/internals/replication.md`.
+//!
+//! A leader with an idle log and caught-up followers asks them to quiesce. A follower that agrees treats each coalesced
+//! heartbeat as one from its leader. Once all have agreed, the leader quiesces too. Any other activity wakes the group.
+//!
+//! A group can quiesce without an unreachable minority of its voters. It wakes when their node reconnects, or when they
+//! request votes because they hear no leader.
+//!
+//! A lease depends on followers withholding their votes. So a woken follower adds a notice to every response to a
+//! coalesced heartbeat until the leader's host acknowledges it, and the leader does not count a response for the groups
+//! that it names. The followers' host numbers each agreement: a host that has forgotten one does not know the number,
+//! and does not respond.
+//!
+//! Followers wake after about a minute regardless of heartbeats. Otherwise a group abandoned by its leader would stay
+//! quiesced forever.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
+
+use lockgate_wire::replication::{Envelope, Message};
+use lockgate_wire::{GroupId, MonoTime, NodeId, ReplicaId};
+
+use super::{Host, schedule};
+use crate::election::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS, TICK_MS};
+
+/// After this much silence from a remote host, or three missed heartbeats, all groups quiesced with it wake.
+const SILENCE_TICKS: u64 = 3 * HEARTBEAT_TICKS as u64;
+
+/// How long a follower stays quiesced: a minute, plus up to half a minute so that groups do not all wake at once.
+const QUIESCED_TICKS_MAX: u64 = 60_000 / TICK_MS;
+
+const _: () = assert!(SILENCE_TICKS < ELECTION_TICKS_MIN as u64, "a follower woken by silence campaigns in time");
+
+/// A remote host: its node, and a number that the host chose.
+pub(crate) type RemoteHost = (NodeId, u64);
+
+/// A host's quiesced groups.
+#[derive(Default)]
+pub(super) struct Quiescence {
+    groups: BTreeMap<GroupId, Role>,
+    /// The hosts that follow groups led here.
+    followers: BTreeMap<RemoteHost, Followers>,
+    /// The hosts that lead groups followed here.
+    leaders: BTreeMap<RemoteHost, Leaders>,
+    pub(super) ticks: u64,
+    /// The time of the last tick.
+    pub(super) now: MonoTime,
+    /// The last agreement number assigned.
+    last_number: u64,
+}
+
+enum Role {
+    Led(BTreeSet<RemoteHost>),
+    /// The leader's host, and the tick at which the group quiesced.
+    Followed(RemoteHost, u64),
+}
+
+struct Followers {
+    groups: BTreeMap<GroupId, ReplicaId>,
+    /// The tick of the last response.
+    responded_at: u64,
+    /// The last wake notice received.
+    last_notice: u64,
+    /// The group whose envelope carried the last heartbeat. The groups rotate, since the remote host may no longer know
+    /// one of them.
+    carrier: GroupId,
+}
+
+struct Leaders {
+    /// The agreement number that the remote host must cite.
+    number: u64,
+    groups: BTreeSet<GroupId>,
+    /// The tick at which the remote host was last heard.
+    heard: u64,
+    /// Wake notices that the remote host has not acknowledged.
+    notices: VecDeque<(u64, GroupId)>,
+    last_notice: u64,
+}
+
+impl Quiescence {
+    pub(super) fn is_empty(&self) -> bool {
+        self.followers.is_empty() && self.leaders.is_empty()
+    }
+}
+
+impl Host {
+    /// Wakes a group if it is quiesced.
+    pub(super) fn wake(&mut self, group: GroupId) {
+        let Some(state) = self.groups.get_mut(&group).filter(|state| state.is_quiesced) else { return };
+        state.is_quiesced = false;
+        match self.quiescence.groups.remove(&group) {
+            Some(Role::Led(remotes)) => {
+                for remote in remotes {
+                    let Some(followers) = self.quiescence.followers.get_mut(&remote) else { continue };
+                    followers.groups.remove(&group);
+                    if followers.groups.is_empty() {
+                        self.quiescence.followers.remove(&remote);
+                    }
+                }
+                state.wake_as_leader(self.quiescence.now);
+            }
+            Some(Role::Followed(remote, since)) => {
+                let leaders = self
+                    .quiescence
+                    .leaders
+                    .get_mut(&remote)
+                    .expect("a remote host is kept while it has quiesced groups");
+                leaders.groups.remove(&group);
+                leaders.last_notice += 1;
+                leaders.notices.push_back((leaders.last_notice, group));
+                let ticks = self.quiescence.ticks;
+                state.wake_as_follower(self.quiescence.now, ticks - since, ticks - leaders.heard);
+            }
+            None => {}
+        }
+        self.ticking.insert(group);
+        schedule(&mut self.scheduled, state, group);
+    }
+
+    /// Wakes all groups that are quiesced with a node.
+    pub(super) fn wake_quiesced_with(&mut self, node: NodeId) {
+        let is_there = |remote: &RemoteHost| remote.0 == node;
+        let groups = self.quiescence.groups.iter().filter(|(_, role)| match role {
+            Role::Led(remotes) => remotes.iter().any(is_there),
+            Role::Followed(remote, _) => is_there(remote),
+        });
+        let groups: Vec<GroupId> = groups.map(|(group, _)| *group).collect();
+        groups.into_iter().for_each(|group| self.wake(group));
+    }
+
+    /// Wakes all groups that are led here and have a replica on this node, since they may have quiesced without it.
+    pub(super) fn wake_leaders_of(&mut self, node: NodeId) {
+        let now = self.quiescence.now;
+        let awaiting =
+            self.groups.iter_mut().filter_map(|(group, state)| state.node_reconnected(node, now).then_some(*group));
+        let groups: Vec<GroupId> = awaiting.collect();
+        groups.into_iter().for_each(|group| self.wake(group));
+    }
+
+    /// Wakes all groups.
+    pub(super) fn wake_all(&mut self) {
+        let groups: Vec<GroupId> = self.quiescence.groups.keys().copied().collect();
+        groups.into_iter().for_each(|group| self.wake(group));
+    }
+
+    /// Advances the quiesced groups by one tick.
+    pub(super) fn tick_quiesced(&mut self, now: MonoTime) {
+        self.quiescence.ticks += 1;
+        self.quiescence.now = now;
+        let ticks = self.quiescence.ticks;
+        let is_silent = |since: u64| ticks - since >= SILENCE_TICKS;
+        let followers = self.quiescence.followers.values().filter(|followers| is_silent(followers.responded_at));
+        let leaders = self.quiescence.leaders.values().filter(|leaders| is_silent(leaders.heard));
+        let silent: Vec<GroupId> = followers
+            .flat_map(|followers| followers.groups.keys())
+            .chain(leaders.flat_map(|leaders| &leaders.groups))
+            .copied()
+            .collect();
+        silent.into_iter().for_each(|group| self.wake(group));
+        self.quiescence.leaders.retain(|_, leaders| !leaders.groups.is_empty() || !is_silent(leaders.heard));
+        if ticks.is_multiple_of(HEARTBEAT_TICKS as u64) {
+            self.wake_expired();
+            for (remote, followers) in &mut self.quiescence.followers {
+                let next = followers.groups.range((Excluded(followers.carrier), Unbounded)).next();
+                let Some((group, to)) = next.or_else(|| followers.groups.first_key_value()) else { continue };
+                followers.carrier = *group;
+                let heartbeat = Message::Pulse { by: self.seed, at: remote.1, sent: now, heard: followers.last_notice };
+                let envelope = self.groups[group].envelope_to(*to, heartbeat);
+                self.outgoing.entry(remote.0).or_default().push(envelope);
+            }
+        }
+    }
+
+    fn wake_expired(&mut self) {
+        let ticks = self.quiescence.ticks;
+        let has_slept = |(group, role): (&GroupId, &Role)| {
+            let Role::Followed(_, since) = role else { return None };
+            (ticks - since >= QUIESCED_TICKS_MAX + group.0 % (QUIESCED_TICKS_MAX / 2)).then_some(*group)
+        };
+        let groups: Vec<GroupId> = self.quiescence.groups.iter().filter_map(has_slept).collect();
+        groups.into_iter().for_each(|group| self.wake(group));
+    }
+
+    /// Handles a leader's request to quiesce.
+    pub(super) fn on_quiesce_request(&mut self, from: NodeId, envelope: &Envelope) {
+        let Message::Rest { last, by, sent } = envelope.message else { return };
+        let (group, remote) = (envelope.group, (from, by));
+        let Some(state) = self.groups.get_mut(&group).filter(|state| state.may_quiesce(envelope, last)) else { return };
+        let quiescence = &mut self.quiescence;
+        let leaders = quiescence.leaders.entry(remote).or_insert_with(|| {
+            quiescence.last_number += 1;
+            Leaders {
+                number: self.seed.wrapping_add(quiescence.last_number),
+                groups: BTreeSet::new(),
+                heard: 0,
+                notices: VecDeque::new(),
+                last_notice: 0,
+            }
+        });
+        leaders.heard = quiescence.ticks;
+        leaders.notices.retain(|(_, woken)| *woken != group);
+        leaders.groups.insert(group);
+        let response = state.envelope_to(envelope.from, Message::Rests { at: leaders.number, sent });
+        state.is_quiesced = true;
+        quiescence.groups.insert(group, Role::Followed(remote, quiescence.ticks));
+        self.ticking.remove(&group);
+        self.outgoing.entry(from).or_default().push(response);
+    }
+
+    /// Handles a follower's agreement to quiesce. The leader quiesces with the last one.
+    pub(super) fn on_follower_quiesced(&mut self, from: NodeId, envelope: &Envelope) {
+        let Message::Rests { at, sent } = envelope.message else { return };
+        let group = envelope.group;
+        let Some(state) = self.groups.get_mut(&group) else { return };
+        let Some(all) = state.on_follower_quiesced(envelope, (from, at), sent) else { return };
+        state.is_quiesced = true;
+        let ticks = self.quiescence.ticks;
+        for (replica, remote) in &all {
+            let followers = self.quiescence.followers.entry(*remote);
+            let followers = followers.or_insert_with(|| Followers {
+                groups: BTreeMap::new(),
+                responded_at: ticks,
+                last_notice: 0,
+                carrier: group,
+            });
+            followers.groups.insert(group, *replica);
+        }
+        self.quiescence.groups.insert(group, Role::Led(all.into_values().collect()));
+        self.ticking.remove(&group);
+    }
+
+    /// Handles a coalesced heartbeat from a host that leads groups quiesced here.
+    pub(super) fn on_coalesced_heartbeat(&mut self, from: NodeId, envelope: &Envelope) {
+        let Message::Pulse { by, at, sent, heard } = envelope.message else { return };
+        let ticks = self.quiescence.ticks;
+        let Some(leaders) = self.quiescence.leaders.get_mut(&(from, by)).filter(|leaders| leaders.number == at) else {
+            return;
+        };
+        leaders.heard = ticks;
+        leaders.notices.retain(|(number, _)| *number > heard);
+        let awake = leaders.notices.iter().copied().collect();
+        let message = Message::PulseSeen { by, at, sent, awake };
+        let response =
+            Envelope { group: envelope.group, from: envelope.to, to: envelope.from, term: envelope.term, message };
+        self.outgoing.entry(from).or_default().push(response);
+    }
+
+    /// Handles the response to a coalesced heartbeat.
+    pub(super) fn on_coalesced_ack(&mut self, from: NodeId, envelope: Envelope) {
+        let Message::PulseSeen { by, at, sent, awake } = envelope.message else { return };
+        let (remote, now, ticks) = ((from, at), self.quiescence.now, self.quiescence.ticks);
+        if by != self.seed || sent > now {
+            return;
+        }
+        let Some(followers) = self.quiescence.followers.get_mut(&remote) else { return };
+        followers.responded_at = ticks;
+        for (number, group) in awake {
+            if let Some(followers) = self.quiescence.followers.get_mut(&remote) {
+                followers.last_notice = number.max(followers.last_notice);
+            }
+            // The follower may have agreed to a request that is still outstanding.
+            if let Some(state) = self.groups.get_mut(&group) {
+                state.cancel_quiesce_request();
+            }
+            self.wake(group);
+        }
+        for (group, replica) in self.quiescence.followers.get(&remote).iter().flat_map(|followers| &followers.groups) {
+            if let Some(state) = self.groups.get_mut(group) {
+                state.record_coalesced_ack(*replica, sent, now);
+            }
+        }
+    }
+}
