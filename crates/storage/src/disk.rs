@@ -217,7 +217,7 @@ pub enum FileOp {
         /// The file.
         path: Path,
     },
-    /// Syncs the files of a directory and moves them into another, durably. It can be repeated after a failure or a crash.
+    /// Syncs the files of a directory and moves them into another, durably. It can be retried after a failure or crash.
     MoveFiles {
         /// The source, which may be missing.
         from: Path,

@@ -49,7 +49,7 @@ impl Group {
     }
 }
 
-/// A snapshot that makes an empty replica the only member of its group, with the engine's `data` as its state at `base`.
+/// A snapshot that makes an empty replica its group's only member, with the engine's `data` as its state at `base`.
 pub fn bootstrap_snapshot(group: GroupId, replica: ReplicaId, base: Base, data: &[u8]) -> Envelope {
     let mut all = BytesMut::new();
     all.put_u64_le(base.next_offset.0);

@@ -264,8 +264,8 @@ impl Host {
         self.groups.get(&group).map(Group::last_position)
     }
 
-    /// Takes one step towards making this replica its group's only member, without a majority. Committed entries that it
-    /// lacks are lost, so the caller must drop all messages of the other members from now on. Call it until
+    /// Takes one step towards making this replica its group's only member, without a majority. Committed entries that
+    /// it lacks are lost, so the caller must drop all messages of the other members from now on. Call it until
     /// [`Host::is_sole`].
     pub fn force_sole(&mut self, group: GroupId, skipped_terms: u64) {
         self.with(group, |state| state.force_sole(skipped_terms));
