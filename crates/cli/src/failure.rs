@@ -55,7 +55,7 @@ impl Failure {
         }
         let text = self.text(global);
         // A broker says it in its log, which may have a reader that takes nothing.
-        if !lockgate_server::log::say(&text) {
+        if !lockgate_server::log::write_line(&text) {
             output::complain(text);
         }
         ExitCode::from(self.exit_code())
@@ -74,7 +74,7 @@ impl Failure {
         match self {
             Self::Usage(_) | Self::Client(ClientError::InvalidArgument(_)) => USAGE,
             Self::Config(errors)
-                if errors.iter().any(|e| matches!(e.place, lockgate_server::config::Place::Flag(_))) =>
+                if errors.iter().any(|e| matches!(e.origin, lockgate_server::config::Origin::Flag(_))) =>
             {
                 USAGE
             }

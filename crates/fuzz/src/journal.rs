@@ -45,14 +45,18 @@ pub(crate) fn run(bytes: &[u8]) {
     let (again, second) = recover_all(&disk, &base.config).expect("what was repaired is whole");
     assert_eq!(second, records);
     assert_eq!(again.cuts, [], "cut once, and for good");
-    assert_eq!((&again.damages, &again.doubts), (&recovered.damages, &recovered.doubts), "damage stays as it is");
+    assert_eq!((&again.damages, &again.suspects), (&recovered.damages, &recovered.suspects), "damage stays as it is");
     let mut writer = JournalWriter::new(base.config.clone(), recovered.position);
     write(&disk, &mut writer, &[draft(3, b"goes on")]);
     let (third, records_then) = recover_all(&disk, &base.config).expect("it goes on");
     let went_on = records_then.len() == records.len() + 1 && records_then.starts_with(&records);
     assert!(went_on, "it does not go on where it ended");
     for group in GROUPS {
-        assert_eq!(third.doubts.is_suspect(group), recovered.doubts.is_suspect(group), "what was written hides a loss");
+        assert_eq!(
+            third.suspects.is_suspect(group),
+            recovered.suspects.is_suspect(group),
+            "what was written hides a loss"
+        );
     }
 }
 
@@ -63,7 +67,7 @@ fn is_a_part(written: &[RecoveredRecord], recovered: &Recovered, records: &[Reco
     let in_order = records.iter().all(|record| rest.any(|written| written == record));
     assert!(in_order, "something else than what was written, or not in its order");
     assert!(!recovered.damages.is_empty() || written.starts_with(records), "something is missing in silence");
-    for group in GROUPS.into_iter().filter(|group| !recovered.doubts.is_suspect(*group)) {
+    for group in GROUPS.into_iter().filter(|group| !recovered.suspects.is_suspect(*group)) {
         let of_group = |records: &[RecoveredRecord]| -> Vec<RecoveredRecord> {
             records.iter().filter(|record| record.group == group).cloned().collect()
         };

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::disk::memory::MemoryDisk;
-use lockgate_storage::segment::{Limit, LogPoint, Place, SegmentConfig, Segments, StoredBatch, inspect};
+use lockgate_storage::segment::{FrameLocation, Limit, LogPoint, SegmentConfig, Segments, StoredBatch, inspect};
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
@@ -19,7 +19,7 @@ pub(crate) struct Base {
     pub(crate) disk: MemoryDisk,
     pub(crate) batches: Vec<StoredBatch>,
     /// Where those are that were written ahead.
-    places: Vec<(Offset, Place)>,
+    places: Vec<(Offset, FrameLocation)>,
 }
 
 pub(crate) fn run(bytes: &[u8]) {
@@ -31,7 +31,7 @@ pub(crate) fn run(bytes: &[u8]) {
         inspect_all(&disk, &path);
     }
     let Ok(survey) = Segments::survey(&disk, config(), Limit::None) else { return };
-    let found = |(offset, place): &&(Offset, Place)| survey.check(*offset, place).is_ok();
+    let found = |(offset, place): &&(Offset, FrameLocation)| survey.check(*offset, place).is_ok();
     let found: Vec<Offset> = base.places.iter().filter(found).map(|(offset, _)| *offset).collect();
     let Ok((mut segments, _)) = survey.settle(&disk) else { return };
     let kept = |offset: &Offset| *offset < segments.end_offset();

@@ -1,5 +1,6 @@
-//! A cluster's secret as people handle it: one line of text with the cluster's id, 32 random bytes and a checksum. Printed and read
-//! here alone. A node credential has the same form, with another prefix and its keys in place of the random bytes.
+//! The text form of a cluster secret: one line with the cluster id, 32 random bytes and a checksum. Only this module
+//! formats and parses it. A node credential has the same form, with another prefix and its keys in place of the random
+//! bytes.
 
 use std::fmt;
 use std::fs::File;
@@ -9,41 +10,41 @@ use std::path::Path;
 use lockgate_engine::{ClusterSecret, NodeCredential, PeerSecret};
 use lockgate_wire::{NodeId, Uid, WallMs};
 
-use crate::data_dir::random;
+use crate::random::random;
 
-/// What it begins with, so that one that got lost is known for what it is.
+/// Makes a leaked secret recognizable.
 const PREFIX: &str = "lgcluster_";
 const CREDENTIAL_PREFIX: &str = "lgnode_";
 const CLUSTER_BYTES: usize = 16;
 const SECRET_BYTES: usize = 32;
 const CHECKSUM_BYTES: usize = 4;
-/// Hexadecimal digits behind the prefix.
+/// The number of hexadecimal digits after the prefix.
 const DIGITS: usize = 2 * (CLUSTER_BYTES + SECRET_BYTES + CHECKSUM_BYTES);
-/// More than the file of a secret has, with whatever ends its line.
+/// Far above the size of a valid secret file, including its line ending.
 const MAX_FILE_BYTES: u64 = 4096;
 
-/// Which cluster it is, and what proves that a node belongs to it. The secret is the same on every node; a credential is not.
+/// A cluster id and the proof of membership in that cluster. The secret is the same on every node; a credential is not.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterKey {
-    /// The cluster. Nobody has to keep it secret.
+    /// The cluster id, which is not confidential.
     pub cluster: Uid,
-    /// What proves it.
+    /// The proof of membership.
     pub secret: PeerSecret,
 }
 
-/// Why a text is no cluster's secret. It is never told what stands there: that may be a secret all the same.
+/// Why a text is not a valid cluster secret. Errors never quote the text, which may still be confidential.
 #[derive(Debug)]
 pub enum ClusterKeyError {
     /// Its file cannot be read.
     Unreadable(io::Error),
-    /// It is something else.
+    /// It lacks the prefix of a secret or credential.
     Other,
     /// It has too few digits, or too many.
-    Cut {
-        /// So many stand there.
+    WrongLength {
+        /// The number of digits found.
         digits: usize,
     },
-    /// It has a digit that it was not made with.
+    /// A digit is invalid, or the checksum does not match.
     Mistyped,
     /// It is a node credential with missing or wrong digits.
     DamagedCredential,
@@ -59,13 +60,14 @@ pub enum ClusterKeyError {
 }
 
 impl ClusterKey {
-    /// One for a new cluster; an error is the machine's number for why it gave no random bits.
-    pub fn make() -> Result<Self, i32> {
-        Self::make_another(Uid(random()?))
+    /// Generates the key of a new cluster. The error is the errno of `getrandom`.
+    pub fn generate() -> Result<Self, i32> {
+        Self::generate_for(Uid(random()?))
     }
 
-    /// Another one for a cluster whose nodes have lost theirs, or have to change it. Data directories know the cluster by its id alone.
-    pub fn make_another(cluster: Uid) -> Result<Self, i32> {
+    /// Generates a new secret for an existing cluster, to rotate it or replace a lost one. Data directories record only
+    /// the cluster id, so they remain valid.
+    pub fn generate_for(cluster: Uid) -> Result<Self, i32> {
         Ok(Self { cluster, secret: ClusterSecret(random()?).into() })
     }
 
@@ -83,7 +85,7 @@ impl ClusterKey {
         }
     }
 
-    /// The text. Only the cluster's nodes may see it.
+    /// The text form, which must be disclosed only to the cluster's nodes.
     pub fn reveal(&self) -> String {
         let (prefix, secret) = match &self.secret {
             PeerSecret::Shared(secret) => (PREFIX, secret.0.to_vec()),
@@ -94,7 +96,7 @@ impl ClusterKey {
         format!("{prefix}{digits}{:08x}", crc32c::crc32c(&bytes))
     }
 
-    /// Reads the text, with blanks and line ends around it.
+    /// Parses the text form, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<Self, ClusterKeyError> {
         if let Some(digits) = text.trim().strip_prefix(CREDENTIAL_PREFIX) {
             let (cluster, bytes) = unpack(digits).ok_or(ClusterKeyError::DamagedCredential)?;
@@ -103,13 +105,13 @@ impl ClusterKey {
         }
         let digits = text.trim().strip_prefix(PREFIX).ok_or(ClusterKeyError::Other)?;
         if digits.len() != DIGITS {
-            return Err(ClusterKeyError::Cut { digits: digits.chars().count() });
+            return Err(ClusterKeyError::WrongLength { digits: digits.chars().count() });
         }
         let (cluster, secret) = unpack(digits).ok_or(ClusterKeyError::Mistyped)?;
         Ok(Self { cluster, secret: ClusterSecret(secret.try_into().expect("the digits were counted")).into() })
     }
 
-    /// Reads the file that has the text.
+    /// Reads and parses a secret file.
     pub fn read(file: &Path) -> Result<Self, ClusterKeyError> {
         match File::open(file).and_then(|file| lockgate_wire::text::read(file, MAX_FILE_BYTES)) {
             Ok(text) => Self::parse(&text),
@@ -123,14 +125,14 @@ impl ClusterKey {
 
 /// The cluster id and the bytes after it, if the checksum matches.
 fn unpack(digits: &str) -> Option<(Uid, Vec<u8>)> {
-    let bytes = bytes_of(digits)?;
+    let bytes = decode_hex(digits)?;
     let (bytes, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
     let (cluster, rest) = bytes.split_first_chunk::<CLUSTER_BYTES>()?;
     (*checksum == crc32c::crc32c(bytes).to_be_bytes()).then(|| (Uid(*cluster), rest.to_vec()))
 }
 
-/// What pairs of hexadecimal digits say.
-fn bytes_of(digits: &str) -> Option<Vec<u8>> {
+/// Decodes pairs of hexadecimal digits.
+fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     let digit = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
     digits.as_bytes().chunks(2).map(|pair| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?)).collect()
 }
@@ -144,7 +146,7 @@ impl fmt::Display for ClusterKeyError {
                 "it does not contain a cluster secret, which starts with {PREFIX}; create one for all nodes with \
                  `lockgate cluster secret`"
             ),
-            Self::Cut { digits } => write!(
+            Self::WrongLength { digits } => write!(
                 f,
                 "the secret has {digits} digits after {PREFIX}, expected {DIGITS}; copy the whole line from another \
                  node"
@@ -176,12 +178,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_is_read_again_and_no_two_are_the_same() {
-        let (one, other) = (ClusterKey::make().unwrap(), ClusterKey::make().unwrap());
+    fn generated_keys_are_distinct_and_round_trip() {
+        let (one, other) = (ClusterKey::generate().unwrap(), ClusterKey::generate().unwrap());
         assert!(one.cluster != other.cluster && one.secret != other.secret);
         for key in [one, other, key()] {
             let text = key.reveal();
-            assert!(!text.contains(char::is_whitespace), "one word of one line");
+            assert!(!text.contains(char::is_whitespace), "the text is a single word");
             assert_eq!(ClusterKey::parse(&format!("  {text}\r\n")).unwrap(), key);
         }
     }
@@ -191,7 +193,10 @@ mod tests {
         let text = key().reveal();
         for end in PREFIX.len()..text.len() {
             let cut = ClusterKey::parse(&text[..end]);
-            assert!(matches!(cut, Err(ClusterKeyError::Cut { digits }) if digits == end - PREFIX.len()), "{end}");
+            assert!(
+                matches!(cut, Err(ClusterKeyError::WrongLength { digits }) if digits == end - PREFIX.len()),
+                "{end}"
+            );
         }
         for at in PREFIX.len()..text.len() {
             for wrong in ["0", "f", "x"].into_iter().filter(|wrong| text[at..=at] != **wrong) {
@@ -199,7 +204,7 @@ mod tests {
                 assert!(matches!(ClusterKey::parse(&mistyped), Err(ClusterKeyError::Mistyped)), "{mistyped}");
             }
         }
-        assert!(matches!(ClusterKey::parse(&format!("{text}0")), Err(ClusterKeyError::Cut { .. })));
+        assert!(matches!(ClusterKey::parse(&format!("{text}0")), Err(ClusterKeyError::WrongLength { .. })));
         let accented = format!("{}é", &text[..text.len() - 2]);
         assert!(matches!(ClusterKey::parse(&accented), Err(ClusterKeyError::Mistyped)), "as many bytes, and no digits");
         for other in ["", "lg_admin_00", "-----BEGIN PRIVATE KEY-----", &text[1..]] {
@@ -208,17 +213,17 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_in_no_debug_text_and_in_no_refusal() {
+    fn debug_output_and_errors_never_contain_the_secret() {
         let text = key().reveal();
         let secret = &text[PREFIX.len() + 2 * CLUSTER_BYTES..][..2 * SECRET_BYTES];
-        let said = [
+        let output = [
             format!("{:?}", key()),
             ClusterKey::parse(&text[..text.len() - 1]).unwrap_err().to_string(),
             ClusterKey::parse(&text[1..]).unwrap_err().to_string(),
             ClusterKey::parse(&text.replace("a0", "a1")).unwrap_err().to_string(),
         ];
-        for said in said {
-            assert!(!said.contains(&secret[..8]) && !said.contains("160, 161"), "{said}");
+        for output in output {
+            assert!(!output.contains(&secret[..8]) && !output.contains("160, 161"), "{output}");
         }
     }
 
@@ -236,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_there_or_is_endless_is_refused() {
+    fn a_missing_or_endless_file_is_rejected() {
         assert!(matches!(ClusterKey::read(Path::new("/nowhere")), Err(ClusterKeyError::Unreadable(_))));
         assert!(matches!(ClusterKey::read(Path::new("/dev/zero")), Err(ClusterKeyError::Other)));
     }

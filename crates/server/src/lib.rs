@@ -1,7 +1,9 @@
-//! The world of a Lockgate node: threads, sockets, files. It does I/O and decides nothing: the engine decides.
+//! The I/O shell of a Lockgate node: threads, sockets and files. The engine makes every decision.
 //!
-//! [`run()`] is a node from start to stop; [`Server`] is the same as a handle, for tests and for embedding.
+//! [`run()`] runs a node from startup to shutdown. [`Server`] is a handle to a node in this process, for tests and
+//! embedding.
 
+mod accept;
 mod admin;
 mod clock;
 mod cluster_key;
@@ -10,30 +12,31 @@ pub mod cpus;
 pub mod data_dir;
 pub mod disk;
 mod driver;
-mod events;
+pub mod dry_run;
+mod error;
 pub mod feed;
-mod listen;
+mod inbox;
 pub mod log;
+mod net;
 #[cfg(test)]
 #[path = "../../cli/tests/support/not_run.rs"]
 mod not_run;
-mod paired_stream;
 mod peers;
 pub mod postgres;
 mod quic;
-pub mod rehearsal;
+mod random;
 mod run;
 mod shard_loop;
 mod status;
 pub mod tls;
-mod tls_names;
 
 pub use admin::metrics;
 pub use cluster_key::{ClusterKey, ClusterKeyError};
 pub use config::{Config, ConfigError, Sources};
 pub use disk::RealDisk;
 pub use driver::decoders;
+pub use error::{Failure, ServerError};
 pub use lockgate_engine::limits::DESCRIBED_ITEMS;
 pub use lockgate_engine::node::state_name;
 pub use lockgate_engine::set_aside;
-pub use run::{Addresses, Failure, Server, ServerError, run};
+pub use run::{Addresses, Server, run};

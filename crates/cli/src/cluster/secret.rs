@@ -29,7 +29,7 @@ pub(crate) fn parse_cluster(text: &str) -> Result<Uid, String> {
 }
 
 pub(crate) fn run(args: &Secret, global: &Global) -> Result<(), Failure> {
-    let key = args.cluster.map_or_else(ClusterKey::make, ClusterKey::make_another);
+    let key = args.cluster.map_or_else(ClusterKey::generate, ClusterKey::generate_for);
     let key = key.map_err(|errno| Failure::Server(ServerError::Entropy { errno }))?;
     let (cluster, secret) = (key.cluster.to_string(), key.reveal());
     let Some(file) = &args.file else {

@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use lockgate_server::data_dir::ReadDir;
-use lockgate_server::rehearsal::{Cut, Repair as Repaired, RepairError, Repairs, Scope, ShardRepairs, repair_all};
+use lockgate_server::dry_run::{Cut, Repair as Repaired, RepairError, Repairs, Scope, ShardRepairs, repair_all};
 use lockgate_server::{Config, ServerError};
 use lockgate_storage::disk::Disk;
 use lockgate_storage::disk::dry_run::DryRun;
@@ -67,13 +67,13 @@ pub(super) fn run(args: &Repair, global: &Global) -> Result<(), Failure> {
     let config = super::load(args.config.as_deref(), args.data_dir.as_ref())?;
     let data = ReadDir::open_for_repair(&config.data_dir);
     let data = data.map_err(|error| Failure::Server(ServerError::DataDir(error)))?;
-    let rehearsal = DryRun::new(&*data.disk).map_err(Failure::Disk)?;
+    let dry_run = DryRun::new(&*data.disk).map_err(Failure::Disk)?;
     let scope = match args.replicated {
         None => Scope::Alone,
         Some(None) => Scope::Replicated,
         Some(Some(partition)) => Scope::Only(partition),
     };
-    let proposed = report(&data, &config, &rehearsal, scope)?;
+    let proposed = report(&data, &config, &dry_run, scope)?;
     if let Scope::Only(partition) = scope
         && proposed.lines.is_empty()
     {

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lockgate_storage::checkpoint::{self, CheckpointHeader};
 use lockgate_storage::disk::{Disk, DiskResult};
-use lockgate_storage::journal::inspect::{self as journal, FileFacts, Item};
+use lockgate_storage::journal::inspect::{self as journal, FileInfo, Item};
 use lockgate_storage::journal::{RecordKind, Sequence};
 use lockgate_storage::segment::LogPoint;
-use lockgate_storage::segment::inspect::{self as segment, FrameFacts, LogEnd, SealFacts};
+use lockgate_storage::segment::inspect::{self as segment, FrameInfo, LogEnd, SealInfo};
 
 /// A file and what is in it, in short.
 pub(super) struct Summary {
@@ -22,7 +22,7 @@ pub(super) enum Content {
     Journal(JournalSummary),
     Prepared,
     Log(LogSummary),
-    Seal(Option<SealFacts>),
+    Seal(Option<SealInfo>),
     Start(Option<LogPoint>),
     Checkpoint(Result<(CheckpointHeader, Vec<Bytes>), String>),
     Other,
@@ -32,7 +32,7 @@ pub(super) enum Content {
 #[derive(Default)]
 pub(super) struct JournalSummary {
     /// Its header, or what is wrong with it.
-    pub(super) header: Option<FileFacts>,
+    pub(super) header: Option<FileInfo>,
     pub(super) header_fault: Option<String>,
     pub(super) writes: u64,
     pub(super) marks: u64,
@@ -51,8 +51,8 @@ pub(super) struct JournalSummary {
 pub(super) struct LogSummary {
     pub(super) frames: u64,
     pub(super) records: u64,
-    pub(super) first: Option<FrameFacts>,
-    pub(super) last: Option<FrameFacts>,
+    pub(super) first: Option<FrameInfo>,
+    pub(super) last: Option<FrameInfo>,
     pub(super) end: Option<LogEnd>,
 }
 
@@ -83,7 +83,7 @@ impl JournalSummary {
 }
 
 impl LogSummary {
-    fn add(&mut self, frame: FrameFacts) {
+    fn add(&mut self, frame: FrameInfo) {
         self.frames += 1;
         self.records += u64::from(frame.count);
         self.first.get_or_insert(frame);

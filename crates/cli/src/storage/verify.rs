@@ -2,7 +2,7 @@
 
 use clap::Args;
 use lockgate_server::ServerError;
-use lockgate_server::rehearsal::{Rehearsal, rehearse};
+use lockgate_server::dry_run::{StartupReport, simulate_startup};
 use lockgate_storage::disk::Disk;
 use lockgate_storage::segment::inspect as segment;
 use serde_json::{Value, json};
@@ -33,10 +33,10 @@ struct Reading {
 pub(super) fn run(args: &Verify, global: &Global) -> Result<(), Failure> {
     let (config, data) = args.source.open()?;
     let refused = |error| Failure::Server(ServerError::DataDir(error));
-    let rehearsal = rehearse(&data, &config).map_err(refused)?;
+    let startup = simulate_startup(&data, &config).map_err(refused)?;
     let reading = read_all(&*data.disk)?;
-    output::print(global, || text(&rehearsal, &reading), || json(&rehearsal, &reading))?;
-    let refused = rehearsal.shards.iter().map(|shard| shard.refused.len()).sum::<usize>();
+    output::print(global, || text(&startup, &reading), || json(&startup, &reading))?;
+    let refused = startup.shards.iter().map(|shard| shard.refused.len()).sum::<usize>();
     if refused + reading.damage.len() == 0 {
         return Ok(());
     }
@@ -87,11 +87,11 @@ fn sealed_damage(
 }
 
 /// The overall result: its name in JSON, and its explanation.
-fn verdict(rehearsal: &Rehearsal, reading: &Reading) -> (&'static str, &'static str) {
-    let mut reports = rehearsal.shards.iter().filter_map(|shard| shard.report.as_ref());
-    if !reading.damage.is_empty() || rehearsal.shards.iter().any(|shard| !shard.refused.is_empty()) {
+fn verdict(startup: &StartupReport, reading: &Reading) -> (&'static str, &'static str) {
+    let mut reports = startup.shards.iter().filter_map(|shard| shard.report.as_ref());
+    if !reading.damage.is_empty() || startup.shards.iter().any(|shard| !shard.refused.is_empty()) {
         ("damaged", "some data cannot be served; see docs/operations/backup-and-repair.md")
-    } else if rehearsal.identity.is_none() {
+    } else if startup.identity.is_none() {
         ("empty", "there is no data to verify")
     } else if !reading.findings.is_empty()
         || reports.any(|report| !report.findings.is_empty() || !report.damage.is_empty())
@@ -102,22 +102,22 @@ fn verdict(rehearsal: &Rehearsal, reading: &Reading) -> (&'static str, &'static 
     }
 }
 
-fn text(rehearsal: &Rehearsal, reading: &Reading) -> String {
+fn text(startup: &StartupReport, reading: &Reading) -> String {
     let mut lines = Vec::new();
-    match &rehearsal.identity {
+    match &startup.identity {
         None => lines.push("the directory is empty: startup would create a new node".to_owned()),
         Some(identity) => lines.push(format!(
             "node {} of cluster {}, disk {}: incarnation {} would find",
             identity.node, identity.cluster, identity.disk, identity.incarnation
         )),
     }
-    if let Some(wanted) = rehearsal.moves_to {
-        let found = rehearsal.shards.len();
+    if let Some(wanted) = startup.reshards_to {
+        let found = startup.shards.len();
         lines.push(format!(
             "its partitions would be resharded from {found} to {wanted} shards, unless one of them is refused"
         ));
     }
-    for outcome in &rehearsal.shards {
+    for outcome in &startup.shards {
         let shard = outcome.shard;
         if let Some(report) = &outcome.report {
             let stop = if report.ended_cleanly { "a graceful shutdown" } else { "a crash" };
@@ -130,13 +130,13 @@ fn text(rehearsal: &Rehearsal, reading: &Reading) -> String {
     lines.extend(reading.findings.iter().cloned());
     lines.extend(reading.damage.iter().map(|what| format!("DAMAGED: {what}")));
     lines.push(format!("{} files, {} read", reading.files, output::bytes(reading.bytes as f64)));
-    let (name, explanation) = verdict(rehearsal, reading);
+    let (name, explanation) = verdict(startup, reading);
     lines.push(format!("verdict: {name}: {explanation}"));
     lines.join("\n")
 }
 
-fn json(rehearsal: &Rehearsal, reading: &Reading) -> Value {
-    let shards = rehearsal.shards.iter().map(|outcome| {
+fn json(startup: &StartupReport, reading: &Reading) -> Value {
+    let shards = startup.shards.iter().map(|outcome| {
         let report = outcome.report.as_ref();
         json!({
             "shard": outcome.shard.0, "starts": report.is_some(), "refused": outcome.refused,
@@ -146,11 +146,11 @@ fn json(rehearsal: &Rehearsal, reading: &Reading) -> Value {
         })
     });
     json!({
-        "node": rehearsal.identity.as_ref().map(|identity| identity.node.0),
-        "cluster": rehearsal.identity.as_ref().map(|identity| identity.cluster.to_string()),
-        "next_start": rehearsal.identity.as_ref().map(|identity| identity.incarnation),
-        "verdict": verdict(rehearsal, reading).0,
-        "moves_to_shards": rehearsal.moves_to, "shards": shards.collect::<Value>(),
+        "node": startup.identity.as_ref().map(|identity| identity.node.0),
+        "cluster": startup.identity.as_ref().map(|identity| identity.cluster.to_string()),
+        "next_start": startup.identity.as_ref().map(|identity| identity.incarnation),
+        "verdict": verdict(startup, reading).0,
+        "moves_to_shards": startup.reshards_to, "shards": shards.collect::<Value>(),
         "findings": reading.findings, "damage": reading.damage, "files": reading.files, "bytes": reading.bytes,
     })
 }

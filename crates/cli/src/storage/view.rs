@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use lockgate_storage::journal::RecordKind;
-use lockgate_storage::journal::inspect::{Item, WriteFacts};
-use lockgate_storage::segment::inspect::{FrameFacts, SealFacts};
+use lockgate_storage::journal::inspect::{Item, WriteInfo};
+use lockgate_storage::segment::inspect::{FrameInfo, SealInfo};
 use serde_json::{Value, json};
 
 use super::tree::{Content, JournalSummary, LogSummary, Summary};
@@ -182,7 +182,7 @@ fn log_json(log: &LogSummary) -> Value {
     })
 }
 
-fn seal_json(seal: &SealFacts) -> Value {
+fn seal_json(seal: &SealInfo) -> Value {
     let marks = seal.marks.iter().map(|(offset, byte)| json!({ "offset": offset.0, "position": byte }));
     json!({
         "end_offset": seal.end_offset.0, "log_bytes": seal.log_bytes, "last_index": seal.last_index.0,
@@ -231,11 +231,11 @@ pub(super) fn item_text(item: &Item) -> String {
     }
 }
 
-fn sequences(write: &WriteFacts) -> String {
+fn sequences(write: &WriteInfo) -> String {
     if write.is_mark() { "-".into() } else { format!("{}-{}", write.first_sequence, write.last_sequence()) }
 }
 
-fn write_text(write: &WriteFacts) -> String {
+fn write_text(write: &WriteInfo) -> String {
     let mut parts: Vec<String> = Vec::new();
     if write.is_end {
         parts.push("end mark".into());
@@ -279,7 +279,7 @@ pub(super) fn item_json(item: &Item) -> Value {
 }
 
 /// A line for a frame of a log.
-pub(super) fn frame_text(frame: &FrameFacts) -> String {
+pub(super) fn frame_text(frame: &FrameInfo) -> String {
     let last = frame.base_offset.0 + u64::from(frame.count) - 1;
     format!(
         "{:>12}  {:>9} bytes  offsets {}-{last}  entry {} of term {}  appended {}{}",
@@ -293,7 +293,7 @@ pub(super) fn frame_text(frame: &FrameFacts) -> String {
     )
 }
 
-pub(super) fn frame_json(frame: &FrameFacts) -> Value {
+pub(super) fn frame_json(frame: &FrameInfo) -> Value {
     json!({
         "position": frame.position, "bytes": frame.bytes, "base_offset": frame.base_offset.0, "count": frame.count,
         "index": frame.index.0, "term": frame.term.0, "append_time": frame.append_time.0,

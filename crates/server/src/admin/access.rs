@@ -21,7 +21,7 @@ use subtle::ConstantTimeEq;
 use super::api_thread::ApiHandle;
 use super::{EVENTS_PATH, LIVE_PATH, METRICS_PATH, READY_PATH, STARTING_PATH};
 use crate::config::Config;
-use crate::run::ServerError;
+use crate::error::ServerError;
 
 /// The most events that one check of a stream's credential covers.
 const EVENTS_PER_CHECK: usize = 256;
@@ -30,10 +30,9 @@ const MIN_TOKEN_BYTES: usize = 16;
 const MAX_TOKEN_FILE_BYTES: u64 = 4096;
 
 /// Which requests the admin port serves.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Access {
     /// Bound to loopback without a token: every request with a local `Host` is served.
-    #[default]
     Local,
     /// Probes are open but omit their details. Everything else requires the token.
     Restricted {

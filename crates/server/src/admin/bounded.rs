@@ -43,7 +43,7 @@ impl Listener for Bounded {
 
     async fn accept(&mut self) -> (Connection, Peer) {
         let (stream, address) = Listener::accept(&mut self.listener).await;
-        // It fails only for a connection that is gone already.
+        // Fails only if the connection is already closed.
         drop(stream.set_nodelay(true));
         self.open.retain(|(open, _)| !open.is_closed());
         if self.open.len() >= self.max_connections {
@@ -69,7 +69,7 @@ fn peer(address: SocketAddr) -> Peer {
 }
 
 enum Stream {
-    /// It advances with the first read, so that a slow client does not hold up the listener.
+    /// The handshake is driven by the first read, so that a slow client does not block the listener.
     Handshake(Box<Accept<TcpStream>>),
     Open(Box<dyn Transport>),
     Closed,
@@ -82,7 +82,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Writes check for the end too, because nothing is read while a response is being sent.
+    /// Writes also check for eviction, because nothing is read while a response is being sent.
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Transport>>> {
         if !matches!(self.stream, Stream::Closed) && Pin::new(&mut self.end).poll(context).is_ready() {
             self.stream = Stream::Closed;

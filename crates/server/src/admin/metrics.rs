@@ -1,5 +1,5 @@
-//! Metrics as text. `/metrics` and its documentation are made from one [table](METRICS). Shards are merged: a number is
-//! their sum.
+//! Metric exposition. `/metrics` and its documentation are generated from one [table](METRICS). Per-shard values are
+//! summed unless the table specifies otherwise.
 
 mod caches;
 mod cluster;
@@ -20,29 +20,29 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use super::process::Process;
-use crate::driver::way_in::Refusal;
+use crate::driver::handshake::Refusal;
 use crate::status::{NodeStatus, Published, ShardStatus};
 pub use table::METRICS;
 
-/// What a metric is.
+/// The type of a metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MetricKind {
-    /// Only grows; its name ends in `_total`.
+    /// Monotonic; its name ends in `_total`.
     Counter,
-    /// Goes up and down.
+    /// May increase or decrease.
     Gauge,
-    /// Counts by size.
+    /// Counts observations in buckets.
     Histogram,
 }
 
 /// One metric.
 #[derive(Clone, Copy)]
 pub struct Metric {
-    /// Its name as it is shown.
+    /// The exported name.
     pub name: &'static str,
-    /// What it is.
+    /// The metric type.
     pub kind: MetricKind,
-    /// Its label, if it has one. Several labels, and their values, are separated by commas.
+    /// The label name, if any. Multiple labels, and their values, are separated by commas.
     pub label: Option<&'static str>,
     /// One sentence.
     pub help: &'static str,
@@ -56,59 +56,59 @@ impl Metric {
     }
 }
 
-/// Takes one number out of a shard's.
+/// Extracts a value from a shard's published metrics.
 type Read = fn(&Published) -> u64;
-/// Takes one histogram out of a shard's.
+/// Extracts a histogram from a shard's published metrics.
 type ReadLatencies = fn(&ShardStatus, &Published) -> Latencies;
 
-/// Where a metric's numbers come from.
+/// The source of a metric's values.
 #[derive(Clone, Copy)]
 enum Source {
-    /// A number of each shard, summed.
+    /// A per-shard value, summed.
     Shards(Read),
-    /// The least over the shards.
-    Least(Read),
-    /// A number per value of the label, summed over shards.
+    /// The minimum over all shards.
+    Min(Read),
+    /// One value per label value, summed over shards.
     Labelled(&'static [(&'static str, Read)]),
-    /// A number per topic, summed over shards.
+    /// One value per topic, summed over shards.
     Topics(fn(&TopicMetrics) -> u64),
-    /// A number per combination of label values that shard 0 has.
+    /// One value per combination of label values, taken from shard 0.
     Series(fn(&Published) -> Vec<(String, u64)>),
-    /// A number of the node.
+    /// A node-wide value.
     Node(fn(&Snapshot) -> u64),
-    /// One that not every node has.
-    OfSome(fn(&Snapshot) -> Option<u64>),
-    /// Connections that were refused before they spoke in frames, by reason.
+    /// A node-wide value that may be absent.
+    Optional(fn(&Snapshot) -> Option<u64>),
+    /// Connections refused during the transport handshake, by reason.
     Refused(&'static [(&'static str, Refusal)]),
-    /// Seconds of the node.
+    /// A node-wide duration.
     Seconds(fn(&Snapshot) -> Duration),
-    /// The value 1, with this value of the label: for what a node is and not for how much of it there is.
-    Is(fn(&Snapshot) -> &'static str),
-    /// A histogram per value of the label, over all shards; one without a label has the value "".
+    /// An info metric: the value is always 1, and the label carries the information.
+    Info(fn(&Snapshot) -> &'static str),
+    /// One histogram per label value, merged over shards. An unlabelled histogram uses the label value "".
     Latencies(&'static [(&'static str, ReadLatencies)]),
 }
 
-/// All numbers, as of one moment.
+/// A point-in-time snapshot of all metric sources.
 pub(super) struct Snapshot {
     status: Arc<NodeStatus>,
     shards: Vec<Arc<Published>>,
     process: Process,
 }
 
-/// What a metric says.
+/// The value of one time series.
 pub(super) enum Reading {
-    /// So many.
+    /// An integer counter or gauge.
     Number(u64),
-    /// So long.
+    /// A duration in seconds.
     Seconds(f64),
-    /// So many of each size.
+    /// A latency histogram.
     Latencies(Latencies),
 }
 
-/// All metrics in the text format.
+/// Renders all metrics in the OpenMetrics text format.
 pub(crate) fn render(status: &Arc<NodeStatus>) -> Result<String, std::fmt::Error> {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(Snapshot::look(status)));
+    registry.register_collector(Box::new(Snapshot::capture(status)));
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry)?;
     Ok(text)
@@ -138,12 +138,12 @@ impl Collector for Snapshot {
 }
 
 impl Snapshot {
-    pub(super) fn look(status: &Arc<NodeStatus>) -> Self {
+    pub(super) fn capture(status: &Arc<NodeStatus>) -> Self {
         let shards = status.shards.iter().map(|shard| shard.published.load_full()).collect();
-        Self { status: status.clone(), shards, process: Process::look() }
+        Self { status: status.clone(), shards, process: Process::capture() }
     }
 
-    /// What a metric says, by the value of its label; "" without one.
+    /// Reads a metric's series, keyed by label value ("" if it has no label).
     pub(super) fn read(&self, metric: &Metric) -> Vec<(Cow<'_, str>, Reading)> {
         let shards = |read: Read| self.shards.iter().map(move |shard| read(shard));
         let one = |reading| vec![("", reading)];
@@ -153,13 +153,13 @@ impl Snapshot {
                 return series.into_iter().map(|(values, number)| (values.into(), Reading::Number(number))).collect();
             }
             Source::Shards(read) => one(Reading::Number(shards(*read).sum())),
-            Source::Least(read) => one(Reading::Number(shards(*read).min().unwrap_or(0))),
+            Source::Min(read) => one(Reading::Number(shards(*read).min().unwrap_or(0))),
             Source::Node(read) => one(Reading::Number(read(self))),
-            Source::OfSome(read) => read(self).map(|value| ("", Reading::Number(value))).into_iter().collect(),
+            Source::Optional(read) => read(self).map(|value| ("", Reading::Number(value))).into_iter().collect(),
             Source::Refused(values) => {
-                let by_quic = *self.status.quic_ways_in.lock().unwrap_or_else(PoisonError::into_inner);
+                let by_quic = *self.status.quic_transports.lock().unwrap_or_else(PoisonError::into_inner);
                 let refused = |refusal| {
-                    self.shards.iter().map(|shard| shard.ways_in.refused(refusal)).sum::<u64>()
+                    self.shards.iter().map(|shard| shard.transports.refused(refusal)).sum::<u64>()
                         + by_quic.refused(refusal)
                 };
                 values.iter().map(|(value, refusal)| (*value, Reading::Number(refused(*refusal)))).collect()
@@ -172,7 +172,7 @@ impl Snapshot {
                 sums.into_iter().map(|(name, sum)| (name, Reading::Number(sum))).collect()
             }
             Source::Seconds(read) => one(Reading::Seconds(read(self).as_secs_f64())),
-            Source::Is(read) => vec![(read(self), Reading::Number(1))],
+            Source::Info(read) => vec![(read(self), Reading::Number(1))],
             Source::Labelled(values) => {
                 values.iter().map(|(value, read)| (*value, Reading::Number(shards(*read).sum()))).collect()
             }
@@ -195,7 +195,7 @@ impl Snapshot {
             MetricKind::Gauge => MetricType::Gauge,
             MetricKind::Histogram => MetricType::Histogram,
         };
-        // The library's encoder puts the ending back.
+        // The encoder appends the suffix again.
         let name = metric.name.strip_suffix("_total").unwrap_or(metric.name);
         let mut family = encoder.encode_descriptor(name, metric.help, None, kind)?;
         for (value, reading) in self.read(metric) {
@@ -221,7 +221,7 @@ fn encode(kind: MetricKind, reading: &Reading, mut encoder: MetricEncoder<'_>) -
     }
 }
 
-/// Where the buckets of histograms end, but the last.
+/// The upper bounds of the histogram buckets, excluding `+Inf`.
 pub(super) fn bounds_in_seconds() -> impl Iterator<Item = f64> {
     LATENCY_BOUNDS_US.iter().map(|us| *us as f64 / 1e6)
 }

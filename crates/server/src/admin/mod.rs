@@ -1,14 +1,14 @@
-//! The admin thread: the admin port's connections, probes and metrics, reports to a collector, and the process's signals.
-//! Nothing on the hot path waits for it; it reads what shards publish.
+//! The admin thread: the admin port's connections, probes and metrics, telemetry export, and signal handling. It only
+//! reads the state that shards publish, so the hot path never waits for it.
 
 pub(crate) mod access;
 mod api_node;
 mod api_thread;
 mod bounded;
-mod following;
+mod event_stream;
 pub mod metrics;
 mod process;
-pub(crate) mod telemetry;
+mod telemetry;
 #[cfg(test)]
 mod tests;
 
@@ -38,11 +38,10 @@ use self::access::{Access, ShowDetails};
 use self::api_node::ApiNode;
 use self::api_thread::{ApiHandle, ApiThread};
 use self::bounded::{Bounded, MIN_CONNECTIONS};
-use self::telemetry::Telemetry;
-use crate::config::Config;
-use crate::listen::Entrance;
+use crate::accept::Admission;
+use crate::config::{Config, Telemetry};
 use crate::status::{NodeStatus, Phase};
-use crate::tls::{Certificate, Certificates, LOOK_EVERY};
+use crate::tls::{Certificate, Certificates, RELOAD_INTERVAL};
 
 /// The name of the signal that service managers send.
 pub(crate) const SIGTERM: &str = "SIGTERM";
@@ -55,8 +54,8 @@ const STARTING_PATH: &str = "/v1/system/starting";
 const EVENTS_PATH: &str = "/v1/events";
 const METRICS_PATH: &str = "/metrics";
 
-/// How long the node's end may wait for a collector to take the last report.
-const LAST_REPORT: Duration = Duration::from_secs(2);
+/// How long shutdown waits for the collector to accept the final export.
+const FINAL_EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Called with a signal's name.
 pub(crate) type OnSignal = Box<dyn Fn(&'static str) + Send>;
@@ -90,11 +89,12 @@ pub(crate) struct Admin {
 }
 
 impl Admin {
-    /// Serves on `listener`, and tells SIGINT and SIGTERM if somebody wants to know. Handlers that cannot be installed
-    /// are an error: a node that cannot be stopped in order must not start.
+    /// Serves on `listener`, and passes SIGINT and SIGTERM to `on_signal`, if given. Failing to install the handlers is
+    /// an error: a node that cannot shut down gracefully must not start.
     pub(crate) fn start(
         listener: TcpListener,
         status: Arc<NodeStatus>,
+        access: Access,
         AdminSettings { node: id, telemetry, trusted_providers, max_connections }: AdminSettings,
         on_signal: Option<OnSignal>,
         on_failure: impl FnOnce(io::Error) + Send + 'static,
@@ -112,7 +112,7 @@ impl Admin {
         };
         drop(guard);
         let (stop, stopped) = oneshot::channel();
-        let (node, is_local) = (Arc::new(ApiNode::new(status.clone())), matches!(status.admin_access, Access::Local));
+        let (node, is_local) = (Arc::new(ApiNode::new(status.clone())), matches!(access, Access::Local));
         let api = Api::new(node.clone(), lockgate_http::Settings { node: id, is_local, trusted_providers });
         let api_thread = ApiThread::start(api)?;
         let api = api_thread.handle.clone();
@@ -138,7 +138,7 @@ impl Admin {
                 }
                 let (end, ended) = oneshot::channel();
                 let reports = telemetry.map(|to| tokio::spawn(telemetry::report(to, status.clone(), ended)));
-                let service = routes(status, api).into_make_service_with_connect_info::<Peer>();
+                let service = routes(status, access, api).into_make_service_with_connect_info::<Peer>();
                 tokio::select! {
                     result = axum::serve(listener, service).into_future() => {
                         if let Err(error) = result {
@@ -149,18 +149,18 @@ impl Admin {
                 }
                 drop(end);
                 if let Some(reports) = reports {
-                    drop(timeout(LAST_REPORT, reports).await);
+                    drop(timeout(FINAL_EXPORT_TIMEOUT, reports).await);
                 }
             });
-            // Neither the name of a collector that is still looked up nor a certificate that is still read is waited for.
+            // Do not wait for a pending DNS lookup of the collector, or for a blocked certificate read.
             runtime.shutdown_background();
         })?;
         Ok(Self { node, api_thread, stop, thread })
     }
 
     /// Lets the HTTP API reach the shards.
-    pub(crate) fn open_api(&self, entrance: Arc<Entrance>) {
-        self.node.entrance.get_or_init(|| entrance);
+    pub(crate) fn open_api(&self, admission: Arc<Admission>) {
+        self.node.admission.get_or_init(|| admission);
     }
 
     pub(crate) fn stop(self) {
@@ -174,36 +174,37 @@ impl Admin {
     }
 }
 
-/// Has a certificate's files looked at, by a thread that may wait for them.
+/// Polls a certificate's files for changes, on a thread that may block.
 async fn watch(certificate: Arc<Certificate>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(RELOAD_INTERVAL).await;
         let certificate = Arc::clone(&certificate);
-        if let Err(error) = tokio::task::spawn_blocking(move || certificate.look()).await {
+        if let Err(error) = tokio::task::spawn_blocking(move || certificate.reload_if_changed()).await {
             tracing::error!("certificate reloading has stopped: {error}");
             return;
         }
     }
 }
 
-fn routes(status: Arc<NodeStatus>, api: ApiHandle) -> Router {
+fn routes(status: Arc<NodeStatus>, access: Access, api: ApiHandle) -> Router {
     Router::new()
-        .route(LIVE_PATH, get(|| async { answer(StatusCode::OK, r#"{"live":true}"#.into()) }))
+        .route(LIVE_PATH, get(|| async { json_response(StatusCode::OK, r#"{"live":true}"#.into()) }))
         .route(READY_PATH, get(ready))
         .route(STARTING_PATH, get(starting))
-        .route(EVENTS_PATH, get(following::events))
+        .route(EVENTS_PATH, get(event_stream::events))
         .route(METRICS_PATH, get(metrics_text))
-        .route_layer(from_fn_with_state((status.admin_access, api.clone()), access::enforce))
+        .route_layer(from_fn_with_state((access, api.clone()), access::enforce))
         .with_state(status)
         .merge(api.router())
 }
 
-fn answer(code: StatusCode, body: String) -> impl IntoResponse {
+fn json_response(code: StatusCode, body: String) -> impl IntoResponse {
     (code, [(header::CONTENT_TYPE, "application/json")], body)
 }
 
-/// 200 when clients are served and the node has what it missed, so that the next one may be restarted; else 503 with the reasons. Draining is
-/// answered before anything else is asked. What a node that serves cannot do at the moment is named too; that alone takes no readers away from it.
+/// The readiness probe. Returns 200 once the node serves clients and has caught up, so that a rolling restart may
+/// proceed to the next node; otherwise 503 with the reasons. Draining takes precedence over every other reason.
+/// Impairments are listed too, but do not make the node unready, since it can still serve readers.
 async fn ready(
     State(status): State<Arc<NodeStatus>>,
     Extension(ShowDetails(details)): Extension<ShowDetails>,
@@ -214,23 +215,23 @@ async fn ready(
             catching_up.chain(status.awaited_database()).collect()
         }
         Phase::Draining => vec!["draining".to_owned()],
-        Phase::Starting => missing(&status),
+        Phase::Starting => startup_steps(&status),
     };
     let code = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     if !details {
-        return answer(code, json!({ "ready": code == StatusCode::OK }).to_string());
+        return json_response(code, json!({ "ready": code == StatusCode::OK }).to_string());
     }
     let impaired: Vec<String> =
         status.shards.iter().flat_map(|shard| shard.published.load().impairments.clone()).collect();
     let body = json!({ "ready": code == StatusCode::OK, "reasons": reasons, "impaired": impaired });
-    answer(code, body.to_string())
+    json_response(code, body.to_string())
 }
 
-/// What a start still waits for.
-fn missing(status: &NodeStatus) -> Vec<String> {
+/// Describes the remaining startup steps.
+fn startup_steps(status: &NodeStatus) -> Vec<String> {
     let awaited = status.awaited_peers();
     if !awaited.is_empty() {
-        return std::iter::once(status.waits_for().to_owned()).chain(awaited).collect();
+        return std::iter::once(status.wait_reason().to_owned()).chain(awaited).collect();
     }
     let open = status.shards.iter().enumerate().filter_map(|(number, shard)| {
         match (shard.recovered.load(Ordering::Acquire), shard.ready.load(Ordering::Acquire)) {
@@ -243,8 +244,9 @@ fn missing(status: &NodeStatus) -> Vec<String> {
     if open.is_empty() { vec!["the listener is about to open".into()] } else { open }
 }
 
-/// 200 once the start is over, however the node is now, or waits for other nodes only; 503 while it still recovers. A start-up probe
-/// waits for the 200 and leaves the process alone meanwhile. It must not end who waits for a node that starts later.
+/// The startup probe. Returns 503 during recovery, and 200 once startup has finished or only waits for other nodes,
+/// regardless of the node's current health. A startup probe must not kill a node that waits for a peer which starts
+/// later.
 async fn starting(
     State(status): State<Arc<NodeStatus>>,
     Extension(ShowDetails(details)): Extension<ShowDetails>,
@@ -255,7 +257,7 @@ async fn starting(
         true => format!(r#"{{"starting":{is_starting},"shards":{},"recovered":{recovered}}}"#, status.shards.len()),
         false => format!(r#"{{"starting":{is_starting}}}"#),
     };
-    answer(if is_starting { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK }, body)
+    json_response(if is_starting { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK }, body)
 }
 
 async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> impl IntoResponse {

@@ -1,11 +1,11 @@
-//! What the operating system says about this process.
+//! Resource usage of this process, as reported by the operating system.
 
 use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
-/// A look at the process. What the machine does not tell is 0.
+/// A sample of the process's resource usage. Unavailable values are 0.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Process {
     pub(super) cpu: Duration,
@@ -15,7 +15,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn look() -> Self {
+    pub(super) fn capture() -> Self {
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let resident_kib = std::fs::read_to_string("/proc/self/status").ok().and_then(|text| {
             let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -25,7 +25,7 @@ impl Process {
         let descriptors_max = limit.current.unwrap_or(u64::MAX);
         let open_descriptors = match std::fs::read_dir("/proc/self/fd") {
             Ok(entries) => entries.count() as u64,
-            // None is left to look with.
+            // No descriptor is left to list the directory with.
             Err(error) if error.raw_os_error() == Some(Errno::MFILE.raw_os_error()) => descriptors_max,
             Err(_) => 0,
         };

@@ -1,6 +1,6 @@
-//! Metrics for a collector that is not asked to come for them: OTLP over HTTP, in its JSON form.
+//! Pushes metrics to a collector, using OTLP over HTTP with JSON encoding.
 //!
-//! A report that is not taken is counted and not sent again: the next one has all numbers anew, as they only grow.
+//! A failed export is counted but not retried: values are cumulative, so the next export supersedes it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,46 +19,36 @@ use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::metrics::{METRICS, Metric, MetricKind, Reading, Snapshot, bounds_in_seconds};
+use crate::config::Telemetry;
 use crate::status::NodeStatus;
 
-/// How long a collector may take for a report.
+/// The deadline of one export.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// What OTLP calls numbers that count from a start on.
+/// OTLP's `AGGREGATION_TEMPORALITY_CUMULATIVE`.
 const CUMULATIVE: u8 = 2;
 
-/// Who is told, and how often.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Telemetry {
-    /// Host and port of the collector.
-    pub collector: String,
-    /// The time between two reports.
-    pub every: Duration,
-    /// Who reports.
-    pub node: NodeId,
-}
-
-/// Reports until `ended`, and then once more: nobody else tells how the node's stop went.
+/// Exports periodically until `ended`, and then once more, because no later export can report the shutdown's metrics.
 pub(super) async fn report(telemetry: Telemetry, status: Arc<NodeStatus>, mut ended: oneshot::Receiver<()>) {
     let start = now();
     let mut due = interval(telemetry.every);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut is_taken, mut is_last) = (true, false);
+    let (mut is_delivered, mut is_last) = (true, false);
     while !is_last {
         tokio::select! {
             _ = due.tick() => {}
             _ = &mut ended => is_last = true,
         }
-        let body = encode(&Snapshot::look(&status), telemetry.node, (start, now()));
+        let body = encode(&Snapshot::capture(&status), telemetry.node, (start, now()));
         let sent = timeout(TIMEOUT, send(&telemetry.collector, body)).await;
         let sent = sent.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
         let collector = &telemetry.collector;
         match &sent {
-            Err(why) if is_taken => tracing::warn!("cannot export metrics to collector {collector}: {why}"),
-            Ok(()) if !is_taken => tracing::info!("metrics export to collector {collector} has resumed"),
+            Err(why) if is_delivered => tracing::warn!("cannot export metrics to collector {collector}: {why}"),
+            Ok(()) if !is_delivered => tracing::info!("metrics export to collector {collector} has resumed"),
             _ => {}
         }
-        is_taken = sent.is_ok();
-        status.reports_failed.fetch_add(u64::from(!is_taken), Ordering::Relaxed);
+        is_delivered = sent.is_ok();
+        status.exports_failed.fetch_add(u64::from(!is_delivered), Ordering::Relaxed);
     }
 }
 
@@ -86,7 +76,7 @@ fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// All metrics as an `ExportMetricsServiceRequest`, of the time between `from` and `until`.
+/// Encodes all metrics as an `ExportMetricsServiceRequest` that covers the period from `from` to `until`.
 fn encode(snapshot: &Snapshot, node: NodeId, (from, until): (Duration, Duration)) -> Value {
     let time = json!({ "startTimeUnixNano": nanos(from), "timeUnixNano": nanos(until) });
     let metrics: Vec<Value> = METRICS.iter().map(|metric| encode_one(metric, snapshot, &time)).collect();
@@ -145,7 +135,7 @@ fn attribute(name: &str, value: &str) -> Value {
     json!({ "key": name, "value": { "stringValue": value } })
 }
 
-/// 64-bit numbers are text in this form.
+/// OTLP's JSON encoding represents 64-bit integers as strings.
 fn nanos(time: Duration) -> String {
     time.as_nanos().to_string()
 }

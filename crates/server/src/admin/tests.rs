@@ -23,7 +23,8 @@ fn start(shards: u16) -> (Admin, Arc<NodeStatus>, SocketAddr) {
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap();
     let status = Arc::new(NodeStatus::new(shards, 3));
-    let admin = Admin::start(listener, status.clone(), settings(None), None, |error| panic!("{error}")).unwrap();
+    let admin =
+        Admin::start(listener, status.clone(), Access::Local, settings(None), None, |error| panic!("{error}")).unwrap();
     (admin, status, address)
 }
 
@@ -89,7 +90,7 @@ fn probes_tell_a_nodes_life() {
     ready(503, &["shard 0 is opening its partitions", "shard 1 is recovering"], &[]);
     status.enter(Phase::Ready);
     ready(200, &[], &[]);
-    // A path may have any character.
+    // A path may contain any character.
     let impairments = vec![r#"sync of "a\b" failed"#.to_owned()];
     status.shards[1].published.store(Arc::new(Published { impairments: impairments.clone(), ..Published::default() }));
     ready(200, &[], &[&impairments[0]]);
@@ -110,7 +111,7 @@ fn probes_tell_a_nodes_life() {
 fn a_start_that_waits_for_other_nodes_names_them_and_is_left_alone_by_probes() {
     let (admin, status, address) = start(1);
     let ready = || get(address, "/v1/system/ready").1;
-    status.note_peer(NodeId(2), Standing::Away, "node 2 has not responded yet".into());
+    status.record_peer(NodeId(2), Standing::Away, "node 2 has not responded yet".into());
     assert!(get(address, "/v1/system/starting").0 == 503 && ready().contains("shard 0 is recovering"), "{}", ready());
     status.shards[0].recovered.store(true, Ordering::Release);
     assert_eq!(get(address, "/v1/system/starting").0, 200, "node 2 may be started once this one is left alone");
@@ -119,7 +120,7 @@ fn a_start_that_waits_for_other_nodes_names_them_and_is_left_alone_by_probes() {
         told.contains("bootstrapping a cluster requires all") && told.contains("node 2 has not responded yet"),
         "{told}"
     );
-    status.note_peer(NodeId(2), Standing::Connected, "connected to node 2".into());
+    status.record_peer(NodeId(2), Standing::Connected, "connected to node 2".into());
     assert!(ready().contains("shard 0 is opening its partitions"), "{}", ready());
     admin.stop();
 }
@@ -165,8 +166,8 @@ fn every_metric_of_the_table_is_shown_with_its_help_and_shards_are_summed() {
 }
 
 #[test]
-fn connections_that_nobody_gives_back_keep_no_probe_out() {
-    // The second time with the beginning of one more request.
+fn idle_connections_do_not_lock_out_probes() {
+    // The second pass also sends the start of another request.
     for next in ["", "GET"] {
         let (admin, _, address) = start(1);
         let mut held: Vec<TcpStream> = (0..MIN_CONNECTIONS).map(|_| TcpStream::connect(address).unwrap()).collect();
@@ -175,7 +176,7 @@ fn connections_that_nobody_gives_back_keep_no_probe_out() {
         held[0].read_exact(&mut [0; 12]).unwrap();
         assert_eq!(get(address, "/v1/system/live").0, 200);
         held[0].set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        // What had been sent before, then the end.
+        // Read the data already sent, and then the EOF.
         held[0].read_to_end(&mut Vec::new()).unwrap();
         held[1].set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         assert_eq!(held[1].read(&mut [0]).unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "the others are there");
@@ -194,7 +195,7 @@ fn names_follow_the_rules() {
     assert_eq!(documentation().lines().count(), METRICS.len() + 2);
 }
 
-/// Takes one request on a connection of its own: its head and its body, answered with `status`.
+/// Accepts one request on a new connection and responds with `status`. Returns the request's head and body.
 fn take_report(collector: &TcpListener, status: &str) -> (String, serde_json::Value) {
     let (mut stream, _) = collector.accept().unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
@@ -225,11 +226,13 @@ fn a_collector_is_sent_every_metric_again_and_again_also_after_it_refused_one() 
     listener.set_nonblocking(true).unwrap();
     let status = Arc::new(NodeStatus::new(1, 3));
     status.shards[0].synced_writes.record(Duration::from_micros(90));
-    let admin =
-        Admin::start(listener, status.clone(), settings(Some(telemetry)), None, |error| panic!("{error}")).unwrap();
+    let admin = Admin::start(listener, status.clone(), Access::Local, settings(Some(telemetry)), None, |error| {
+        panic!("{error}")
+    })
+    .unwrap();
     take_report(&collector, "503 Service Unavailable");
     let (head, report) = take_report(&collector, "200 OK");
-    assert_eq!(status.reports_failed.load(Ordering::Relaxed), 1);
+    assert_eq!(status.exports_failed.load(Ordering::Relaxed), 1);
     assert!(head.starts_with("POST /v1/metrics HTTP/1.1\r\n"), "{head}");
     let told = &report["resourceMetrics"][0];
     assert_eq!(told["resource"]["attributes"][2]["value"]["stringValue"], "7");
@@ -245,7 +248,7 @@ fn a_collector_is_sent_every_metric_again_and_again_also_after_it_refused_one() 
     let (counts, bounds) = (synced["bucketCounts"].as_array().unwrap(), synced["explicitBounds"].as_array().unwrap());
     assert_eq!(counts.len(), bounds.len() + 1);
     take_report(&collector, "200 OK");
-    // Nobody takes the last one.
+    // The final export finds no collector.
     drop(collector);
     admin.stop();
 }
@@ -268,14 +271,18 @@ fn a_certificate_whose_file_is_read_without_an_end_holds_up_no_stop() {
     mkfifoat(CWD, place, Mode::RUSR | Mode::WUSR).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    let admin = Admin::start(listener, Arc::new(status), settings(None), None, |error| panic!("{error}")).unwrap();
-    // It can be opened to write as soon as somebody reads it.
+    let admin =
+        Admin::start(listener, Arc::new(status), Access::Local, settings(None), None, |error| panic!("{error}"))
+            .unwrap();
+    // A non-blocking open for writing succeeds once the FIFO has a reader.
     let open = || File::options().write(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(place);
     let begin = Instant::now();
     let silent = loop {
         match open() {
             Ok(silent) => break silent,
-            Err(error) => assert!(begin.elapsed() < Duration::from_secs(20), "nobody looks at it: {error}"),
+            Err(error) => {
+                assert!(begin.elapsed() < Duration::from_secs(20), "the certificate is never polled: {error}")
+            }
         }
         std::thread::sleep(Duration::from_millis(1));
     };

@@ -1,4 +1,4 @@
-//! The cluster that a node is part of: what is said of it, and whether that makes sense.
+//! The cluster settings of a node, and their validation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,9 +10,9 @@ use lockgate_wire::{HostPort, NodeId};
 
 use super::profile::{self, ROLES};
 use super::relations::error;
-use super::table::MAX_FIRST_NODES;
-use super::{ConfigError, Place, Value, Values};
-use crate::data_dir::Entry;
+use super::table::MAX_FOUNDERS;
+use super::{ConfigError, Origin, Value, Values};
+use crate::data_dir::BootstrapMode;
 use crate::tls::TlsFiles;
 
 const NODES: &str = "cluster.nodes";
@@ -22,31 +22,31 @@ const PEER_LISTEN: &str = "peer.listen";
 const VISIBILITY: &str = "broker.visibility";
 const PEER_ADVERTISE: &str = "broker.peer_advertise";
 const NODE_ID: &str = "node.id";
-/// The certificate by which nodes know each other, its key, and who has signed it.
+/// The settings for the peer certificate, its key, and its CA.
 const TLS: [&str; 3] = ["peer.tls.cert_file", "peer.tls.key_file", "peer.tls.ca_file"];
 
-/// How a node finds the others, and how they know that it is one of them.
+/// How a node discovers its peers and authenticates to them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterConfig {
-    /// Where it listens for them.
+    /// The listen address for peer connections.
     pub peer_listen: SocketAddr,
-    /// The address that they dial.
+    /// The address that peers dial.
     pub peer_address: HostPort,
     /// The founders, including this node, and their peer addresses. Empty on a node that joins a running cluster.
     pub nodes: BTreeMap<NodeId, HostPort>,
     /// Peer addresses of other members of a running cluster.
     pub seeds: Vec<HostPort>,
-    /// How it becomes a member.
-    pub entry: Entry,
+    /// How this node becomes a member.
+    pub entry: BootstrapMode,
     /// The file with the cluster's secret.
     pub secret_file: PathBuf,
-    /// The certificate that it shows them, and the authorities of theirs; `None`: they speak without TLS.
+    /// The peer certificate and the CAs for verifying peers; `None` disables TLS between nodes.
     pub tls: Option<TlsFiles>,
-    /// What fails with this node; empty: nothing.
+    /// This node's failure domain; empty if it shares none.
     pub zone: String,
     /// Whether clients reach this node only through a public broker.
     pub is_private: bool,
-    /// What it registers in the catalog.
+    /// The profile that this node registers in the catalog.
     pub profile: NodeProfile,
     /// The other regions to which it routes clients; empty: all.
     pub allowed_regions: BTreeSet<String>,
@@ -57,9 +57,9 @@ pub(super) fn derive(values: &mut Values) {
     let advertised = hosts(values, PEER_ADVERTISE).pop();
     // `--join` also names the founders: it does if the entry at this node's id can be this node.
     let listed = hosts(values, JOIN);
-    let entry = listed.get(values.number(NODE_ID) as usize - 1).filter(|_| listed.len() <= MAX_FIRST_NODES);
+    let entry = listed.get(values.number(NODE_ID) as usize - 1).filter(|_| listed.len() <= MAX_FOUNDERS);
     let is_founder = entry.is_some_and(|entry| advertised.as_ref().is_none_or(|own| own == entry));
-    if is_founder && matches!(values.place(JOIN), Place::Flag(_)) {
+    if is_founder && matches!(values.origin(JOIN), Origin::Flag(_)) {
         values.transfer(JOIN, NODES);
     }
     if let Some(HostPort { host, port }) = advertised {
@@ -70,13 +70,14 @@ pub(super) fn derive(values: &mut Values) {
 }
 
 impl ClusterConfig {
-    /// What the settings say; `None`: the node stands alone, or it is not said enough, which is an error.
+    /// Builds the cluster configuration. `None` if the node is standalone, or if required settings are missing, which
+    /// is added to `errors`.
     pub(super) fn of(values: &Values, errors: &mut Vec<ConfigError>) -> Option<Self> {
         check_tls(values, errors);
         let mut nodes: BTreeMap<NodeId, HostPort> = (1..).map(NodeId).zip(hosts(values, NODES)).collect();
         let mut seeds = hosts(values, JOIN);
-        let is_alone = nodes.len() < 2 && seeds.is_empty();
-        if is_private(values) && is_alone {
+        let is_standalone = nodes.len() < 2 && seeds.is_empty();
+        if is_private(values) && is_standalone {
             let problem = "a private broker needs a public one in the same cluster, and this node is standalone; join \
                            a cluster with --join, or set broker.visibility = public";
             errors.push(error(values, &[VISIBILITY], problem.into()));
@@ -89,10 +90,10 @@ impl ClusterConfig {
         let own = hosts(values, PEER_ADVERTISE).pop().or_else(|| nodes.get(&node).cloned());
         let peer_address = own.unwrap_or_else(|| host_port(peer_listen));
         let entry = match (seeds.is_empty(), nodes.len()) {
-            (false, _) => Entry::Joiner,
+            (false, _) => BootstrapMode::Joiner,
             // With `--join`, the operator may have meant the address of another cluster's member.
-            (true, 0 | 1) if !matches!(values.place(NODES), Place::Flag(_)) => Entry::SoleFounder,
-            (true, _) => Entry::Founder,
+            (true, 0 | 1) if !matches!(values.origin(NODES), Origin::Flag(_)) => BootstrapMode::SoleFounder,
+            (true, _) => BootstrapMode::Founder,
         };
         if nodes.is_empty() && seeds.is_empty() {
             nodes.insert(NodeId(1), peer_address.clone());
@@ -134,7 +135,7 @@ impl ClusterConfig {
         let (count, own) = (self.nodes.len(), &self.peer_address);
         if node.0 > MAX_NODE_ID {
             wrong(&[NODE_ID], format!("{node} is too high: the ids of a cluster's nodes go up to {MAX_NODE_ID}"))
-        } else if self.entry == Entry::Joiner && self.seeds.is_empty() {
+        } else if self.entry == BootstrapMode::Joiner && self.seeds.is_empty() {
             wrong(&[JOIN], format!("{own} is this node's own peer address; list other members of the cluster"))
         } else if count > 0 && !self.nodes.contains_key(&node) {
             let problem = match values.list(NODES).is_empty() {
@@ -148,7 +149,7 @@ impl ClusterConfig {
                 ),
             };
             wrong(&[NODE_ID, NODES], problem)
-        } else if self.entry != Entry::Joiner && count == 1 && self.profile.lacks_controller_role {
+        } else if self.entry != BootstrapMode::Joiner && count == 1 && self.profile.lacks_controller_role {
             let problem = "a node that creates a cluster alone needs the controller role; add the role, or join a \
                            running cluster with --join (cluster.join)";
             wrong(&[ROLES], problem.into())
@@ -206,9 +207,9 @@ impl ClusterConfig {
         Some(error(values, &[PEER_LISTEN, PEER_ADVERTISE, name], problem))
     }
 
-    /// Whether the address that other nodes dial may miss the one on which this node listens. That is no error, because
-    /// their connections may be forwarded.
-    pub(crate) fn may_be_missed(&self) -> bool {
+    /// Whether the advertised peer address may not reach the listen address. This is not an error, because connections
+    /// may be forwarded.
+    pub(crate) fn may_be_unreachable(&self) -> bool {
         let own = &self.peer_address;
         own.port != self.peer_listen.port() || self.peer_listen.ip().is_loopback() && !is_loopback(&own.host)
     }
@@ -222,7 +223,7 @@ fn missing_secret(values: &Values) -> Option<ConfigError> {
     Some(error(values, &[given], problem.into()))
 }
 
-/// A node without one of the three could not show who it is, or not know who others are.
+/// Requires all three TLS settings or none: a node needs them all to authenticate itself and its peers.
 fn check_tls(values: &Values, errors: &mut Vec<ConfigError>) {
     let (given, missing): (Vec<&'static str>, Vec<_>) = TLS.into_iter().partition(|name| values.file(name).is_some());
     if let Some(file) = given.first().and_then(|name| values.file(name)).filter(|_| !missing.is_empty()) {
@@ -244,7 +245,7 @@ fn host_port(address: SocketAddr) -> HostPort {
     HostPort { host: address.ip().to_string(), port: address.port() }
 }
 
-/// Whether a host is surely this machine and no other.
+/// Whether a host certainly refers to this machine only.
 pub(crate) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }

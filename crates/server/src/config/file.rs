@@ -1,8 +1,9 @@
-//! `lockgate.toml` as a list of (name, text, line): syntax and shape only, meaning comes from the table.
+//! Parses `lockgate.toml` into (name, text, line) items. Only syntax is checked here; the settings table defines the
+//! meaning.
 
 use toml::de::{DeTable, DeValue};
 
-use super::{ConfigError, Place};
+use super::{ConfigError, Origin};
 
 /// One value of the file.
 pub(crate) struct Item {
@@ -11,14 +12,14 @@ pub(crate) struct Item {
     pub(crate) line: usize,
 }
 
-/// All values of a file; what cannot be read is added to `errors`.
+/// All values of a file. Syntax errors are added to `errors`.
 pub(crate) fn items(path: &str, text: &str, errors: &mut Vec<ConfigError>) -> Vec<Item> {
     let (document, syntax) = DeTable::parse_recoverable(text);
-    let place = |offset: usize| Place::File { path: path.into(), line: line_of(text, offset) };
+    let origin = |offset: usize| Origin::File { path: path.into(), line: line_of(text, offset) };
     for error in syntax {
         let offset = error.span().map_or(0, |span| span.start);
         errors.push(ConfigError {
-            place: place(offset),
+            origin: origin(offset),
             setting: None,
             problem: error.message().trim().replace('\n', "; "),
         });
@@ -26,7 +27,7 @@ pub(crate) fn items(path: &str, text: &str, errors: &mut Vec<ConfigError>) -> Ve
     let mut found = Vec::new();
     collect("", document.get_ref(), &mut |name, value, offset| match scalar(value) {
         Ok(value) => found.push(Item { name, text: value, line: line_of(text, offset) }),
-        Err(problem) => errors.push(ConfigError { place: place(offset), setting: Some(name), problem }),
+        Err(problem) => errors.push(ConfigError { origin: origin(offset), setting: Some(name), problem }),
     });
     found
 }
@@ -41,7 +42,7 @@ fn collect(prefix: &str, table: &DeTable<'_>, visit: &mut dyn FnMut(String, &DeV
     }
 }
 
-/// A value as a user would write it in the environment.
+/// Converts a value to the form that it would have in an environment variable.
 fn scalar(value: &DeValue<'_>) -> Result<String, String> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),

@@ -4,7 +4,7 @@ use lockgate_wire::NodeId;
 
 use super::tests::{refusals, sources};
 use super::{ClusterConfig, Config};
-use crate::data_dir::Entry;
+use crate::data_dir::BootstrapMode;
 
 const SECRET: [(&str, &str); 1] = [("LOCKGATE_CLUSTER_SECRET_FILE", "secret")];
 const ID: &str = "node.id";
@@ -19,24 +19,31 @@ fn cluster(file: &str, flags: &[(&'static str, &str)]) -> ClusterConfig {
 #[test]
 fn the_join_flag_lists_the_founders_if_the_entry_at_the_node_id_can_be_this_node() {
     for (id, advertise, entry, seeds) in [
-        ("2", "", Entry::Founder, 0),
-        ("2", "b:1", Entry::Founder, 0),
-        ("2", "d:1", Entry::Joiner, 3),
-        ("4", "d:1", Entry::Joiner, 3),
-        ("4", "a:1", Entry::Joiner, 2),
+        ("2", "", BootstrapMode::Founder, 0),
+        ("2", "b:1", BootstrapMode::Founder, 0),
+        ("2", "d:1", BootstrapMode::Joiner, 3),
+        ("4", "d:1", BootstrapMode::Joiner, 3),
+        ("4", "a:1", BootstrapMode::Joiner, 2),
     ] {
         let found = cluster("", &[(ID, id), (JOIN, "a:1,b:1,c:1"), (ADVERTISE, advertise)]);
-        let founders = if entry == Entry::Founder { 3 } else { 0 };
+        let founders = if entry == BootstrapMode::Founder { 3 } else { 0 };
         assert_eq!((found.entry, found.nodes.len(), found.seeds.len()), (entry, founders, seeds), "{id} {advertise}");
     }
-    assert_eq!(cluster("", &[(JOIN, "a:1")]).entry, Entry::Founder, "it must not convert a standalone directory");
-    assert_eq!(cluster("[cluster]\njoin = [\"a:1\"]", &[(ADVERTISE, "b:1")]).entry, Entry::Joiner);
+    assert_eq!(
+        cluster("", &[(JOIN, "a:1")]).entry,
+        BootstrapMode::Founder,
+        "it must not convert a standalone directory"
+    );
+    assert_eq!(cluster("[cluster]\njoin = [\"a:1\"]", &[(ADVERTISE, "b:1")]).entry, BootstrapMode::Joiner);
 }
 
 #[test]
 fn a_secret_alone_makes_node_1_the_sole_founder() {
     let found = cluster("", &[]);
-    assert_eq!((found.entry, found.nodes[&NodeId(1)].to_string()), (Entry::SoleFounder, "127.0.0.1:7401".into()));
+    assert_eq!(
+        (found.entry, found.nodes[&NodeId(1)].to_string()),
+        (BootstrapMode::SoleFounder, "127.0.0.1:7401".into())
+    );
 }
 
 #[test]

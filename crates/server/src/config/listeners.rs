@@ -1,4 +1,4 @@
-//! Listeners beside the one that `listen` describes: `listener.<name>.{bind,advertise,scope,tls,quic,protocols}`.
+//! Listeners in addition to the default one (`listen`): `listener.<name>.{bind,advertise,scope,tls,quic,protocols}`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,25 +6,25 @@ use std::net::SocketAddr;
 pub use lockgate_engine::DEFAULT_LISTENER;
 
 use super::table::{LISTENER_SETTINGS, Preset, Setting};
-use super::{ConfigError, Place, Value};
+use super::{ConfigError, Origin, Value};
 
-/// Most of them; each costs a socket and nothing else.
+/// The maximum number of additional listeners. Each costs only a socket.
 pub const MAX_LISTENERS: usize = 16;
-/// Longest name.
+/// The maximum length of a listener name.
 const MAX_NAME_BYTES: usize = 32;
 
-/// An address where clients connect, and what those who come there are told and served.
+/// A client listener: its address, the addresses that it advertises, and the protocols that it serves.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListenerConfig {
-    /// The name, under which the cluster's nodes tell clients of each other's.
+    /// The name, which identifies the corresponding listener on the other nodes.
     pub name: String,
-    /// Where it listens.
+    /// The listen address.
     pub bind: SocketAddr,
-    /// Addresses told to its clients; empty: they stay where they are.
+    /// The addresses advertised to its clients. If empty, clients keep the address that they connected to.
     pub advertise: Vec<String>,
-    /// Whether it takes TLS, and nothing else.
+    /// Whether TLS is required.
     pub tls: bool,
-    /// Whether it takes QUIC too, at the same port of UDP.
+    /// Whether QUIC is also served, on the same UDP port number.
     pub quic: bool,
     /// Whether its clients may learn the addresses of private brokers.
     pub is_internal: bool,
@@ -32,7 +32,7 @@ pub struct ListenerConfig {
     pub excluded: Vec<Protocol>,
 }
 
-/// A protocol that a listener tells from a connection's first bytes.
+/// A protocol that a listener detects from a connection's first bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
     /// Native frames over TCP, TLS or QUIC.
@@ -58,7 +58,7 @@ impl Protocol {
         }
     }
 
-    /// Those that a list of names leaves out. `None`: it is empty, or has an unknown name.
+    /// The protocols missing from a list of names. `None` if the list is empty or has an unknown name.
     fn except(names: &[String]) -> Option<Vec<Self>> {
         let is_valid = !names.is_empty() && names.iter().all(|name| Self::ALL.iter().any(|one| one.name() == name));
         is_valid.then(|| Self::ALL.into_iter().filter(|one| names.iter().all(|name| name != one.name())).collect())
@@ -66,7 +66,7 @@ impl Protocol {
 }
 
 impl ListenerConfig {
-    /// The setting that says where its clients reach this node.
+    /// The name of the setting for its advertised addresses.
     pub(crate) fn advertise_setting(&self) -> String {
         match self.name.as_str() {
             DEFAULT_LISTENER => "broker.advertise".into(),
@@ -74,7 +74,7 @@ impl ListenerConfig {
         }
     }
 
-    /// The setting that says where it listens.
+    /// The name of the setting for its listen address.
     pub(crate) fn bind_setting(&self) -> String {
         match self.name.as_str() {
             DEFAULT_LISTENER => "listen".into(),
@@ -83,17 +83,17 @@ impl ListenerConfig {
     }
 }
 
-/// What is wrong with QUIC where there is no certificate.
+/// The error for enabling QUIC without a certificate.
 pub(super) const QUIC_WITHOUT_CERTIFICATE: &str =
     "QUIC is always encrypted and needs a certificate: set tls.cert_file and tls.key_file";
 
-/// What was said of each listener, by name and key.
+/// The configured values, by listener name and key.
 #[derive(Default)]
-pub(super) struct Listeners(BTreeMap<String, BTreeMap<&'static str, (Value, Place)>>);
+pub(super) struct Listeners(BTreeMap<String, BTreeMap<&'static str, (Value, Origin)>>);
 
 impl Listeners {
-    /// Takes a value of `listener.<name>.<key>`, whose part behind the first dot is given.
-    pub(super) fn set(&mut self, place: Place, name_and_key: &str, text: &str, errors: &mut Vec<ConfigError>) {
+    /// Records a value of `listener.<name>.<key>`. `name_and_key` is the part after the first dot.
+    pub(super) fn set(&mut self, origin: Origin, name_and_key: &str, text: &str, errors: &mut Vec<ConfigError>) {
         let (name, key) = name_and_key.rsplit_once('.').unwrap_or((name_and_key, ""));
         let setting = LISTENER_SETTINGS.iter().find(|setting| key_of(setting) == key);
         let is_name = (1..=MAX_NAME_BYTES).contains(&name.len())
@@ -116,18 +116,19 @@ impl Listeners {
                     Some(format!("{text:?} is not allowed: one or more of native, websocket, kafka and resp"))
                 }
                 Some(value) => {
-                    self.0.entry(name.to_owned()).or_default().insert(key_of(setting), (value, place.clone()));
+                    self.0.entry(name.to_owned()).or_default().insert(key_of(setting), (value, origin.clone()));
                     None
                 }
                 None => Some(format!("{text:?} is not allowed: {}", setting.kind.allowed())),
             },
         };
         if let Some(problem) = problem {
-            errors.push(ConfigError { place, setting: Some(format!("listener.{name_and_key}")), problem });
+            errors.push(ConfigError { origin, setting: Some(format!("listener.{name_and_key}")), problem });
         }
     }
 
-    /// All listeners, if each has what it needs. The addresses that are `taken` have the names of their settings.
+    /// Validates and returns all listeners. `taken` lists the addresses already in use, with the names of their
+    /// settings.
     pub(super) fn finish(
         &self,
         has_certificate: bool,
@@ -136,10 +137,10 @@ impl Listeners {
     ) -> Vec<ListenerConfig> {
         let mut finished: Vec<ListenerConfig> = Vec::new();
         for (name, values) in &self.0 {
-            let Some((Value::Address(bind), place)) = values.get("bind") else {
-                let place = values.values().next().map_or(Place::Default, |(_, place)| place.clone());
+            let Some((Value::Address(bind), origin)) = values.get("bind") else {
+                let origin = values.values().next().map_or(Origin::Default, |(_, origin)| origin.clone());
                 let problem = "a bind address is required".into();
-                errors.push(ConfigError { place, setting: Some(format!("listener.{name}.bind")), problem });
+                errors.push(ConfigError { origin, setting: Some(format!("listener.{name}.bind")), problem });
                 continue;
             };
             let mut others =
@@ -147,7 +148,7 @@ impl Listeners {
             if let Some((other, _)) = others.find(|(_, address)| address == bind && bind.port() != 0) {
                 let problem = format!("{bind} is already used by {other}");
                 errors.push(ConfigError {
-                    place: place.clone(),
+                    origin: origin.clone(),
                     setting: Some(format!("listener.{name}.bind")),
                     problem,
                 });
@@ -159,11 +160,11 @@ impl Listeners {
             let wants_plain = matches!(values.get("tls"), Some((Value::Choice("off"), _)));
             let tls = has_certificate && !wants_plain;
             let quic = values.get("quic").filter(|(value, _)| *value == Value::Choice("on"));
-            if let Some((_, place)) = quic
+            if let Some((_, origin)) = quic
                 && !has_certificate
             {
-                let (place, setting) = (place.clone(), Some(format!("listener.{name}.quic")));
-                errors.push(ConfigError { place, setting, problem: QUIC_WITHOUT_CERTIFICATE.into() });
+                let (origin, setting) = (origin.clone(), Some(format!("listener.{name}.quic")));
+                errors.push(ConfigError { origin, setting, problem: QUIC_WITHOUT_CERTIFICATE.into() });
             }
             let is_internal = matches!(values.get("scope"), Some((Value::Choice("internal"), _)));
             finished.push(ListenerConfig {
@@ -182,20 +183,20 @@ impl Listeners {
         finished
     }
 
-    /// Every value of each listener with its origin, also where nobody gave one.
-    pub(super) fn origins(&self) -> impl Iterator<Item = (String, Value, Place)> + '_ {
+    /// Every value of each listener with its origin, including defaults.
+    pub(super) fn origins(&self) -> impl Iterator<Item = (String, Value, Origin)> + '_ {
         self.0.iter().flat_map(|(name, values)| {
             LISTENER_SETTINGS.iter().filter_map(move |setting| {
                 let key = key_of(setting);
                 let given = values.get(key).cloned();
-                let (value, place) = given.or_else(|| Some((default_of(setting)?, Place::Default)))?;
-                Some((format!("listener.{name}.{key}"), value, place))
+                let (value, origin) = given.or_else(|| Some((default_of(setting)?, Origin::Default)))?;
+                Some((format!("listener.{name}.{key}"), value, origin))
             })
         })
     }
 }
 
-/// `None` for what has to be given.
+/// `None` for a required setting.
 fn default_of(setting: &Setting) -> Option<Value> {
     match setting.preset {
         Preset::Text(text) => setting.kind.parse(text),

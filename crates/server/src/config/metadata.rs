@@ -1,9 +1,8 @@
-//! The `metadata.*` settings: where the catalog's log is.
+//! The `metadata.*` settings, which select the storage of the catalog's log.
 
 use super::relations::error;
 use super::table::{Setting, setting};
-use super::{ClusterConfig, ConfigError, Kind, Value, Values};
-use crate::postgres::UrlSource;
+use super::{ClusterConfig, ConfigError, Kind, UrlSource, Value, Values};
 use lockgate_engine::settings::Plain;
 
 pub(super) const BACKEND: Setting = setting(
@@ -26,7 +25,7 @@ pub(super) const URL_FILE: Setting = setting(
     "File with that URL, instead of `metadata.postgres_url`. It is read again for every connection.",
 );
 
-/// Where the catalog's log is.
+/// The storage of the catalog's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Backend {
     /// In a Raft group of the controllers.

@@ -1,7 +1,8 @@
-//! Configuration: defaults < `lockgate.toml` < `LOCKGATE_*` < flags, checked as a whole, all errors at once.
+//! Configuration: defaults < `lockgate.toml` < `LOCKGATE_*` < flags. It is validated as a whole, and all errors are
+//! reported together.
 //!
-//! Everything comes from the one table in [`table`]. Reading is apart from deciding: [`Sources::gather`] looks at the
-//! machine, [`Config::load`] is a function of what it found.
+//! Every setting is defined in [`table`]. I/O is separate from validation: [`Sources::gather`] reads the inputs, and
+//! [`Config::load`] is a pure function of them.
 
 mod cluster;
 mod file;
@@ -10,9 +11,11 @@ mod joining_tests;
 mod listeners;
 mod memory;
 mod metadata;
+pub(crate) mod postgres_url;
 mod profile;
 mod relations;
 pub mod table;
+mod telemetry;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -31,7 +34,6 @@ use lockgate_engine::{
 };
 use lockgate_wire::{HostPort, NodeId};
 
-pub use crate::admin::telemetry::Telemetry;
 use crate::cpus::{Cpu, Placement, Topology};
 use crate::data_dir::Identity;
 use crate::tls::TlsFiles;
@@ -40,34 +42,36 @@ pub use cluster::ClusterConfig;
 pub(crate) use cluster::is_loopback;
 pub use listeners::{DEFAULT_LISTENER, ListenerConfig, MAX_LISTENERS, Protocol};
 pub use metadata::Backend;
+pub use postgres_url::UrlSource;
 pub use table::{Applies, LISTENER_SETTINGS, Preset, SETTINGS, Setting};
+pub use telemetry::Telemetry;
 pub use value::{Kind, Secret, Value};
 pub(crate) use values::Values;
 
-/// The configuration file that is read when it is there and none is named.
+/// The default configuration file, which is read if it exists and no other file is named.
 pub const DEFAULT_FILE: &str = "lockgate.toml";
-/// Largest configuration file that is read.
+/// The maximum size of a configuration file.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
-/// Everything a configuration is made of.
+/// The inputs of a configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
-    /// The file's name as the user knows it, and its text.
+    /// The file's path as the user gave it, and its text.
     pub file: Option<(String, String)>,
     /// The environment.
     pub environment: BTreeMap<String, String>,
     /// (setting, value) of the flags that were given.
     pub flags: Vec<(&'static str, String)>,
-    /// What defaults depend on.
+    /// The machine properties that defaults depend on.
     pub machine: Machine,
 }
 
-/// Facts of the machine that defaults depend on.
+/// The machine properties that defaults depend on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Machine {
-    /// As many cores as this process may keep busy.
+    /// The parallelism available to this process.
     pub cores: u64,
-    /// The processors that it may use.
+    /// The CPUs that the process may run on.
     pub topology: Topology,
     /// Memory, in bytes.
     pub memory_bytes: u64,
@@ -80,9 +84,9 @@ impl Default for Machine {
     }
 }
 
-/// Where a value comes from.
+/// The origin of a value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Place {
+pub enum Origin {
     /// The table's default.
     Default,
     /// A line of the file.
@@ -98,18 +102,18 @@ pub enum Place {
     Flag(String),
 }
 
-/// What is wrong with a configuration.
+/// An invalid value or combination of values.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigError {
-    /// Where the value stands.
-    pub place: Place,
-    /// The setting, if it is about one.
+    /// The origin of the offending value.
+    pub origin: Origin,
+    /// The setting concerned, if any.
     pub setting: Option<String>,
-    /// What is wrong and what is allowed.
+    /// The problem and the allowed values.
     pub problem: String,
 }
 
-/// A checked configuration.
+/// A validated configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     /// This node.
@@ -118,7 +122,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Whether the first start prints the administrator key.
     pub print_admin_key: bool,
-    /// Where clients connect: the one of `listen` first, then the others by name.
+    /// The client listeners: the default one (`listen`) first, then the others by name.
     pub listeners: Vec<ListenerConfig>,
     /// Where the dashboard, the HTTP API, probes and metrics are served.
     pub admin_listen: SocketAddr,
@@ -132,11 +136,11 @@ pub struct Config {
     pub admin_max_connections: usize,
     /// Identity providers that may be reached at private addresses or without TLS.
     pub oidc_trusted_hosts: Vec<HostPort>,
-    /// The cluster that it is part of; `None`: it stands alone.
+    /// The cluster settings; `None` for a standalone node.
     pub cluster: Option<ClusterConfig>,
-    /// Where the catalog's log is.
+    /// The storage of the catalog's log.
     pub metadata: Backend,
-    /// The certificate under which clients are served, if they are to speak TLS.
+    /// The certificate for client connections, if TLS is enabled.
     pub tls: Option<TlsFiles>,
     /// Origins whose web pages may open WebSockets.
     pub websocket_origins: Vec<String>,
@@ -144,57 +148,57 @@ pub struct Config {
     pub kafka: lockgate_kafka::Settings,
     /// The cache that Redis clients use, without its tenant and namespace.
     pub resp_topic: String,
-    /// Connections by QUIC.
+    /// The maximum number of QUIC connections.
     pub quic_connections: usize,
     /// Shard threads.
     pub shards: u16,
     /// Whether shard 0 gets no client connections where there are other shards.
     pub skip_zero_for_clients: bool,
-    /// Messages for which a shard's inbox has room.
+    /// The capacity of a shard's inbox, in messages.
     pub inbox_capacity: usize,
-    /// Where shards run.
+    /// The CPU placement of shards.
     pub placement: Placement,
-    /// How clients' sockets are driven.
+    /// The I/O driver for client sockets.
     pub io_driver: IoDriver,
     /// Journal sizes.
     pub journal: JournalSettings,
-    /// How segments are read again.
+    /// Background scrubbing of segments.
     pub scrub: ScrubSettings,
-    /// The engine's bounds.
+    /// The engine's limits.
     pub limits: Limits,
-    /// How long the node serves on after SIGTERM, in milliseconds.
+    /// How long the node keeps serving after SIGTERM, in milliseconds.
     pub pre_drain_ms: u64,
-    /// How long a stop waits for what was taken, in milliseconds.
+    /// How long shutdown waits for in-flight requests, in milliseconds.
     pub drain_timeout_ms: u64,
-    /// Who is sent metrics, if anybody.
+    /// The metrics export, if a collector is configured.
     pub telemetry: Option<Telemetry>,
     /// `error`, `warn`, `info` or `debug`.
     pub log_level: &'static str,
     /// `text` or `json`.
     pub log_format: &'static str,
     /// Every setting's value with its origin, in the table's order, for `config show`.
-    pub origins: Vec<(String, Value, Place)>,
+    pub origins: Vec<(String, Value, Origin)>,
     /// Probable mistakes that do not prevent startup.
     pub warnings: Vec<String>,
 }
 
-/// The system calls by which clients' sockets are driven.
+/// The kernel interface used for socket I/O.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum IoDriver {
-    /// epoll, reads and writes: there on every machine.
+    /// epoll with plain reads and writes; available everywhere.
     #[default]
     Epoll,
-    /// `io_uring`, where the machine lets the process have it.
+    /// `io_uring`, if the process is permitted to use it.
     Uring,
 }
 
 impl IoDriver {
-    /// What the setting means. `auto` is epoll until figures say otherwise.
+    /// Parses the setting. `auto` selects epoll until measurements favor `io_uring`.
     fn of(word: &str) -> Self {
         if word == "uring" { Self::Uring } else { Self::Epoll }
     }
 
-    /// As it is set.
+    /// The name used in the setting.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Epoll => "epoll",
@@ -204,11 +208,14 @@ impl IoDriver {
 }
 
 impl Sources {
-    /// Looks at the file, the environment and the machine. A named file must exist; the default one need not.
+    /// Reads the file, the environment and the machine's properties. A named file must exist; the default one need not.
     pub fn gather(file: Option<&str>, flags: Vec<(&'static str, String)>) -> Result<Self, ConfigError> {
         let path = file.unwrap_or(DEFAULT_FILE);
-        let problem =
-            |problem: String| ConfigError { place: Place::File { path: path.into(), line: 0 }, setting: None, problem };
+        let problem = |problem: String| ConfigError {
+            origin: Origin::File { path: path.into(), line: 0 },
+            setting: None,
+            problem,
+        };
         let text = match std::fs::metadata(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && file.is_none() => None,
             Ok(found) if found.len() > MAX_FILE_BYTES => {
@@ -234,7 +241,7 @@ impl Sources {
 }
 
 impl Machine {
-    /// This machine; where it does not tell, a small one is assumed.
+    /// Detects this machine's properties, with small fallbacks for those that are unavailable.
     pub fn here() -> Self {
         let assumed = Self::default();
         let cores = std::thread::available_parallelism().map_or(assumed.cores, |n| n.get() as u64);
@@ -244,7 +251,7 @@ impl Machine {
 }
 
 impl Config {
-    /// The configuration that the sources give, or everything that is wrong with them.
+    /// Builds the configuration from its sources, or returns all errors in them.
     pub fn load(sources: &Sources) -> Result<Config, Vec<ConfigError>> {
         let mut errors = Vec::new();
         let mut values = Values::collect(sources, &mut errors);
@@ -267,7 +274,7 @@ impl Config {
         taken.extend(cluster.iter().map(|cluster| ("peer.listen", cluster.peer_listen)));
         listeners.extend(values.listeners.finish(has_certificate, &taken, &mut errors));
         if !errors.is_empty() {
-            errors.sort_by(|a, b| a.place.cmp(&b.place));
+            errors.sort_by(|a, b| a.origin.cmp(&b.origin));
             return Err(errors);
         }
         let mut warnings = warnings::collect(&values, &sources.environment);
@@ -280,7 +287,8 @@ impl Config {
         self.listeners.iter().any(|one| !one.bind.ip().is_loopback())
     }
 
-    /// What all shards of this start are told, without the peers. The cluster id is the one in the journals.
+    /// The engine configuration that all shards of this incarnation share, without the peer settings. The cluster id is
+    /// the one in the journals.
     pub(crate) fn for_node(&self, identity: &Identity, resume_key: ResumeKey) -> NodeConfig {
         NodeConfig {
             node: identity.node,
@@ -302,12 +310,12 @@ impl Config {
         }
     }
 
-    /// Where the settings that may change while the node runs come from, if anybody gave them.
+    /// The origins of the runtime settings that were set explicitly.
     fn runtime_origins(&self) -> BTreeMap<&'static str, String> {
-        let given = self.origins.iter().filter(|(_, _, place)| *place != Place::Default);
-        let runtime = given.filter_map(|(name, _, place)| {
+        let given = self.origins.iter().filter(|(_, _, origin)| *origin != Origin::Default);
+        let runtime = given.filter_map(|(name, _, origin)| {
             let setting = table::find(name).filter(|setting| setting.applies == Applies::Runtime)?;
-            Some((setting.name, place.to_string()))
+            Some((setting.name, origin.to_string()))
         });
         runtime.collect()
     }
@@ -381,7 +389,7 @@ impl Config {
                 reconnect_grace_ms: values.number("sessions.reconnect_grace"),
                 send_stall_ms: values.number("sessions.send_stall_timeout"),
                 drain_ms: drain_timeout_ms,
-                // The times of ten thousand small batches take room in their frame too.
+                // Leaves space in the frame for the timestamps of ten thousand small batches.
                 delivery_bytes: Limits::default().delivery_bytes.min(frame_bytes / 2),
                 routing: RoutingLimits {
                     force_gateway: values.word("broker.force_gateway") == "on",
@@ -416,14 +424,14 @@ impl Config {
             log_format: values.word("log.format"),
             origins: SETTINGS
                 .iter()
-                .map(|s| (s.name.to_owned(), values.get(s.name).clone(), values.place(s.name).clone()))
+                .map(|s| (s.name.to_owned(), values.get(s.name).clone(), values.origin(s.name).clone()))
                 .chain(values.listeners.origins())
                 .collect(),
         }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
@@ -438,8 +446,8 @@ impl fmt::Display for Place {
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.setting {
-            Some(setting) => write!(f, "{}: {}: {}", self.place, setting.escape_debug(), self.problem),
-            None => write!(f, "{}: {}", self.place, self.problem),
+            Some(setting) => write!(f, "{}: {}: {}", self.origin, setting.escape_debug(), self.problem),
+            None => write!(f, "{}: {}", self.origin, self.problem),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a node offers to its cluster: roles, region, labels and capacity.
+//! The profile that a node registers with its cluster: roles, region, labels and capacity.
 
 use std::collections::BTreeMap;
 

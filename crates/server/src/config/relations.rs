@@ -1,14 +1,14 @@
-//! What must hold between settings, and what depends on more than a value's own bounds.
+//! Validation of constraints that involve more than one setting or a setting's own bounds.
 
 use lockgate_storage::journal::{BLOCK_BYTES, JournalConfig};
 
 use super::listeners::QUIC_WITHOUT_CERTIFICATE;
 use super::value::size;
-use super::{ConfigError, Place, Values};
+use super::{ConfigError, Origin, Values};
 
-/// Room for everything beside a batch in a frame or a journal write: `max_batch_bytes` + this ≤ either.
+/// The overhead of a batch in a frame or a journal write: `max_batch_bytes` plus this must fit in both.
 pub(crate) const BATCH_OVERHEAD_BYTES: u64 = 64 * 1024;
-/// The batch size that every topic may have without being asked.
+/// The default `max_batch_bytes` of a topic.
 const DEFAULT_MAX_BATCH_BYTES: u64 = 1024 * 1024;
 /// The first block of a journal file.
 const JOURNAL_HEADER_BYTES: u64 = BLOCK_BYTES as u64;
@@ -92,9 +92,9 @@ pub(crate) fn check(values: &Values, errors: &mut Vec<ConfigError>) {
     }
 }
 
-/// An error at the first of the settings that somebody set.
+/// An error attributed to the first of these settings that was set explicitly.
 pub(super) fn error(values: &Values, names: &[&'static str], problem: String) -> ConfigError {
-    let set = names.iter().copied().find(|name| *values.place(name) != Place::Default);
+    let set = names.iter().copied().find(|name| *values.origin(name) != Origin::Default);
     let name = set.unwrap_or(names[0]);
-    ConfigError { place: values.place(name).clone(), setting: Some(name.to_owned()), problem }
+    ConfigError { origin: values.origin(name).clone(), setting: Some(name.to_owned()), problem }
 }

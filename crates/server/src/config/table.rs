@@ -1,4 +1,4 @@
-//! The one table of settings. Validation, the environment's names, the flags and the printed documentation come from it.
+//! The settings table. Validation, environment variable names, flags and the printed documentation derive from it.
 
 use lockgate_engine::MAX_ZONE_BYTES;
 use lockgate_engine::catalog_limits::{MAX_LABEL_BYTES, MAX_WEIGHT};
@@ -21,27 +21,27 @@ pub enum Applies {
     Runtime,
 }
 
-/// The value that holds when nobody gives one.
+/// The default value of a setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Preset {
     /// Written as a user would write it.
     Text(&'static str),
-    /// A shard for each processor of `shards.cpu_allocation`; for all of them, the number of cores, at least
+    /// One shard per CPU of `shards.cpu_allocation`. For `all`, the number of cores, but at least
     /// [`MIN_PRESET_SHARDS`].
     Cores,
     /// A quarter of the machine's memory, within the bounds.
     QuarterOfMemory,
 }
 
-/// With one shard nothing crosses shards: two are the least that behaves like more.
+/// Two shards are the minimum that exercises cross-shard traffic, as any larger count does.
 pub const MIN_PRESET_SHARDS: u64 = 2;
 
-/// Most shards of a node.
+/// The maximum number of shards per node.
 pub const MAX_SHARDS: u16 = 256;
 
-/// Most nodes with which a cluster begins: as many replicas as its metadata may have.
-pub const MAX_FIRST_NODES: usize = 7;
-/// Most addresses in `cluster.join`.
+/// The maximum number of nodes that bootstrap a cluster, which equals the maximum number of catalog replicas.
+pub const MAX_FOUNDERS: usize = 7;
+/// The maximum number of addresses in `cluster.join`.
 pub const MAX_SEEDS: usize = 32;
 
 /// One setting.
@@ -89,7 +89,7 @@ const fn with_preset(preset: Preset, setting: Setting) -> Setting {
     Setting { preset, ..setting }
 }
 
-/// One that may change while the node runs: the engine has it.
+/// A setting that can change at runtime. The engine defines those.
 const fn runtime(name: &str) -> Setting {
     let mut at = 0;
     while at < RUNTIME.len() {
@@ -128,7 +128,7 @@ const fn duration(min_ms: u64, max_ms: u64) -> Kind {
     Kind::Plain(Plain::Duration { min_ms, max_ms })
 }
 
-/// Settings of each listener beside the one of `listen`.
+/// The settings of each additional listener.
 pub const LISTENER_SETTINGS: &[Setting] = &[
     setting(
         "listener.<name>.bind",
@@ -168,7 +168,7 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
     ),
 ];
 
-/// Every setting of a node, but those of [further listeners](LISTENER_SETTINGS).
+/// Every setting of a node, except those of [additional listeners](LISTENER_SETTINGS).
 pub const SETTINGS: &[Setting] = &[
     with_flag("--data-dir", setting("data_dir", Kind::Directory, "./lockgate-data", "The node's data directory.")),
     setting(
@@ -258,7 +258,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     setting(
         "cluster.nodes",
-        Kind::Hosts { max: MAX_FIRST_NODES },
+        Kind::Hosts { max: MAX_FOUNDERS },
         "",
         "Peer addresses of the nodes that create a cluster together: the same list on each of them, node 1 first.",
     ),

@@ -3,7 +3,7 @@ use lockgate_wire::ShardId;
 
 use super::*;
 
-/// Four cores, and memory enough.
+/// Four cores and ample memory.
 fn machine() -> Machine {
     let cpus = (0..4).map(|id| Cpu { id, core: id, node: 0 }).collect();
     Machine { cores: 4, topology: Topology { cpus }, memory_bytes: 8 << 30 }
@@ -151,7 +151,7 @@ fn a_listener_is_for_clients_unless_it_is_said_to_be_internal() {
     let file = "[listener.a]\nbind = \"127.0.0.1:1\"\n[listener.b]\nbind = \"127.0.0.1:2\"\nscope = \"internal\"\n";
     let config = Config::load(&sources(file, &[], &[])).unwrap();
     let shown = config.origins.iter().filter(|(name, ..)| name.starts_with("listener."));
-    let shown: Vec<String> = shown.map(|(name, value, place)| format!("{name} = {value} ({place})")).collect();
+    let shown: Vec<String> = shown.map(|(name, value, origin)| format!("{name} = {value} ({origin})")).collect();
     assert_eq!(
         shown,
         [
@@ -194,7 +194,7 @@ fn quic_is_served_where_it_is_asked_for_and_needs_a_certificate() {
 }
 
 #[test]
-fn one_listener_that_others_can_reach_is_enough_to_ask_everybody_who_he_is() {
+fn one_exposed_listener_makes_the_node_exposed() {
     let exposed =
         |bind: &str| Config::load(&sources("", &[("LOCKGATE_LISTENER_MORE_BIND", bind)], &[])).unwrap().is_exposed();
     assert_eq!((exposed("127.0.0.1:1"), exposed("0.0.0.0:1")), (false, true));
@@ -263,7 +263,7 @@ fn an_address_that_two_listeners_want_is_told_before_anything_starts() {
     );
 }
 
-/// What a node of a cluster of three is told, but for its number.
+/// The settings of a node in a cluster of three, except for its id.
 const OF_A_CLUSTER: [(&str, &str); 2] =
     [("LOCKGATE_CLUSTER_NODES", "n1:7401,n2:7401,[fd00::3]:7411"), ("LOCKGATE_CLUSTER_SECRET_FILE", "secret")];
 
@@ -339,7 +339,7 @@ fn a_cluster_that_makes_no_sense_is_told_with_what_to_do() {
         let errors = refusals("", &[&OF_A_CLUSTER[..], &[(variable, value)]].concat(), &[]);
         assert!(errors.len() == 1 && errors[0].starts_with(&format!("{variable}: {expected}")), "{errors:?}");
     }
-    let list = Kind::Hosts { max: table::MAX_FIRST_NODES };
+    let list = Kind::Hosts { max: table::MAX_FOUNDERS };
     assert!(
         list.parse("a:1,b:2,c:3,d:4,e:5,f:6,g:7").is_some() && list.parse("a:1,b:2,c:3,d:4,e:5,f:6,g:7,h:8").is_none()
     );
@@ -364,16 +364,16 @@ fn nodes_speak_tls_with_a_certificate_its_key_and_authorities_or_not_at_all() {
 
 #[test]
 fn a_node_that_others_may_miss_is_known_before_they_do() {
-    let may_be_missed = |nodes: &str, listen: &str| {
+    let may_be_unreachable = |nodes: &str, listen: &str| {
         let variables = [("LOCKGATE_CLUSTER_NODES", nodes), OF_A_CLUSTER[1], ("LOCKGATE_PEER_LISTEN", listen)];
-        Config::load(&sources("", &variables, &[])).unwrap().cluster.unwrap().may_be_missed()
+        Config::load(&sources("", &variables, &[])).unwrap().cluster.unwrap().may_be_unreachable()
     };
-    assert!(may_be_missed("n1:7401", "127.0.0.1:7401"), "other machines do not reach it");
-    assert!(may_be_missed("127.0.0.1:7411", "127.0.0.1:7401"), "another port");
+    assert!(may_be_unreachable("n1:7401", "127.0.0.1:7401"), "other machines do not reach it");
+    assert!(may_be_unreachable("127.0.0.1:7411", "127.0.0.1:7401"), "another port");
     for (listed, listen) in
         [("n1:7401", "0.0.0.0:7401"), ("localhost:7401", "127.0.0.1:7401"), ("[::1]:7401", "[::1]:7401")]
     {
-        assert!(!may_be_missed(listed, listen), "{listed} {listen}");
+        assert!(!may_be_unreachable(listed, listen), "{listed} {listen}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Types of settings: how a value is written, what is allowed, and the error when it is not.
+//! Setting types: their syntax, their bounds, and the description used in errors.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -16,37 +16,37 @@ use crate::cpus::CpuAllocation;
 pub enum Kind {
     /// A number or one of a few words.
     Plain(Plain),
-    /// Where to listen: `IP:port` or `localhost:port`.
+    /// A listen address: `IP:port` or `localhost:port`.
     Address,
     /// A list of `host:port`, separated by commas; may be empty.
     Hosts {
-        /// Most entries.
+        /// The maximum number of entries.
         max: usize,
     },
-    /// A list of origins of web pages, `scheme://host` with a port if it is not the usual one, or `*`; may be empty.
+    /// A list of web origins (`scheme://host`, with a port unless it is the default) or `*`; may be empty.
     Origins {
-        /// Most entries.
+        /// The maximum number of entries.
         max: usize,
     },
     /// A directory.
     Directory,
-    /// A file; may be none.
+    /// An optional file.
     File,
     /// Letters, digits, `.`, `_` and `-`; may be empty.
     Name {
-        /// Most of them.
+        /// The maximum length.
         max: usize,
     },
     /// A list of names, separated by commas; may be empty.
     Names {
-        /// Most entries.
+        /// The maximum number of entries.
         max: usize,
     },
     /// A node's roles, at least one.
     Roles,
     /// A list of `name=value`, separated by commas; may be empty.
     Labels,
-    /// Which processors to use.
+    /// A CPU allocation.
     Cpus,
     /// Text that is never shown; may be empty.
     Secret,
@@ -65,17 +65,17 @@ pub enum Value {
     Directory(PathBuf),
     /// A file, if one is named.
     File(Option<PathBuf>),
-    /// Processors, as they were written.
+    /// A CPU allocation, not yet resolved against the machine.
     Cpus(CpuAllocation),
-    /// The word.
+    /// One of a fixed set of words.
     Choice(&'static str),
-    /// A name that an operator gives.
+    /// A name chosen by the operator.
     Name(String),
     /// Text that is never shown.
     Secret(Secret),
 }
 
-/// Text with a password in it.
+/// Text that contains a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
@@ -97,7 +97,7 @@ impl std::fmt::Debug for Secret {
 }
 
 impl Kind {
-    /// What is allowed, in words.
+    /// Describes the allowed values.
     pub fn allowed(&self) -> String {
         match self {
             Self::Plain(plain) => plain.allowed(),
@@ -128,7 +128,7 @@ impl Kind {
         }
     }
 
-    /// Reads a value; `None` when it is not what is [allowed](Kind::allowed).
+    /// Parses a value; `None` if it is not [allowed](Kind::allowed).
     pub fn parse(&self, text: &str) -> Option<Value> {
         let text = text.trim();
         match *self {
@@ -142,8 +142,8 @@ impl Kind {
             Self::Directory => (!text.is_empty()).then(|| Value::Directory(text.into())),
             Self::File => Some(Value::File((!text.is_empty()).then(|| text.into()))),
             Self::Name { max } => {
-                let is_meant = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-                (text.len() <= max && text.bytes().all(is_meant)).then(|| Value::Name(text.into()))
+                let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+                (text.len() <= max && text.bytes().all(is_allowed)).then(|| Value::Name(text.into()))
             }
             Self::Names { max } => profile::parse_names(text).filter(|names| names.len() <= max).map(Value::Hosts),
             Self::Roles => profile::parse_roles(text).map(Value::Hosts),

@@ -1,4 +1,4 @@
-//! From all sources to one value for each setting.
+//! Merges all sources into one value per setting.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,103 +7,105 @@ use std::path::PathBuf;
 use lockgate_engine::settings::Plain;
 
 use super::listeners::Listeners;
-use super::{ConfigError, Kind, Machine, Place, Preset, SETTINGS, Setting, Sources, Value, file, table};
+use super::{ConfigError, Kind, Machine, Origin, Preset, SETTINGS, Setting, Sources, Value, file, table};
 use crate::cpus::{CpuAllocation, Placement, Topology};
 use crate::tls::{TlsFile, TlsFiles};
 
-/// Variables of the tools that look like settings of the section `tls`.
-const VARIABLES_OF_TOOLS: [&str; 4] =
+/// Variables of the CLI that resemble settings of the `tls` section.
+const CLI_VARIABLES: [&str; 4] =
     ["LOCKGATE_TLS_CA", "LOCKGATE_TLS_CERT", "LOCKGATE_TLS_KEY", "LOCKGATE_TLS_SERVER_NAME"];
 
-/// Every setting with its value and where it comes from. Always complete: what could not be read keeps its default, so
-/// that the checks after it can run.
+/// Every setting with its value and origin. Always complete: an invalid value leaves the default in place, so that
+/// later checks can still run.
 pub(crate) struct Values {
-    settings: BTreeMap<&'static str, (Value, Place)>,
-    /// Those of further listeners, whose names are not known before.
+    settings: BTreeMap<&'static str, (Value, Origin)>,
+    /// The settings of additional listeners, whose names are not known in advance.
     pub(super) listeners: Listeners,
 }
 
 impl Values {
     pub(super) fn collect(sources: &Sources, errors: &mut Vec<ConfigError>) -> Values {
-        let settings = SETTINGS.iter().map(|s| (s.name, (preset(s, &sources.machine), Place::Default))).collect();
+        let settings = SETTINGS.iter().map(|s| (s.name, (preset(s, &sources.machine), Origin::Default))).collect();
         let mut values = Values { settings, listeners: Listeners::default() };
         if let Some((path, text)) = &sources.file {
             for item in file::items(path, text, errors) {
-                values.set(Place::File { path: path.clone(), line: item.line }, &item.name, &item.text, errors);
+                values.set(Origin::File { path: path.clone(), line: item.line }, &item.name, &item.text, errors);
             }
         }
         for setting in SETTINGS {
             let variable = setting.variable();
             if let Some(text) = sources.environment.get(&variable) {
-                values.set(Place::Environment(variable), setting.name, text, errors);
+                values.set(Origin::Environment(variable), setting.name, text, errors);
             }
         }
         for (variable, text) in &sources.environment {
-            if let Some(name) = variable.strip_prefix("LOCKGATE_LISTENER_").filter(|_| !is_of_a_service(variable, text))
+            if let Some(name) = variable.strip_prefix("LOCKGATE_LISTENER_").filter(|_| !is_service_link(variable, text))
             {
                 let name = name.to_lowercase().replace('_', ".");
-                values.listeners.set(Place::Environment(variable.clone()), &name, text, errors);
+                values.listeners.set(Origin::Environment(variable.clone()), &name, text, errors);
             }
         }
         unknown_variables(&sources.environment, errors);
         for (name, text) in &sources.flags {
             let flag = table::find(name).and_then(|setting| setting.flag).unwrap_or(name);
-            values.set(Place::Flag(flag.to_owned()), name, text, errors);
+            values.set(Origin::Flag(flag.to_owned()), name, text, errors);
         }
         values
     }
 
-    /// Where shards run. Where processors are named and no count is, there is a shard for each of them.
+    /// Resolves the CPU placement. If CPUs are listed and the shard count is not set, there is one shard per CPU.
     pub(super) fn placement(&mut self, topology: &Topology, errors: &mut Vec<ConfigError>) -> Placement {
         const ALLOCATION: &str = "shards.cpu_allocation";
         const SHARDS: &str = "shards.count";
-        let (allocation, place) = self.entry(ALLOCATION).clone();
-        let Value::Cpus(allocation) = allocation else { unreachable!("{ALLOCATION} is processors, not {allocation}") };
+        let (allocation, origin) = self.entry(ALLOCATION).clone();
+        let Value::Cpus(allocation) = allocation else {
+            unreachable!("{ALLOCATION} is a CPU allocation, not {allocation}")
+        };
         let cpus = allocation.cpus(topology).unwrap_or_else(|problem| {
-            errors.push(ConfigError { place, setting: Some(ALLOCATION.into()), problem });
+            errors.push(ConfigError { origin, setting: Some(ALLOCATION.into()), problem });
             Vec::new()
         });
-        if allocation != CpuAllocation::All && !cpus.is_empty() && *self.place(SHARDS) == Place::Default {
+        if allocation != CpuAllocation::All && !cpus.is_empty() && *self.origin(SHARDS) == Origin::Default {
             let shards = cpus.len().min(usize::from(table::MAX_SHARDS));
-            self.settings.insert(SHARDS, (Value::Number(shards as u64), Place::Default));
+            self.settings.insert(SHARDS, (Value::Number(shards as u64), Origin::Default));
         }
         Placement::new(&allocation, cpus, self.number(SHARDS))
     }
 
-    fn set(&mut self, place: Place, name: &str, text: &str, errors: &mut Vec<ConfigError>) {
+    fn set(&mut self, origin: Origin, name: &str, text: &str, errors: &mut Vec<ConfigError>) {
         if let Some(name) = name.strip_prefix("listener.") {
-            return self.listeners.set(place, name, text, errors);
+            return self.listeners.set(origin, name, text, errors);
         }
         let Some(setting) = table::find(name) else {
             let problem = format!("unknown setting{}", nearest(name));
-            return errors.push(ConfigError { place, setting: Some(name.to_owned()), problem });
+            return errors.push(ConfigError { origin, setting: Some(name.to_owned()), problem });
         };
         match setting.kind.parse(text) {
-            Some(value) => drop(self.settings.insert(setting.name, (value, place))),
+            Some(value) => drop(self.settings.insert(setting.name, (value, origin))),
             None => {
                 let problem = format!("{text:?} is not allowed: {}", setting.kind.allowed());
-                errors.push(ConfigError { place, setting: Some(name.to_owned()), problem });
+                errors.push(ConfigError { origin, setting: Some(name.to_owned()), problem });
             }
         }
     }
 
     /// Moves a list that was given for one setting to another, and leaves the first one empty.
     pub(super) fn transfer(&mut self, from: &'static str, to: &'static str) {
-        let given = self.settings.insert(from, (Value::Hosts(Vec::new()), Place::Default));
+        let given = self.settings.insert(from, (Value::Hosts(Vec::new()), Origin::Default));
         self.settings.extend(given.map(|given| (to, given)));
     }
 
     /// Replaces the value of a setting that was not given.
     pub(super) fn change_default(&mut self, name: &'static str, value: Value) {
-        if *self.place(name) == Place::Default {
-            self.settings.insert(name, (value, Place::Default));
+        if *self.origin(name) == Origin::Default {
+            self.settings.insert(name, (value, Origin::Default));
         }
     }
 
     pub(crate) fn get(&self, name: &'static str) -> &Value {
         &self.entry(name).0
     }
-    pub(crate) fn place(&self, name: &'static str) -> &Place {
+    pub(crate) fn origin(&self, name: &'static str) -> &Origin {
         &self.entry(name).1
     }
     pub(crate) fn number(&self, name: &'static str) -> u64 {
@@ -149,8 +151,8 @@ impl Values {
             other => unreachable!("{name} is a word, not {other}"),
         }
     }
-    fn entry(&self, name: &'static str) -> &(Value, Place) {
-        self.settings.get(name).expect("every name asked for is in the table: a test loads the defaults")
+    fn entry(&self, name: &'static str) -> &(Value, Origin) {
+        self.settings.get(name).expect("every requested name is in the table; a test loads the defaults")
     }
 }
 
@@ -168,28 +170,29 @@ fn preset(setting: &Setting, machine: &Machine) -> Value {
     setting.kind.parse(&text).expect("a test reads every default")
 }
 
-/// A variable that looks like a setting of a known section must be one: a slip of the pen is not ignored. Others that
-/// begin with `LOCKGATE_` belong to the tools, or to whatever runs the process.
+/// Rejects unknown variables within a known section, so that a typo is not silently ignored. Other `LOCKGATE_`
+/// variables belong to the CLI or to the process's supervisor.
 fn unknown_variables(environment: &BTreeMap<String, String>, errors: &mut Vec<ConfigError>) {
-    let ours = environment.iter().filter(|(name, text)| name.starts_with("LOCKGATE_") && !is_of_a_service(name, text));
+    let ours = environment.iter().filter(|(name, text)| name.starts_with("LOCKGATE_") && !is_service_link(name, text));
     for (variable, _) in ours {
-        let of_a_section = SETTINGS.iter().filter_map(Setting::section).any(|section| {
+        let has_known_section = SETTINGS.iter().filter_map(Setting::section).any(|section| {
             variable
                 .strip_prefix("LOCKGATE_")
                 .and_then(|rest| rest.strip_prefix(&section.to_uppercase()))
                 .is_some_and(|rest| rest.starts_with('_'))
         });
-        let of_tools = VARIABLES_OF_TOOLS.contains(&variable.as_str());
-        if of_a_section && !of_tools && !SETTINGS.iter().any(|setting| setting.variable() == *variable) {
+        let is_cli_variable = CLI_VARIABLES.contains(&variable.as_str());
+        if has_known_section && !is_cli_variable && !SETTINGS.iter().any(|setting| setting.variable() == *variable) {
             let name = variable.trim_start_matches("LOCKGATE_").to_lowercase().replacen('_', ".", 1);
             let problem = format!("unknown setting{}", nearest(&name));
-            errors.push(ConfigError { place: Place::Environment(variable.clone()), setting: None, problem });
+            errors.push(ConfigError { origin: Origin::Environment(variable.clone()), setting: None, problem });
         }
     }
 }
 
-/// Whether Kubernetes has set it: it tells every process of every service, and one may be called `lockgate-admin`.
-fn is_of_a_service(variable: &str, text: &str) -> bool {
+/// Whether this is a Kubernetes service link. Every pod gets them for every service, and a service may be called
+/// `lockgate-admin`.
+fn is_service_link(variable: &str, text: &str) -> bool {
     let has_number = |rest: &str| rest.starts_with(|first: char| first.is_ascii_digit());
     variable.contains("_SERVICE_HOST")
         || variable.contains("_SERVICE_PORT")
@@ -197,17 +200,17 @@ fn is_of_a_service(variable: &str, text: &str) -> bool {
         || variable.split("_PORT_").skip(1).any(has_number)
 }
 
-/// A setting whose name is close, as advice.
+/// Suggests a setting with a similar name.
 fn nearest(name: &str) -> String {
-    let best = SETTINGS.iter().map(|setting| (edits(name, setting.name), setting.name)).min();
+    let best = SETTINGS.iter().map(|setting| (edit_distance(name, setting.name), setting.name)).min();
     match best {
         Some((distance, close)) if distance <= 1 + name.len() / 3 => format!("; did you mean {close}?"),
         _ => String::new(),
     }
 }
 
-/// How many letters must change to make one word of the other.
-fn edits(a: &str, b: &str) -> usize {
+/// The Levenshtein distance.
+fn edit_distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {
         let mut diagonal = std::mem::replace(&mut row[0], i + 1);

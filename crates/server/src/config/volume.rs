@@ -2,11 +2,11 @@
 
 use lockgate_storage::journal::{BLOCK_BYTES, JournalConfig};
 
-use super::{Config, Place};
+use super::{Config, Origin};
 
 const MIB: u64 = 1 << 20;
 /// The synced journals of all shards together take at most this part of the volume, and so do the buffered ones.
-const VOLUME_PART: u64 = 4;
+const VOLUME_DIVISOR: u64 = 4;
 /// Enough files that one can be reclaimed while others are filled.
 const FILES: u64 = 8;
 const FILE_BYTES_MIN: u64 = 8 * MIB;
@@ -33,8 +33,8 @@ impl Config {
     /// Reduces the journal sizes that the operator has not set, to fit a volume of this capacity. Returns whether it did.
     fn fit_journals_to(&mut self, volume_bytes: u64) -> bool {
         let is_default =
-            |setting: &str| self.origins.iter().any(|(name, _, place)| name == setting && *place == Place::Default);
-        let (before, share) = (self.journal, volume_bytes / VOLUME_PART / u64::from(self.shards));
+            |setting: &str| self.origins.iter().any(|(name, _, origin)| name == setting && *origin == Origin::Default);
+        let (before, share) = (self.journal, volume_bytes / VOLUME_DIVISOR / u64::from(self.shards));
         if !is_default("journal.max_bytes") || share >= before.max_bytes {
             return false;
         }

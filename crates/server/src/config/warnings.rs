@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use lockgate_wire::value::boolean;
 
-use super::{Place, Values};
+use super::{Origin, Values};
 
 /// Variables that enable TLS for the CLI's connections, but not for the server.
 const CLIENT_TLS_FILES: [&str; 3] = ["LOCKGATE_TLS_CA", "LOCKGATE_TLS_CERT", "LOCKGATE_TLS_KEY"];
@@ -26,7 +26,7 @@ pub(super) fn collect(values: &Values, environment: &BTreeMap<String, String>) -
     }
     let is_standalone = values.file("cluster.secret_file").is_none();
     for name in ["peer.listen", "node.roles"] {
-        if is_standalone && let Place::Flag(flag) = values.place(name) {
+        if is_standalone && let Origin::Flag(flag) = values.origin(name) {
             warnings.push(format!(
                 "{flag} has no effect: this node is standalone; a cluster's nodes need --cluster-secret-file"
             ));

@@ -1,27 +1,27 @@
-//! How an allocation is written.
+//! The syntax of `shards.cpu_allocation`.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Highest number of a processor that is understood.
+/// The highest supported CPU number.
 const MAX_CPU: u32 = 1023;
 
-/// `shards.cpu_allocation`, as it was written.
+/// A parsed `shards.cpu_allocation`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CpuAllocation {
-    /// `all`: every processor that the process may use.
+    /// `all`: every CPU that the process may use.
     All,
-    /// `N`: so many of them.
+    /// `N`: this many CPUs.
     Count(u16),
-    /// `0-3,8`, `3-3`: these.
+    /// `0-3,8`, `3-3`: exactly these CPUs.
     Listed(BTreeSet<u32>),
     /// `numa:auto` and `numa:nodes=0,1;cores=4;no_ht=true`: by NUMA node.
     Numa {
-        /// These nodes; none: all.
+        /// The NUMA nodes to use; `None` for all.
         nodes: Option<BTreeSet<u32>>,
-        /// So many processors of each; none: all.
+        /// The number of CPUs per node; `None` for all.
         cores: Option<u16>,
-        /// One processor of each physical core.
+        /// Use only one hardware thread per physical core.
         no_ht: bool,
     },
 }
@@ -30,7 +30,7 @@ impl CpuAllocation {
     pub(crate) const ALLOWED: &'static str = "all, a number of CPUs, a list like 0-3,8 (a single CPU: 3-3), \
          numa:auto, or numa:nodes=0,1;cores=4;no_ht=true (each part is optional)";
 
-    /// Reads what a user wrote.
+    /// Parses the setting's text.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         if text == "all" {
             return Some(Self::All);
@@ -50,7 +50,7 @@ fn parse_numa(text: &str) -> Option<CpuAllocation> {
     if text != "auto" {
         for part in text.split(';') {
             let (key, value) = part.split_once('=')?;
-            // Said twice is a mistake.
+            // A repeated key is an error.
             let is_new = match key {
                 "nodes" => nodes.replace(list(value)?).is_none(),
                 "cores" => {
@@ -67,7 +67,7 @@ fn parse_numa(text: &str) -> Option<CpuAllocation> {
     Some(CpuAllocation::Numa { nodes, cores, no_ht: no_ht.unwrap_or(false) })
 }
 
-/// `0-3,8`, as users and the kernel write it.
+/// Parses a CPU list such as `0-3,8`, the format of both the setting and sysfs.
 pub(super) fn list(text: &str) -> Option<BTreeSet<u32>> {
     let number = |text: &str| {
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -105,7 +105,7 @@ impl fmt::Display for CpuAllocation {
         match self {
             Self::All => f.write_str("all"),
             Self::Count(count) => count.fmt(f),
-            // One alone would be read as how many.
+            // A single number would be parsed as a count.
             Self::Listed(ids) if ids.len() == 1 => write!(f, "{0}-{0}", ranges(ids)),
             Self::Listed(ids) => f.write_str(&ranges(ids)),
             Self::Numa { nodes: None, cores: None, no_ht: false } => f.write_str("numa:auto"),
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_allowed_is_read_and_written_the_same_way() {
+    fn valid_allocations_round_trip() {
         for text in [
             "all",
             "1",
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_nothing_is_not_taken() {
+    fn invalid_allocations_are_rejected() {
         for text in [
             "",
             "none",

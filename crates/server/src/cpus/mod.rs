@@ -1,7 +1,7 @@
-//! Which processors shards run on: `shards.cpu_allocation`.
+//! CPU placement of shards: `shards.cpu_allocation`.
 //!
-//! A shard is a thread with a core of its own. What the setting says is checked with the rest of the configuration; which
-//! processors that means is a function of what this machine has and lets the process use ([`Topology`]).
+//! A shard is a thread that ideally has a core to itself. The setting is validated with the rest of the configuration,
+//! and resolved against the CPUs that this process may use ([`Topology`]).
 
 mod allocation;
 mod topology;
@@ -18,8 +18,8 @@ use self::allocation::ranges;
 pub use self::topology::{Cpu, Topology};
 
 impl CpuAllocation {
-    /// The processors that it means on this machine, in the order in which shards get them, at least one; or why it
-    /// cannot be had.
+    /// Resolves the allocation to at least one CPU, in the order of assignment to shards. The error explains why this
+    /// machine cannot satisfy it.
     pub(crate) fn cpus(&self, topology: &Topology) -> Result<Vec<u32>, String> {
         let refuse = |problem: String| Err(format!("{self} cannot be satisfied: {problem}"));
         let all = &topology.cpus;
@@ -38,14 +38,14 @@ impl CpuAllocation {
                 ids.iter().copied().collect()
             }
             Self::Numa { nodes, cores, no_ht } => {
-                let there = topology.nodes();
-                if let Some(node) = nodes.iter().flatten().find(|node| !there.contains(node)) {
+                let available = topology.nodes();
+                if let Some(node) = nodes.iter().flatten().find(|node| !available.contains(node)) {
                     return refuse(format!(
                         "there is no NUMA node {node} with CPUs for this process, only {}",
-                        ranges(&there)
+                        ranges(&available)
                     ));
                 }
-                let chosen = nodes.as_ref().unwrap_or(&there);
+                let chosen = nodes.as_ref().unwrap_or(&available);
                 let mut per_node = Vec::new();
                 for node in chosen {
                     let cpus = topology.of_node(*node, *no_ht);
@@ -55,57 +55,57 @@ impl CpuAllocation {
                     }
                     per_node.push(cpus[..wanted].to_vec());
                 }
-                in_turn(&per_node)
+                interleave(&per_node)
             }
         };
         if cpus.is_empty() { refuse("no CPU is available to this process".into()) } else { Ok(cpus) }
     }
 }
 
-/// One of each list after another, so that the shards are spread over the nodes however many there are.
-fn in_turn(lists: &[Vec<u32>]) -> Vec<u32> {
+/// Interleaves the lists, so that any number of shards is spread over the NUMA nodes.
+fn interleave(lists: &[Vec<u32>]) -> Vec<u32> {
     let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
     (0..longest).flat_map(|at| lists.iter().filter_map(move |list| list.get(at).copied())).collect()
 }
 
-/// Where the threads of a node's shards run.
+/// The CPU affinity of a node's shards and their helper threads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Placement {
     cpus: Arc<[u32]>,
-    is_own: bool,
-    /// There are more processors than shards.
+    is_pinned: bool,
+    /// There are more CPUs than shards.
     has_spare: bool,
 }
 
 impl Placement {
-    /// Each of the shards stays on a processor of its own if there are enough; else they share all that they have.
+    /// Pins each shard to its own CPU if there are enough; otherwise the shards share all of them.
     ///
-    /// Where nobody said which (`all`), they are pinned only if they fill the machine: two brokers that both begin with its
-    /// first processor, or two shards on one, would wait for each other beside processors that have nothing to do.
+    /// With `all`, shards are pinned only if they fill the machine exactly. Otherwise two brokers that both start at
+    /// the first CPU, or two shards pinned to one CPU, would contend while other CPUs are idle.
     pub(crate) fn new(allocation: &CpuAllocation, cpus: Vec<u32>, shards: u64) -> Self {
-        let there = cpus.len() as u64;
-        let is_own = if *allocation == CpuAllocation::All { shards == there } else { shards <= there };
-        Self { cpus: cpus.into(), is_own, has_spare: shards < there }
+        let available = cpus.len() as u64;
+        let is_pinned = if *allocation == CpuAllocation::All { shards == available } else { shards <= available };
+        Self { cpus: cpus.into(), is_pinned, has_spare: shards < available }
     }
 
-    /// Wherever this process may run.
+    /// A placement on all CPUs that this process may use.
     #[cfg(test)]
     pub(crate) fn here() -> Self {
-        Self { cpus: Topology::here().cpus.iter().map(|cpu| cpu.id).collect(), is_own: false, has_spare: false }
+        Self { cpus: Topology::here().cpus.iter().map(|cpu| cpu.id).collect(), is_pinned: false, has_spare: false }
     }
 
-    /// Where the thread of this shard runs.
+    /// The CPUs on which this shard's thread may run.
     pub(crate) fn of_shard(&self, shard: ShardId) -> &[u32] {
         let at = usize::from(shard.0);
-        if self.is_own { self.cpus.get(at..=at).unwrap_or(&self.cpus) } else { &self.cpus }
+        if self.is_pinned { self.cpus.get(at..=at).unwrap_or(&self.cpus) } else { &self.cpus }
     }
 
-    /// Whether a shard may keep its processor busy with nothing: no other shard runs there, and what helps shards has another one.
-    pub(crate) fn leaves_room(&self) -> bool {
-        self.is_own && self.has_spare
+    /// Whether a shard may busy-poll: it has a CPU to itself, and helper threads have a spare one.
+    pub(crate) fn allows_busy_poll(&self) -> bool {
+        self.is_pinned && self.has_spare
     }
 
-    /// Starts a thread that helps a shard: it runs where any of the shards may.
+    /// Spawns a helper thread that may run on the CPU of any shard.
     pub(crate) fn spawn_helper(
         &self,
         name: String,
@@ -122,7 +122,7 @@ impl Placement {
 impl fmt::Display for Placement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cpus = ranges(&self.cpus.iter().copied().collect());
-        if self.is_own {
+        if self.is_pinned {
             write!(f, "each shard is pinned to one of CPUs {cpus}")
         } else {
             write!(f, "shards share CPUs {cpus}")
@@ -130,8 +130,8 @@ impl fmt::Display for Placement {
     }
 }
 
-/// Lets this thread run on these processors only. Threads that it starts inherit that. Where it is not allowed, the thread
-/// runs where it did: that costs speed, nothing else.
+/// Restricts the calling thread to these CPUs; threads that it spawns inherit the affinity. A failure leaves the
+/// affinity unchanged, which only costs performance.
 pub(crate) fn pin(cpus: &[u32]) {
     let mut set = CpuSet::new();
     for cpu in cpus {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn an_allocation_means_these_processors_in_this_order() {
+    fn allocations_resolve_to_cpus_in_assignment_order() {
         for (text, expected) in [
             ("all", &[0, 1, 2, 3, 4, 5, 6, 7][..]),
             ("3", &[0, 1, 2]),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_this_machine_does_not_have_is_refused_with_what_it_has() {
+    fn an_unsatisfiable_allocation_names_the_available_cpus() {
         for (text, problem) in [
             ("9", "9 cannot be satisfied: this process may use 8 CPUs (0-7)"),
             ("7-9", "7-9 cannot be satisfied: this process may not use CPU 8, only 0-7"),
@@ -192,43 +192,43 @@ mod tests {
     }
 
     #[test]
-    fn shards_stay_on_processors_of_their_own_if_there_are_enough() {
+    fn shards_are_pinned_if_there_are_enough_cpus() {
         let of = |text: &str, shards: u64| {
             let placement = Placement::new(&CpuAllocation::parse(text).unwrap(), cpus(text).unwrap(), shards);
             (0..shards).map(|shard| placement.of_shard(ShardId(shard as u16)).to_vec()).collect::<Vec<_>>()
         };
         assert_eq!(of("6-7,1", 3), [[1], [6], [7]]);
         assert_eq!(of("6-7,1", 2), [[1], [6]]);
-        assert_eq!(of("6-7", 3), [[6, 7], [6, 7], [6, 7]], "none waits for another while a processor is free");
+        assert_eq!(of("6-7", 3), [[6, 7], [6, 7], [6, 7]], "shards share all CPUs if there are too few");
         assert_eq!(of("all", 8)[7], [7]);
-        assert_eq!(of("all", 2)[1].len(), 8, "other brokers may be here");
+        assert_eq!(of("all", 2)[1].len(), 8, "other brokers may share the machine");
     }
 
     #[test]
-    fn a_processor_is_to_spare_only_if_nobody_else_is_on_it_and_the_helpers_have_one() {
-        let leaves_room = |text: &str, shards: u64| {
-            Placement::new(&CpuAllocation::parse(text).unwrap(), cpus(text).unwrap(), shards).leaves_room()
+    fn busy_polling_needs_a_dedicated_cpu_and_a_spare_one() {
+        let allows_busy_poll = |text: &str, shards: u64| {
+            Placement::new(&CpuAllocation::parse(text).unwrap(), cpus(text).unwrap(), shards).allows_busy_poll()
         };
-        assert!(leaves_room("3", 2));
-        assert!(!leaves_room("3", 3), "the journal's thread would wait for a shard that does nothing");
-        assert!(!leaves_room("3", 4) && !leaves_room("all", 8) && !leaves_room("all", 2));
+        assert!(allows_busy_poll("3", 2));
+        assert!(!allows_busy_poll("3", 3), "the journal thread would wait for a polling shard");
+        assert!(!allows_busy_poll("3", 4) && !allows_busy_poll("all", 8) && !allows_busy_poll("all", 2));
     }
 
     #[test]
-    fn a_thread_runs_where_it_was_bound_to_and_its_helpers_where_all_may() {
+    fn helpers_of_a_pinned_shard_may_use_all_shard_cpus() {
         let here = Topology::here();
         let all: Vec<u32> = here.cpus.iter().map(|cpu| cpu.id).collect();
         let placement = Placement::new(&CpuAllocation::All, all.clone(), all.len() as u64);
         let bound = || Topology::here().cpus.iter().map(|cpu| cpu.id).collect::<Vec<_>>();
-        let (tell, told) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         let shard = std::thread::spawn(move || {
             pin(placement.of_shard(ShardId(0)));
             let own = bound();
-            let helper = placement.spawn_helper("helper".into(), move || tell.send(bound()).unwrap());
+            let helper = placement.spawn_helper("helper".into(), move || sender.send(bound()).unwrap());
             helper.unwrap().join().unwrap();
             own
         });
         assert_eq!(shard.join().unwrap(), all[..1]);
-        assert_eq!(told.recv().unwrap(), all);
+        assert_eq!(receiver.recv().unwrap(), all);
     }
 }

@@ -1,4 +1,4 @@
-//! The processors that a process may use, with their cores and NUMA nodes.
+//! The CPUs that a process may use, with their cores and NUMA nodes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,29 +8,30 @@ use rustix::thread::{CpuSet, sched_getaffinity};
 
 use super::allocation::{list, ranges};
 
-/// Where the kernel tells of processors.
+/// The sysfs directory that describes CPUs and NUMA nodes.
 const SYSTEM: &str = "/sys/devices/system";
 
-/// A processor as the kernel schedules it: a core, or one of its hardware threads.
+/// A logical CPU: a core, or one of its hardware threads.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Cpu {
     /// Its number.
     pub id: u32,
-    /// The first processor of the physical core that it is part of.
+    /// The first logical CPU of its physical core.
     pub core: u32,
-    /// Its NUMA node; 0 where there are none.
+    /// Its NUMA node; 0 on a machine without NUMA.
     pub node: u32,
 }
 
-/// The processors that this process may use.
+/// The CPUs that this process may use.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
-    /// By number.
+    /// Ordered by number.
     pub cpus: Vec<Cpu>,
 }
 
 impl Topology {
-    /// This machine's, as far as the process may use it. What the kernel does not tell is taken for one node of whole cores.
+    /// Detects the CPUs in this process's affinity mask. Without sysfs data, assumes one NUMA node and one hardware
+    /// thread per core.
     pub fn here() -> Self {
         let allowed = sched_getaffinity(None).unwrap_or_else(|_| CpuSet::new());
         let allowed: BTreeSet<u32> = (0..CpuSet::MAX_CPU).filter(|n| allowed.is_set(*n)).map(|n| n as u32).collect();
@@ -54,13 +55,13 @@ impl Topology {
         Self { cpus: allowed.iter().map(cpu).collect() }
     }
 
-    /// The nodes that have processors for this process.
+    /// The NUMA nodes that have CPUs for this process.
     pub fn nodes(&self) -> BTreeSet<u32> {
         self.cpus.iter().map(|cpu| cpu.node).collect()
     }
 
-    /// The processors of a node; with `no_ht` one of each physical core. First hardware threads come first, so that a part of
-    /// them is spread over the cores.
+    /// The CPUs of a NUMA node; with `no_ht`, one per physical core. Each core's first hardware thread is listed first,
+    /// so that any prefix is spread over the cores.
     pub(super) fn of_node(&self, node: u32, no_ht: bool) -> Vec<u32> {
         let mut seen = BTreeSet::new();
         let of_node = self.cpus.iter().filter(|cpu| cpu.node == node);
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_and_cores_are_read_from_where_the_kernel_tells_of_them() {
+    fn numa_nodes_and_cores_are_read_from_sysfs() {
         let directory = tempfile::tempdir().unwrap();
         let put = |path: &str, text: &str| {
             let path = directory.path().join(path);
@@ -105,14 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn a_kernel_that_tells_nothing_has_one_node_of_whole_cores() {
+    fn missing_sysfs_data_means_one_node_without_hyperthreads() {
         let directory = tempfile::tempdir().unwrap();
         let topology = Topology::read(directory.path(), &[0, 3].into());
         assert_eq!(topology.cpus, [Cpu { id: 0, core: 0, node: 0 }, Cpu { id: 3, core: 3, node: 0 }]);
     }
 
     #[test]
-    fn this_machine_has_processors() {
+    fn this_machine_has_cpus() {
         assert!(!Topology::here().cpus.is_empty());
     }
 }

@@ -1,5 +1,5 @@
-//! The API key that is made with the data directory, in a file that its owner alone can read. Whoever has it may do
-//! everything, so that there is a way in as soon as everybody has to authenticate.
+//! The administrator API key, created with the data directory in a file that only its owner can read. It has every
+//! permission, so that the operator keeps access once authentication is required.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -8,8 +8,9 @@ use std::path::Path;
 
 use lockgate_engine::access::ApiKey;
 
-use super::{DataDirError, IdentityError, random};
+use super::{DataDirError, IdentityError};
 use crate::cluster_key::ClusterKey;
+use crate::random::random;
 
 /// The file.
 pub const FILE: &str = "admin-key";
@@ -18,8 +19,9 @@ const NAME: &str = "admin";
 /// Maximum size of the file.
 const MAX_FILE_BYTES: u64 = 4096;
 
-/// Makes the key and keeps it durably. Nodes of one cluster have the same one, whichever of them is asked first. What a start that was cut short has left is replaced: nobody was told of it.
-pub(super) fn make(directory: &Path, cluster: Option<&ClusterKey>) -> Result<ApiKey, DataDirError> {
+/// Creates the key and stores it durably. Founders derive it from the cluster secret, so it is the same on all of them.
+/// A key left by an interrupted first start is replaced, since it was never printed.
+pub(super) fn create(directory: &Path, cluster: Option<&ClusterKey>) -> Result<ApiKey, DataDirError> {
     let path = directory.join(FILE);
     let failed = |stage| move |error| DataDirError::Io { stage, path: directory.join(FILE), error };
     let bits = match cluster {
@@ -40,7 +42,7 @@ pub(super) fn make(directory: &Path, cluster: Option<&ClusterKey>) -> Result<Api
     Ok(key)
 }
 
-/// The key, if its file is there. It is needed no more once the catalog has it.
+/// Reads the key, if its file exists. The file is no longer needed once the catalog has the key.
 pub(super) fn read(directory: &Path) -> Option<ApiKey> {
     let file = fs::File::open(directory.join(FILE)).ok()?;
     ApiKey::parse(lockgate_wire::text::read(file, MAX_FILE_BYTES).ok()?.trim())

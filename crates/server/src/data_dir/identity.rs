@@ -1,13 +1,14 @@
-//! The `identity` file: cluster, node, disk, shard count and journals, and the incarnation that grows at every start.
+//! The `identity` file: the cluster, node and disk ids, the shard count, the journal set, and the incarnation.
 //!
-//! Text, so that an operator can read it; with a checksum, so that nobody edits it without noticing; replaced as a whole.
+//! It is text so that an operator can read it, has a checksum so that edits are detected, and is replaced atomically.
 
 use std::fmt;
 
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, FileOp};
 use lockgate_wire::{NodeId, Uid};
-use rustix::rand::{GetRandomFlags, getrandom};
+
+use crate::random::random;
 
 /// The file.
 pub(super) const FILE: &str = "identity";
@@ -15,20 +16,20 @@ pub(super) const FILE: &str = "identity";
 const FORMAT: u64 = 1;
 /// The format of a cloned one. Older builds refuse it, because they would use the source cluster's addresses.
 const CLONE_FORMAT: u64 = 2;
-/// What the file says of something that is so, or is not.
+/// The spelling of booleans in the file.
 const YES: &str = "yes";
 const NO: &str = "no";
-/// What a device writes as a whole.
+/// The unit that a device writes atomically.
 const SECTOR_BYTES: usize = 512;
-/// How many starts the file remembers: an older copy of the directory that is begun again and again is told apart for as long.
-const STARTS_KEPT: usize = 8;
-/// Larger files are not ours.
+/// The number of start nonces retained. A stale copy of the directory remains detectable for this many restarts.
+const NONCES_KEPT: usize = 8;
+/// The size limit; a valid identity is much smaller.
 const MAX_BYTES: usize = 4096;
 
-/// Who a data directory belongs to.
+/// The identity of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// The cluster; a node that stands alone is one of its own.
+    /// The cluster id. A standalone node has its own.
     pub cluster: Uid,
     /// The cluster id in its journals, if it had another one as a standalone node or before it was cloned.
     pub journal_cluster: Option<Uid>,
@@ -36,23 +37,24 @@ pub struct Identity {
     pub is_clone: bool,
     /// Whether the cluster may have other nodes.
     pub is_member: bool,
-    /// The node's number.
+    /// The node id.
     pub node: NodeId,
-    /// The disk, made with the directory: a wiped node is another one under the same number.
+    /// Generated with the directory, so that a wiped node is distinguishable from its predecessor with the same id.
     pub disk: Uid,
     /// Shards whose journals the directory holds.
     pub shards: u16,
-    /// Which set of journals counts: one more with every change of the shard count.
+    /// The current journal set, incremented by every resharding.
     pub journals: u32,
-    /// Starts so far, this one included.
+    /// The number of starts so far, including this one.
     pub incarnation: u64,
-    /// A random number for each of the last starts, this one first: what starts from a copy of the directory has others.
+    /// A random nonce for each recent start, newest first. A node started from a copy of the directory has different
+    /// ones.
     pub starts: Vec<u64>,
 }
 
 /// How a node becomes a member of its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Entry {
+pub enum BootstrapMode {
     /// It creates the cluster alone, from an empty directory or a standalone one.
     SoleFounder,
     /// It is on a list of nodes that create the cluster together.
@@ -78,26 +80,26 @@ pub enum IdentityError {
         /// Of the secret.
         configured: Uid,
     },
-    /// The directory belongs to a node that stands alone, and was given other nodes.
-    StandsAlone,
-    /// The directory belongs to a node of this cluster, and was given none.
+    /// The directory belongs to a standalone node, but peers are configured.
+    Standalone,
+    /// The directory belongs to a member of this cluster, but no cluster is configured.
     InCluster(Uid),
-    /// A format of another build.
+    /// A format that this build does not support.
     UnknownFormat(u64),
-    /// The file does not say what it should; the text says where.
+    /// The file is malformed; the text describes the defect.
     Damaged(String),
     /// The file could not be read or written.
     Disk(DiskError),
-    /// The machine gave no random bits.
+    /// `getrandom` failed with this errno.
     NoEntropy(i32),
 }
 
 impl Identity {
-    /// A new node's first identity. Without a cluster it stands alone.
+    /// The first identity of a new node, which is standalone if `cluster` is `None`.
     pub(super) fn new(node: NodeId, shards: u16, cluster: Option<Uid>) -> Result<Self, IdentityError> {
         let (is_member, disk) = (cluster.is_some(), random_uid()?);
         let cluster = cluster.map_or_else(random_uid, Ok)?;
-        let starts = one_more(Vec::new())?;
+        let starts = with_new_nonce(Vec::new())?;
         Ok(Self {
             cluster,
             journal_cluster: None,
@@ -113,14 +115,14 @@ impl Identity {
     }
 
     /// The identity in the configured cluster. A standalone node may found one; a member never leaves its own.
-    pub(super) fn in_cluster(self, configured: Option<(Uid, Entry)>) -> Result<Self, IdentityError> {
+    pub(super) fn in_cluster(self, configured: Option<(Uid, BootstrapMode)>) -> Result<Self, IdentityError> {
         match configured {
             None if self.is_member => Err(IdentityError::InCluster(self.cluster)),
-            Some((cluster, Entry::SoleFounder)) if !self.is_member => {
+            Some((cluster, BootstrapMode::SoleFounder)) if !self.is_member => {
                 let journal_cluster = Some(self.cluster).filter(|own| *own != cluster);
                 Ok(Self { cluster, journal_cluster, is_member: true, ..self })
             }
-            Some(_) if !self.is_member => Err(IdentityError::StandsAlone),
+            Some(_) if !self.is_member => Err(IdentityError::Standalone),
             Some((configured, _)) if configured != self.cluster => {
                 Err(IdentityError::OtherCluster { found: self.cluster, configured })
             }
@@ -128,8 +130,8 @@ impl Identity {
         }
     }
 
-    /// The identity for one more start, if it is this node's.
-    pub(super) fn next_start(self, node: NodeId) -> Result<Self, IdentityError> {
+    /// The identity of the next incarnation. Fails if the directory belongs to another node.
+    pub(super) fn next_incarnation(self, node: NodeId) -> Result<Self, IdentityError> {
         if self.node != node {
             return Err(IdentityError::WrongNode { found: self.node, configured: node });
         }
@@ -137,7 +139,7 @@ impl Identity {
             .incarnation
             .checked_add(1)
             .ok_or_else(|| IdentityError::Damaged("the incarnation counter is exhausted".into()))?;
-        Ok(Self { incarnation, starts: one_more(self.starts)?, ..self })
+        Ok(Self { incarnation, starts: with_new_nonce(self.starts)?, ..self })
     }
 
     /// The identity of a copy that belongs to another cluster. Its journals keep the id that they were created with.
@@ -146,7 +148,7 @@ impl Identity {
         Self { cluster, journal_cluster, is_clone: true, ..self }
     }
 
-    /// The identity with as many shards, and the next set of journals.
+    /// The identity with this shard count and the next journal set.
     pub(crate) fn with_shards(&self, shards: u16) -> Result<Self, IdentityError> {
         let journals = self.journals.checked_add(1);
         let journals = journals.ok_or_else(|| IdentityError::Damaged("the journal set counter is exhausted".into()))?;
@@ -167,16 +169,16 @@ impl Identity {
         let text = Bytes::from(self.to_text());
         let op = FileOp::Replace { path: FILE.into(), pieces: vec![text.clone()] };
         match op.execute(disk) {
-            // A first one has no room yet, and a half of it would be taken for damage.
+            // Only an existing file is overwritten: a new one has no blocks yet, and a partial one would look corrupt.
             Err(error) if error.is_full() && disk.size(FILE).is_ok() => self.overwrite(disk, text),
             other => other.map(drop),
         }
         .map_err(IdentityError::Disk)
     }
 
-    /// On a full disk, into the room that the file has: it is within one sector, which a device writes as a whole, and
-    /// a node that could not start would never make room. The file's size is no part of that sector. So it is as long as the text
-    /// before that comes, and may stay longer: what is behind the checksum says nothing.
+    /// Overwrites the file in place on a full disk, because a node that cannot start could never free space. The text
+    /// fits in one sector, which a device writes atomically. The file size is not part of that sector, so the file is
+    /// extended and synced first. It may stay longer than the text: bytes after the checksum are ignored.
     fn overwrite(&self, disk: &dyn Disk, text: Bytes) -> DiskResult<()> {
         debug_assert!(text.len() <= SECTOR_BYTES, "an identity of {} bytes", text.len());
         let bytes = text.len() as u64;
@@ -186,7 +188,7 @@ impl Identity {
         }
         disk.write(FILE, 0, &[text])?;
         disk.sync(FILE)?;
-        // Whoever replaced it last may have died before its name was durable.
+        // The process that last replaced the file may have crashed before the rename was durable.
         disk.sync_directory("")
     }
 
@@ -217,7 +219,7 @@ impl Identity {
             let text = value(key)?;
             text.parse::<u64>().map_err(|_| IdentityError::Damaged(format!("{key} = {text:?} is not a number")))
         };
-        // The format comes first: another one may be checked in another way.
+        // Check the format first: another format may use another checksum.
         let format = number("format")?;
         if ![FORMAT, CLONE_FORMAT].contains(&format) {
             return Err(IdentityError::UnknownFormat(format));
@@ -230,15 +232,15 @@ impl Identity {
         let uid = |key: &str| {
             Uid::parse(value(key)?).ok_or_else(|| IdentityError::Damaged(format!("{key} is not 32 hexadecimal digits")))
         };
-        // Written before there could be another set than the first.
+        // Absent in files written before resharding existed.
         let journals = if value("journals").is_ok() { number("journals")? } else { 0 };
-        // Written before there were clusters of several nodes.
+        // Absent in files written before multi-node clusters existed.
         let is_member = match value("member").unwrap_or(NO) {
             YES => true,
             NO => false,
             other => return Err(IdentityError::Damaged(format!("member = {other:?} is neither {YES} nor {NO}"))),
         };
-        // Written before starts had numbers of their own.
+        // Absent in files written before start nonces existed.
         let starts = value("starts").unwrap_or_default().split_whitespace();
         let starts: Result<Vec<u64>, _> = starts.map(|start| u64::from_str_radix(start, 16)).collect();
         let out_of_range = |key: &str| IdentityError::Damaged(format!("{key} is out of range"));
@@ -257,23 +259,15 @@ impl Identity {
     }
 }
 
-/// These starts with one more.
-fn one_more(mut starts: Vec<u64>) -> Result<Vec<u64>, IdentityError> {
+/// Prepends a fresh start nonce, dropping the oldest if necessary.
+fn with_new_nonce(mut starts: Vec<u64>) -> Result<Vec<u64>, IdentityError> {
     starts.insert(0, random().map(u64::from_le_bytes).map_err(IdentityError::NoEntropy)?);
-    starts.truncate(STARTS_KEPT);
+    starts.truncate(NONCES_KEPT);
     Ok(starts)
 }
 
 fn random_uid() -> Result<Uid, IdentityError> {
     random().map(Uid).map_err(IdentityError::NoEntropy)
-}
-
-/// Random bytes from the machine, or its error number.
-pub(crate) fn random<const N: usize>() -> Result<[u8; N], i32> {
-    let mut bytes = [0; N];
-    // Requests this small are filled whole or not at all.
-    getrandom(&mut bytes, GetRandomFlags::empty()).map_err(|error| error.raw_os_error())?;
-    Ok(bytes)
 }
 
 impl fmt::Display for IdentityError {
@@ -289,7 +283,7 @@ impl fmt::Display for IdentityError {
                 "it belongs to a node of cluster {found}, but cluster.secret_file has the secret of cluster \
                  {configured}; use its own cluster's secret, or an empty directory for a new node of the other cluster"
             ),
-            Self::StandsAlone => f.write_str(
+            Self::Standalone => f.write_str(
                 "it belongs to a standalone node, which cannot join other nodes with its data; use an empty directory \
                  for a new cluster node or, to keep the data, start it as node 1 with --cluster-secret-file but without \
                  --join or cluster.nodes, and let the other nodes join it",

@@ -1,7 +1,7 @@
-//! The data directory: who may use it, and whose it is.
+//! The data directory: its locking, ownership and identity.
 //!
-//! [`DataDir::open`] makes or checks the directory, locks it for this process and reads or makes its identity. The lock
-//! lives as long as anybody has its disk.
+//! [`DataDir::open`] creates or checks the directory, locks it for this process, and reads or creates its identity. The
+//! lock is held until the last reference to its disk is dropped.
 
 mod admin_key;
 mod identity;
@@ -27,36 +27,34 @@ use rustix::process::{getegid, geteuid, getgroups};
 use crate::cluster_key::ClusterKey;
 use crate::disk::{DIRECTORY_MODE, RealDisk};
 pub use admin_key::FILE as ADMIN_KEY_FILE;
-pub(crate) use identity::random;
-pub use identity::{Entry, Identity, IdentityError};
-pub(crate) use lock::Lock;
+pub use identity::{BootstrapMode, Identity, IdentityError};
 pub use reading::ReadDir;
 
 /// The lock file, which also names the process that holds it.
 pub(crate) const LOCK_FILE: &str = "LOCK";
-/// Names that a directory may hold that is not yet anybody's: leavings of a first start that was interrupted, and what
-/// a fresh file system has.
-const INNOCENT: &[&str] = &[LOCK_FILE, "identity.new", admin_key::FILE, "lost+found"];
+/// The entries allowed in a directory without an identity: leftovers of an interrupted first start, and those of a
+/// fresh file system.
+const ALLOWED_ENTRIES: &[&str] = &[LOCK_FILE, "identity.new", admin_key::FILE, "lost+found"];
 
-/// A locked data directory with its identity for this start.
+/// A locked data directory with the identity of this incarnation.
 #[derive(Clone, Debug)]
 pub struct DataDir {
     /// Its files.
     pub disk: Arc<RealDisk>,
-    /// Whose it is; the incarnation is this start's.
+    /// Its identity, with the current incarnation.
     pub identity: Identity,
-    /// What signs its clients' resume tokens.
+    /// The key that signs clients' resume tokens.
     pub resume_key: ResumeKey,
-    /// True when this start made it.
+    /// Whether this start created it.
     pub is_new: bool,
-    /// The key that was made with it, as long as its file is there.
+    /// The administrator key created with it, if the file still exists.
     pub admin_key: Option<ApiKey>,
 }
 
 /// Why a data directory cannot be used.
 #[derive(Debug)]
 pub enum DataDirError {
-    /// The directory above does not exist.
+    /// The parent directory does not exist.
     NoParent(PathBuf),
     /// It is new and belongs to a founder, which cannot derive the administrator key from a node credential.
     FounderWithoutSecret,
@@ -68,17 +66,17 @@ pub enum DataDirError {
         path: PathBuf,
         /// Its owner's user id.
         owner: u32,
-        /// This process's.
+        /// This process's user id.
         user: u32,
     },
     /// Another process uses it.
     Locked {
         /// The directory.
         path: PathBuf,
-        /// The process, as far as it told.
+        /// The process id, if it was recorded.
         pid: Option<u32>,
     },
-    /// It holds files, and they are not a node's.
+    /// It has files but no node identity.
     Foreign {
         /// The directory.
         path: PathBuf,
@@ -94,35 +92,35 @@ pub enum DataDirError {
     },
     /// An operation failed.
     Io {
-        /// What was tried.
+        /// The operation.
         stage: &'static str,
-        /// On what.
+        /// Its path.
         path: PathBuf,
         /// The operating system's error.
         error: io::Error,
     },
-    /// The identity does not fit.
+    /// The identity is invalid, or does not match the configuration.
     Identity {
         /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         error: IdentityError,
     },
 }
 
 impl DataDir {
-    /// Opens the directory for a node with this number in this cluster, or makes it with this many shards. One that has another
-    /// count keeps it until its partitions are moved. Without a cluster the node stands alone.
+    /// Opens the directory for this node and cluster, or creates it with this shard count. An existing directory keeps
+    /// its count until it is resharded. Without a cluster, the node is standalone.
     pub fn open(
         path: &Path,
         node: NodeId,
         shards: u16,
-        cluster: Option<(&ClusterKey, Entry)>,
+        cluster: Option<(&ClusterKey, BootstrapMode)>,
     ) -> Result<DataDir, DataDirError> {
         let (key, entry) = cluster.unzip();
         let id = key.map(|key| key.cluster);
-        make_or_check(path)?;
-        let disk = Arc::new(RealDisk::locked(path, Lock::for_server(path)?));
+        create_or_check(path)?;
+        let disk = Arc::new(RealDisk::locked(path, lock::for_server(path)?));
         let failed = |error| DataDirError::Identity { path: path.into(), error };
         let found = Identity::read(&*disk).map_err(failed)?;
         removal::check(path)?;
@@ -131,18 +129,18 @@ impl DataDir {
         let found = found.map(|identity| identity.in_cluster(id.zip(entry))).transpose().map_err(failed)?;
         if is_new {
             refuse_foreign(path)?;
-            // Whoever has made the directory may not have synced its name, and all that is in it would go with that. The
-            // directory above may be closed to this process.
+            // The directory's creator may not have synced its parent, and losing that entry would lose all the data.
+            // This process may lack permission to open the parent, so a failure is only logged.
             if let Err(error) = sync_parent(path) {
                 tracing::warn!("the data directory's entry in its parent may not be durable: {error}");
             }
         }
-        // Before the identity: a start that was cut short makes it again, and nobody is locked out.
-        // A running cluster has its keys already.
-        let makes_key = is_new && entry != Some(Entry::Joiner);
-        let admin_key = if makes_key { Some(admin_key::make(path, key)?) } else { admin_key::read(path) };
+        // Create the key before the identity, so that an interrupted start recreates it and the operator is not locked
+        // out. A running cluster has its keys already.
+        let creates_key = is_new && entry != Some(BootstrapMode::Joiner);
+        let admin_key = if creates_key { Some(admin_key::create(path, key)?) } else { admin_key::read(path) };
         let identity = match found {
-            Some(identity) => identity.next_start(node).map_err(failed)?,
+            Some(identity) => identity.next_incarnation(node).map_err(failed)?,
             None => Identity::new(node, shards, id).map_err(failed)?,
         };
         identity.write(&*disk).map_err(failed)?;
@@ -152,11 +150,11 @@ impl DataDir {
                 identity.cluster
             );
         }
-        let resume_key = resume_key::read_or_make(&*disk).map_err(failed)?;
+        let resume_key = resume_key::read_or_create(&*disk).map_err(failed)?;
         Ok(DataDir { disk, identity, resume_key, admin_key, is_new })
     }
 
-    /// Notes durably that other journals count from now on, of as many shards as that identity says.
+    /// Durably switches to the journal set and shard count of `identity`.
     pub(crate) fn switch(&mut self, identity: Identity) -> Result<(), IdentityError> {
         identity.write(&*self.disk)?;
         self.identity = identity;
@@ -164,7 +162,7 @@ impl DataDir {
     }
 }
 
-fn make_or_check(path: &Path) -> Result<(), DataDirError> {
+fn create_or_check(path: &Path) -> Result<(), DataDirError> {
     let failed = |stage, error| DataDirError::Io { stage, path: path.into(), error };
     match fs::DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
         Ok(()) => return sync_parent(path),
@@ -172,17 +170,17 @@ fn make_or_check(path: &Path) -> Result<(), DataDirError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(DataDirError::NoParent(path.into())),
         Err(error) => return Err(failed("making", error)),
     }
-    let facts = fs::metadata(path).map_err(|error| failed("inspecting", error))?;
-    if !facts.is_dir() {
+    let metadata = fs::metadata(path).map_err(|error| failed("inspecting", error))?;
+    if !metadata.is_dir() {
         return Err(DataDirError::NotADirectory(path.into()));
     }
-    check_owner(path, &facts)?;
-    if facts.uid() != geteuid().as_raw() {
+    check_owner(path, &metadata)?;
+    if metadata.uid() != geteuid().as_raw() {
         // Only the owner can change a volume's mode. The files inside are private regardless.
-        if facts.mode() & 0o002 != 0 {
+        if metadata.mode() & 0o002 != 0 {
             tracing::warn!("the data directory {} is writable by all users; use a subdirectory of it", path.display());
         }
-    } else if facts.mode() & 0o777 != DIRECTORY_MODE {
+    } else if metadata.mode() & 0o777 != DIRECTORY_MODE {
         fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
             .map_err(|error| failed("restricting permissions of", error))?;
     }
@@ -191,35 +189,35 @@ fn make_or_check(path: &Path) -> Result<(), DataDirError> {
 
 /// Rejects another user's directory, because its owner could not open the files that this process would create. The
 /// exception is a volume that root shares with one of this process's groups, as Kubernetes does for `fsGroup`.
-fn check_owner(path: &Path, facts: &Metadata) -> Result<(), DataDirError> {
+fn check_owner(path: &Path, metadata: &Metadata) -> Result<(), DataDirError> {
     let user = geteuid().as_raw();
-    let is_group_volume = facts.uid() == 0 && facts.mode() & 0o070 == 0o070;
+    let is_group_volume = metadata.uid() == 0 && metadata.mode() & 0o070 == 0o070;
     let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
     let owner = match is_group_volume {
         // Root owns such a volume but must not add private files to another user's data.
-        true if user == 0 && facts.gid() != 0 => {
+        true if user == 0 && metadata.gid() != 0 => {
             fs::metadata(path.join(identity::FILE)).map_or(user, |identity| identity.uid())
         }
-        true if groups.any(|group| group.as_raw() == facts.gid()) => user,
-        _ => facts.uid(),
+        true if groups.any(|group| group.as_raw() == metadata.gid()) => user,
+        _ => metadata.uid(),
     };
     if owner == user { Ok(()) } else { Err(DataDirError::WrongOwner { path: path.into(), owner, user }) }
 }
 
-/// Makes the directory's name durable, wherever it is: the path may be a link.
+/// Syncs the directory's actual parent, even if `path` is a symbolic link.
 fn sync_parent(path: &Path) -> Result<(), DataDirError> {
     let parent = path.join("..");
     let synced = File::open(&parent).and_then(|directory| directory.sync_all());
     synced.map_err(|error| DataDirError::Io { stage: "syncing", path: parent, error })
 }
 
-/// A directory that holds something and has no identity is somebody else's, or has lost its identity: both end badly if
-/// a node is made in it.
+/// Rejects a non-empty directory without an identity. It belongs to another application or has lost its identity, and
+/// creating a node in it could destroy data in both cases.
 fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
     let failed = |error| DataDirError::Io { stage: "listing", path: path.into(), error };
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name().to_string_lossy().into_owned();
-        if !INNOCENT.contains(&name.as_str()) {
+        if !ALLOWED_ENTRIES.contains(&name.as_str()) {
             return Err(DataDirError::Foreign { path: path.into(), example: name });
         }
     }

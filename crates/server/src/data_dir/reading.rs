@@ -1,4 +1,4 @@
-//! A data directory for tools.
+//! Access to a data directory for offline tools.
 
 use std::fs;
 use std::path::Path;
@@ -6,38 +6,39 @@ use std::sync::Arc;
 
 use lockgate_wire::{NodeId, Uid};
 
-use super::{DataDirError, Identity, Lock, check_owner, refuse_foreign};
-use crate::disk::RealDisk;
+use super::{DataDirError, Identity, check_owner, lock, refuse_foreign};
+use crate::disk::{DirectoryLock, RealDisk};
 
-/// A data directory that no server uses meanwhile, unless that was not wanted. Nothing in it is changed, and its files are
-/// opened for reading only, unless it was opened for a repair.
+/// A data directory opened by a tool. Servers are locked out unless the caller opts out of locking. Its files are
+/// read-only unless it was opened for a repair.
 #[derive(Debug)]
 pub struct ReadDir {
     /// Its files.
     pub disk: Arc<RealDisk>,
-    _lock: Option<Lock>,
+    _lock: Option<DirectoryLock>,
 }
 
 impl ReadDir {
-    /// Opens the directory. With `even_if_used` also one that a server uses: what it writes meanwhile is then seen half.
+    /// Opens the directory read-only. `even_if_used` skips the lock, so a running server's writes may be seen
+    /// partially.
     pub fn open(path: &Path, even_if_used: bool) -> Result<ReadDir, DataDirError> {
         let failed = |error| DataDirError::Io { stage: "inspecting", path: path.into(), error };
         if !fs::metadata(path).map_err(failed)?.is_dir() {
             return Err(DataDirError::NotADirectory(path.into()));
         }
-        let lock = if even_if_used { None } else { Some(Lock::shared(path)?) };
+        let lock = if even_if_used { None } else { Some(lock::shared(path)?) };
         Ok(ReadDir { disk: Arc::new(RealDisk::read_only(path)), _lock: lock })
     }
 
-    /// Opens the directory to change it. No server and no other tool uses it meanwhile.
+    /// Opens the directory for writing, excluding servers and other tools.
     pub fn open_for_repair(path: &Path) -> Result<ReadDir, DataDirError> {
         let failed = |error| DataDirError::Io { stage: "inspecting", path: path.into(), error };
-        let facts = fs::metadata(path).map_err(failed)?;
-        if !facts.is_dir() {
+        let metadata = fs::metadata(path).map_err(failed)?;
+        if !metadata.is_dir() {
             return Err(DataDirError::NotADirectory(path.into()));
         }
-        check_owner(path, &facts)?;
-        let lock = Lock::exclusive(path)?;
+        check_owner(path, &metadata)?;
+        let lock = lock::exclusive(path)?;
         Ok(ReadDir { disk: Arc::new(RealDisk::new(path)), _lock: Some(lock) })
     }
 
@@ -47,11 +48,11 @@ impl ReadDir {
         identity.cloned_into(cluster).write(&*self.disk).map_err(failed)
     }
 
-    /// Whose it is, if a node with this number could start in it; `None` if it is empty. A tool needs no cluster's secret.
+    /// The identity that this node would start with; `None` if the directory is empty. Needs no cluster secret.
     pub fn identity(&self, path: &Path, node: NodeId) -> Result<Option<Identity>, DataDirError> {
         let failed = |error| DataDirError::Identity { path: path.into(), error };
         match Identity::read(&*self.disk).map_err(failed)? {
-            Some(identity) => identity.next_start(node).map(Some).map_err(failed),
+            Some(identity) => identity.next_incarnation(node).map(Some).map_err(failed),
             None => refuse_foreign(path).map(|()| None),
         }
     }

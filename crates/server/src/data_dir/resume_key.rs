@@ -1,17 +1,18 @@
-//! The `resume.key` file: what signs the tokens with which clients go on with their sessions after a restart.
+//! The `resume.key` file: the key that signs resume tokens, so that sessions survive a restart.
 
 use bytes::Bytes;
 use lockgate_engine::ResumeKey;
 use lockgate_storage::disk::{Disk, FileOp};
 
-use super::identity::{IdentityError, random};
+use super::identity::IdentityError;
+use crate::random::random;
 
 /// The file. Like all others here, only its owner can read it.
 const FILE: &str = "resume.key";
 
-/// The directory's key, made if there is none. A node that cannot keep it starts all the same: its clients' sessions then
-/// begin anew after the next restart.
-pub(super) fn read_or_make(disk: &dyn Disk) -> Result<ResumeKey, IdentityError> {
+/// Reads the directory's key, or creates it. A node that cannot store the key still starts, but its clients cannot
+/// resume their sessions after the next restart.
+pub(super) fn read_or_create(disk: &dyn Disk) -> Result<ResumeKey, IdentityError> {
     let found = disk.read(FILE, 0, ResumeKey::BYTES + 1);
     match found.as_deref().map(<[u8; ResumeKey::BYTES]>::try_from) {
         Ok(Ok(key)) => return Ok(ResumeKey::new(key)),

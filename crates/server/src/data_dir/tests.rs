@@ -6,7 +6,7 @@ use lockgate_storage::disk::memory::MemoryDisk;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry};
 use lockgate_wire::Uid;
 
-use super::Entry as Start;
+use super::BootstrapMode as Start;
 use super::*;
 
 fn open(path: &Path) -> Result<DataDir, DataDirError> {
@@ -19,7 +19,7 @@ fn fresh() -> (tempfile::TempDir, PathBuf) {
     (root, path)
 }
 
-/// That this is the identity of the same directory at the start after that one.
+/// Asserts that `next` is the identity of the incarnation after `last`.
 #[track_caller]
 fn assert_is_next(next: &Identity, last: &Identity) {
     let own = next.starts[0];
@@ -151,7 +151,7 @@ fn an_identity_from_before_there_were_clusters_stands_alone() {
     assert!(open(&path).unwrap_err().to_string().contains("member = \"perhaps\" is neither yes nor no"));
 }
 
-/// Changes what an identity says, with the right checksum.
+/// Edits the identity file, and corrects its checksum.
 fn rewrite(path: &Path, from: &str, to: &str) {
     let file = path.join("identity");
     let text = fs::read_to_string(&file).unwrap();
@@ -236,11 +236,11 @@ fn a_first_identity_that_finds_no_room_is_not_there_at_all() {
     assert!(open(&path).unwrap().is_new, "it starts once there is room");
 }
 
-/// A disk without room for another file. At each sync the machine may have lost its power just before: then what was written, which is within a
-/// sector, is there or not, and so is the file's size.
+/// A disk without space for another file. Each sync checks a power loss just before it: the sector and the file size
+/// may each be old or new.
 struct FullDisk {
     memory: MemoryDisk,
-    /// The identity as the device has it.
+    /// The identity file's durable contents.
     durable: RefCell<Vec<u8>>,
 }
 
@@ -303,9 +303,9 @@ fn a_full_disk_that_loses_its_power_leaves_an_identity_to_start_with() {
     identity.write(&memory).unwrap();
     let durable = RefCell::new(memory.file("identity").unwrap());
     let disk = FullDisk { memory, durable };
-    // Each start makes it longer.
+    // Each start lengthens the file.
     for _ in 0..3 {
-        identity = identity.next_start(NodeId(1)).unwrap();
+        identity = identity.next_incarnation(NodeId(1)).unwrap();
         identity.write(&disk).unwrap();
         assert_eq!(Identity::read(&disk).unwrap(), Some(identity.clone()));
     }

@@ -1,7 +1,7 @@
-//! A buffer whose bytes start at a block boundary, as direct I/O wants them.
+//! A block-aligned buffer for direct I/O.
 //!
-//! No unsafe code: a vector is made one block too long, and the slice in use begins at its first aligned byte. The
-//! vector's memory does not move, because it is never grown in place.
+//! It needs no unsafe code: the vector is one block longer than necessary, and the slice in use starts at its first
+//! aligned byte. The vector is never grown in place, so its memory does not move.
 
 use bytes::Bytes;
 
@@ -16,7 +16,8 @@ pub(crate) struct AlignedBuffer {
 }
 
 impl AlignedBuffer {
-    /// The pieces one after another and zeros up to `len`, which is a multiple of [`ALIGNMENT`] and not below their sum.
+    /// Fills the buffer with the pieces, zero-padded to `len`, which must be a multiple of [`ALIGNMENT`] and at least
+    /// their total length.
     pub(crate) fn fill(&mut self, pieces: &[Bytes], len: usize) -> &[u8] {
         assert!(len.is_multiple_of(ALIGNMENT), "{len} bytes are not whole blocks");
         if self.memory.len() < self.start + len || self.memory.is_empty() {
@@ -35,7 +36,7 @@ impl AlignedBuffer {
         self.filled()
     }
 
-    /// What it was filled with last.
+    /// The contents of the last fill.
     pub(crate) fn filled(&self) -> &[u8] {
         &self.memory[self.start..self.start + self.len]
     }

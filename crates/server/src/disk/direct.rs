@@ -17,17 +17,18 @@ use super::write_all_at;
 
 /// Smaller writes go through the page cache, which merges them.
 pub(super) const MIN_BYTES: usize = 256 * 1024;
-/// The most bytes of one system call, which is what a journal write may have to wait for.
+/// The maximum size of one system call, which bounds how long a journal write may wait behind it.
 const PART_BYTES: usize = 1024 * 1024;
 
 thread_local! {
     static BUFFER: RefCell<AlignedBuffer> = RefCell::default();
 }
 
-/// Writes the pieces to `file`, which is at `place`. Whole blocks go directly, and the partial ones at both ends through
-/// the page cache. So does everything if the file system has no direct I/O, or no descriptor is left.
-pub(super) fn write(file: &File, place: &Path, offset: u64, pieces: &[Bytes]) -> io::Result<()> {
-    let Ok(direct) = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(place) else {
+/// Writes the pieces to `file`, whose full path is `location`. Whole blocks use direct I/O, and the partial blocks at
+/// both ends use the page cache. Everything uses the page cache if the file system lacks direct I/O or descriptors are
+/// exhausted.
+pub(super) fn write(file: &File, location: &Path, offset: u64, pieces: &[Bytes]) -> io::Result<()> {
+    let Ok(direct) = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(location) else {
         return write_all_at(file, offset, pieces);
     };
     let end = offset + pieces.iter().map(Bytes::len).sum::<usize>() as u64;

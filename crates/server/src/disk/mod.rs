@@ -1,12 +1,13 @@
-//! The real disk: [`Disk`] over one data directory.
+//! The production [`Disk`], over one data directory.
 //!
-//! One instance per node, shared by all threads that touch files, because it keeps files open: whoever renames or
-//! removes must go through it, or somebody else would write on through a handle whose name has gone to another file.
+//! All threads of a node share one instance, because it caches open files. Every rename and removal must go through it,
+//! or another thread could keep writing through a handle whose path now names a different file.
 
 pub(crate) mod aligned;
 pub(crate) mod copy_on_write;
 mod direct;
 mod handles;
+mod lock;
 #[cfg(test)]
 mod tests;
 
@@ -21,98 +22,96 @@ use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry, write_zeros};
 use rustix::fs::{AtFlags, StatxFlags};
 
-use crate::data_dir::Lock;
 use handles::Handles;
+pub(crate) use lock::DirectoryLock;
 
-/// Slices given to the kernel at once; its own limit (`IOV_MAX`) is 1024.
+/// The maximum number of slices per system call; the kernel's limit (`IOV_MAX`) is 1024.
 const MAX_SLICES: usize = 512;
-/// A read above this is first compared with the file's size, so that asking for much costs no memory.
+/// Larger reads are first clamped to the file size, so that an oversized request allocates no memory.
 const TRUSTED_READ_BYTES: usize = 1024 * 1024;
-/// The largest page of the machines that this runs on.
+/// The largest page size of the supported platforms.
 const PAGE_BYTES: u64 = 64 * 1024;
-/// How much of a removed file's room is given back at once. Appends that are synced wait for the file system's own journal,
-/// and with it for what was given back since it was written last: for 256 MiB at once that was 70 ms, on ext4 that discards
-/// what it frees.
-const FREED_AT_ONCE_BYTES: u64 = 4 * 1024 * 1024;
-/// Only the owner reads what brokers store.
+/// How much of a removed file is freed at once. Synced appends wait for the file system's journal commit, and thus for
+/// all blocks freed since the last one: freeing 256 MiB at once stalled them for 70 ms on ext4 with `discard`.
+const TRUNCATE_STEP_BYTES: u64 = 4 * 1024 * 1024;
+/// Only the owner may read the broker's files.
 pub(crate) const DIRECTORY_MODE: u32 = 0o700;
 /// Open flags for direct writes that are durable on return. They come from `libc` because rustix defines `OFlags::DSYNC`
 /// as `O_SYNC`, which also flushes timestamps and so costs a second device flush per write.
 pub const DIRECT_DSYNC: i32 = libc::O_DIRECT | libc::O_DSYNC;
 
-/// A directory of the machine as a [`Disk`].
+/// A directory of the local file system as a [`Disk`].
 #[derive(Debug)]
 pub struct RealDisk {
     root: PathBuf,
     handles: Handles,
-    /// What keeps others out of the directory.
-    _lock: Option<Lock>,
+    /// Excludes other processes from the directory.
+    _lock: Option<DirectoryLock>,
 }
 
 impl RealDisk {
-    /// The disk whose empty path is `root`.
+    /// A disk whose paths are relative to `root`.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into(), handles: Handles::new(false), _lock: None }
     }
 
-    /// The same for a directory that this process has locked. It stays so until the last thread has let go of the disk: one
-    /// that is stuck, so that nobody waits for it any more, may still write.
-    pub(crate) fn locked(root: impl Into<PathBuf>, lock: Lock) -> Self {
+    /// A disk over a directory that this process has locked. The lock is held until the last thread drops the disk,
+    /// because a stuck thread that shutdown has abandoned may still write.
+    pub(crate) fn locked(root: impl Into<PathBuf>, lock: DirectoryLock) -> Self {
         Self { _lock: Some(lock), ..Self::new(root) }
     }
 
-    /// The same for whoever only reads: files are opened for nothing else, so that none can be changed, and need not be
-    /// writable.
+    /// A disk that opens files read-only, so that they cannot be changed and need not be writable.
     pub fn read_only(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into(), handles: Handles::new(true), _lock: None }
     }
 
-    /// How many files it keeps open at most.
+    /// The maximum number of files kept open.
     pub(crate) fn max_open_files(&self) -> usize {
         self.handles.max_open()
     }
 
-    /// The place of a path on the machine. A path that would leave the root is refused: paths are made by the engine,
-    /// but from names in files.
+    /// Resolves a path against the root, and rejects one that would escape it. The engine builds paths, but partly from
+    /// names stored in files.
     pub(crate) fn locate(&self, stage: &'static str, path: &str) -> DiskResult<PathBuf> {
         let inside = std::path::Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));
         if inside { Ok(self.root.join(path)) } else { Err(error(stage, path, &io::Error::from_raw_os_error(INVALID))) }
     }
 
     fn handle(&self, stage: &'static str, path: &str, create: bool) -> DiskResult<std::sync::Arc<File>> {
-        let place = self.locate(stage, path)?;
-        self.handles.open(path, &place, create).map_err(|e| error("open", path, &e))
+        let location = self.locate(stage, path)?;
+        self.handles.open(path, &location, create).map_err(|e| error("open", path, &e))
     }
 
-    /// Makes durable what an open file has, whoever wrote it.
+    /// Syncs an open file, including writes made through other handles.
     pub(crate) fn sync_file(&self, path: &str, file: &File) -> DiskResult<()> {
         self.handles.sync(path, file).map_err(|e| error("sync", path, &e))
     }
 
-    /// Makes directories, part after part, and syncs each directory that holds some of them once: what exists already may have been
-    /// made by an attempt that did not live to sync it.
+    /// Creates directories recursively, and syncs each parent once. Existing directories are synced too, because an
+    /// earlier attempt may have crashed before syncing them.
     pub(crate) fn create_directories<'a>(&self, paths: impl IntoIterator<Item = &'a str>) -> DiskResult<()> {
-        let mut holders = BTreeSet::new();
+        let mut parents = BTreeSet::new();
         for path in paths {
             self.locate("create", path)?;
-            let mut made = String::new();
+            let mut prefix = String::new();
             for part in path.split('/').filter(|part| !part.is_empty()) {
-                holders.insert(made.clone());
-                if !made.is_empty() {
-                    made.push('/');
+                parents.insert(prefix.clone());
+                if !prefix.is_empty() {
+                    prefix.push('/');
                 }
-                made.push_str(part);
-                match fs::DirBuilder::new().mode(DIRECTORY_MODE).create(self.root.join(&made)) {
-                    Err(e) if e.kind() == io::ErrorKind::AlreadyExists && self.root.join(&made).is_dir() => {}
-                    result => result.map_err(|e| error("create", &made, &e))?,
+                prefix.push_str(part);
+                match fs::DirBuilder::new().mode(DIRECTORY_MODE).create(self.root.join(&prefix)) {
+                    Err(e) if e.kind() == io::ErrorKind::AlreadyExists && self.root.join(&prefix).is_dir() => {}
+                    result => result.map_err(|e| error("create", &prefix, &e))?,
                 }
-                copy_on_write::disable_in(&self.root, &made);
+                copy_on_write::disable_in(&self.root, &prefix);
             }
         }
-        holders.iter().try_for_each(|holder| self.sync_directory(holder))
+        parents.iter().try_for_each(|parent| self.sync_directory(parent))
     }
 
-    /// Takes a file that was written to, so that it is not closed before somebody syncs it.
+    /// Adopts a dirty file, so that it is not closed before it is synced.
     pub(crate) fn keep(&self, path: &str, file: File) {
         self.handles.keep(path, file);
     }
@@ -121,10 +120,10 @@ impl RealDisk {
 /// `EINVAL`.
 const INVALID: i32 = 22;
 
-/// A failed call as storage and operators want to see it.
+/// Converts an I/O error to a [`DiskError`] with its stage and path.
 pub(crate) fn error(stage: &'static str, path: &str, error: &io::Error) -> DiskError {
-    let words = error.to_string();
-    let message = words.split(" (os error").next().unwrap_or_default().to_owned();
+    let text = error.to_string();
+    let message = text.split(" (os error").next().unwrap_or_default().to_owned();
     DiskError { stage, path: path.into(), errno: error.raw_os_error().unwrap_or(0), message }
 }
 
@@ -173,22 +172,22 @@ fn read_full_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
             Err(error) => return Err(error.into()),
         }
     }
-    // The room may be larger than what was asked for.
+    // The capacity may exceed the requested length.
     bytes.truncate(len);
     Ok(bytes)
 }
 
 impl Disk for RealDisk {
     fn list(&self, directory: &str) -> DiskResult<Vec<Entry>> {
-        let place = self.locate("list", directory)?;
+        let location = self.locate("list", directory)?;
         let read = || -> io::Result<Vec<Entry>> {
             let mut entries = Vec::new();
-            for entry in fs::read_dir(place)? {
+            for entry in fs::read_dir(location)? {
                 let entry = entry?;
-                let facts = match entry.metadata() {
-                    // Gone since its name was read: shards that have started work while others still look around.
+                let metadata = match entry.metadata() {
+                    // Deleted since it was listed: some shards already run while others are still recovering.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                    facts => facts?,
+                    metadata => metadata?,
                 };
                 let name = entry
                     .file_name()
@@ -196,8 +195,8 @@ impl Disk for RealDisk {
                     .map_err(|name| io::Error::other(format!("the name {name:?} is not UTF-8")))?;
                 entries.push(Entry {
                     name,
-                    bytes: if facts.is_dir() { 0 } else { facts.len() },
-                    is_directory: facts.is_dir(),
+                    bytes: if metadata.is_dir() { 0 } else { metadata.len() },
+                    is_directory: metadata.is_dir(),
                 });
             }
             entries.sort();
@@ -207,7 +206,7 @@ impl Disk for RealDisk {
     }
 
     fn size(&self, path: &str) -> DiskResult<u64> {
-        fs::metadata(self.locate("size", path)?).map(|facts| facts.len()).map_err(|e| error("size", path, &e))
+        fs::metadata(self.locate("size", path)?).map(|metadata| metadata.len()).map_err(|e| error("size", path, &e))
     }
 
     fn read(&self, path: &str, offset: u64, len: usize) -> DiskResult<Bytes> {
@@ -215,7 +214,7 @@ impl Disk for RealDisk {
         read_full_at(&file, offset, len).map(Bytes::from).map_err(|e| error("read", path, &e))
     }
 
-    /// The pages of the range go first. A file system that cannot let go of them reads as always.
+    /// Drops the range from the page cache first. If the file system cannot, this is an ordinary read.
     fn reread(&self, path: &str, offset: u64, len: usize) -> DiskResult<Bytes> {
         let file = self.handle("read", path, false)?;
         let first = offset - offset % PAGE_BYTES;
@@ -239,7 +238,7 @@ impl Disk for RealDisk {
         let file = self.handle("reserve", path, true)?;
         match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes) {
             Ok(()) => Ok(()),
-            // A file system that cannot reserve: only what is written has its room.
+            // Without `fallocate`, only writing allocates blocks.
             Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(self, path, bytes),
             Err(errno) => Err(error("reserve", path, &errno.into())),
         }
@@ -254,7 +253,7 @@ impl Disk for RealDisk {
         self.sync_file(path, &file)
     }
 
-    /// Pages that a failed sync left count as clean, so that they go too.
+    /// A failed sync marks its pages clean, so those are dropped too.
     fn forget_cached(&self, path: &str) -> DiskResult<()> {
         let file = self.handle("sync", path, false)?;
         self.sync_file(path, &file)?;
@@ -269,21 +268,22 @@ impl Disk for RealDisk {
         result.map_err(|e| error("rename", from, &e))
     }
 
-    /// The name goes at once; the blocks of a file that nobody else has open or knows by another name, in parts.
+    /// Unlinks the file at once. Its blocks are freed incrementally if no other handle or hard link refers to it.
     fn remove(&self, path: &str) -> DiskResult<()> {
-        let place = self.locate("remove", path)?;
-        // So that it is among those that are kept open. What cannot be opened can be removed all the same.
+        let location = self.locate("remove", path)?;
+        // Put the file in the handle cache. One that cannot be opened can still be removed.
         drop(self.handle("remove", path, false));
-        let result = fs::remove_file(place);
+        let result = fs::remove_file(location);
         let file = self.handles.forget(path);
         result.map_err(|e| error("remove", path, &e))?;
         if let Some(file) = file.and_then(std::sync::Arc::into_inner) {
-            free_in_parts(&file);
+            truncate_incrementally(&file);
         }
         Ok(())
     }
 
-    /// Its files one by one, as [`Disk::remove`] does it; what cannot go that way goes with the directory, or says why not.
+    /// Removes the files one by one, like [`Disk::remove`]. The final recursive removal deletes the rest or reports the
+    /// error.
     fn remove_directory(&self, path: &str) -> DiskResult<()> {
         for entry in self.list(path).unwrap_or_default().into_iter().filter(|entry| !entry.is_directory) {
             drop(self.remove(&format!("{path}/{}", entry.name)));
@@ -298,16 +298,16 @@ impl Disk for RealDisk {
     }
 
     fn sync_directory(&self, path: &str) -> DiskResult<()> {
-        // Where there is no descriptor for it, no sync has failed.
+        // Report this stage as "open": running out of descriptors is not a failed sync.
         let directory = File::open(self.locate("open", path)?).map_err(|e| error("open", path, &e))?;
         directory.sync_all().map_err(|e| error("sync", path, &e))
     }
 }
 
-/// Makes a file without a name shorter and shorter. If that fails, the rest goes when it is closed.
-fn free_in_parts(file: &File) {
+/// Truncates an unlinked file in steps. If that fails, closing it frees the rest.
+fn truncate_incrementally(file: &File) {
     let mut rest = file.metadata().map_or(0, |file| if file.nlink() == 0 { file.len() } else { 0 });
-    while rest > FREED_AT_ONCE_BYTES && file.set_len(rest - FREED_AT_ONCE_BYTES).is_ok() {
-        rest -= FREED_AT_ONCE_BYTES;
+    while rest > TRUNCATE_STEP_BYTES && file.set_len(rest - TRUNCATE_STEP_BYTES).is_ok() {
+        rest -= TRUNCATE_STEP_BYTES;
     }
 }

@@ -6,14 +6,14 @@ use super::*;
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::disk::memory::MemoryDisk;
 
-/// Files that a test's disk keeps open.
+/// The handle cache size of a test's disk.
 const MAX_OPEN_FILES: usize = 64;
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// What every disk must do. Crashes are not part of it: only the simulated disk can have one.
+/// The conformance suite for every disk. It excludes crashes, which only the simulated disk supports.
 fn conforms(disk: &dyn Disk) {
     assert!(disk.list("a").unwrap_err().is_missing());
     assert!(disk.read("a/file", 0, 1).unwrap_err().is_missing());
@@ -120,14 +120,14 @@ fn open_files_are_bounded() {
 #[test]
 fn a_removed_file_keeps_its_bytes_for_who_has_it_open_or_by_another_name() {
     let (_directory, disk) = real();
-    let len = 3 * FREED_AT_ONCE_BYTES + 1;
+    let len = 3 * TRUNCATE_STEP_BYTES + 1;
     for name in ["read", "linked", "alone"] {
         disk.reserve(name, len).unwrap();
         disk.write(name, len - 1, &[bytes("x")]).unwrap();
     }
     let reader = disk.handle("read", "read", false).unwrap();
     fs::hard_link(disk.root.join("linked"), disk.root.join("copy")).unwrap();
-    // Another way to the same bytes that `remove` cannot know of, to see what it leaves of them.
+    // A handle that `remove` does not know about, to observe the truncation.
     let alone = File::open(disk.root.join("alone")).unwrap();
     ["read", "linked", "alone"].iter().for_each(|name| disk.remove(name).unwrap());
     assert_eq!(read_full_at(&reader, len - 1, 9).unwrap(), b"x");
@@ -140,7 +140,7 @@ fn a_removed_file_keeps_its_bytes_for_who_has_it_open_or_by_another_name() {
 fn a_directory_goes_with_whatever_is_in_it() {
     let (_directory, disk) = real();
     disk.create_directory("d/e").unwrap();
-    let len = 3 * FREED_AT_ONCE_BYTES + 1;
+    let len = 3 * TRUNCATE_STEP_BYTES + 1;
     disk.reserve("d/large", len).unwrap();
     disk.write("d/e/small", 0, &[bytes("x")]).unwrap();
     let name = std::ffi::OsStr::from_bytes(b"d/\xff");
@@ -201,11 +201,11 @@ fn a_file_that_was_written_to_and_not_synced_stays_open_while_others_can_go() {
 #[test]
 fn a_file_that_could_not_be_synced_when_it_was_closed_is_not_taken_for_durable() {
     let (_directory, disk) = real();
-    // No sync of that succeeds.
+    // Syncing `/dev/null` always fails.
     std::os::unix::fs::symlink("/dev/null", disk.root.join("lost")).unwrap();
     disk.write("lost", 0, &[bytes("x")]).unwrap();
     (0..disk.max_open_files()).for_each(|n| disk.write(&format!("f{n}"), 0, &[bytes("x")]).unwrap());
-    // The operating system has forgotten it.
+    // Simulate a kernel that has dropped the error.
     fs::remove_file(disk.root.join("lost")).unwrap();
     File::create(disk.root.join("lost")).unwrap();
     assert!(disk.sync("lost").unwrap_err().is_sync());

@@ -1,12 +1,13 @@
-//! A driver's connections: what came becomes frames, what is queued is sent, closes are enforced. All of it is the same whatever
-//! way of talking to the kernel there is below.
+//! A driver's connections: decodes received bytes into frames, sends queued bytes, and enforces close deadlines. This
+//! code is shared by all kernel interfaces.
 //!
-//! That a socket can do something is told once ([`Connections::ready`]), so a connection that still has something is kept in a
-//! list: `readable` for bytes left in its socket or buffer, `writable` for bytes left in its queue that the kernel would take.
+//! Readiness is edge-triggered ([`Connections::ready`]), so a connection with remaining work stays in a queue:
+//! `readable` if its socket or buffer has more bytes, and `writable` if it has queued bytes that the kernel would
+//! accept.
 
 mod connection;
+mod ready_queue;
 mod receiving;
-mod turns;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,69 +18,70 @@ use lockgate_wire::{ConnectionId, MonoTime, OutFrame};
 use rustc_hash::FxHashMap;
 
 use super::Handler;
+use super::handshake::Transports;
 use super::incoming::{Incoming, SHARED_BUFFER_BYTES};
 use super::outgoing::Flushed;
 use super::socket::Socket;
-use super::way_in::WaysIn;
-use crate::listen::Listener;
+use crate::net::Listener;
 use connection::{Connection, State};
+use ready_queue::ReadyQueue;
 pub(super) use receiving::MAX_CONNECTION_BYTES;
-use turns::Turns;
 
-/// Bytes read in a round from all connections.
+/// The maximum bytes read from all clients in one round.
 const MAX_ROUND_BYTES: usize = 8 * 1024 * 1024;
-/// How long a round reads clients, and how long it sends to them: small frames may ask for much, and large ones take time to
-/// encrypt. The next round begins with who is left.
+/// The time budget of a round for reading from clients, and again for writing to them: small frames may be expensive to
+/// handle, and large ones to encrypt. The next round starts with the connections that were skipped.
 pub(super) const MAX_ROUND: Duration = Duration::from_millis(50);
 /// How long a connection lingers for its peer to close too.
 const LINGER_MS: u64 = 1_000;
 
 pub(crate) struct Connections<S> {
     connections: FxHashMap<ConnectionId, Connection<S>>,
-    /// Connections to be read, each once ([`Connection::listed`]).
-    readable: Turns,
-    /// Connections with something to send, each once ([`Connection::queued`]).
-    writable: Turns,
-    /// Bytes sent and not yet told.
+    /// Connections to read, without duplicates ([`Connection::in_read_queue`]).
+    readable: ReadyQueue,
+    /// Connections with data to send, without duplicates ([`Connection::in_write_queue`]).
+    writable: ReadyQueue,
+    /// Bytes sent but not yet reported to the handler.
     written: Vec<(ConnectionId, usize)>,
-    /// Some of them went to clients, for whom more may wait. What went to nodes is only counted, with whatever comes next.
+    /// Some of those bytes went to clients, and reporting them may release more output. Writes to peers only need
+    /// counting, so they wait for the next event.
     wrote_to_clients: bool,
-    /// Connections that ended and were not yet told.
+    /// Closed connections not yet reported to the handler.
     ended: Vec<ConnectionId>,
     /// When closes must be enforced.
     deadlines: BTreeSet<(MonoTime, ConnectionId)>,
-    /// When connections are looked at whose frame had begun ([`Connection::watched`]).
-    begun: BTreeSet<(MonoTime, ConnectionId)>,
+    /// When to check connections with a partial frame for a stall ([`Connection::stall_check_at`]).
+    stall_checks: BTreeSet<(MonoTime, ConnectionId)>,
     shared: Vec<u8>,
     cut_off: u64,
-    ways_in: WaysIn,
+    transports: Transports,
 }
 
-/// What a socket can do since it was told last.
+/// A socket's new readiness since the last event.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Ready {
-    /// It has bytes, or an end.
+    /// It has bytes or an EOF to read.
     pub(super) bytes: bool,
-    /// The other side sends no more.
+    /// The remote side has shut down writing.
     pub(super) end: bool,
-    /// It takes bytes.
-    pub(super) room: bool,
+    /// It accepts more bytes.
+    pub(super) writable: bool,
 }
 
 impl<S: Socket> Connections<S> {
     pub(super) fn new() -> Self {
         Self {
             connections: FxHashMap::default(),
-            readable: Turns::default(),
-            writable: Turns::default(),
+            readable: ReadyQueue::default(),
+            writable: ReadyQueue::default(),
             written: Vec::new(),
             wrote_to_clients: false,
             ended: Vec::new(),
             deadlines: BTreeSet::new(),
-            begun: BTreeSet::new(),
+            stall_checks: BTreeSet::new(),
             shared: Vec::with_capacity(SHARED_BUFFER_BYTES),
             cut_off: 0,
-            ways_in: WaysIn::default(),
+            transports: Transports::default(),
         }
     }
 
@@ -93,27 +95,27 @@ impl<S: Socket> Connections<S> {
         self.connections.get_mut(&id).map(|connection| &mut connection.transport.socket)
     }
 
-    /// The kernel has told something of a connection.
+    /// Records a readiness event from the kernel.
     pub(super) fn ready(&mut self, id: ConnectionId, ready: Ready) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.has_bytes |= ready.bytes;
+        connection.is_readable |= ready.bytes;
         connection.peer_ended |= ready.end;
-        connection.takes_bytes |= ready.room;
-        connection.list_writable(id, &mut self.writable);
-        if connection.has_bytes {
-            self.list_readable(id);
+        connection.is_writable |= ready.writable;
+        connection.queue_write(id, &mut self.writable);
+        if connection.is_readable {
+            self.queue_read(id);
         }
     }
 
-    /// This many bytes of frames went to the kernel.
+    /// Records that the kernel has accepted this many bytes of frames.
     pub(super) fn wrote(&mut self, id: ConnectionId, bytes: usize) {
         if bytes > 0 {
             self.written.push((id, bytes));
-            self.wrote_to_clients |= self.connections.get(&id).is_none_or(|it| !it.listener.is_for_nodes);
+            self.wrote_to_clients |= self.connections.get(&id).is_none_or(|it| !it.listener.is_peer);
         }
     }
 
-    /// What was sent and is not told yet. Whoever takes it tells it.
+    /// Takes the unreported byte counts. The caller must report them.
     pub(super) fn take_written(&mut self) -> Vec<(ConnectionId, usize)> {
         self.wrote_to_clients = false;
         std::mem::take(&mut self.written)
@@ -124,27 +126,27 @@ impl<S: Socket> Connections<S> {
         !(self.readable.is_empty() && self.writable.is_empty() && self.ended.is_empty()) || self.wrote_to_clients
     }
 
-    /// Bytes that a connection's reading side holds.
+    /// The bytes buffered on a connection's receiving side.
     #[cfg(test)]
     pub(super) fn held(&self, id: ConnectionId) -> usize {
         let connection = &self.connections[&id];
         connection.incoming.held() + connection.transport.socket.held()
     }
 
-    /// Both directions of a connection have ended. Nothing can be sent any more, so nothing that came is worth answering. Of one that
-    /// lingers that is the expected end, and what its socket still has is thrown away first.
+    /// Handles a hangup in both directions. No response can be sent, so unread requests are dropped. For a lingering
+    /// connection this is the expected end, and its socket is drained first.
     pub(super) fn hung_up(&mut self, id: ConnectionId) {
         let lingers = |connection: &Connection<S>| matches!(connection.state, State::Lingering(_));
         if self.connections.get(&id).is_some_and(lingers) {
-            self.list_readable(id);
+            self.queue_read(id);
         } else {
             self.remove(id);
         }
     }
 
-    /// Closes a connection whatever it has still to take.
-    fn cut(&mut self, id: ConnectionId) {
-        let is_behind = self.connections.get(&id).is_some_and(Connection::has_to_send);
+    /// Closes a connection even if it has unsent data.
+    fn abort(&mut self, id: ConnectionId) {
+        let is_behind = self.connections.get(&id).is_some_and(Connection::has_output);
         self.cut_off += u64::from(is_behind);
         self.remove(id);
     }
@@ -154,38 +156,38 @@ impl<S: Socket> Connections<S> {
             if let State::Flushing(deadline) | State::Lingering(deadline) = connection.state {
                 self.deadlines.remove(&(deadline, id));
             }
-            if let Some(watched) = connection.watched {
-                self.begun.remove(&(watched, id));
+            if let Some(stall_check_at) = connection.stall_check_at {
+                self.stall_checks.remove(&(stall_check_at, id));
             }
             self.ended.push(id);
         }
     }
 
-    /// Lets the driver ask the kernel for what the connection's socket could not do at once.
-    fn ask(&mut self, id: ConnectionId, ask: &mut impl FnMut(ConnectionId, &mut S) -> io::Result<()>) {
-        if self.socket(id).is_some_and(|socket| ask(id, socket).is_err()) {
+    /// Lets the driver submit the I/O that the connection's socket could not complete immediately.
+    fn submit_io(&mut self, id: ConnectionId, submit: &mut impl FnMut(ConnectionId, &mut S) -> io::Result<()>) {
+        if self.socket(id).is_some_and(|socket| submit(id, socket).is_err()) {
             self.remove(id);
         }
     }
 
     fn flush_one(&mut self, id: ConnectionId, now: MonoTime) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.queued = false;
-        if !connection.takes_bytes {
+        connection.in_write_queue = false;
+        if !connection.is_writable {
             return;
         }
         match connection.transport.send(&mut connection.outgoing) {
             Ok((sent, flushed)) => {
                 if sent > 0 {
                     self.written.push((id, sent));
-                    self.wrote_to_clients |= !connection.listener.is_for_nodes;
+                    self.wrote_to_clients |= !connection.listener.is_peer;
                 }
                 match flushed {
                     Flushed::All => self.sent_all(id, now),
-                    Flushed::Blocked => connection.takes_bytes = false,
-                    Flushed::Share => {
-                        connection.queued = true;
-                        self.writable.push(id, connection.listener.is_for_nodes);
+                    Flushed::Blocked => connection.is_writable = false,
+                    Flushed::BudgetUsed => {
+                        connection.in_write_queue = true;
+                        self.writable.push(id, connection.listener.is_peer);
                     }
                 }
             }
@@ -193,7 +195,7 @@ impl<S: Socket> Connections<S> {
         }
     }
 
-    /// A connection that is closing and has sent everything lingers.
+    /// Moves a closing connection to the lingering state once it has sent everything.
     fn sent_all(&mut self, id: ConnectionId, now: MonoTime) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if let State::Flushing(deadline) = connection.state {
@@ -205,34 +207,34 @@ impl<S: Socket> Connections<S> {
             if connection.transport.finish().is_err() {
                 return self.remove(id);
             }
-            self.list_readable(id);
+            self.queue_read(id);
         }
     }
 
-    fn list_readable(&mut self, id: ConnectionId) {
+    fn queue_read(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id)
-            && !std::mem::replace(&mut connection.listed, true)
+            && !std::mem::replace(&mut connection.in_read_queue, true)
         {
-            self.readable.push(id, connection.listener.is_for_nodes);
+            self.readable.push(id, connection.listener.is_peer);
         }
     }
 
-    fn list_writable(&mut self, id: ConnectionId) {
+    fn queue_write(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id) {
-            connection.list_writable(id, &mut self.writable);
+            connection.queue_write(id, &mut self.writable);
         }
     }
 
     pub(super) fn send(&mut self, id: ConnectionId, frame: OutFrame) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        if matches!(connection.state, State::Open | State::Ended | State::Bad) && !connection.takes_no_frames {
+        if matches!(connection.state, State::Open | State::Ended | State::Bad) && !connection.suppresses_frames {
             connection.push(frame);
-            self.list_writable(id);
+            self.queue_write(id);
         }
     }
 
     pub(super) fn resume(&mut self, id: ConnectionId) {
-        self.list_readable(id);
+        self.queue_read(id);
     }
 
     pub(super) fn close(&mut self, id: ConnectionId, now: MonoTime, deadline: MonoTime) {
@@ -243,25 +245,25 @@ impl<S: Socket> Connections<S> {
         connection.state = State::Flushing(deadline);
         connection.incoming = Incoming::default();
         if let Some(web) = &connection.transport.web {
-            connection.outgoing.push_between(web.close_frame());
+            connection.outgoing.push_raw(web.close_frame());
         }
         self.deadlines.insert((deadline, id));
-        match connection.has_to_send() {
-            true => self.list_writable(id),
+        match connection.has_output() {
+            true => self.queue_write(id),
             false => self.sent_all(id, now),
         }
     }
 
     pub(super) fn close_all(&mut self) {
         let all: Vec<ConnectionId> = self.connections.keys().copied().collect();
-        all.into_iter().for_each(|id| self.cut(id));
+        all.into_iter().for_each(|id| self.abort(id));
     }
 
-    pub(super) fn flush(&mut self, now: MonoTime, mut ask: impl FnMut(ConnectionId, &mut S) -> io::Result<()>) {
+    pub(super) fn flush(&mut self, now: MonoTime, mut submit: impl FnMut(ConnectionId, &mut S) -> io::Result<()>) {
         for _ in 0..self.writable.nodes.len() {
             let Some(id) = self.writable.nodes.pop_front() else { break };
             self.flush_one(id, now);
-            self.ask(id, &mut ask);
+            self.submit_io(id, &mut submit);
         }
         let began = Instant::now();
         for _ in 0..self.writable.clients.len() {
@@ -270,12 +272,12 @@ impl<S: Socket> Connections<S> {
             }
             let Some(id) = self.writable.clients.pop_front() else { break };
             self.flush_one(id, now);
-            self.ask(id, &mut ask);
+            self.submit_io(id, &mut submit);
         }
         while let Some((deadline, id)) = self.deadlines.first().copied()
             && deadline <= now
         {
-            self.cut(id);
+            self.abort(id);
         }
     }
 
@@ -283,7 +285,7 @@ impl<S: Socket> Connections<S> {
         &mut self,
         now: MonoTime,
         handler: &mut dyn Handler,
-        mut ask: impl FnMut(ConnectionId, &mut S) -> io::Result<()>,
+        mut submit: impl FnMut(ConnectionId, &mut S) -> io::Result<()>,
     ) {
         for (id, bytes) in self.take_written() {
             handler.written(id, bytes);
@@ -291,38 +293,38 @@ impl<S: Socket> Connections<S> {
         for _ in 0..self.readable.nodes.len() {
             let Some(id) = self.readable.nodes.pop_front() else { break };
             self.receive_next(id, now, handler);
-            self.ask(id, &mut ask);
+            self.submit_io(id, &mut submit);
         }
         let (mut unread, mut round_bytes, began) = (self.readable.clients.len(), 0, Instant::now());
         while unread > 0 && round_bytes < MAX_ROUND_BYTES && began.elapsed() < MAX_ROUND {
             let Some(id) = self.readable.clients.pop_front() else { break };
             unread -= 1;
             round_bytes += self.receive_next(id, now, handler);
-            self.ask(id, &mut ask);
+            self.submit_io(id, &mut submit);
         }
-        // They have said something. Taken for silent, they would come back, and make the others wait longer.
+        // Skipped clients have sent data. If they timed out as silent, they would reconnect and add to the backlog.
         let waiting = self.readable.clients.iter().take(unread).filter(|id| self.connections.contains_key(*id));
         waiting.for_each(|id| handler.progressed(*id));
-        self.look_after_begun(now, handler);
+        self.check_stalls(now, handler);
         for id in std::mem::take(&mut self.ended) {
             handler.closed(id);
         }
     }
 
-    /// Reads a connection whose turn it is. Gives how many bytes that were.
+    /// Reads the next queued connection, and returns the number of bytes read.
     fn receive_next(&mut self, id: ConnectionId, now: MonoTime, handler: &mut dyn Handler) -> usize {
         if let Some(connection) = self.connections.get_mut(&id) {
-            connection.listed = false;
+            connection.in_read_queue = false;
         }
         let (bytes, again) = self.receive_from(id, now, handler);
         if again {
-            self.list_readable(id);
+            self.queue_read(id);
         }
         bytes
     }
 
     pub(super) fn next_deadline(&self) -> Option<MonoTime> {
-        let firsts = [self.deadlines.first(), self.begun.first()];
+        let firsts = [self.deadlines.first(), self.stall_checks.first()];
         firsts.into_iter().flatten().map(|(at, _)| *at).min()
     }
 
@@ -334,7 +336,7 @@ impl<S: Socket> Connections<S> {
         self.cut_off
     }
 
-    pub(super) fn ways_in(&self) -> WaysIn {
-        self.ways_in
+    pub(super) fn transports(&self) -> Transports {
+        self.transports
     }
 }

@@ -1,4 +1,4 @@
-//! Sockets over epoll: plain and non-blocking, edge-triggered.
+//! The epoll backend: plain non-blocking sockets, edge-triggered.
 
 use std::io;
 use std::net::TcpStream;
@@ -12,12 +12,12 @@ use mio::{Events, Interest, Poll, Token};
 
 use super::connections::{Connections, Ready};
 use super::sockets::{Kernel, SocketDriver};
-use super::{Bell, Wake};
+use super::{EventFd, Wake};
 
-/// Events taken in one wait.
+/// The maximum number of events per wait.
 const MAX_EVENTS: usize = 1024;
-/// The token of the bell; connections use their ids, which are counted from 1.
-const BELL: Token = Token(usize::MAX);
+/// The token of the eventfd. Connections use their ids, which start at 1.
+const WAKE_TOKEN: Token = Token(usize::MAX);
 
 pub(crate) type EpollDriver = SocketDriver<Epoll>;
 
@@ -30,9 +30,9 @@ pub(crate) struct Epoll {
 impl EpollDriver {
     pub(crate) fn new() -> io::Result<Self> {
         let poll = Poll::new()?;
-        let bell = Bell::new()?;
-        poll.registry().register(&mut SourceFd(&bell.as_raw_fd()), BELL, Interest::READABLE)?;
-        Ok(Self::over(Epoll { poll, events: Events::with_capacity(MAX_EVENTS), wake: Arc::new(Wake::new(bell)) }))
+        let event_fd = EventFd::new()?;
+        poll.registry().register(&mut SourceFd(&event_fd.as_raw_fd()), WAKE_TOKEN, Interest::READABLE)?;
+        Ok(Self::over(Epoll { poll, events: Events::with_capacity(MAX_EVENTS), wake: Arc::new(Wake::new(event_fd)) }))
     }
 }
 
@@ -55,7 +55,7 @@ impl Kernel for Epoll {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
             result => result?,
         }
-        for event in self.events.iter().filter(|event| event.token() != BELL) {
+        for event in self.events.iter().filter(|event| event.token() != WAKE_TOKEN) {
             let id = ConnectionId(event.token().0 as u64);
             if event.is_error() {
                 connections.remove(id);
@@ -65,14 +65,14 @@ impl Kernel for Epoll {
                 connections.hung_up(id);
                 continue;
             }
-            let (bytes, end, room) = (event.is_readable(), event.is_read_closed(), event.is_writable());
-            connections.ready(id, Ready { bytes, end, room });
+            let (bytes, end, writable) = (event.is_readable(), event.is_read_closed(), event.is_writable());
+            connections.ready(id, Ready { bytes, end, writable });
         }
         Ok(())
     }
 
-    /// The kernel tells of everything unasked.
-    fn ask(&mut self, _id: ConnectionId, _socket: &mut Self::Socket) -> io::Result<()> {
+    /// Nothing to submit: epoll reports all readiness after registration.
+    fn submit_io(&mut self, _id: ConnectionId, _socket: &mut Self::Socket) -> io::Result<()> {
         Ok(())
     }
 }

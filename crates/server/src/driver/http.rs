@@ -1,4 +1,4 @@
-//! The little HTTP that a port for clients speaks: it opens WebSockets, and tells everybody else where they are.
+//! The minimal HTTP of a client port: accepts WebSocket upgrades, and explains the port's purpose to other requests.
 
 #[cfg(test)]
 mod tests;
@@ -9,9 +9,9 @@ use bytes::Bytes;
 use httparse::{EMPTY_HEADER, Header, Status};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-/// The most that a request may have, with its empty line.
+/// The maximum size of a request head, including the blank line.
 pub(super) const MAX_HEAD_BYTES: usize = 8 * 1024;
-/// What makes an answer to a key, by the protocol.
+/// The GUID that RFC 6455 appends to the key to compute `Sec-WebSocket-Accept`.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Length of a decoded `Sec-WebSocket-Key`.
 const KEY_BYTES: usize = 16;
@@ -21,35 +21,36 @@ const TOO_LARGE: &str = "431 Request Header Fields Too Large";
 const WRONG_PORT: &str = "this port serves Lockgate clients, over the native protocol, WebSocket, Kafka or RESP; probes \
                           and metrics are on the admin port (admin.listen)";
 
-/// What is to be done about a request.
+/// The outcome of parsing a request.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Request {
-    /// Its end has not come.
-    Unfinished,
-    /// It asks for a WebSocket and gets one.
+    /// The request is incomplete.
+    Incomplete,
+    /// An accepted WebSocket upgrade.
     WebSocket {
-        /// What it takes of the bytes.
+        /// The length of the request.
         bytes: usize,
-        /// What is answered.
-        answer: Bytes,
+        /// The response to send.
+        response: Bytes,
     },
-    /// It gets nothing but this answer.
+    /// A rejected request.
     Refused {
-        /// What is answered.
-        answer: Bytes,
-        /// Why, for the log.
+        /// The response to send before closing.
+        response: Bytes,
+        /// The reason, for the log.
         why: String,
     },
 }
 
 impl Request {
-    /// Reads a request. Pages of these origins may open a WebSocket; whoever names no origin is no browser and may, too.
+    /// Parses a request. Browsers may open a WebSocket only from one of `origins`. A request without an `Origin` header
+    /// is not from a browser, and is allowed.
     pub(super) fn read(bytes: &[u8], origins: &[String]) -> Self {
         let mut headers = [EMPTY_HEADER; MAX_HEADERS];
         let mut request = httparse::Request::new(&mut headers);
         let length = match request.parse(&bytes[..bytes.len().min(MAX_HEAD_BYTES)]) {
             Ok(Status::Complete(length)) => length,
-            Ok(Status::Partial) if bytes.len() < MAX_HEAD_BYTES => return Self::Unfinished,
+            Ok(Status::Partial) if bytes.len() < MAX_HEAD_BYTES => return Self::Incomplete,
             Ok(Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
                 let why =
                     format!("the request is too long: the limit is {MAX_HEAD_BYTES} bytes and {MAX_HEADERS} headers");
@@ -62,10 +63,10 @@ impl Request {
             Err(refusal) => return refusal,
         };
         let accept = BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, KEY_SUFFIX.as_bytes()].concat()));
-        let answer = format!(
+        let response = format!(
             "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {accept}\r\n\r\n"
         );
-        Self::WebSocket { bytes: length, answer: answer.into() }
+        Self::WebSocket { bytes: length, response: response.into() }
     }
 }
 
@@ -122,11 +123,11 @@ fn has_token(headers: &[Header<'_>], name: &str, token: &str) -> bool {
     tokens.any(|found| found.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
 }
 
-/// The answer to somebody who is wrong here.
+/// Builds a rejection with its HTTP response.
 pub(super) fn refused(status: &str, fields: &str, why: &str) -> Request {
-    let answer = format!(
+    let response = format!(
         "HTTP/1.1 {status}\r\n{fields}Content-Type: text/plain; charset=utf-8\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{why}\n",
         why.len() + 1
     );
-    Request::Refused { answer: answer.into(), why: format!("HTTP: {why}") }
+    Request::Refused { response: response.into(), why: format!("HTTP: {why}") }
 }

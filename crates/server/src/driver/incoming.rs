@@ -1,8 +1,8 @@
-//! One connection's incoming side: bytes from the socket to frames, without a buffer while it idles.
+//! A connection's receiving side: turns socket bytes into frames, and holds no buffer while idle.
 //!
-//! Small frames are read into a buffer that all connections of the driver share, and copied together into one
-//! allocation of just their size; so a small frame keeps nothing alive but its neighbours. A large frame gets an
-//! allocation of its own and is read straight into it. That grows with what has come: an announcement alone costs nothing.
+//! Small frames are read into a buffer that all connections of the driver share, and then copied together into one
+//! allocation of their exact size, so a small frame pins only its neighbors. A large frame is read directly into its
+//! own allocation. That grows with the bytes received, so a declared length alone costs no memory.
 
 use std::io;
 
@@ -15,34 +15,34 @@ use super::socket::{Read, Socket};
 use super::transport::Transport;
 use crate::config::Protocol;
 
-/// The shared read buffer; also the most that a read of small frames takes.
+/// The size of the shared read buffer, and thus of one read of small frames.
 pub(super) const SHARED_BUFFER_BYTES: usize = 64 * 1024;
-/// A frame that lacks more than this is read into its own allocation.
+/// A frame with more than this many bytes missing is read into its own allocation.
 const OWN_ALLOCATION_BYTES: usize = 32 * 1024;
 
-/// The first size of a large frame's allocation; from there it doubles, up to the frame.
+/// The initial size of a large frame's allocation, which then doubles up to the frame's size.
 const FIRST_ALLOCATION_BYTES: usize = 64 * 1024;
 
 #[derive(Default)]
 pub(super) struct Incoming {
-    /// Frames to be decoded, the last one perhaps not whole.
+    /// Frames to decode; the last may be incomplete.
     bytes: BytesMut,
-    /// The beginning of one large frame; then `bytes` is empty.
+    /// The received part of one large frame. While it is in use, `bytes` is empty.
     large: Vec<u8>,
-    /// How long `large` must become to be whole.
+    /// The full length of the large frame.
     large_bytes: usize,
     /// Set if the bytes are not frames.
     pub(super) foreign: Option<Protocol>,
 }
 
-/// What a connection has sent.
+/// A unit of input from a connection.
 pub(super) enum Received {
     Frame(Frame),
     Foreign(Protocol, Bytes),
 }
 
 impl Incoming {
-    /// The next whole frame, if it is there.
+    /// The next complete frame, if any.
     pub(super) fn next(&mut self, limit: u32) -> Result<Option<Received>, FrameError> {
         if self.bytes.is_empty() {
             return Ok(None);
@@ -62,7 +62,7 @@ impl Incoming {
         Ok(frame)
     }
 
-    /// Reads once. To be called when [`Incoming::next`] has nothing more to give.
+    /// Reads once. Call it only after [`Incoming::next`] has returned `None`.
     pub(super) fn read<S: Socket>(
         &mut self,
         transport: &mut Transport<S>,
@@ -95,7 +95,7 @@ impl Incoming {
         Ok(read)
     }
 
-    /// What came before the first frame was taken.
+    /// The bytes received before the first frame was decoded.
     pub(super) fn first_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -108,12 +108,12 @@ impl Incoming {
         self.bytes = bytes.into();
     }
 
-    /// Gives the frame that has begun its own allocation if it is large.
+    /// Moves the current partial frame to its own allocation if it is large.
     fn prepare(&mut self, limit: u32) {
         if self.bytes.is_empty() {
             return;
         }
-        // What is no frame was refused by `next` already.
+        // `next` has already rejected invalid input.
         let missing = if self.foreign.is_some() { framing::missing } else { Frame::missing };
         let missing = missing(&self.bytes, limit).unwrap_or(0);
         if missing > OWN_ALLOCATION_BYTES {
@@ -123,7 +123,7 @@ impl Incoming {
         }
     }
 
-    /// Gives a large frame that has filled its allocation a larger one.
+    /// Grows a large frame's allocation if it is full.
     fn grow(&mut self) {
         let have = self.large.len();
         if have == self.large.capacity() {
@@ -132,12 +132,12 @@ impl Incoming {
         }
     }
 
-    /// Whether there are bytes of a frame.
-    pub(super) fn has_begun(&self) -> bool {
+    /// Whether part of a frame is buffered.
+    pub(super) fn has_partial_frame(&self) -> bool {
         !self.bytes.is_empty() || self.large_bytes > 0
     }
 
-    /// Bytes that this side holds.
+    /// The capacity of the buffers.
     #[cfg(test)]
     pub(super) fn held(&self) -> usize {
         self.bytes.capacity() + self.large.capacity()

@@ -1,4 +1,4 @@
-//! A connection's queue of bytes to be sent: pieces in order, written by vectored writes, the first one cut as it goes.
+//! A connection's send queue: chunks in order, written with vectored writes. A partial write advances the first chunk.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Write};
@@ -8,18 +8,18 @@ use lockgate_wire::OutFrame;
 
 /// Slices of one vectored write; the kernel's own limit (`IOV_MAX`) is 1024.
 const MAX_SLICES: usize = 256;
-/// Bytes that one connection may send in a round, so that others have their turn.
+/// The maximum bytes that one connection sends in a round, for fairness.
 const MAX_ROUND_BYTES: usize = 4 * 1024 * 1024;
 
-/// How far a flush came.
+/// The outcome of a flush.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flushed {
-    /// Nothing is left.
+    /// The queue is empty.
     All,
-    /// The kernel takes no more now; it will say when it does.
+    /// The socket is full; a readiness event will follow.
     Blocked,
-    /// The round's share is used up.
-    Share,
+    /// The connection has used its budget for this round.
+    BudgetUsed,
 }
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Outgoing {
 
 struct Piece {
     bytes: Bytes,
-    /// Part of a frame; else of what stands between frames, which nobody counts.
+    /// Whether the bytes belong to a frame. Transport framing is not reported as written.
     is_frame: bool,
 }
 
@@ -40,8 +40,8 @@ impl Outgoing {
         self.pieces.extend(payload.map(|bytes| Piece { bytes, is_frame: true }));
     }
 
-    /// Queues what stands between frames.
-    pub(super) fn push_between(&mut self, bytes: Bytes) {
+    /// Queues bytes that are not part of a frame, such as WebSocket headers.
+    pub(super) fn push_raw(&mut self, bytes: Bytes) {
         self.pieces.push_back(Piece { bytes, is_frame: false });
     }
 
@@ -49,17 +49,18 @@ impl Outgoing {
         self.pieces.is_empty()
     }
 
-    /// What the next write is given, in order.
+    /// The slices of the next write, in order.
     pub(super) fn slices(&self) -> impl Iterator<Item = &[u8]> {
         self.pieces.iter().take(MAX_SLICES).map(|piece| &piece.bytes[..])
     }
 
-    /// Writes until nothing is left, the kernel takes no more or the share is used up. Tells how many bytes of frames went.
+    /// Writes until the queue is empty, the socket is full or the round's budget is used. Returns the frame bytes
+    /// written.
     pub(super) fn flush(&mut self, socket: &mut impl Write) -> io::Result<(usize, Flushed)> {
-        let (mut sent, mut of_frames) = (0, 0);
+        let (mut sent, mut frame_bytes) = (0, 0);
         while !self.pieces.is_empty() {
             if sent >= MAX_ROUND_BYTES {
-                return Ok((of_frames, Flushed::Share));
+                return Ok((frame_bytes, Flushed::BudgetUsed));
             }
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
             let count = self.pieces.len().min(MAX_SLICES);
@@ -70,25 +71,25 @@ impl Outgoing {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     sent += written;
-                    of_frames += self.advance(written);
+                    frame_bytes += self.advance(written);
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok((of_frames, Flushed::Blocked)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok((frame_bytes, Flushed::Blocked)),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
         match socket.flush() {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok((of_frames, Flushed::Blocked)),
-            flushed => flushed.map(|()| (of_frames, Flushed::All)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok((frame_bytes, Flushed::Blocked)),
+            flushed => flushed.map(|()| (frame_bytes, Flushed::All)),
         }
     }
 
-    /// Drops what was written; tells how much of it belonged to frames.
+    /// Drops the written bytes, and returns how many of them belonged to frames.
     pub(super) fn advance(&mut self, mut written: usize) -> usize {
-        let mut of_frames = 0;
+        let mut frame_bytes = 0;
         while let Some(first) = self.pieces.front_mut() {
             let step = written.min(first.bytes.len());
-            of_frames += if first.is_frame { step } else { 0 };
+            frame_bytes += if first.is_frame { step } else { 0 };
             if step < first.bytes.len() {
                 first.bytes.advance(step);
                 break;
@@ -97,9 +98,9 @@ impl Outgoing {
             self.pieces.pop_front();
         }
         if self.pieces.is_empty() && self.pieces.capacity() > 2 * MAX_SLICES {
-            // A burst does not keep its room while the connection idles.
+            // Release a burst's capacity, so that an idle connection stays small.
             self.pieces = VecDeque::new();
         }
-        of_frames
+        frame_bytes
     }
 }

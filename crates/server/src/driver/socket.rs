@@ -1,4 +1,4 @@
-//! What a connection needs of its socket, and the plain non-blocking socket that has it.
+//! The socket interface of a connection, and its implementation for plain non-blocking sockets.
 
 use std::io;
 use std::net::Shutdown;
@@ -10,46 +10,47 @@ use rustix::io::Errno;
 
 use super::outgoing::{Flushed, Outgoing};
 
-/// What a read found.
+/// The outcome of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Read {
-    /// Some bytes.
+    /// Bytes were read.
     Bytes {
-        /// How many.
+        /// The number of bytes.
         count: usize,
-        /// The socket has no more for now.
+        /// The socket is drained for now.
         last: bool,
     },
-    /// Nothing for now; the driver will say when there is more.
+    /// No bytes are available; a readiness event will follow.
     Blocked,
-    /// The other side has ended.
+    /// End of file.
     End,
 }
 
-/// A socket that never waits. What it cannot do now is `WouldBlock`, and its driver says when it can.
+/// A non-blocking socket. An operation that cannot proceed returns `WouldBlock`, and the driver signals readiness
+/// later.
 pub(crate) trait Socket: io::Read + io::Write + Sized {
-    /// Reads into the room behind what is there.
+    /// Reads into the vector's spare capacity.
     fn read_into(&mut self, into: &mut Vec<u8>) -> io::Result<Read>;
 
-    /// Gives everything that came, if it lies in memory of its own already.
+    /// Takes all received bytes without copying, if the socket has already buffered them.
     fn take_received(&mut self) -> Option<BytesMut> {
         None
     }
 
-    /// Sends of the queue what the kernel takes. Tells how many bytes of frames went.
+    /// Sends as much of the queue as the kernel accepts. Returns the frame bytes written.
     fn send(&mut self, queue: &mut Outgoing) -> io::Result<(usize, Flushed)> {
         queue.flush(self)
     }
 
-    /// Whether something that left the queue waits for the kernel.
-    fn holds_bytes(&self) -> bool {
+    /// Whether bytes taken from the queue still wait for the kernel.
+    fn has_unsent_bytes(&self) -> bool {
         false
     }
 
-    /// Ends the sending side.
+    /// Shuts down the write side.
     fn finish(&mut self) -> io::Result<()>;
 
-    /// Bytes that came and were not read.
+    /// The capacity of the receive buffer.
     #[cfg(test)]
     fn held(&self) -> usize {
         0
@@ -58,11 +59,11 @@ pub(crate) trait Socket: io::Read + io::Write + Sized {
 
 impl Socket for TcpStream {
     fn read_into(&mut self, into: &mut Vec<u8>) -> io::Result<Read> {
-        let room = into.capacity() - into.len();
+        let spare = into.capacity() - into.len();
         loop {
             return match rustix::io::read(&*self, spare_capacity(into)) {
                 Ok(0) => Ok(Read::End),
-                Ok(count) => Ok(Read::Bytes { count, last: count < room }),
+                Ok(count) => Ok(Read::Bytes { count, last: count < spare }),
                 Err(Errno::AGAIN) => Ok(Read::Blocked),
                 Err(Errno::INTR) => continue,
                 Err(error) => Err(error.into()),

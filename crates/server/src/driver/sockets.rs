@@ -1,4 +1,4 @@
-//! The driver of a shard's sockets: its connections, and a way of talking to the kernel below them.
+//! The socket driver of a shard: its connections on top of a kernel interface.
 
 use std::io;
 use std::net::TcpStream;
@@ -8,28 +8,28 @@ use std::time::Duration;
 use lockgate_wire::{ConnectionId, MonoTime, OutFrame};
 
 use super::connections::Connections;
+use super::handshake::Transports;
 use super::socket::Socket;
-use super::way_in::WaysIn;
 use super::{Driver, Handler, Wake};
-use crate::listen::Listener;
+use crate::net::Listener;
 
-/// A way of talking to the kernel about sockets.
+/// A kernel interface for socket I/O.
 pub(crate) trait Kernel {
     type Socket: Socket;
 
     fn wake_handle(&self) -> Arc<Wake>;
 
-    /// Takes over a connection's socket.
+    /// Takes ownership of a connection's socket.
     fn open(&mut self, id: ConnectionId, stream: TcpStream) -> io::Result<Self::Socket>;
 
-    /// Waits until something can be done, and tells the connections what.
+    /// Waits for events, and passes them to the connections.
     fn wait(&mut self, timeout: Option<Duration>, connections: &mut Connections<Self::Socket>) -> io::Result<()>;
 
-    /// Asks the kernel for what the socket could not do at once. Called after each use of a socket.
-    fn ask(&mut self, id: ConnectionId, socket: &mut Self::Socket) -> io::Result<()>;
+    /// Submits the I/O that the socket could not complete immediately. Called after each use of a socket.
+    fn submit_io(&mut self, id: ConnectionId, socket: &mut Self::Socket) -> io::Result<()>;
 }
 
-/// See the module.
+/// A [`Driver`] for real sockets.
 pub(crate) struct SocketDriver<K: Kernel> {
     kernel: K,
     connections: Connections<K::Socket>,
@@ -40,7 +40,7 @@ impl<K: Kernel> SocketDriver<K> {
         Self { kernel, connections: Connections::new() }
     }
 
-    /// Bytes that a connection's reading side holds.
+    /// The bytes buffered on a connection's receiving side.
     #[cfg(test)]
     pub(super) fn held(&self, id: ConnectionId) -> usize {
         self.connections.held(id)
@@ -74,7 +74,7 @@ impl<K: Kernel> Driver for SocketDriver<K> {
     }
 
     fn flush(&mut self, now: MonoTime) {
-        self.connections.flush(now, |id, socket| self.kernel.ask(id, socket));
+        self.connections.flush(now, |id, socket| self.kernel.submit_io(id, socket));
     }
 
     fn take_written(&mut self) -> Vec<(ConnectionId, usize)> {
@@ -91,7 +91,7 @@ impl<K: Kernel> Driver for SocketDriver<K> {
     }
 
     fn receive(&mut self, now: MonoTime, handler: &mut dyn Handler) {
-        self.connections.receive(now, handler, |id, socket| self.kernel.ask(id, socket));
+        self.connections.receive(now, handler, |id, socket| self.kernel.submit_io(id, socket));
     }
 
     fn next_deadline(&self) -> Option<MonoTime> {
@@ -106,7 +106,7 @@ impl<K: Kernel> Driver for SocketDriver<K> {
         self.connections.cut_off()
     }
 
-    fn ways_in(&self) -> WaysIn {
-        self.connections.ways_in()
+    fn transports(&self) -> Transports {
+        self.connections.transports()
     }
 }

@@ -1,5 +1,5 @@
-//! TLS between a socket and what reads and writes it, without ever waiting: what the handshake has to say goes out while
-//! something is read, and what the kernel does not take stays here until it does.
+//! Non-blocking TLS over a socket. Handshake messages are sent during reads, and ciphertext that the kernel does not
+//! accept is buffered here.
 
 use std::io::{self, BufRead, Read as _, Write};
 use std::sync::Arc;
@@ -9,46 +9,45 @@ use lockgate_wire::frame::FrameError;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConnection, Connection, Error, ServerConnection};
 
+use super::handshake::{Refusal, Refused};
 use super::incoming::SHARED_BUFFER_BYTES;
 use super::socket::{Read, Socket};
-use super::way_in::{Refusal, Refused};
-use crate::tls::Certificate;
-use crate::tls_names::client_names;
+use crate::tls::{Certificate, client_names};
 
-/// Reads of the socket in one read of this: a peer whose records are empty has its turn and no more.
+/// The maximum socket reads per call, so that a stream of empty records cannot monopolize the shard.
 const MAX_READS: usize = 64;
 
-/// What is to be done where one of two nodes speaks TLS.
+/// The remedy when only one of two nodes uses TLS.
 const ON_ALL_OR_NONE: &str = "set peer.tls.cert_file, peer.tls.key_file and peer.tls.ca_file on every node, or on none";
 
 pub(super) struct Tls {
     session: Connection,
-    /// What was read before the connection was known to speak TLS.
+    /// The bytes read before TLS was detected.
     early: Bytes,
-    other: Other,
+    remote: Remote,
 }
 
-/// Who is on the other side.
+/// The role of the remote side.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Other {
+pub(crate) enum Remote {
     Client,
     Node,
 }
 
 impl Tls {
-    /// For a connection that came, and has said this much.
-    pub(super) fn accept(certificate: &Certificate, early: Bytes, other: Other) -> Result<Self, Error> {
-        Ok(Self { session: ServerConnection::new(certificate.current())?.into(), early, other })
+    /// Starts the server side of an accepted connection, which has already sent `early`.
+    pub(super) fn accept(certificate: &Certificate, early: Bytes, remote: Remote) -> Result<Self, Error> {
+        Ok(Self { session: ServerConnection::new(certificate.current())?.into(), early, remote })
     }
 
-    /// For a connection to a node, whose certificate must be for this name. Until it has answered there is room for a few small
-    /// frames, and none needs more.
+    /// Starts the client side of a peer connection; the peer's certificate must be valid for `name`. Until the
+    /// handshake completes, only a few small frames can be buffered, which is enough.
     pub(super) fn dial(certificate: &Certificate, name: ServerName<'static>) -> Result<Self, Error> {
-        let session = ClientConnection::new(certificate.for_dialling(), name)?.into();
-        Ok(Self { session, early: Bytes::new(), other: Other::Node })
+        let session = ClientConnection::new(certificate.client_config(), name)?.into();
+        Ok(Self { session, early: Bytes::new(), remote: Remote::Node })
     }
 
-    /// Reads into the room behind what is there. What breaks TLS is a [`Refused`] within the error.
+    /// Reads into the vector's spare capacity. A TLS failure is a [`Refused`] inside the error.
     pub(super) fn read(&mut self, socket: &mut impl Socket, into: &mut Vec<u8>) -> io::Result<Read> {
         let begin = into.len();
         let end = begin + (into.capacity() - begin).min(SHARED_BUFFER_BYTES);
@@ -71,8 +70,8 @@ impl Tls {
         Ok(Read::Bytes { count: taken.max(into.len() - begin), last: false })
     }
 
-    /// Moves what is decrypted, up to this length. True if nothing follows: whether the peer said so or just ended makes no
-    /// difference, as half a frame is no frame.
+    /// Moves plaintext into the vector, up to length `end`. Returns whether the stream has ended. A missing
+    /// `close_notify` is harmless, because a truncated frame is never decoded.
     fn take_plain_text(&mut self, into: &mut Vec<u8>, end: usize) -> io::Result<bool> {
         let mut reader = self.session.reader();
         while into.len() < end {
@@ -92,7 +91,7 @@ impl Tls {
         Ok(false)
     }
 
-    /// Takes some of what the socket has; `None` when it has nothing.
+    /// Feeds socket bytes to the session; `None` if none are available.
     fn fill(&mut self, socket: &mut impl Socket) -> io::Result<Option<usize>> {
         let taken = match self.session.read_tls(&mut (&mut self.early).reader().chain(&mut *socket)) {
             Ok(taken) => taken,
@@ -101,16 +100,17 @@ impl Tls {
             Err(error) => return Err(error),
         };
         let processed = self.session.process_new_packets();
-        // Before anything else the alert, if there is one: it tells the peer what is wrong.
+        // Send any alert before failing, so that the remote side learns the cause.
         let sent = self.send(socket);
-        processed.map_err(|error| refused(error, self.other))?;
+        processed.map_err(|error| refused(error, self.remote))?;
         match sent {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             _ => Ok(Some(taken)),
         }
     }
 
-    /// Encrypts as much as there is room for and sends what the kernel takes. `WouldBlock` when there is no room.
+    /// Encrypts as much as the session can buffer, and sends as much as the kernel accepts. `WouldBlock` if the buffer
+    /// is full.
     pub(super) fn write(&mut self, socket: &mut impl Socket, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
         self.send(socket)?;
         let written = self.session.writer().write_vectored(slices)?;
@@ -121,7 +121,7 @@ impl Tls {
         }
     }
 
-    /// Sends what is encrypted. `WouldBlock` when some of it stays.
+    /// Sends the buffered ciphertext. `WouldBlock` if some remains.
     pub(super) fn send(&mut self, socket: &mut impl Socket) -> io::Result<()> {
         while self.session.wants_write() {
             if self.session.write_tls(socket)? == 0 {
@@ -136,60 +136,61 @@ impl Tls {
         self.session.peer_certificates().filter(|_| !self.session.is_handshaking()).and_then(client_names)
     }
 
-    /// Whether something encrypted waits for the kernel.
-    pub(super) fn holds_bytes(&self) -> bool {
+    /// Whether ciphertext is waiting for the kernel.
+    pub(super) fn has_unsent_bytes(&self) -> bool {
         self.session.wants_write()
     }
 
-    /// Says that nothing follows.
+    /// Sends `close_notify`.
     pub(super) fn finish(&mut self, socket: &mut impl Socket) {
         self.session.send_close_notify();
-        // Whoever does not take it sees the connection's end all the same.
+        // Best effort: the remote side sees the EOF regardless.
         drop(self.send(socket));
     }
 }
 
-/// Why TLS came to an end.
-pub(crate) fn refused(error: Error, other: Other) -> Refused {
-    let (who, ca) = match other {
-        Other::Client => ("the client", "tls.client_ca_file"),
-        Other::Node => ("the peer", "peer.tls.ca_file"),
+/// Classifies and describes a TLS failure.
+pub(crate) fn refused(error: Error, remote: Remote) -> Refused {
+    let (subject, ca) = match remote {
+        Remote::Client => ("the client", "tls.client_ca_file"),
+        Remote::Node => ("the peer", "peer.tls.ca_file"),
     };
     let (refusal, what) = match &error {
         Error::NoCertificatesPresented => {
-            (Refusal::ClientCertificate, format!("{who} presented no certificate, but {ca} requires one"))
+            (Refusal::ClientCertificate, format!("{subject} presented no certificate, but {ca} requires one"))
         }
-        Error::InvalidCertificate(why) => {
-            (Refusal::ClientCertificate, format!("{who}'s certificate was rejected: {}", flaw(why, ca)))
-        }
-        Error::AlertReceived(alert) => match objection(*alert) {
-            Some(why) => (Refusal::Certificate, format!("{who} rejected this broker's certificate: {why}")),
-            None => (Refusal::Protocol, format!("{who} aborted the handshake: {error}")),
+        Error::InvalidCertificate(why) => (
+            Refusal::ClientCertificate,
+            format!("{subject}'s certificate was rejected: {}", describe_certificate_error(why, ca)),
+        ),
+        Error::AlertReceived(alert) => match certificate_alert(*alert) {
+            Some(why) => (Refusal::Certificate, format!("{subject} rejected this broker's certificate: {why}")),
+            None => (Refusal::Protocol, format!("{subject} aborted the handshake: {error}")),
         },
-        Error::InvalidMessage(_) if other == Other::Node => {
-            (Refusal::Protocol, format!("{who} does not use TLS ({error}); {ON_ALL_OR_NONE}"))
+        Error::InvalidMessage(_) if remote == Remote::Node => {
+            (Refusal::Protocol, format!("{subject} does not use TLS ({error}); {ON_ALL_OR_NONE}"))
         }
         _ => (Refusal::Protocol, error.to_string()),
     };
     let error = FrameError::Handshake(format!("TLS: {what}"));
-    match other {
-        Other::Client => Refused::new(refusal, error),
-        Other::Node => Refused::of_a_node(error),
+    match remote {
+        Remote::Client => Refused::new(refusal, error),
+        Remote::Node => Refused::of_peer(error),
     }
 }
 
-/// What is wrong with a certificate that has to be of these authorities.
-fn flaw(error: &CertificateError, ca: &str) -> String {
+/// Describes a verification error. `ca` is the setting that names the trusted CAs.
+fn describe_certificate_error(error: &CertificateError, ca: &str) -> String {
     match error {
         // rustls has no variant for this error of its verifier.
         CertificateError::Other(cause) if format!("{cause:?}").contains("CaUsedAsEndEntity") => {
             "it is a CA certificate; issue one with basicConstraints=CA:FALSE".into()
         }
-        // The second: an authority of the same name, with another key.
+        // `BadSignature` means a CA with the same name but another key.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             format!("it is not signed by a CA in {ca}")
         }
-        // Only nodes are called by a name.
+        // Only peer certificates are checked against a name.
         CertificateError::NotValidForNameContext { .. } => {
             format!("{error}; it must be valid for the host of the node's peer address")
         }
@@ -197,18 +198,18 @@ fn flaw(error: &CertificateError, ca: &str) -> String {
     }
 }
 
-/// A node came without TLS to one that takes nothing else. Both are told this.
-pub(super) fn missing_on_the_other_node() -> FrameError {
+/// The error for a plaintext peer on a port that requires TLS. Both nodes report it.
+pub(super) fn missing_on_peer() -> FrameError {
     FrameError::Handshake(format!("this port requires TLS; {ON_ALL_OR_NONE}"))
 }
 
-/// A node came with TLS to one without.
+/// The error for a TLS peer on a plaintext port.
 pub(super) fn missing_on_this_node() -> FrameError {
     FrameError::Handshake(format!("the peer uses TLS, but this node does not; {ON_ALL_OR_NONE}"))
 }
 
-/// What somebody has against a certificate.
-pub(crate) fn objection(alert: AlertDescription) -> Option<&'static str> {
+/// Describes an alert that rejects a certificate; `None` for other alerts.
+pub(crate) fn certificate_alert(alert: AlertDescription) -> Option<&'static str> {
     Some(match alert {
         AlertDescription::UnknownCA => "unknown CA",
         AlertDescription::DecryptError => "unknown signing key",

@@ -1,20 +1,20 @@
-//! What a connection's bytes pass between its socket and frames: nothing, TLS, a WebSocket, or both.
+//! The layers between a connection's socket and its frames: TLS, WebSocket, both or neither.
 
 use std::io::{self, IoSlice, Write};
 use std::sync::Arc;
 
 use bytes::BytesMut;
 
+use super::handshake::{Refusal, Refused};
 use super::outgoing::{Flushed, Outgoing};
 use super::socket::{Read, Socket};
 use super::tls::Tls;
-use super::way_in::{Refusal, Refused};
 use super::websocket::WebSocket;
 
 pub(super) struct Transport<S> {
     pub(super) socket: S,
     tls: Option<Box<Tls>>,
-    /// What comes is unwrapped here; what goes is wrapped by whoever knows where frames begin.
+    /// Decodes input. Output is wrapped by the connection, which knows the frame boundaries.
     pub(super) web: Option<Box<WebSocket>>,
 }
 
@@ -23,7 +23,7 @@ impl<S: Socket> Transport<S> {
         Self { socket, tls: None, web: None }
     }
 
-    /// From here on everything is TLS, what was read already too.
+    /// Switches to TLS, which also covers the bytes already read.
     pub(super) fn start_tls(&mut self, tls: Tls) {
         self.tls = Some(Box::new(tls));
     }
@@ -36,8 +36,7 @@ impl<S: Socket> Transport<S> {
         self.tls.as_ref()?.client_names()
     }
 
-    /// Reads into the room behind what is there. A [`Refused`](super::way_in::Refused) within the error tells what the
-    /// other side did wrong.
+    /// Reads into the vector's spare capacity. A protocol violation is a [`Refused`] inside the error.
     pub(super) fn read(&mut self, into: &mut Vec<u8>) -> io::Result<Read> {
         let begin = into.len();
         if self.web.as_ref().is_some_and(|web| web.has_ended()) {
@@ -48,30 +47,30 @@ impl<S: Socket> Transport<S> {
             Some(tls) => tls.read(&mut self.socket, into),
         }?;
         let Some(web) = &mut self.web else { return Ok(read) };
-        web.unwrap(into, begin).map_err(|error| Refused::new(Refusal::Protocol, error))?;
+        web.decode(into, begin).map_err(|error| Refused::new(Refusal::Protocol, error))?;
         Ok(match read {
-            // The end is told by the next read, whatever the socket has.
+            // Force another read, which reports the end even if the socket is drained.
             Read::Bytes { count, .. } if web.has_ended() => Read::Bytes { count, last: false },
             read => read,
         })
     }
 
-    /// Gives everything that came, if it has memory of its own and nothing has to be unwrapped.
+    /// Takes all received bytes without copying, if the socket has buffered them and they need no decoding.
     pub(super) fn take_received(&mut self) -> Option<BytesMut> {
         if self.tls.is_none() && self.web.is_none() { self.socket.take_received() } else { None }
     }
 
-    /// Sends of the queue what the kernel takes. Tells how many bytes of frames went.
+    /// Sends as much of the queue as the kernel accepts. Returns the frame bytes written.
     pub(super) fn send(&mut self, queue: &mut Outgoing) -> io::Result<(usize, Flushed)> {
         if self.tls.is_none() { self.socket.send(queue) } else { queue.flush(self) }
     }
 
-    /// Whether bytes that left the queue wait for the kernel to take them.
-    pub(super) fn holds_bytes(&self) -> bool {
-        self.socket.holds_bytes() || self.tls.as_ref().is_some_and(|tls| tls.holds_bytes())
+    /// Whether bytes taken from the queue still wait for the kernel.
+    pub(super) fn has_unsent_bytes(&self) -> bool {
+        self.socket.has_unsent_bytes() || self.tls.as_ref().is_some_and(|tls| tls.has_unsent_bytes())
     }
 
-    /// Ends the sending side.
+    /// Shuts down the write side.
     pub(super) fn finish(&mut self) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
             tls.finish(&mut self.socket);
@@ -92,7 +91,7 @@ impl<S: Socket> Write for Transport<S> {
         }
     }
 
-    /// `WouldBlock` when something waits for the kernel.
+    /// `WouldBlock` if ciphertext is still waiting for the kernel.
     fn flush(&mut self) -> io::Result<()> {
         self.tls.as_mut().map_or(Ok(()), |tls| tls.send(&mut self.socket))
     }

@@ -1,5 +1,5 @@
-//! Sockets over `io_uring`: the kernel is asked for what is to be done, and tells when it is. One call for a round's work, instead of
-//! one for each read and write.
+//! The `io_uring` backend. Operations are submitted and complete asynchronously, so a round needs one system call
+//! instead of one per read and write.
 
 mod ring;
 mod socket;
@@ -13,8 +13,8 @@ use lockgate_wire::ConnectionId;
 
 use super::connections::{Connections, Ready};
 use super::sockets::{Kernel, SocketDriver};
-use super::{Bell, Wake};
-use ring::{Done, Ring};
+use super::{EventFd, Wake};
+use ring::{Completion, Ring};
 pub(crate) use socket::RingSocket;
 
 pub(crate) type UringDriver = SocketDriver<Uring>;
@@ -25,18 +25,18 @@ pub(crate) struct Uring {
 }
 
 impl UringDriver {
-    /// An error means that this machine does not let the process have what it takes.
+    /// Fails if `io_uring` or a required feature is unavailable to this process.
     pub(crate) fn new() -> io::Result<Self> {
-        let wake = Arc::new(Wake::new(Bell::new()?));
+        let wake = Arc::new(Wake::new(EventFd::new()?));
         Ok(Self::over(Uring { ring: Ring::new(wake.clone())?, wake }))
     }
 
-    /// As on a kernel that cannot receive in bulk.
+    /// A driver that behaves as on a kernel without bounded multishot receives.
     #[cfg(test)]
-    pub(super) fn of_an_older_kernel() -> io::Result<Self> {
-        let wake = Arc::new(Wake::new(Bell::new()?));
+    pub(super) fn without_multishot() -> io::Result<Self> {
+        let wake = Arc::new(Wake::new(EventFd::new()?));
         let mut ring = Ring::new(wake.clone())?;
-        ring.receives_in_bulk = false;
+        ring.uses_multishot = false;
         Ok(Self::over(Uring { ring, wake }))
     }
 }
@@ -49,40 +49,40 @@ impl Kernel for Uring {
     }
 
     fn open(&mut self, id: ConnectionId, stream: TcpStream) -> io::Result<RingSocket> {
-        // Else the ring would not wait for what a socket cannot do at once.
+        // With a non-blocking socket, operations would fail with `EAGAIN` instead of waiting.
         stream.set_nonblocking(false)?;
         let mut socket = RingSocket::new(stream);
-        socket.ask(id, &mut self.ring)?;
+        socket.submit_io(id, &mut self.ring)?;
         Ok(socket)
     }
 
     fn wait(&mut self, timeout: Option<Duration>, connections: &mut Connections<RingSocket>) -> io::Result<()> {
         self.ring.enter(timeout)?;
         while let Some((id, done)) = self.ring.next() {
-            // What a connection had under way when it ended is of no interest.
+            // Ignore completions for closed connections.
             let Some(socket) = connections.socket(id) else { continue };
             let ready = match done {
-                Done::Received { bytes, goes_on } => {
-                    socket.came(bytes, goes_on);
-                    Ready { bytes: true, end: bytes.is_empty(), room: false }
+                Completion::Received { bytes, has_more } => {
+                    socket.on_received(bytes, has_more);
+                    Ready { bytes: true, end: bytes.is_empty(), writable: false }
                 }
-                Done::Sent(queue, bytes) => {
-                    let of_frames = socket.went(queue, bytes);
-                    connections.wrote(id, of_frames);
-                    Ready { room: true, ..Ready::default() }
+                Completion::Sent(queue, bytes) => {
+                    let frame_bytes = socket.on_sent(queue, bytes);
+                    connections.wrote(id, frame_bytes);
+                    Ready { writable: true, ..Ready::default() }
                 }
-                Done::Room => {
-                    socket.has_room();
-                    Ready { room: true, ..Ready::default() }
+                Completion::Writable => {
+                    socket.on_writable();
+                    Ready { writable: true, ..Ready::default() }
                 }
-                Done::NotReceived => {
-                    socket.nothing_came();
-                    if socket.ask(id, &mut self.ring).is_err() {
+                Completion::NotReceived => {
+                    socket.on_no_data();
+                    if socket.submit_io(id, &mut self.ring).is_err() {
                         connections.remove(id);
                     }
                     continue;
                 }
-                Done::Failed => {
+                Completion::Failed => {
                     connections.remove(id);
                     continue;
                 }
@@ -92,7 +92,7 @@ impl Kernel for Uring {
         Ok(())
     }
 
-    fn ask(&mut self, id: ConnectionId, socket: &mut RingSocket) -> io::Result<()> {
-        socket.ask(id, &mut self.ring)
+    fn submit_io(&mut self, id: ConnectionId, socket: &mut RingSocket) -> io::Result<()> {
+        socket.submit_io(id, &mut self.ring)
     }
 }

@@ -1,4 +1,4 @@
-//! How other threads end a driver's wait.
+//! Waking a driver from other threads.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -6,40 +6,40 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::event::{EventfdFlags, eventfd};
 
-/// What ends a wait, however often it is given before.
+/// Interrupts a wait. Repeated signals coalesce.
 pub(crate) trait Signal {
-    /// Ends the wait under way, or else the next one.
+    /// Interrupts the current wait, or else the next one.
     fn signal(&self);
 }
 
-/// An eventfd. Nobody reads it: drivers are told of each write.
+/// An eventfd. It is never read, because drivers get an event for each write.
 #[derive(Debug)]
-pub(crate) struct Bell(OwnedFd);
+pub(crate) struct EventFd(OwnedFd);
 
-impl Bell {
+impl EventFd {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
     }
 }
 
-impl AsRawFd for Bell {
+impl AsRawFd for EventFd {
     fn as_raw_fd(&self) -> RawFd {
         self.0.as_raw_fd()
     }
 }
 
-impl Signal for Bell {
+impl Signal for EventFd {
     fn signal(&self) {
-        // It fails only when the counter is full, which takes longer than any machine lives.
+        // Fails only if the counter overflows, which takes longer than any machine runs.
         rustix::io::write(&self.0, &1u64.to_ne_bytes()).ok();
     }
 }
 
-/// Wakes a waiting driver. Many wakes between two waits cost one system call.
+/// Wakes a waiting driver. All wake-ups between two waits cost one system call.
 #[derive(Debug)]
-pub(crate) struct Wake<S = Bell> {
+pub(crate) struct Wake<S = EventFd> {
     pub(super) signal: S,
-    /// Nobody has to signal: somebody has, or the thread is awake, and no [`Wake::rest`] came since.
+    /// No signal is needed: one was sent, or the thread is awake, and [`Wake::arm`] has not been called since.
     pending: AtomicBool,
 }
 
@@ -48,20 +48,20 @@ impl<S: Signal> Wake<S> {
         Self { signal, pending: AtomicBool::new(false) }
     }
 
-    /// Call after what the driver's thread is to find was put where it looks.
+    /// Call after queueing work for the driver's thread.
     pub(crate) fn wake(&self) {
         if !self.pending.swap(true, Ordering::SeqCst) {
             self.signal.signal();
         }
     }
 
-    /// Call on the driver's thread when it is awake: nobody has to wake it until [`Wake::rest`].
-    pub(crate) fn mute(&self) {
+    /// Call on the driver's thread when it is awake. Suppresses signals until [`Wake::arm`].
+    pub(crate) fn disarm(&self) {
         self.pending.store(true, Ordering::SeqCst);
     }
 
-    /// Call on the driver's thread *before* it looks whether it has to wait: what is put there later wakes it.
-    pub(crate) fn rest(&self) {
+    /// Call on the driver's thread *before* checking for work, so that work queued after the check wakes it.
+    pub(crate) fn arm(&self) {
         self.pending.store(false, Ordering::SeqCst);
     }
 }

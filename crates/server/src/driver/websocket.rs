@@ -1,7 +1,7 @@
-//! A WebSocket between a connection's bytes and frames (RFC 6455), for clients that have nothing else, like browsers.
+//! The WebSocket transport (RFC 6455), for clients such as browsers that cannot use TCP.
 //!
-//! What binary messages hold, one after the other, is the stream of frames: where a message begins and ends means nothing,
-//! and no message is ever gathered, so no bound is needed but that of frames. What goes out is a message for each frame.
+//! The concatenated payloads of binary messages form the stream of Lockgate frames. Message boundaries are ignored and
+//! messages are never reassembled, so the frame limit is the only limit needed. Each outgoing frame is one message.
 
 #[cfg(test)]
 mod tests;
@@ -9,9 +9,9 @@ mod tests;
 use bytes::Bytes;
 use lockgate_wire::frame::FrameError;
 
-/// The longest header: two bytes, a long length, a mask.
+/// The longest header: two bytes, a 64-bit length and a mask.
 const MAX_HEADER_BYTES: usize = 14;
-/// The most that a control frame may hold.
+/// The maximum payload of a control frame.
 const MAX_CONTROL_BYTES: u64 = 125;
 
 // Close codes (RFC 6455, section 7.4.1).
@@ -24,22 +24,22 @@ const MESSAGE_TOO_BIG: u16 = 1009;
 const CONTINUATION: u8 = 0;
 const TEXT: u8 = 1;
 const BINARY: u8 = 2;
-const END: u8 = 8;
+const CLOSE: u8 = 8;
 const PING: u8 = 9;
 const PONG: u8 = 10;
 
-/// What comes in; see the module.
+/// The decoder for a client's WebSocket frames.
 #[derive(Default, Debug)]
 pub(super) struct WebSocket {
-    /// A header that is not whole yet.
+    /// An incomplete header.
     header: Vec<u8>,
-    /// The part of which the payload comes now.
-    part: Option<Part>,
-    /// A message has begun and not ended.
+    /// The WebSocket frame whose payload is being received.
+    fragment: Option<Fragment>,
+    /// A fragmented message is in progress.
     in_message: bool,
     /// Payload of the ping or close frame being received.
     control: Vec<u8>,
-    /// The answer to the newest ping. Older ones need none.
+    /// The response to the latest ping. Earlier pings need none.
     pong: Option<Bytes>,
     has_ended: bool,
     /// Close code of the first error, or the client's own code to echo.
@@ -47,48 +47,48 @@ pub(super) struct WebSocket {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Part {
+struct Fragment {
     opcode: u8,
     left: u64,
-    /// Turned so that its first byte is for the next one of the payload.
+    /// Rotated so that its first byte applies to the next payload byte.
     mask: [u8; 4],
 }
 
 impl WebSocket {
-    /// Leaves of the bytes behind `begin` what belongs to frames.
-    pub(super) fn unwrap(&mut self, bytes: &mut Vec<u8>, begin: usize) -> Result<(), FrameError> {
+    /// Decodes `bytes[begin..]` in place, leaving only the payloads of binary messages.
+    pub(super) fn decode(&mut self, bytes: &mut Vec<u8>, begin: usize) -> Result<(), FrameError> {
         let (mut from, mut to) = (begin, begin);
         while from < bytes.len() && !self.has_ended {
-            let Some(part) = &mut self.part else {
+            let Some(fragment) = &mut self.fragment else {
                 self.header.push(bytes[from]);
                 from += 1;
-                self.begin_part()?;
+                self.parse_header()?;
                 continue;
             };
-            let count = usize::try_from(part.left).map_or(bytes.len() - from, |left| left.min(bytes.len() - from));
+            let count = usize::try_from(fragment.left).map_or(bytes.len() - from, |left| left.min(bytes.len() - from));
             let payload = &mut bytes[from..from + count];
             for four in payload.chunks_mut(4) {
-                four.iter_mut().zip(part.mask).for_each(|(byte, key)| *byte ^= key);
+                four.iter_mut().zip(fragment.mask).for_each(|(byte, key)| *byte ^= key);
             }
-            part.mask.rotate_left(count % 4);
-            part.left -= count as u64;
-            match part.opcode {
+            fragment.mask.rotate_left(count % 4);
+            fragment.left -= count as u64;
+            match fragment.opcode {
                 CONTINUATION | BINARY => {
                     bytes.copy_within(from..from + count, to);
                     to += count;
                 }
-                PING | END => self.control.extend_from_slice(payload),
+                PING | CLOSE => self.control.extend_from_slice(payload),
                 _ => {}
             }
             from += count;
-            self.end_part()?;
+            self.finish_fragment()?;
         }
         bytes.truncate(to);
         Ok(())
     }
 
-    /// Takes the header if it is whole.
-    fn begin_part(&mut self) -> Result<(), FrameError> {
+    /// Parses the header if it is complete.
+    fn parse_header(&mut self) -> Result<(), FrameError> {
         let [first, second, ref rest @ ..] = self.header[..] else { return Ok(()) };
         // Checked first, because a short unmasked frame never completes a masked header.
         if second & 0x80 == 0 {
@@ -111,30 +111,30 @@ impl WebSocket {
             _ if left >> 63 != 0 => Some("a WebSocket frame length with its highest bit set"),
             CONTINUATION if !self.in_message => Some("a WebSocket continuation frame without a first frame"),
             BINARY if self.in_message => Some("a WebSocket message that starts inside another"),
-            END | PING | PONG if !is_last || left > MAX_CONTROL_BYTES => Some("a fragmented WebSocket control frame"),
-            CONTINUATION | BINARY | END | PING | PONG => None,
+            CLOSE | PING | PONG if !is_last || left > MAX_CONTROL_BYTES => Some("a fragmented WebSocket control frame"),
+            CONTINUATION | BINARY | CLOSE | PING | PONG => None,
             TEXT => return self.fail(UNSUPPORTED_DATA, "a WebSocket text message; send frames in binary messages"),
             _ => Some("a WebSocket frame with an unknown opcode"),
         };
         if let Some(problem) = problem {
             return self.fail(PROTOCOL_ERROR, problem);
         }
-        if opcode < END {
+        if opcode < CLOSE {
             self.in_message = !is_last;
         }
-        let mask = mask.try_into().expect("four bytes are left behind the length");
-        self.part = Some(Part { opcode, left, mask });
+        let mask = mask.try_into().expect("four bytes follow the length");
+        self.fragment = Some(Fragment { opcode, left, mask });
         self.header.clear();
-        self.end_part()
+        self.finish_fragment()
     }
 
-    /// Ends the part if all of it came.
-    fn end_part(&mut self) -> Result<(), FrameError> {
-        let Some(part) = self.part.take_if(|part| part.left == 0) else { return Ok(()) };
+    /// Finishes the WebSocket frame if its payload is complete.
+    fn finish_fragment(&mut self) -> Result<(), FrameError> {
+        let Some(fragment) = self.fragment.take_if(|fragment| fragment.left == 0) else { return Ok(()) };
         let payload = std::mem::take(&mut self.control);
-        match part.opcode {
+        match fragment.opcode {
             PING => self.pong = Some([&[0x80 | PONG, payload.len() as u8], &payload[..]].concat().into()),
-            END => self.receive_close(&payload)?,
+            CLOSE => self.receive_close(&payload)?,
             _ => {}
         }
         Ok(())
@@ -170,21 +170,21 @@ impl WebSocket {
     /// The close frame that ends this connection.
     pub(super) fn close_frame(&self) -> Bytes {
         let [high, low] = self.close_code.unwrap_or(NORMAL_CLOSURE).to_be_bytes();
-        Bytes::copy_from_slice(&[0x80 | END, 2, high, low])
+        Bytes::copy_from_slice(&[0x80 | CLOSE, 2, high, low])
     }
 
-    /// The other side has said that nothing follows.
+    /// Whether the client has sent a close frame.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// An answer that is owed, to go out between two frames.
+    /// Takes the pending pong, which must be sent between two frames.
     pub(super) fn take_pong(&mut self) -> Option<Bytes> {
         self.pong.take()
     }
 }
 
-/// What stands before a frame of this size, as a message of its own.
+/// The header of a binary message that holds one frame of this size.
 pub(super) fn header(size: usize) -> Bytes {
     let mut header = Vec::with_capacity(MAX_HEADER_BYTES);
     header.push(0x80 | BINARY);

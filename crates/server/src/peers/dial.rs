@@ -1,4 +1,4 @@
-//! Connections to other nodes: opened when a shard asks for one, whoever else is asked for at the same time.
+//! Opens connections to peers on behalf of shards, concurrently.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,108 +15,115 @@ use tokio::task::JoinSet;
 use tokio::time::{timeout, timeout_at};
 
 use super::{DIALS_MAX, Dial, Shared, preamble};
-use crate::shard_loop::inbox::Message;
+use crate::inbox::Message;
 
-/// Opens what is wanted, each by its time.
-pub(super) async fn serve(mut wanted: mpsc::Receiver<(Dial, Instant)>, shared: &Arc<Shared>) {
-    let (mut opening, names) = (JoinSet::new(), Arc::<Names>::default());
+/// Executes dial requests, each with its own deadline.
+pub(super) async fn serve(mut requests: mpsc::Receiver<(Dial, Instant)>, shared: &Arc<Shared>) {
+    let (mut opening, resolver) = (JoinSet::new(), Arc::<Resolver>::default());
     loop {
         tokio::select! {
-            dial = wanted.recv(), if opening.len() < DIALS_MAX => {
-                let Some((dial, by)) = dial else { return };
-                opening.spawn(carry_out(dial, by, Arc::clone(&names), Arc::clone(shared)));
+            dial = requests.recv(), if opening.len() < DIALS_MAX => {
+                let Some((dial, deadline)) = dial else { return };
+                opening.spawn(execute(dial, deadline, Arc::clone(&resolver), Arc::clone(shared)));
             }
             Some(_) = opening.join_next() => {}
         }
     }
 }
 
-/// Opens a connection, and tells the shard that wants it what came of that.
-async fn carry_out(Dial { link, address, shard, asking }: Dial, by: Instant, names: Arc<Names>, shared: Arc<Shared>) {
-    let opened = timeout_at(by.into(), open(&address, shard, by, &names)).await;
-    let opened =
-        opened.unwrap_or_else(|_| Err(too_slow())).and_then(|stream| shared.connection(stream, Some((link, &address))));
-    let message = opened.unwrap_or_else(|error| Message::NotDialled { link, why: format!("{address}: {error}") });
-    shared.tell(asking, message).await;
+/// Opens a connection, and reports the outcome to the requesting shard.
+async fn execute(
+    Dial { link, address, shard, requester }: Dial,
+    deadline: Instant,
+    resolver: Arc<Resolver>,
+    shared: Arc<Shared>,
+) {
+    let opened = timeout_at(deadline.into(), open(&address, shard, deadline, &resolver)).await;
+    let opened = opened
+        .unwrap_or_else(|_| Err(timed_out()))
+        .and_then(|stream| shared.connection(stream, Some((link, &address))));
+    let message = opened.unwrap_or_else(|error| Message::DialFailed { link, why: format!("{address}: {error}") });
+    shared.notify(requester, message).await;
 }
 
-/// A connection with its preamble sent.
-async fn open(address: &HostPort, shard: ShardId, by: Instant, names: &Names) -> io::Result<TcpStream> {
-    let addresses = names.look_up(address).await?;
-    let mut stream = connect(&addresses, by).await?;
+/// Connects and sends the preamble.
+async fn open(address: &HostPort, shard: ShardId, deadline: Instant, resolver: &Resolver) -> io::Result<TcpStream> {
+    let addresses = resolver.resolve(address).await?;
+    let mut stream = connect(&addresses, deadline).await?;
     stream.write_all(&preamble::of(shard)).await?;
     Ok(stream)
 }
 
-/// Tries one address after the other, each for its share of the time that is left.
-async fn connect(addresses: &[SocketAddr], by: Instant) -> io::Result<TcpStream> {
+/// Tries the addresses in order, each with an equal share of the remaining time.
+async fn connect(addresses: &[SocketAddr], deadline: Instant) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "its host name resolves to no address");
     for (tried, address) in addresses.iter().enumerate() {
-        let share = by.saturating_duration_since(Instant::now()) / (addresses.len() - tried) as u32;
+        let share = deadline.saturating_duration_since(Instant::now()) / (addresses.len() - tried) as u32;
         match timeout(share, TcpStream::connect(address)).await {
-            // On one machine a port that nobody listens on may be chosen for the connection's own end, which then meets itself.
+            // A TCP self-connection: the kernel chose the unused local destination port as the ephemeral source port.
             Ok(Ok(stream)) if stream.local_addr()? == *address => failure = io::ErrorKind::ConnectionRefused.into(),
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => failure = error,
-            Err(_) => failure = too_slow(),
+            Err(_) => failure = timed_out(),
         }
     }
     Err(failure)
 }
 
-fn too_slow() -> io::Error {
+fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("no response within {DIAL_MS} ms"))
 }
 
-/// How long an answer counts for which nobody waited any more.
-const LATE_ANSWER: Duration = Duration::from_millis(DIAL_MS);
-const _: () = assert!(PEER_PAUSE_MS_MAX < DIAL_MS, "whoever gave up asks again before that is over");
+/// How long the result of an abandoned lookup stays cached.
+const LATE_RESULT_TTL: Duration = Duration::from_millis(DIAL_MS);
+const _: () = assert!(PEER_PAUSE_MS_MAX < DIAL_MS, "a shard redials before the cached result expires");
 
-/// Looks names up, each once at a time: where nobody answers, a look-up lasts longer than those who asked for it wait, and holds a
-/// thread. Its answer is for whoever asks next, or nobody would ever get one while each takes so long.
+/// Resolves host names, with at most one lookup per name in flight. A slow lookup outlives its caller's deadline and
+/// occupies a thread. Its result is cached for the next caller, since otherwise a consistently slow resolver would fail
+/// every dial.
 #[derive(Default)]
-struct Names {
-    /// Who looks up an address has its lock. There are no more of them than nodes.
-    turns: Mutex<BTreeMap<HostPort, Turn>>,
+struct Resolver {
+    /// One lock per address, held during its lookup. There is at most one entry per node.
+    slots: Mutex<BTreeMap<HostPort, Slot>>,
 }
 
-/// With the last answer that came too late, and when.
-type Turn = Arc<tokio::sync::Mutex<Option<(Vec<SocketAddr>, Instant)>>>;
+/// Guards the last result that arrived after its caller's deadline, and its arrival time.
+type Slot = Arc<tokio::sync::Mutex<Option<(Vec<SocketAddr>, Instant)>>>;
 
-impl Names {
-    async fn look_up(&self, address: &HostPort) -> io::Result<Vec<SocketAddr>> {
+impl Resolver {
+    async fn resolve(&self, address: &HostPort) -> io::Result<Vec<SocketAddr>> {
         let (host, port) = (address.host.clone(), address.port);
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
-        self.ask(address, async move { lookup_host((host, port)).await.map(Iterator::collect) }).await
+        self.resolve_with(address, async move { lookup_host((host, port)).await.map(Iterator::collect) }).await
     }
 
-    /// Waits for its turn, and then for the answer, unless there is a late one.
-    async fn ask(
+    /// Waits for the address's lock. Then returns a fresh cached result, or runs `lookup`.
+    async fn resolve_with(
         &self,
         address: &HostPort,
-        answer: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
+        lookup: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
     ) -> io::Result<Vec<SocketAddr>> {
-        let mut turn = self.turn(address).lock_owned().await;
-        if let Some((addresses, came)) = &*turn
-            && came.elapsed() < LATE_ANSWER
+        let mut slot = self.slot(address).lock_owned().await;
+        if let Some((addresses, arrived)) = &*slot
+            && arrived.elapsed() < LATE_RESULT_TTL
         {
             return Ok(addresses.clone());
         }
-        let (told, heard) = oneshot::channel();
-        // A task, which has its turn until the look-up has ended, however long anybody waits for it.
+        let (sender, receiver) = oneshot::channel();
+        // The task holds the lock until the lookup ends, even if the caller gives up.
         tokio::spawn(async move {
-            if let Err(Ok(addresses)) = told.send(answer.await) {
-                *turn = Some((addresses, Instant::now()));
+            if let Err(Ok(addresses)) = sender.send(lookup.await) {
+                *slot = Some((addresses, Instant::now()));
             }
         });
-        heard.await.unwrap_or_else(|_| Err(io::Error::other("the host name lookup panicked")))
+        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the host name lookup panicked")))
     }
 
-    fn turn(&self, address: &HostPort) -> Turn {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.entry(address.clone()).or_default().clone()
+    fn slot(&self, address: &HostPort) -> Slot {
+        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        slots.entry(address.clone()).or_default().clone()
     }
 }
 
@@ -125,18 +132,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_that_comes_when_nobody_waits_any_more_is_for_who_asks_next() {
+    fn a_late_lookup_result_serves_the_next_caller() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
-            let (names, address) = (Names::default(), HostPort::parse("n1.test:7401").unwrap());
-            let (answer, is_answered) = oneshot::channel();
-            let slow = async move { is_answered.await.map_err(io::Error::other) };
-            assert!(timeout(Duration::from_millis(1), names.ask(&address, slow)).await.is_err(), "it has given up");
+            let (resolver, address) = (Resolver::default(), HostPort::parse("n1.test:7401").unwrap());
+            let (lookup, result) = oneshot::channel();
+            let slow = async move { result.await.map_err(io::Error::other) };
+            assert!(
+                timeout(Duration::from_millis(1), resolver.resolve_with(&address, slow)).await.is_err(),
+                "the first lookup times out"
+            );
             let found: SocketAddr = "10.0.0.1:7401".parse().unwrap();
-            answer.send(vec![found]).unwrap();
-            // The next look-up takes for ever.
-            let next = timeout(Duration::from_secs(20), names.ask(&address, std::future::pending())).await;
-            assert_eq!(next.expect("the answer is there").unwrap(), [found]);
+            lookup.send(vec![found]).unwrap();
+            // The next lookup never completes.
+            let next = timeout(Duration::from_secs(20), resolver.resolve_with(&address, std::future::pending())).await;
+            assert_eq!(next.expect("the result is cached").unwrap(), [found]);
         });
     }
 }

@@ -1,11 +1,13 @@
-//! Connections between the nodes of a cluster: one thread that takes those of other nodes and opens those that shards ask for. Each
-//! begins with a [preamble], which names the shard that is to have it; from there on it is that shard's, like a client's, TLS included.
+//! Peer connection setup: one thread that accepts connections from other nodes and opens those that shards request.
+//! Each starts with a [preamble] that names the target shard. That shard then owns the connection, including its TLS,
+//! as it does a client's.
 //!
-//! It lives longer than the shards: what they have begun with other nodes ends over these connections. Shards do not wait for it, and
-//! it decides nothing about who is on the other side.
+//! The thread outlives the shards, which need their peers until they have stopped. Shards never wait for it, and it
+//! does not authenticate the remote side.
 
-mod arrivals;
+mod accept;
 mod dial;
+mod limits;
 mod preamble;
 #[cfg(test)]
 mod tests;
@@ -24,30 +26,31 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::listen::{Bound, Listener, RateLimit};
-use crate::shard_loop::inbox::{InboxSender, Message};
+use crate::inbox::{InboxSender, Message};
+use crate::net::{BoundSocket, Listener, LogThrottle};
 use crate::status::NodeStatus;
 use crate::tls::Certificate;
+pub(crate) use limits::peer_connections_max;
 
-/// Connections to other nodes that are being opened at a time; as many more wait for their turn, and one beyond is refused.
+/// The maximum number of concurrent dials. As many again may be queued; further ones are rejected.
 const DIALS_MAX: usize = 256;
-/// How soon a message that found no room in a shard's inbox is tried again.
+/// The retry interval when a shard's inbox is full.
 const RETRY: Duration = Duration::from_millis(1);
 
-/// A connection that a shard wants.
+/// A shard's request for a peer connection.
 #[derive(Debug)]
 pub(crate) struct Dial {
     /// The node, and the connection's class.
     pub(crate) link: PeerLink,
-    /// Where it listens for others.
+    /// The node's peer address.
     pub(crate) address: HostPort,
-    /// The shard there that is to have the connection.
+    /// The target shard on that node.
     pub(crate) shard: ShardId,
-    /// The shard here that is told what comes of it.
-    pub(crate) asking: ShardId,
+    /// The local shard that receives the outcome.
+    pub(crate) requester: ShardId,
 }
 
-/// A shard's way to the thread.
+/// A shard's handle to the peer thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialler {
     dials: mpsc::Sender<(Dial, Instant)>,
@@ -55,10 +58,11 @@ pub(crate) struct Dialler {
 }
 
 impl Dialler {
-    /// Has a connection opened; the asking shard's inbox tells what comes of it, in time. An error is why nobody tries.
+    /// Requests a connection. The outcome arrives in the requesting shard's inbox by the deadline. Fails if the request
+    /// cannot be queued.
     pub(crate) fn dial(&self, dial: Dial) -> Result<(), String> {
-        let by = Instant::now() + Duration::from_millis(DIAL_MS);
-        self.dials.try_send((dial, by)).map_err(|error| match error {
+        let deadline = Instant::now() + Duration::from_millis(DIAL_MS);
+        self.dials.try_send((dial, deadline)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
                 format!("{DIALS_MAX} peer connections are being opened, and as many are queued")
             }
@@ -66,23 +70,23 @@ impl Dialler {
         })
     }
 
-    /// Tells that one more shard has recovered, which its status says already.
+    /// Signals that another shard has recovered. Its status must already show that.
     pub(crate) fn recovered(&self) {
         self.recovered.notify_one();
     }
 }
 
-/// What everything on the thread needs to know of the node.
+/// The state shared by the thread's tasks.
 struct Shared {
-    /// With one, nodes speak TLS.
+    /// If set, peer connections use TLS.
     tls: Option<Arc<Certificate>>,
     inboxes: Arc<[InboxSender]>,
     status: Arc<NodeStatus>,
-    refused: Mutex<RateLimit>,
+    refused: Mutex<LogThrottle>,
 }
 
 impl Shared {
-    /// What a shard is told of a connection that is open and has its preamble behind it.
+    /// The message that hands a connection to a shard, after its preamble.
     fn connection(&self, stream: TcpStream, dialled: Option<(PeerLink, &HostPort)>) -> io::Result<Message> {
         stream.set_nodelay(true)?;
         let (connection, peer) = (self.status.next_connection(), stream.peer_addr()?.to_string().into());
@@ -91,14 +95,14 @@ impl Shared {
         Ok(Message::Peer { connection, stream, listener, peer, dialled })
     }
 
-    /// How a connection is spoken on that came, or that leads to this address.
+    /// The listener properties of an accepted connection, or of one dialled to this address.
     fn listener(&self, dialled: Option<&HostPort>) -> io::Result<Listener> {
         let name = dialled.filter(|_| self.tls.is_some()).map(|address| ServerName::try_from(address.host.clone()));
         let dialled = name.transpose().map_err(|_| io::Error::other("the host name is not a valid TLS server name"))?;
-        Ok(Listener { is_for_nodes: true, tls: self.tls.clone(), dialled, ..Listener::default() })
+        Ok(Listener { is_peer: true, tls: self.tls.clone(), dialled, ..Listener::default() })
     }
 
-    /// Counts a connection that is closed because it is no node's, and tells of it.
+    /// Counts and logs a connection that is closed because it is not from a node.
     fn refuse(&self, peer: SocketAddr, why: &str) {
         self.status.peers_refused.fetch_add(1, Ordering::Relaxed);
         if let Some(more) = self.refused.lock().unwrap_or_else(PoisonError::into_inner).permit() {
@@ -106,8 +110,8 @@ impl Shared {
         }
     }
 
-    /// Tells a shard something as soon as its inbox has room; one that is gone is told nothing.
-    async fn tell(&self, shard: ShardId, mut message: Message) {
+    /// Sends a message as soon as the shard's inbox has space. Drops it if the shard has exited.
+    async fn notify(&self, shard: ShardId, mut message: Message) {
         while let Some(full) = self.inboxes[usize::from(shard.0)].try_send(message) {
             tokio::time::sleep(RETRY).await;
             message = full;
@@ -115,25 +119,26 @@ impl Shared {
     }
 }
 
-/// The thread.
+/// The handle of the peer thread.
 pub(crate) struct Peers {
     dialler: Dialler,
-    /// The thread ends when this is gone.
+    /// Dropping this stops the thread.
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Peers {
-    /// Starts the thread. Other nodes can connect once all shards have recovered. `on_failure` is told why it ended by itself.
+    /// Starts the thread. Peers can connect once all shards have recovered. `on_failure` is called if the thread exits
+    /// unexpectedly.
     pub(crate) fn start(
-        socket: Bound,
+        socket: BoundSocket,
         tls: Option<Arc<Certificate>>,
         inboxes: Arc<[InboxSender]>,
         status: Arc<NodeStatus>,
         on_failure: impl FnOnce(String) + Send + 'static,
     ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (dials, wanted) = mpsc::channel(DIALS_MAX);
+        let (dials, requests) = mpsc::channel(DIALS_MAX);
         let (stop, stopped) = oneshot::channel();
         let recovered = Arc::<Notify>::default();
         let shared = Arc::new(Shared { tls, inboxes, status, refused: Mutex::default() });
@@ -141,14 +146,14 @@ impl Peers {
         let thread = std::thread::Builder::new().name("peers".into()).spawn(move || {
             let work = async move {
                 tokio::select! {
-                    error = arrivals::serve(socket, &recovered, &shared) => Some(error.to_string()),
-                    () = dial::serve(wanted, &shared) => None,
+                    error = accept::serve(socket, &recovered, &shared) => Some(error.to_string()),
+                    () = dial::serve(requests, &shared) => None,
                     _ = stopped => None,
                 }
             };
-            // A task, so that a panic comes back as what it is.
+            // Run as a task, so that a panic is returned as an error.
             let end = runtime.block_on(runtime.spawn(work));
-            // Names that are still being looked up are not waited for.
+            // Do not wait for pending DNS lookups.
             runtime.shutdown_background();
             if let Some(failure) = end.unwrap_or_else(|panic| Some(panic.to_string())) {
                 on_failure(failure);
@@ -157,12 +162,12 @@ impl Peers {
         Ok(Self { dialler, stop, thread })
     }
 
-    /// For shards.
+    /// A handle for shards.
     pub(crate) fn dialler(&self) -> Dialler {
         self.dialler.clone()
     }
 
-    /// Ends the thread; its address is free when this returns.
+    /// Stops the thread. Its address is free on return.
     pub(crate) fn stop(self) {
         drop(self.stop);
         if self.thread.join().is_err() {

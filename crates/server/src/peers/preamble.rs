@@ -1,10 +1,10 @@
-//! The first eight bytes of a connection between nodes, from the side that opened it: six that say what it is, and the number of the
-//! shard that is to have it, little endian.
+//! The first eight bytes of a peer connection, sent by the dialling side: a six-byte magic, and the target shard's
+//! number in little endian.
 
 use lockgate_wire::ShardId;
 
 pub(super) const BYTES: usize = 8;
-/// As the length of a frame this is more than any has: a port for clients refuses it at once, and names the right one.
+/// Read as a frame length, this exceeds every limit, so a client port rejects it at once and names the correct port.
 const MAGIC: [u8; 6] = *b"lgpeer";
 
 pub(super) fn of(shard: ShardId) -> [u8; BYTES] {
@@ -13,7 +13,7 @@ pub(super) fn of(shard: ShardId) -> [u8; BYTES] {
     [a, b, c, d, e, f, low, high]
 }
 
-/// The shard; `None` if these are no node's first bytes.
+/// The target shard; `None` if the magic does not match.
 pub(super) fn read(bytes: [u8; BYTES]) -> Option<ShardId> {
     let [magic @ .., low, high] = bytes;
     (magic == MAGIC).then(|| ShardId(u16::from_le_bytes([low, high])))
@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_names_the_shard_and_is_nothing_else() {
+    fn the_preamble_round_trips_and_is_not_a_valid_frame() {
         assert_eq!(of(ShardId(0x0102)), *b"lgpeer\x02\x01");
         for shard in [0, 1, 255, 256, u16::MAX].map(ShardId) {
             assert_eq!(read(of(shard)), Some(shard));

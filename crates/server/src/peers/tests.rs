@@ -1,4 +1,4 @@
-//! Two nodes' threads over real sockets, with shards that only note what they are told.
+//! The peer threads of two nodes over real sockets, with plain inboxes in place of shards.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -7,23 +7,23 @@ use crossbeam_channel::Receiver;
 use lockgate_wire::proto::LinkClass;
 use lockgate_wire::{ConnectionId, NodeId};
 
-use super::arrivals::{PREAMBLE_MS, WAITING_MAX};
+use super::accept::{PREAMBLE_MS, WAITING_MAX};
 use super::*;
 use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
-use crate::shard_loop::inbox::inbox;
+use crate::inbox::inbox;
 
 const LINK: PeerLink = PeerLink { node: NodeId(7), class: LinkClass::Forward };
 
-/// How long a test waits for what must come; a bound, never a pause.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout for expected events. Tests never sleep for it.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Node {
     shards: Vec<Receiver<Message>>,
     status: Arc<NodeStatus>,
     peers: Peers,
     address: SocketAddr,
-    /// They wake nobody, but are there.
+    /// Only provide the inboxes' wake handles.
     _drivers: Vec<EpollDriver>,
 }
 
@@ -42,7 +42,7 @@ impl Node {
         let (inboxes, receivers): (Vec<_>, Vec<_>) =
             drivers.iter().map(|driver| inbox(driver.wake_handle(), 1024)).unzip();
         let status = Arc::new(NodeStatus::new(shards, 1));
-        let bound = Bound::new("127.0.0.1:0".parse().unwrap()).unwrap();
+        let bound = BoundSocket::new("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = bound.address;
         let peers = Peers::start(bound, None, inboxes.into(), status.clone(), |error| panic!("{error}")).unwrap();
         Self { shards: receivers, status, peers, address, _drivers: drivers }
@@ -55,18 +55,18 @@ impl Node {
         }
     }
 
-    fn dial(&self, asking: u16, address: &str, shard: u16) {
-        let (address, shard, asking) = (HostPort::parse(address).unwrap(), ShardId(shard), ShardId(asking));
-        self.peers.dialler().dial(Dial { link: LINK, address, shard, asking }).unwrap();
+    fn dial(&self, requester: u16, address: &str, shard: u16) {
+        let (address, shard, requester) = (HostPort::parse(address).unwrap(), ShardId(shard), ShardId(requester));
+        self.peers.dialler().dial(Dial { link: LINK, address, shard, requester }).unwrap();
     }
 
-    /// The next connection that a shard is given.
+    /// The next connection handed to a shard.
     fn connection(&self, shard: usize) -> (ConnectionId, TcpStream, Arc<str>, Option<PeerLink>) {
-        match self.shards[shard].recv_timeout(PATIENCE).unwrap() {
+        match self.shards[shard].recv_timeout(TIMEOUT).unwrap() {
             Message::Peer { connection, stream, peer, dialled, .. } => {
-                // As every driver does that waits in the kernel.
+                // Use blocking reads, as the `io_uring` driver does.
                 stream.set_nonblocking(false).unwrap();
-                stream.set_read_timeout(Some(PATIENCE)).unwrap();
+                stream.set_read_timeout(Some(TIMEOUT)).unwrap();
                 (connection, stream, peer, dialled)
             }
             other => panic!("{other:?}"),
@@ -74,8 +74,8 @@ impl Node {
     }
 
     fn why_not(&self, shard: usize) -> String {
-        match self.shards[shard].recv_timeout(PATIENCE).unwrap() {
-            Message::NotDialled { link: LINK, why } => why,
+        match self.shards[shard].recv_timeout(TIMEOUT).unwrap() {
+            Message::DialFailed { link: LINK, why } => why,
             other => panic!("{other:?}"),
         }
     }
@@ -87,11 +87,11 @@ impl Node {
 
 fn stranger(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream
 }
 
-/// Whether the other side ends the connection, in whatever way, without a word.
+/// Whether the remote side closes or resets the connection without sending data.
 fn is_closed(mut stream: &TcpStream) -> bool {
     match stream.read(&mut [0]) {
         Ok(count) => count == 0,
@@ -102,9 +102,9 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 #[test]
 fn a_connection_comes_to_the_shard_that_was_named_with_nothing_read_but_its_preamble() {
     let (one, other) = (Node::new(2), Node::new(3));
-    for (asking, named, expected) in [(1, 2, 2), (0, 0, 0), (1, 7, 1), (0, u16::MAX, 0)] {
-        one.dial(asking, &other.address.to_string(), named);
-        let (id, mut ours, peer, dialled) = one.connection(asking.into());
+    for (requester, named, expected) in [(1, 2, 2), (0, 0, 0), (1, 7, 1), (0, u16::MAX, 0)] {
+        one.dial(requester, &other.address.to_string(), named);
+        let (id, mut ours, peer, dialled) = one.connection(requester.into());
         assert_eq!((&*peer, dialled), (other.address.to_string().as_str(), Some(LINK)));
         ours.write_all(b"first").unwrap();
         let (other_id, mut theirs, peer, dialled) = other.connection(expected);
@@ -124,7 +124,7 @@ fn a_connection_comes_to_the_shard_that_was_named_with_nothing_read_but_its_prea
 }
 
 #[test]
-fn whoever_says_something_else_or_nothing_is_closed_in_time_and_holds_up_nobody() {
+fn a_missing_or_invalid_preamble_closes_only_that_connection() {
     let node = Node::new(1);
     let before = node.refused();
     let (silent, mut half) = (stranger(node.address), stranger(node.address));
@@ -137,7 +137,7 @@ fn whoever_says_something_else_or_nothing_is_closed_in_time_and_holds_up_nobody(
     node.connection(0);
     let begin = Instant::now();
     assert!(is_closed(&silent) && is_closed(&half));
-    assert!(begin.elapsed() < Duration::from_millis(PREAMBLE_MS) + PATIENCE / 2);
+    assert!(begin.elapsed() < Duration::from_millis(PREAMBLE_MS) + TIMEOUT / 2);
     while node.refused() < before + 3 {
         std::thread::yield_now();
     }
@@ -164,13 +164,13 @@ fn nodes_that_come_at_once_take_no_place_of_each_other() {
     let (inbox, shard) = inbox(driver.wake_handle(), 1024);
     status.shards[0].recovered.store(true, Ordering::Release);
     let shared = Arc::new(Shared { tls: None, inboxes: Arc::new([inbox]), status, refused: Mutex::default() });
-    let (bound, recovered) = (Bound::new("127.0.0.1:0".parse().unwrap()).unwrap(), Notify::new());
+    let (bound, recovered) = (BoundSocket::new("127.0.0.1:0".parse().unwrap()).unwrap(), Notify::new());
     let address = bound.address;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let mut serving = std::pin::pin!(arrivals::serve(bound, &recovered, &shared));
+        let mut serving = std::pin::pin!(accept::serve(bound, &recovered, &shared));
         assert!(tokio::time::timeout(RETRY, &mut serving).await.is_err(), "it listens");
-        // On the thread that takes them: all are there before it has taken one.
+        // Connect on the accepting thread, so that all connections are pending before the first is accepted.
         let come = |_| {
             let mut node = stranger(address);
             node.write_all(&preamble::of(ShardId(0))).unwrap();
@@ -184,7 +184,7 @@ fn nodes_that_come_at_once_take_no_place_of_each_other() {
         };
         tokio::select! {
             error = &mut serving => panic!("{error}"),
-            given = tokio::time::timeout(PATIENCE, all) => given.expect("the shard gets all of them"),
+            given = tokio::time::timeout(TIMEOUT, all) => given.expect("the shard gets all of them"),
         }
     });
 }
@@ -192,7 +192,7 @@ fn nodes_that_come_at_once_take_no_place_of_each_other() {
 #[test]
 fn a_shard_is_told_why_a_node_cannot_be_reached() {
     let node = Node::new(2);
-    let nobody = Bound::new("127.0.0.1:0".parse().unwrap()).unwrap();
+    let nobody = BoundSocket::new("127.0.0.1:0".parse().unwrap()).unwrap();
     node.dial(1, &nobody.address.to_string(), 0);
     let why = node.why_not(1);
     assert!(why.starts_with(&nobody.address.to_string()) && why.contains("refused"), "{why}");
@@ -207,7 +207,7 @@ fn a_shard_is_told_why_a_node_cannot_be_reached() {
 
 #[test]
 fn a_node_that_does_not_answer_is_given_up_in_time() {
-    // Its queue is full, and the kernel does not answer who comes then.
+    // With a full backlog, the kernel ignores further connection attempts.
     let deaf = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     deaf.bind(&"127.0.0.1:0".parse::<SocketAddr>().unwrap().into()).unwrap();
     deaf.listen(0).unwrap();
@@ -226,11 +226,15 @@ fn a_node_that_does_not_answer_is_given_up_in_time() {
 }
 
 #[test]
-fn nobody_is_asked_for_more_connections_at_a_time_than_can_be_opened() {
+fn the_dial_queue_is_bounded() {
     let (dials, _wanted) = mpsc::channel(DIALS_MAX);
     let dialler = Dialler { dials, recovered: Arc::default() };
-    let dial =
-        || Dial { link: LINK, address: HostPort::parse("127.0.0.1:1").unwrap(), shard: ShardId(0), asking: ShardId(0) };
+    let dial = || Dial {
+        link: LINK,
+        address: HostPort::parse("127.0.0.1:1").unwrap(),
+        shard: ShardId(0),
+        requester: ShardId(0),
+    };
     assert!((0..DIALS_MAX).all(|_| dialler.dial(dial()).is_ok()));
     assert!(dialler.dial(dial()).unwrap_err().contains(&format!("{DIALS_MAX} peer connections")));
 }
@@ -250,7 +254,7 @@ fn other_nodes_are_let_in_once_all_shards_have_recovered_and_not_after_the_stop(
     }
     let (waiting, begin) = (stranger(node.address), Instant::now());
     node.peers.stop();
-    assert!(begin.elapsed() < Duration::from_millis(PREAMBLE_MS) / 2, "nobody is waited for");
+    assert!(begin.elapsed() < Duration::from_millis(PREAMBLE_MS) / 2, "pending connections do not delay the stop");
     assert!(is_closed(&waiting));
     TcpListener::bind(node.address).expect("the address is free");
     other.peers.stop();

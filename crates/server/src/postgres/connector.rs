@@ -11,7 +11,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::connection::Connection;
 use super::error::{Error, within};
 use super::tls;
-use super::url::{Endpoint, Url, UrlSource};
+use crate::config::postgres_url::{Endpoint, Url, UrlSource};
 
 /// The deadlines of the TCP connection and of the whole handshake, unless the URL has a `connect_timeout`.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);

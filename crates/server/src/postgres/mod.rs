@@ -6,7 +6,6 @@ mod error;
 mod schema;
 mod statements;
 mod tls;
-mod url;
 mod verifier;
 
 use std::io;
@@ -20,9 +19,9 @@ use self::connection::Connection;
 use self::connector::Connector;
 use self::error::{Error, within};
 pub use self::schema::ScratchSchema;
-pub use self::url::UrlSource;
+pub use crate::config::UrlSource;
 use crate::cpus::Placement;
-use crate::shard_loop::inbox::{InboxSender, Message};
+use crate::inbox::{InboxSender, Message};
 
 const THREAD: &str = "postgres";
 /// The deadline of a small request.
@@ -54,7 +53,7 @@ impl Database {
         Ok(Self(sender))
     }
 
-    /// The engine has one request in flight, so there is always room.
+    /// The engine has at most one request in flight, so the channel is never full.
     pub(crate) fn send(&self, request: Request) {
         drop(self.0.try_send(request));
     }

@@ -8,9 +8,9 @@ use tokio_postgres::Client;
 use super::connection::{Connection, begin};
 use super::connector::Connector;
 use super::error::{Error, within};
-use super::url::{UrlSource, split_query};
 use crate::config::Secret;
-use crate::data_dir::random;
+use crate::config::postgres_url::{UrlSource, split_query};
+use crate::random::random;
 
 /// Migration N leads to version N, and is never edited once released. One that older builds cannot work with must raise
 /// `oldest_compatible`.

@@ -13,8 +13,8 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 use x509_parser::parse_x509_certificate;
 
-use super::url::{ClientFiles, Url};
 use super::verifier::{Rejection, Verifier};
+use crate::config::postgres_url::{ClientFiles, Url};
 
 const MAX_PEM_BYTES: u64 = 4 << 20;
 

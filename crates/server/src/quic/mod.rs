@@ -1,9 +1,9 @@
-//! QUIC for clients: one thread that hands each stream to a shard as one end of a socket pair. There it is a connection like
-//! any other, with every bound and rule of those; here bytes are carried, and nothing is known of what they mean.
+//! QUIC for clients: one thread that hands each stream to a shard as one end of a socket pair. The shard treats it as
+//! an ordinary connection, with all the usual limits. This thread only relays bytes and does not interpret them.
 //!
-//! The thread may wait for shards; no shard waits for it.
+//! The thread may wait for shards, but no shard waits for it.
 
-mod door;
+mod endpoint;
 mod refusal;
 mod relay;
 
@@ -18,66 +18,68 @@ use lockgate_engine::Limits;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::driver::way_in::Refused;
-use crate::listen::{Entrance, Listener};
+use crate::accept::Admission;
+use crate::driver::handshake::Refused;
+use crate::net::Listener;
 use crate::status::NodeStatus;
 use crate::tls::Certificate;
-use door::Door;
+use endpoint::QuicEndpoint;
 
-/// An address where QUIC is served.
-pub(crate) struct Served {
+/// A bound address on which to serve QUIC.
+pub(crate) struct QuicSocket {
     pub(crate) socket: UdpSocket,
     pub(crate) certificate: Arc<Certificate>,
-    /// What its streams have in common as connections.
+    /// The listener properties of its streams.
     pub(crate) listener: Arc<Listener>,
 }
 
-/// What the thread needs to know of the node.
+/// The state shared by the thread's tasks.
 pub(crate) struct Shared {
-    pub(crate) entrance: Arc<Entrance>,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) status: Arc<NodeStatus>,
-    /// The engine's, as they were configured.
+    /// The engine's limits, as configured at startup.
     pub(crate) limits: Limits,
-    /// Connections of the node; one more is refused.
+    /// The maximum number of QUIC connections of the node.
     pub(crate) connections_max: usize,
 }
 
-/// The thread.
+/// The handle of the QUIC thread.
 pub(crate) struct Quic {
-    /// Once there is a time, nobody is let in any more, and by then everything is closed.
-    until: watch::Sender<Option<Instant>>,
+    /// The shutdown deadline. Once it is set, no connections are admitted; when it passes, all are closed.
+    deadline: watch::Sender<Option<Instant>>,
     thread: JoinHandle<()>,
 }
 
 impl Quic {
-    /// Starts serving. `on_end` is told when the thread is about to end, and what failed if it was not told to.
+    /// Starts serving. `on_end` is called just before the thread exits, with the failure if the exit was not requested.
     pub(crate) fn start(
-        served: Vec<Served>,
+        sockets: Vec<QuicSocket>,
         shared: Shared,
         on_end: impl FnOnce(Option<String>) + Send + 'static,
     ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let context = runtime.enter();
         let shared = Arc::new(shared);
-        let doors: io::Result<Vec<Door>> = served.into_iter().map(|one| Door::new(one, Arc::clone(&shared))).collect();
-        let doors = doors?;
+        let endpoints: io::Result<Vec<QuicEndpoint>> =
+            sockets.into_iter().map(|one| QuicEndpoint::new(one, Arc::clone(&shared))).collect();
+        let endpoints = endpoints?;
         drop(context);
-        let (until, told) = watch::channel(None);
+        let (deadline, receiver) = watch::channel(None);
         let thread = std::thread::Builder::new().name("quic".into()).spawn(move || {
-            // A task, so that a panic comes back as what it is.
-            let end = runtime.block_on(runtime.spawn(serve(doors, told)));
+            // Run as a task, so that a panic is returned as an error.
+            let end = runtime.block_on(runtime.spawn(serve(endpoints, receiver)));
             on_end(end.unwrap_or_else(|panic| Some(panic.to_string())));
         })?;
-        Ok(Self { until, thread })
+        Ok(Self { deadline, thread })
     }
 
-    /// Lets nobody in any more. What is open ends when its shards have closed it and its client has everything, and at this
-    /// time whatever is missing. A later call may bring the time forward.
-    pub(crate) fn end_by(&self, time: Instant) {
-        self.until.send_replace(Some(time));
+    /// Stops admitting connections. Each stream ends when its shard has closed it and its client has received
+    /// everything, or else at this deadline. A later call may bring the deadline forward.
+    pub(crate) fn shut_down_by(&self, time: Instant) {
+        self.deadline.send_replace(Some(time));
     }
 
-    /// Waits for the thread, which has told that it ends.
+    /// Joins the thread. Call it after `on_end` has been called.
     pub(crate) fn join(self) {
         if self.thread.join().is_err() {
             tracing::error!("the QUIC thread panicked");
@@ -85,10 +87,10 @@ impl Quic {
     }
 }
 
-/// Serves at all addresses until told to end. Gives what ended one of them before.
-async fn serve(doors: Vec<Door>, until: watch::Receiver<Option<Instant>>) -> Option<String> {
+/// Serves all endpoints until shutdown. Returns the failure of an endpoint that stopped earlier.
+async fn serve(endpoints: Vec<QuicEndpoint>, deadline: watch::Receiver<Option<Instant>>) -> Option<String> {
     let mut open: JoinSet<Result<(), String>> =
-        doors.into_iter().map(|door| Arc::new(door).serve(until.clone())).collect();
+        endpoints.into_iter().map(|endpoint| Arc::new(endpoint).serve(deadline.clone())).collect();
     while let Some(ended) = open.join_next().await {
         match ended {
             Ok(Ok(())) => {}
@@ -99,37 +101,37 @@ async fn serve(doors: Vec<Door>, until: watch::Receiver<Option<Instant>>) -> Opt
     None
 }
 
-/// Comes back once an end is set.
-async fn is_to_end(until: &mut watch::Receiver<Option<Instant>>) {
-    // Whoever could set one is gone only with the node.
-    drop(until.wait_for(Option::is_some).await);
+/// Returns once a shutdown deadline is set.
+async fn shutdown_requested(deadline: &mut watch::Receiver<Option<Instant>>) {
+    // The sender is dropped only with the node.
+    drop(deadline.wait_for(Option::is_some).await);
 }
 
 impl Shared {
-    /// A time of the engine's limits, as the cluster has set it or else as it was configured.
+    /// A timeout from the engine's limits: the cluster's runtime setting, or else the configured value.
     fn time(&self, ms: fn(&Limits) -> u64) -> Duration {
         let set = self.status.settings.load();
         Duration::from_millis(ms(set.as_ref().map_or(&self.limits, |node| &node.limits)))
     }
 
-    /// Counts a connection that did not come to have streams, and tells why.
+    /// Counts and logs a connection that failed its handshake.
     fn refused(&self, peer: SocketAddr, refused: Refused) {
-        let error = self.status.quic_ways_in.lock().unwrap_or_else(PoisonError::into_inner).refuse(refused);
+        let error = self.status.quic_transports.lock().unwrap_or_else(PoisonError::into_inner).refuse(refused);
         tracing::info!("QUIC connection from {peer} closed: {error}");
     }
 }
 
-/// Counts one more for as long as it lives.
-struct Counted(Arc<Shared>, fn(&Shared) -> &AtomicUsize);
+/// A guard that increments a counter for its lifetime.
+struct CountGuard(Arc<Shared>, fn(&Shared) -> &AtomicUsize);
 
-impl Counted {
+impl CountGuard {
     fn new(shared: &Arc<Shared>, counter: fn(&Shared) -> &AtomicUsize) -> Self {
         counter(shared).fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(shared), counter)
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountGuard {
     fn drop(&mut self) {
         self.1(&self.0).fetch_sub(1, Ordering::Relaxed);
     }

@@ -1,27 +1,27 @@
-//! Why a client did not get a connection by QUIC, in the words and under the reasons of TLS.
+//! Maps QUIC handshake failures to the reasons and messages used for TLS.
 
 use lockgate_wire::frame::FrameError;
 use quinn::{ConnectionError, TransportErrorCode};
 use rustls::{AlertDescription, Error};
 
-use crate::driver::tls::{Other, objection, refused};
-use crate::driver::way_in::{Refusal, Refused};
+use crate::driver::handshake::{Refusal, Refused};
+use crate::driver::tls::{Remote, certificate_alert, refused};
 
-/// Errors of QUIC from here on are alerts of TLS.
+/// QUIC error codes from this value up carry TLS alerts.
 const ALERTS: u64 = 0x100;
 
 pub(super) fn of(error: &ConnectionError) -> Refused {
     match error {
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
-            Some(alert) => refused(Error::AlertReceived(alert), Other::Client),
+            Some(alert) => refused(Error::AlertReceived(alert), Remote::Client),
             None => broken(&format!("the client aborted the handshake: {close}")),
         },
         ConnectionError::TransportError(found) => match alert(found.code) {
-            Some(AlertDescription::CertificateRequired) => refused(Error::NoCertificatesPresented, Other::Client),
+            Some(AlertDescription::CertificateRequired) => refused(Error::NoCertificatesPresented, Remote::Client),
             Some(AlertDescription::NoApplicationProtocol) => {
                 broken("the client did not offer the ALPN protocol lockgate")
             }
-            Some(alert) if objection(alert).is_some() => Refused::new(
+            Some(alert) if certificate_alert(alert).is_some() => Refused::new(
                 Refusal::ClientCertificate,
                 FrameError::Handshake(format!("TLS: the client's certificate was rejected: {}", found.reason)),
             ),
@@ -31,7 +31,7 @@ pub(super) fn of(error: &ConnectionError) -> Refused {
     }
 }
 
-pub(super) fn too_slow() -> Refused {
+pub(super) fn timed_out() -> Refused {
     broken("the handshake timed out (sessions.hello_timeout)")
 }
 

@@ -1,5 +1,5 @@
-//! The bytes of one stream, to a shard's socket and back. Whoever does not take them makes the other side wait: what is in
-//! between has the bounds of QUIC's windows and of the socket.
+//! Relays one stream's bytes to and from a shard's socket. Backpressure is end to end: only QUIC's windows and the
+//! socket's buffers hold data in between.
 
 use std::io;
 use std::time::Duration;
@@ -11,38 +11,39 @@ use tokio::net::unix::{ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
 use super::Shared;
-use crate::paired_stream::PairedStream;
+use crate::accept::PairedStream;
 
-/// The error of a stream that ends before its client has all of it, or that got no connection at all.
+/// The reset code for a stream that ends before its client has received everything, or that was not admitted.
 pub(super) const CUT_OFF: VarInt = VarInt::from_u32(1);
-/// Bytes taken at once; a stream that waits for its client holds as many, and one that idles none.
+/// The size of one read. A stream blocked on its client holds this much, and an idle one nothing.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Ends when the shard has closed the connection and the client has everything, or when the client is lost.
+/// Returns when the shard has closed the connection and the client has received everything, or when the client is lost.
 pub(super) async fn relay(
     shared: &Shared,
     mut to_client: SendStream,
     mut from_client: RecvStream,
     mut pair: PairedStream,
 ) {
-    let patience = || shared.time(|limits| limits.send_stall_ms);
+    let time_limit = || shared.time(|limits| limits.send_stall_ms);
     let (from_shard, to_shard) = pair.socket.split();
     let is_whole = tokio::select! {
-        () = inwards(&mut from_client, to_shard) => false,
-        is_whole = outwards(from_shard, &mut to_client, patience) => is_whole,
+        () = relay_inbound(&mut from_client, to_shard) => false,
+        is_whole = relay_outbound(from_shard, &mut to_client, time_limit) => is_whole,
     };
-    // The shard waits for this, whatever the client still has to take. The client is told to send no more when it has that:
-    // it could give up on what it was sent last.
+    // Close the socket now, because the shard waits for that regardless of the client. The receiving stream is stopped
+    // only after delivery, since a client could otherwise abandon the last data.
     drop(pair);
-    let arrived = is_whole && to_client.finish().is_ok() && timeout(patience(), to_client.stopped()).await.is_ok();
+    let arrived = is_whole && to_client.finish().is_ok() && timeout(time_limit(), to_client.stopped()).await.is_ok();
     if !arrived {
-        // Fails only when nobody is left to be told.
+        // Fails only if the stream is already closed.
         drop(to_client.reset(CUT_OFF));
     }
 }
 
-/// Comes back when the client is lost. After an orderly end only the other direction goes on.
-async fn inwards(from_client: &mut RecvStream, mut to_shard: WriteHalf<'_>) {
+/// Relays from the client to the shard. Returns only if the client is lost; after a clean end, the other direction
+/// continues.
+async fn relay_inbound(from_client: &mut RecvStream, mut to_shard: WriteHalf<'_>) {
     loop {
         let Ok(read) = from_client.read_chunk(READ_BYTES, true).await else { return };
         let Some(chunk) = read else { break };
@@ -50,19 +51,25 @@ async fn inwards(from_client: &mut RecvStream, mut to_shard: WriteHalf<'_>) {
             break;
         }
     }
-    // Fails if the shard has closed, which the other direction finds out behind the last bytes.
+    // Fails if the shard has closed, which the other direction detects after the last bytes.
     drop(to_shard.shutdown().await);
     std::future::pending().await
 }
 
-/// Comes back with true when the shard has closed, with false when the client takes nothing for too long or wants nothing.
-async fn outwards(from_shard: ReadHalf<'_>, to_client: &mut SendStream, patience: impl Fn() -> Duration) -> bool {
+/// Relays from the shard to the client. Returns `true` when the shard has closed, and `false` if the client stalls or
+/// stops the stream.
+async fn relay_outbound(
+    from_shard: ReadHalf<'_>,
+    to_client: &mut SendStream,
+    time_limit: impl Fn() -> Duration,
+) -> bool {
     while let Some(bytes) = read(&from_shard).await {
         let mut rest = [bytes];
         while !rest[0].is_empty() {
-            match timeout(patience(), to_client.write_chunks(&mut rest)).await {
+            match timeout(time_limit(), to_client.write_chunks(&mut rest)).await {
                 Ok(Ok(_)) => {}
-                // What it had sent before still goes to the shard. That comes to its end, or finds out.
+                // Data already received from the client still goes to the shard. The inbound half then finishes or
+                // detects the loss.
                 Ok(Err(WriteError::ConnectionLost(_))) => break,
                 _ => return false,
             }
@@ -71,8 +78,8 @@ async fn outwards(from_shard: ReadHalf<'_>, to_client: &mut SendStream, patience
     true
 }
 
-/// What the shard has sent, in memory of just its size. `None` at the end; one that left something unread ends with an
-/// error, and nothing follows that either.
+/// Reads from the shard into an allocation of the exact size. `None` at EOF, or on the error caused by a shard that
+/// closes with unread input.
 async fn read(from_shard: &ReadHalf<'_>) -> Option<Bytes> {
     loop {
         from_shard.readable().await.ok()?;

@@ -1,4 +1,4 @@
-//! The way in for clients: its addresses are held from the beginning of a start and opened at its end.
+//! The client listeners. Their addresses are bound when startup begins, and accept connections when it completes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,64 +8,65 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::supervise::{Event, Node};
 use super::{Failure, ServerError};
+use crate::accept::{AcceptLimits, Acceptor, Admission};
 use crate::admin::AdminSettings;
 use crate::config::Config;
-use crate::listen::{AcceptLimits, Acceptor, Bound, Entrance, Listener};
-use crate::quic::{Quic, Served, Shared};
+use crate::net::{BoundSocket, Listener};
+use crate::quic::{Quic, QuicSocket, Shared};
 use crate::status::Phase;
 use crate::tls::Certificate;
 
-/// Descriptors of a shard for its poll, its waker, its journals and files on their way from one name to another.
+/// Descriptors reserved per shard: its poller, its waker, its journals, and files being renamed.
 const DESCRIPTORS_PER_SHARD: usize = 16;
-/// Descriptors of everything else: listeners, the lock, standard streams.
+/// Descriptors reserved for listeners, the lock and the standard streams.
 const OTHER_DESCRIPTORS: usize = 64;
 
-/// See the module.
-pub(super) struct Door {
-    /// One for each listener of the configuration, in its order.
-    sockets: Vec<Bound>,
+/// The bound sockets of the client listeners, and their certificate.
+pub(super) struct ClientListeners {
+    /// One per configured listener, in the same order.
+    sockets: Vec<BoundSocket>,
     pub(super) tls: Option<Arc<Certificate>>,
 }
 
-impl Door {
-    /// Takes the addresses, and reads the certificate. Nobody can connect.
-    pub(super) fn hold(config: &Config) -> Result<Self, ServerError> {
+impl ClientListeners {
+    /// Binds the addresses and loads the certificate. Clients cannot connect yet.
+    pub(super) fn bind(config: &Config) -> Result<Self, ServerError> {
         let tls = config.tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?.map(Arc::new);
         let mut sockets = Vec::new();
         for one in &config.listeners {
             let bound = bind("clients", one.bind)?;
-            let (what, address) = ("QUIC clients (UDP)", bound.address);
+            let (purpose, address) = ("QUIC clients (UDP)", bound.address);
             let bound = if one.quic { bound.with_udp() } else { Ok(bound) };
-            sockets.push(bound.map_err(|error| ServerError::Bind { what, address, error })?);
+            sockets.push(bound.map_err(|error| ServerError::Bind { what: purpose, address, error })?);
         }
         Ok(Self { sockets, tls })
     }
 
-    /// Where each listener of the configuration listens.
+    /// The bound address of each configured listener.
     pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         self.sockets.iter().map(|bound| bound.address)
     }
 
-    /// Where clients connect first of all.
+    /// The address of the default listener.
     pub(super) fn address(&self) -> SocketAddr {
         self.sockets[0].address
     }
 }
 
-pub(super) fn bind(what: &'static str, address: SocketAddr) -> Result<Bound, ServerError> {
-    Bound::new(address).map_err(|error| ServerError::Bind { what, address, error })
+pub(super) fn bind(purpose: &'static str, address: SocketAddr) -> Result<BoundSocket, ServerError> {
+    BoundSocket::new(address).map_err(|error| ServerError::Bind { what: purpose, address, error })
 }
 
 impl Node {
-    /// Opens the door.
-    pub(super) fn let_clients_in(
+    /// Starts accepting clients, and marks the node ready.
+    pub(super) fn accept_clients(
         &mut self,
-        door: Door,
+        client_listeners: ClientListeners,
         config: &Config,
         events: &Sender<Event>,
     ) -> Result<(), ServerError> {
-        let told = events.clone();
-        let on_failure = move |error: std::io::Error| drop(told.send(Event::Failed(Failure::of("acceptor", error))));
+        let sender = events.clone();
+        let on_failure = move |error: std::io::Error| drop(sender.send(Event::Failed(Failure::of("acceptor", error))));
         let (node, node_min) = descriptors_for_connections(self.data.disk.max_open_files(), config);
         let limits = AcceptLimits {
             skip_zero: config.skip_zero_for_clients,
@@ -74,7 +75,7 @@ impl Node {
             node_min,
         };
         let (mut sockets, mut by_quic) = (Vec::new(), Vec::new());
-        for (mut bound, one) in door.sockets.into_iter().zip(&config.listeners) {
+        for (mut bound, one) in client_listeners.sockets.into_iter().zip(&config.listeners) {
             let address = bound.address;
             if !one.tls && !address.ip().is_loopback() {
                 tracing::warn!(
@@ -83,7 +84,7 @@ impl Node {
                 );
             }
             let (name, endpoints): (Arc<str>, Arc<[String]>) = (one.name.as_str().into(), one.advertise.clone().into());
-            if let Some((socket, certificate)) = bound.udp.take().zip(door.tls.clone()) {
+            if let Some((socket, certificate)) = bound.udp.take().zip(client_listeners.tls.clone()) {
                 let (name, endpoints) = (name.clone(), endpoints.clone());
                 let listener = Listener {
                     name,
@@ -92,12 +93,12 @@ impl Node {
                     over_quic: true,
                     ..Listener::default()
                 };
-                by_quic.push(Served { socket, certificate, listener: Arc::new(listener) });
+                by_quic.push(QuicSocket { socket, certificate, listener: Arc::new(listener) });
             }
             let listener = Listener {
                 name,
                 endpoints,
-                tls: door.tls.clone().filter(|_| one.tls),
+                tls: client_listeners.tls.clone().filter(|_| one.tls),
                 origins: config.websocket_origins.clone(),
                 excluded: one.excluded.clone(),
                 kafka: config.kafka,
@@ -108,16 +109,16 @@ impl Node {
             tracing::info!(listener = one.name, %address, tls = one.tls, quic = one.quic, "listening for clients");
             sockets.push((socket, Arc::new(listener)));
         }
-        let entrance = Arc::new(Entrance::new(self.inboxes.clone(), self.status.clone(), limits));
-        self.admin.open_api(entrance.clone());
-        let acceptor = Acceptor::start(sockets, entrance.clone(), on_failure);
+        let admission = Arc::new(Admission::new(self.inboxes.clone(), self.status.clone(), limits));
+        self.admin.open_api(admission.clone());
+        let acceptor = Acceptor::start(sockets, admission.clone(), on_failure);
         self.acceptor = Some(acceptor.map_err(|error| Failure::of("acceptor", error))?);
         if !by_quic.is_empty() {
             let (limits, connections_max) = (config.limits.clone(), config.quic_connections);
-            let shared = Shared { entrance, status: self.status.clone(), limits, connections_max };
-            let told = events.clone();
-            // The supervisor is gone only when it has waited long enough for this.
-            let on_end = move |failure| drop(told.send(Event::QuicEnded(failure)));
+            let shared = Shared { admission, status: self.status.clone(), limits, connections_max };
+            let sender = events.clone();
+            // Sending fails only if the supervisor has stopped waiting for this thread.
+            let on_end = move |failure| drop(sender.send(Event::QuicEnded(failure)));
             self.quic = Some(Quic::start(by_quic, shared, on_end).map_err(|error| Failure::of("quic", error))?);
         }
         self.status.enter(Phase::Ready);
@@ -125,8 +126,8 @@ impl Node {
     }
 }
 
-/// Takes as many descriptors as the machine lets this process have.
-pub(super) fn take_descriptors() {
+/// Raises the soft limit on open files to the hard limit.
+pub(super) fn raise_open_file_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })

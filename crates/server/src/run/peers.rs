@@ -1,5 +1,5 @@
-//! The way in for other nodes: its address is held from the beginning of a start, and opened as soon as the shards have recovered.
-//! What they begin may need the others.
+//! The peer listener. Its address is bound when startup begins, and accepts connections as soon as the shards have
+//! recovered, because they may need other nodes to become ready.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,33 +10,34 @@ use crossbeam_channel::Sender;
 use lockgate_engine::{Exposure, Features, MemberSettings, PeerSettings, Standing};
 use lockgate_wire::{HostPort, NodeId};
 
-use super::clients::{Door, bind};
+use super::clients::{ClientListeners, bind};
 use super::supervise::{Event, Node};
 use super::{Failure, ServerError};
 use crate::cluster_key::ClusterKey;
 use crate::config::{Backend, ClusterConfig, Config, ListenerConfig, is_loopback};
-use crate::data_dir::{Entry, Identity};
-use crate::listen::Bound;
+use crate::data_dir::{BootstrapMode, Identity};
+use crate::net::BoundSocket;
 use crate::peers::{Dialler, Peers};
 use crate::tls::Certificate;
 
-/// See the module.
-pub(super) struct Gate {
-    socket: Bound,
+/// The bound peer socket, with the node's credentials and membership settings.
+pub(super) struct PeerListener {
+    socket: BoundSocket,
     key: ClusterKey,
     tls: Option<Arc<Certificate>>,
     nodes: BTreeMap<NodeId, HostPort>,
-    /// Where clients of each listener reach this node.
+    /// The advertised addresses of each client listener.
     listeners: BTreeMap<String, Vec<String>>,
     zone: String,
     exposure: Exposure,
-    entry: Entry,
+    entry: BootstrapMode,
     member: MemberSettings,
 }
 
-impl Gate {
-    /// Takes the address, and reads the cluster's secret and the node's certificate. Nobody can connect. `None`: the node stands alone.
-    pub(super) fn hold(config: &Config, door: &Door) -> Result<Option<Self>, ServerError> {
+impl PeerListener {
+    /// Binds the address, and loads the cluster secret and the peer certificate. Peers cannot connect yet. `None` for a
+    /// standalone node.
+    pub(super) fn bind(config: &Config, client_listeners: &ClientListeners) -> Result<Option<Self>, ServerError> {
         let Some(cluster @ ClusterConfig { peer_listen, nodes, secret_file, tls, zone, is_private, entry, .. }) =
             &config.cluster
         else {
@@ -47,9 +48,12 @@ impl Gate {
         let tls = tls.as_ref().map(Certificate::load).transpose().map_err(ServerError::Tls)?.map(Arc::new);
         let socket = bind("other nodes", *peer_listen)?;
         let own = &cluster.peer_address;
-        if cluster.may_be_missed() {
-            let hint =
-                if *entry == Entry::Founder { ". To join a running cluster instead, add --peer-advertise" } else { "" };
+        if cluster.may_be_unreachable() {
+            let hint = if *entry == BootstrapMode::Founder {
+                ". To join a running cluster instead, add --peer-advertise"
+            } else {
+                ""
+            };
             tracing::warn!(
                 "other nodes connect to this node at {own}, but it listens on {peer_listen} (peer.listen); they cannot \
                  reach it unless their connections are forwarded{hint}"
@@ -61,7 +65,7 @@ impl Gate {
                  peer.tls.ca_file, or use a private network"
             );
         }
-        let ways = config.listeners.iter().zip(door.addresses()).map(|(listener, bound)| {
+        let advertised = config.listeners.iter().zip(client_listeners.addresses()).map(|(listener, bound)| {
             // The engine withholds these addresses.
             if *is_private && !listener.is_internal {
                 if !listener.advertise.is_empty() {
@@ -73,7 +77,7 @@ impl Gate {
                 }
                 return (listener.name.clone(), Vec::new());
             }
-            let reached = reached_at(listener, bound, own).unwrap_or_else(|problem| {
+            let reached = advertised_addresses(listener, bound, own).unwrap_or_else(|problem| {
                 tracing::warn!("{problem}");
                 Vec::new()
             });
@@ -91,10 +95,20 @@ impl Gate {
             is_clone: false,
             uses_database: config.metadata != Backend::Raft,
         };
-        Ok(Some(Self { socket, key, tls, nodes, listeners: ways.collect(), zone, exposure, entry: *entry, member }))
+        Ok(Some(Self {
+            socket,
+            key,
+            tls,
+            nodes,
+            listeners: advertised.collect(),
+            zone,
+            exposure,
+            entry: *entry,
+            member,
+        }))
     }
 
-    pub(super) fn cluster(&self) -> (&ClusterKey, Entry) {
+    pub(super) fn cluster(&self) -> (&ClusterKey, BootstrapMode) {
         (&self.key, self.entry)
     }
 
@@ -108,19 +122,19 @@ impl Gate {
 }
 
 impl Node {
-    /// Starts what connects this node with others. Gives what shards are told of them, and by what they reach them.
-    pub(super) fn meet_others(
+    /// Starts the peer thread. Returns the shards' peer settings and their dialler.
+    pub(super) fn start_peers(
         &mut self,
-        Gate { socket, key, tls, nodes, listeners, zone, exposure, member, .. }: Gate,
+        PeerListener { socket, key, tls, nodes, listeners, zone, exposure, member, .. }: PeerListener,
         events: &Sender<Event>,
     ) -> Result<(PeerSettings, Dialler), ServerError> {
         for (node, address) in nodes.iter().filter(|(node, _)| **node != self.data.identity.node) {
-            let words = format!("node {node} at {address} has not responded yet");
-            self.status.note_peer(*node, Standing::Away, words);
+            let message = format!("node {node} at {address} has not responded yet");
+            self.status.record_peer(*node, Standing::Away, message);
         }
         // The engine reports on a seed under the id of its link.
         for (link, address) in (0..).map(|index| NodeId(u32::MAX - index)).zip(&member.seeds) {
-            self.status.note_peer(link, Standing::Away, format!("the member at {address} has not responded yet"));
+            self.status.record_peer(link, Standing::Away, format!("the member at {address} has not responded yet"));
         }
         self.status.cluster_size.store(nodes.len().max(1), Ordering::Relaxed);
         let Identity { journal_cluster, is_clone, .. } = self.data.identity;
@@ -128,16 +142,16 @@ impl Node {
         let (disk, starts) = (self.data.identity.disk, self.data.identity.starts.clone());
         let (secret, features) = (key.secret, Features::OWN);
         let settings = PeerSettings { nodes, secret, disk, starts, listeners, zone, features, exposure, member };
-        let told = events.clone();
-        let on_failure = move |error| drop(told.send(Event::Failed(Failure::of("connections between nodes", error))));
+        let sender = events.clone();
+        let on_failure = move |error| drop(sender.send(Event::Failed(Failure::of("connections between nodes", error))));
         let peers = Peers::start(socket, tls, self.inboxes.clone(), self.status.clone(), on_failure);
         let peers = self.peers.insert(peers.map_err(ServerError::Thread)?);
         Ok((settings, peers.dialler()))
     }
 }
 
-/// Where clients that other nodes send to this listener reach it. An error is why they cannot.
-fn reached_at(listener: &ListenerConfig, bound: SocketAddr, own: &HostPort) -> Result<Vec<String>, String> {
+/// The addresses to which other nodes redirect this listener's clients, or the reason why they cannot.
+fn advertised_addresses(listener: &ListenerConfig, bound: SocketAddr, own: &HostPort) -> Result<Vec<String>, String> {
     if !listener.advertise.is_empty() {
         return Ok(listener.advertise.clone());
     }
@@ -161,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_sent_to_what_is_advertised_or_bound_and_never_to_what_is_no_address() {
+    fn redirects_use_the_advertised_or_a_routable_bound_address() {
         let reached = |name: &str, advertise: &[&str], bound: &str, own: &str| {
             let advertise = advertise.iter().map(|text| (*text).to_owned()).collect();
             let bound: SocketAddr = bound.parse().unwrap();
@@ -174,7 +188,7 @@ mod tests {
                 is_internal: false,
                 excluded: Vec::new(),
             };
-            reached_at(&listener, bound, &HostPort::parse(own).unwrap())
+            advertised_addresses(&listener, bound, &HostPort::parse(own).unwrap())
         };
         assert_eq!(reached("default", &["a:1", "b:2"], "0.0.0.0:7400", "n1:7401").unwrap(), ["a:1", "b:2"]);
         assert_eq!(reached("default", &[], "10.0.0.7:7400", "n1:7401").unwrap(), ["10.0.0.7:7400"]);

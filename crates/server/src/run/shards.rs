@@ -8,57 +8,57 @@ use std::thread::JoinHandle;
 use crossbeam_channel::Sender;
 use lockgate_wire::ShardId;
 
-use super::peers::Gate;
+use super::peers::PeerListener;
 use super::supervise::{Event, Node};
-use super::{Failure, ServerError, moving, panic_text};
+use super::{Failure, ServerError, panic_text, resharding};
 use crate::clock::{Clock, boot};
 use crate::config::{Backend, Config, IoDriver};
-use crate::data_dir::random;
 use crate::disk::copy_on_write;
 use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
 use crate::driver::uring::UringDriver;
+use crate::inbox::{InboxSender, inbox};
 use crate::postgres::Database;
-use crate::shard_loop::inbox::{InboxSender, inbox};
+use crate::random::random;
 use crate::shard_loop::{self, ShardError, ShardSetup};
 
-/// What a shard's thread does.
+/// The body of a shard's thread.
 type ShardBody = Box<dyn FnOnce() -> Result<(), ShardError> + Send>;
 
 impl Node {
-    /// Starts all shards, which recover in parallel. Partitions go to the configured number of them first. Through the gate other
-    /// nodes come.
+    /// Reshards if necessary, and then starts all shards, which recover in parallel. A cluster member also starts its
+    /// peer thread.
     pub(super) fn start_shards(
         &mut self,
         config: &Config,
-        gate: Option<Gate>,
+        peer_listener: Option<PeerListener>,
         events: &Sender<Event>,
     ) -> Result<(), ServerError> {
         let (mut data, wanted) = (self.data.clone(), config.clone());
         self.data = self.run_interruptibly("startup", move || {
-            moving::follow_shard_count(&mut data, &wanted)?;
+            resharding::follow_shard_count(&mut data, &wanted)?;
             copy_on_write::prepare_journals(&data.disk);
             Ok(data)
         })?;
         let shards = match config.io_driver {
-            IoDriver::Epoll => self.set_up(EpollDriver::new, config, gate, events)?,
-            IoDriver::Uring => self.set_up(UringDriver::new, config, gate, events)?,
+            IoDriver::Epoll => self.set_up(EpollDriver::new, config, peer_listener, events)?,
+            IoDriver::Uring => self.set_up(UringDriver::new, config, peer_listener, events)?,
         };
         for (id, shard) in (0..).map(ShardId).zip(shards) {
-            let who = format!("shard {id}");
+            let component = format!("shard {id}");
             let thread = spawn_shard(id, shard, events.clone());
-            let failed = |error| Failure::of(who, format!("its thread could not be started: {error}"));
+            let failed = |error| Failure::of(component, format!("its thread could not be started: {error}"));
             self.add_shard(thread.map_err(failed)?);
         }
         Ok(())
     }
 
-    /// What each shard's thread does, by number.
+    /// Builds the body of each shard's thread, by number.
     fn set_up<D: Driver + Send + 'static>(
         &mut self,
         driver: fn() -> std::io::Result<D>,
         config: &Config,
-        gate: Option<Gate>,
+        peer_listener: Option<PeerListener>,
         events: &Sender<Event>,
     ) -> Result<Vec<ShardBody>, ServerError> {
         let drivers: Vec<D> =
@@ -69,7 +69,8 @@ impl Node {
         let mut node = config.for_node(&self.data.identity, self.data.resume_key.clone());
         node.access.admin_key.clone_from(&self.data.admin_key);
         node.boot = boot();
-        let (peers, dialler) = gate.map(|gate| self.meet_others(gate, events)).transpose()?.unzip();
+        let (peers, dialler) =
+            peer_listener.map(|peer_listener| self.start_peers(peer_listener, events)).transpose()?.unzip();
         (node.cluster, node.peers) = (self.data.identity.cluster, peers);
         let node = Arc::new(node);
         let mut database = match &config.metadata {
@@ -83,14 +84,14 @@ impl Node {
         let mut shards: Vec<ShardBody> = Vec::new();
         for ((id, driver), inbox) in (0..config.shards).map(ShardId).zip(drivers).zip(receivers) {
             let seed = u64::from_le_bytes(random().map_err(|errno| ServerError::Entropy { errno })?);
-            let (told, ready_status) = (events.clone(), self.status.clone());
+            let (sender, ready_status) = (events.clone(), self.status.clone());
             let on_ready = Box::new(move || {
                 ready_status.shard(id).ready.store(true, Ordering::Release);
-                // The supervisor is gone only when the node has ended.
-                drop(told.send(Event::ShardReady(id)));
+                // Sending fails only if the node has stopped.
+                drop(sender.send(Event::ShardReady(id)));
             });
-            let told = events.clone();
-            let on_removed = Box::new(move |reason| drop(told.send(Event::Removed(reason))));
+            let sender = events.clone();
+            let on_removed = Box::new(move |reason| drop(sender.send(Event::Removed(reason))));
             let setup = ShardSetup {
                 id,
                 placement: config.placement.clone(),
@@ -121,7 +122,7 @@ fn spawn_shard(shard: ShardId, body: ShardBody, events: Sender<Event>) -> std::i
             Ok(Err(error)) => Some(error.to_string()),
             Err(panic) => Some(format!("it panicked: {}", panic_text(&*panic))),
         };
-        // The supervisor is gone only when it has waited long enough for this shard.
+        // Sending fails only if the supervisor has stopped waiting for this shard.
         drop(events.send(Event::ShardEnded { shard, failure }));
     })
 }

@@ -1,4 +1,4 @@
-//! Watching over a node's threads, and ending them in order.
+//! Supervises a node's threads, and shuts them down in order.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,70 +11,71 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, select};
 use lockgate_engine::Level;
 use lockgate_wire::ShardId;
 
-use super::untold::{RETRY, Untold};
+use super::pending::{PendingMessages, RETRY};
 use super::{Failure, ServerError, panic_text};
+use crate::accept::Acceptor;
 use crate::admin::access::Access;
 use crate::admin::{Admin, AdminSettings, OnSignal, SIGTERM};
 use crate::cluster_key::ClusterKey;
 use crate::config::Config;
-use crate::data_dir::{DataDir, Entry};
-use crate::listen::{Acceptor, Bound};
+use crate::data_dir::{BootstrapMode, DataDir};
+use crate::inbox::{InboxSender, Message};
+use crate::net::BoundSocket;
 use crate::peers::Peers;
 use crate::quic::Quic;
-use crate::shard_loop::inbox::{InboxSender, Message};
 use crate::shard_loop::journal_thread::{WriteMode, probe};
 use crate::status::{NodeStatus, Phase};
 use crate::tls::Certificates;
 
-/// What a shard is given beyond the drain timeout before it counts as stuck.
+/// How long a shard may exceed the drain timeout before it counts as stuck.
 const STOP_GRACE_MS: u64 = 10_000;
 /// How long a shutdown requested during recovery waits for shards. Recovery cannot be cancelled, but it is crash-safe
 /// and no client has been admitted, so the process exits without it.
 const RECOVERY_GRACE: Duration = Duration::from_secs(1);
-/// What connections by QUIC are given beyond the drain timeout to take what shards have sent last.
+/// How long QUIC connections may exceed the drain timeout to deliver the shards' last output.
 const QUIC_GRACE: Duration = Duration::from_secs(2);
-/// How soon a start that takes long says what it waits for…
+/// The initial interval between progress messages of a slow startup.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
-/// …and how often at least, however long it takes.
+/// The maximum of that interval.
 const PROGRESS_EVERY_MAX: Duration = Duration::from_secs(3_600);
 
-/// What the supervisor is told.
+/// An event for the supervisor.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A signal came.
+    /// A signal was received.
     Signal(&'static str),
-    /// Somebody in this process wants the node to stop.
-    StopWanted,
+    /// The owner of the [`Server`](super::Server) has requested a shutdown.
+    StopRequested,
     /// All replicas of a shard serve.
     ShardReady(ShardId),
     /// The node was removed from its cluster, for this reason.
     Removed(String),
-    /// A shard's thread is about to end.
+    /// A shard's thread is about to exit.
     ShardEnded { shard: ShardId, failure: Option<String> },
-    /// The thread of QUIC is about to end; with what failed if it was not told to.
+    /// The QUIC thread is about to exit, with the failure if the exit was not requested.
     QuicEnded(Option<String>),
-    /// Another part ended by itself.
+    /// Another component has failed.
     Failed(Failure),
 }
 
-/// A node's threads and what they share.
+/// A node's threads and their shared state.
 pub(super) struct Node {
-    /// Locked as long as the node lives.
+    /// Locked for the node's lifetime.
     pub(super) data: DataDir,
     /// How synced journals are written.
     pub(super) synced_mode: WriteMode,
     pre_drain_ms: u64,
     drain_timeout_ms: u64,
     pub(super) status: Arc<NodeStatus>,
-    /// Of the shards, once they are started.
+    /// The shards' inboxes, once the shards are started.
     pub(super) inboxes: Arc<[InboxSender]>,
     pub(super) admin: Admin,
     pub(super) admin_address: SocketAddr,
     pub(super) acceptor: Option<Acceptor>,
     pub(super) quic: Option<Quic>,
-    /// Connects it with the cluster's other nodes, if it is one of several.
+    /// The peer thread, if the node is a cluster member.
     pub(super) peers: Option<Peers>,
-    /// By number; a shard that could not be started and those after it are missing.
+    /// The shards' threads, by number. If one could not be spawned, it and the later ones are missing.
     threads: Vec<JoinHandle<()>>,
     running: BTreeSet<ShardId>,
     /// Shutdown was requested before all shards had recovered.
@@ -83,14 +84,14 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// A node without shards, which answers probes.
-    pub(super) fn begin(
+    /// Opens the data directory and starts serving probes. The node has no shards yet.
+    pub(super) fn start(
         config: &Config,
-        cluster: Option<(&ClusterKey, Entry)>,
-        admin: Bound,
+        cluster: Option<(&ClusterKey, BootstrapMode)>,
+        admin: BoundSocket,
         certificates: Certificates,
         with_signals: bool,
-        told: &Sender<Event>,
+        sender: &Sender<Event>,
         events: Receiver<Event>,
     ) -> Result<Self, ServerError> {
         let admin_access = Access::load(config)?;
@@ -110,15 +111,15 @@ impl Node {
         let mut status = NodeStatus::new(config.shards, identity.incarnation);
         status.io_driver = config.io_driver;
         status.certificates = certificates;
-        status.admin_access = admin_access;
         let status = Arc::new(status);
-        let signals = told.clone();
+        let signals = sender.clone();
         let on_signal: Option<OnSignal> =
             with_signals.then(|| -> OnSignal { Box::new(move |name| drop(signals.try_send(Event::Signal(name)))) });
-        let failures = told.clone();
+        let failures = sender.clone();
         let on_failure = move |error: std::io::Error| drop(failures.send(Event::Failed(Failure::of("admin", error))));
-        let admin = Admin::start(listener, status.clone(), AdminSettings::of(config), on_signal, on_failure)
-            .map_err(ServerError::Admin)?;
+        let admin =
+            Admin::start(listener, status.clone(), admin_access, AdminSettings::of(config), on_signal, on_failure)
+                .map_err(ServerError::Admin)?;
         Ok(Self {
             data,
             synced_mode,
@@ -138,7 +139,7 @@ impl Node {
         })
     }
 
-    /// Takes the thread of the next shard.
+    /// Registers the thread of the next shard.
     pub(super) fn add_shard(&mut self, thread: JoinHandle<()>) {
         self.running.insert(ShardId(self.threads.len() as u16));
         self.threads.push(thread);
@@ -185,8 +186,8 @@ impl Node {
                     }
                 }
                 Err(RecvTimeoutError::Timeout) => {
-                    if let Some(said) = self.status.most_are_foreign() {
-                        return Err(ServerError::Foreign(said));
+                    if let Some(message) = self.status.foreign_majority() {
+                        return Err(ServerError::Foreign(message));
                     }
                     if !progress.is_due(begin.elapsed()) {
                         continue;
@@ -194,7 +195,7 @@ impl Node {
                     let awaited = self.status.awaited_peers();
                     if !awaited.is_empty() {
                         let awaited = awaited.join("; ");
-                        let rule = self.status.waits_for();
+                        let rule = self.status.wait_reason();
                         tracing::warn!(seconds = begin.elapsed().as_secs(), "{rule}: {awaited}");
                         continue;
                     }
@@ -209,8 +210,8 @@ impl Node {
         Ok(())
     }
 
-    /// Ends a start that failed. Gives why, with all that went wrong on the way down.
-    pub(super) fn give_up(mut self, error: ServerError) -> ServerError {
+    /// Shuts down after a failed startup. Returns the cause, including any failures during the shutdown.
+    pub(super) fn abort_startup(mut self, error: ServerError) -> ServerError {
         let is_recovering = |shard: &ShardId| !self.status.shard(*shard).recovered.load(Ordering::Acquire);
         self.interrupts_recovery =
             matches!(error, ServerError::StoppedWhileStarting) && self.running.iter().any(is_recovering);
@@ -220,8 +221,8 @@ impl Node {
         }
     }
 
-    /// Serves until it is to stop, and gives the failures that are the reason: none for an orderly stop.
-    pub(super) fn wait_for_a_reason_to_stop(&mut self) -> Vec<Failure> {
+    /// Blocks until the node must stop. Returns the failures that caused it: none for a graceful shutdown.
+    pub(super) fn wait_for_shutdown(&mut self) -> Vec<Failure> {
         loop {
             let Ok(event) = self.events.recv() else { return vec![lost_channel()] };
             if let Some(failures) = self.reason_to_stop(event) {
@@ -230,28 +231,29 @@ impl Node {
         }
     }
 
-    /// The failures with which the node goes down because of this event, none for an orderly stop; `None` to go on.
+    /// Handles an event. Returns `None` to keep running, or else the failures to stop with: none for a graceful
+    /// shutdown.
     fn reason_to_stop(&mut self, event: Event) -> Option<Vec<Failure>> {
         match event {
             Event::ShardReady(_) => None,
             Event::Signal(name) => {
-                let failures = if name == SIGTERM { self.serve_on() } else { Vec::new() };
+                let failures = if name == SIGTERM { self.run_pre_drain() } else { Vec::new() };
                 tracing::info!("{name}: shutting down gracefully; a second signal stops waiting for clients");
                 Some(failures)
             }
-            Event::StopWanted => Some(Vec::new()),
+            Event::StopRequested => Some(Vec::new()),
             Event::Removed(reason) => {
                 self.data.record_removal(&reason);
-                self.status.events.happened(Level::Info, "removed", &reason);
+                self.status.events.record_node_event(Level::Info, "removed", &reason);
                 Some(Vec::new())
             }
             Event::ShardEnded { shard, failure } => {
                 self.running.remove(&shard);
                 let what = failure.unwrap_or_else(|| "it exited unexpectedly".into());
-                Some(vec![noticed(&self.status, Failure::of(format!("shard {shard}"), what))])
+                Some(vec![record_failure(&self.status, Failure::of(format!("shard {shard}"), what))])
             }
             Event::QuicEnded(failure) => Some(self.quic_ended(failure).into_iter().collect()),
-            Event::Failed(failure) => Some(vec![noticed(&self.status, failure)]),
+            Event::Failed(failure) => Some(vec![record_failure(&self.status, failure)]),
         }
     }
 
@@ -259,7 +261,7 @@ impl Node {
         if let Some(quic) = self.quic.take() {
             quic.join();
         }
-        failure.map(|what| noticed(&self.status, Failure::of("quic", what)))
+        failure.map(|what| record_failure(&self.status, Failure::of("quic", what)))
     }
 
     fn pre_drain(&self) -> Duration {
@@ -272,9 +274,9 @@ impl Node {
         set.unwrap_or(self.drain_timeout_ms)
     }
 
-    /// Serves on for a while, not ready any more, so that whoever sends clients here learns of it before they are told to
-    /// leave. A signal ends that, and so does a failure, which is given.
-    fn serve_on(&mut self) -> Vec<Failure> {
+    /// The pre-drain period: keeps serving while unready, so that load balancers notice before clients are
+    /// disconnected. A signal ends it early, and so does a failure, which is returned.
+    fn run_pre_drain(&mut self) -> Vec<Failure> {
         let pre_drain = self.pre_drain();
         if self.status.phase() != Phase::Ready || pre_drain.is_zero() {
             return Vec::new();
@@ -285,11 +287,11 @@ impl Node {
             "{SIGTERM}: no longer ready, still serving for {ms} ms (shutdown.pre_drain); a second signal ends this \
              period"
         );
-        self.status.events.happened(Level::Info, "draining", &message);
+        self.status.events.record_node_event(Level::Info, "draining", &message);
         let until = Instant::now() + pre_drain;
         loop {
             match self.events.recv_deadline(until) {
-                Ok(Event::Signal(_) | Event::StopWanted) | Err(RecvTimeoutError::Timeout) => return Vec::new(),
+                Ok(Event::Signal(_) | Event::StopRequested) | Err(RecvTimeoutError::Timeout) => return Vec::new(),
                 Ok(event) => {
                     if let Some(failures) = self.reason_to_stop(event) {
                         return failures;
@@ -300,28 +302,28 @@ impl Node {
         }
     }
 
-    /// Stops everything in order and reports what failed: no new client, then every shard ends what it has, and one that does
-    /// not is named.
+    /// Shuts down in order: stops accepting clients, and then lets every shard drain. Reports all failures, and the
+    /// shards that did not stop.
     pub(super) fn stop(mut self, mut failures: Vec<Failure>) -> Result<(), ServerError> {
         let begin = Instant::now();
         self.status.enter(Phase::Draining);
-        self.status.events.happened(Level::Info, "stopping", "the node is shutting down");
+        self.status.events.record_node_event(Level::Info, "stopping", "the node is shutting down");
         self.status.events.end();
         if let Some(acceptor) = self.acceptor.take() {
             acceptor.stop();
         }
         if let Some(quic) = &self.quic {
-            quic.end_by(begin + Duration::from_millis(self.drain_timeout_ms()) + QUIC_GRACE);
+            quic.shut_down_by(begin + Duration::from_millis(self.drain_timeout_ms()) + QUIC_GRACE);
         }
         self.stop_shards(begin, &mut failures);
         let stuck = self.running;
         for (number, thread) in self.threads.into_iter().enumerate() {
-            // A thread that ended has told its failure already; one that is stuck ends with the process.
+            // An exited thread has already reported its failure; a stuck one ends with the process.
             if !stuck.contains(&ShardId(number as u16)) {
                 drop(thread.join());
             }
         }
-        // Shards may need other nodes to the end.
+        // Shards may need their peers until they have stopped.
         if let Some(peers) = self.peers {
             peers.stop();
         }
@@ -337,36 +339,36 @@ impl Node {
         if failures.is_empty() { Ok(()) } else { Err(ServerError::Failed(failures)) }
     }
 
-    /// Tells all shards to stop and waits for them and for QUIC, as long as they may take. Those that do not stop keep running.
+    /// Requests all shards to stop, and waits for them and for QUIC until the deadline. Stuck shards keep running.
     fn stop_shards(&mut self, begin: Instant, failures: &mut Vec<Failure>) {
-        let mut untold = Untold::default();
-        self.running.iter().for_each(|shard| untold.push(*shard, Message::Stop));
-        let patience = match self.interrupts_recovery {
+        let mut pending = PendingMessages::default();
+        self.running.iter().for_each(|shard| pending.push(*shard, Message::Stop));
+        let time_limit = match self.interrupts_recovery {
             true => RECOVERY_GRACE,
             false => Duration::from_millis(self.drain_timeout_ms() + STOP_GRACE_MS),
         };
         while !self.running.is_empty() || self.quic.is_some() {
-            untold.tell(&self.inboxes);
-            let left = patience.saturating_sub(begin.elapsed());
-            let wait = if untold.is_empty() { left } else { left.min(RETRY) };
+            pending.deliver(&self.inboxes);
+            let left = time_limit.saturating_sub(begin.elapsed());
+            let wait = if pending.is_empty() { left } else { left.min(RETRY) };
             match self.events.recv_timeout(wait) {
                 Ok(Event::ShardEnded { shard, failure }) => {
                     self.running.remove(&shard);
                     let failure = failure.map(|what| Failure::of(format!("shard {shard}"), what));
-                    failures.extend(failure.map(|failure| noticed(&self.status, failure)));
+                    failures.extend(failure.map(|failure| record_failure(&self.status, failure)));
                 }
                 Ok(Event::QuicEnded(failure)) => failures.extend(self.quic_ended(failure)),
-                Ok(Event::Failed(failure)) => failures.push(noticed(&self.status, failure)),
+                Ok(Event::Failed(failure)) => failures.push(record_failure(&self.status, failure)),
                 Ok(Event::Signal(name)) => {
                     tracing::warn!("{name} again: closing all connections; accepted writes are still flushed");
-                    self.running.iter().for_each(|shard| untold.push(*shard, Message::Abandon));
+                    self.running.iter().for_each(|shard| pending.push(*shard, Message::Abandon));
                     if let Some(quic) = &self.quic {
-                        quic.end_by(Instant::now());
+                        quic.shut_down_by(Instant::now());
                     }
                 }
                 Ok(Event::Removed(reason)) => self.data.record_removal(&reason),
-                Ok(Event::ShardReady(_) | Event::StopWanted) => {}
-                // Only a try for those that were not told yet.
+                Ok(Event::ShardReady(_) | Event::StopRequested) => {}
+                // Only the retry interval for undelivered messages has elapsed.
                 Err(RecvTimeoutError::Timeout) if wait < left => {}
                 Err(_) => return,
             }
@@ -374,14 +376,14 @@ impl Node {
     }
 }
 
-/// When a start says next what it waits for: ever more seldom, as a node may wait for others for days.
+/// Schedules a startup's progress messages with exponential backoff, since a node may wait days for its peers.
 #[derive(Default)]
 struct Progress {
     next: Duration,
 }
 
 impl Progress {
-    /// Whether to say it this long after the beginning.
+    /// Whether a message is due at this time since startup.
     fn is_due(&mut self, elapsed: Duration) -> bool {
         if elapsed < self.next {
             return false;
@@ -395,8 +397,8 @@ fn aborted_start(failures: Vec<Failure>) -> ServerError {
     if failures.is_empty() { ServerError::StoppedWhileStarting } else { ServerError::Failed(failures) }
 }
 
-fn noticed(status: &NodeStatus, failure: Failure) -> Failure {
-    status.events.happened(Level::Error, "failed", &format!("{failure}; shutting down the node"));
+fn record_failure(status: &NodeStatus, failure: Failure) -> Failure {
+    status.events.record_node_event(Level::Error, "failed", &format!("{failure}; shutting down the node"));
     failure
 }
 
@@ -409,11 +411,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_waits_for_a_day_says_so_soon_and_then_once_an_hour() {
+    fn progress_messages_back_off_to_one_per_hour() {
         let mut progress = Progress::default();
         let day = (1..=24 * 3_600 / 5).map(|tick| PROGRESS_EVERY * tick);
-        let told: Vec<Duration> = day.filter(|elapsed| progress.is_due(*elapsed)).collect();
-        assert_eq!(told[..3], [5, 10, 20].map(Duration::from_secs));
-        assert!((24..40).contains(&told.len()), "{} lines", told.len());
+        let sender: Vec<Duration> = day.filter(|elapsed| progress.is_due(*elapsed)).collect();
+        assert_eq!(sender[..3], [5, 10, 20].map(Duration::from_secs));
+        assert!((24..40).contains(&sender.len()), "{} lines", sender.len());
     }
 }

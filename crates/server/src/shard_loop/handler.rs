@@ -1,4 +1,4 @@
-//! What the driver tells, on its way to the engine.
+//! Passes the driver's events to the engine.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use crate::config::Protocol;
 use crate::driver::Handler;
 use crate::status::NodeStatus;
 
-/// Lets the engine handle what the driver tells.
+/// Converts driver events to engine inputs.
 pub(super) struct EngineHandler<'a> {
     pub(super) shard: &'a mut Shard,
     pub(super) now: Now,
@@ -31,7 +31,7 @@ pub(super) struct EngineHandler<'a> {
 
 impl EngineHandler<'_> {
     fn now(&self) -> Now {
-        // Whether nobody else leads by now is a question of milliseconds: the clock is read after what is asked.
+        // Leader leases expire within milliseconds, so read the clock after the request has arrived.
         if self.has_peers { self.clock.now() } else { self.now }
     }
 
@@ -88,10 +88,10 @@ impl Handler for EngineHandler<'_> {
     }
 }
 
-/// Takes nothing: the engine has stopped.
-pub(super) struct Deaf;
+/// Ignores all events, once the engine has stopped.
+pub(super) struct NullHandler;
 
-impl Handler for Deaf {
+impl Handler for NullHandler {
     fn may_read(&mut self, _connection: ConnectionId) -> bool {
         false
     }

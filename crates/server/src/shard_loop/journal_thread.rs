@@ -1,9 +1,9 @@
-//! The thread that carries out one journal's writes, one at a time.
+//! The thread that executes one journal's writes, one at a time.
 //!
-//! The synced journal is written past the page cache, each write durable when it returns (`O_DIRECT|O_DSYNC`), where the
-//! file system takes that; elsewhere by a plain write and fdatasync. Of the buffered journal, only what is large goes past the
-//! page cache, where it would cost more than the device takes for it. The meaning is [`JournalWrite::execute`]'s; a test
-//! compares them. What a write has for other files goes the same way, in parts and synced once if it is much.
+//! The synced journal uses `O_DIRECT|O_DSYNC` if the file system supports it, so each write is durable on return;
+//! otherwise it uses a plain write and fdatasync. The buffered journal uses direct I/O only for large writes, for which
+//! the page cache costs more than the device. The semantics are those of [`JournalWrite::execute`]; a test compares the
+//! two. Data that a write carries for other files is written in the same way, in parts with one sync if it is large.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -23,19 +23,20 @@ use crate::data_dir::LOCK_FILE;
 use crate::disk::aligned::{ALIGNMENT, AlignedBuffer};
 use crate::disk::{DIRECT_DSYNC, RealDisk, error, is_unlinked, write_all_at};
 
-/// From this size on a write of the buffered journal goes past the page cache.
+/// Buffered journal writes of at least this size bypass the page cache.
 const LARGE_BYTES: usize = 256 * 1024;
-/// How long a write waits for what it takes to open a file, and how often it looks. Longer than that others had better lead.
-const OPEN_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a write retries when resources to open a file are exhausted, and how often. After that, another node had
+/// better take over leadership.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_RETRY: Duration = Duration::from_millis(10);
 
 /// How a write reaches the device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WriteMode {
-    /// `O_DIRECT|O_DSYNC`: past the page cache, durable on return.
+    /// `O_DIRECT|O_DSYNC`: bypasses the page cache, durable on return.
     Direct,
-    /// `O_DIRECT`: past the page cache, durable after a sync.
-    PastCache,
+    /// `O_DIRECT`: bypasses the page cache, durable after a sync.
+    DirectUnsynced,
     /// Through the page cache, with fdatasync where a write must be durable.
     Buffered,
 }
@@ -44,7 +45,7 @@ impl WriteMode {
     fn flags(self) -> OFlags {
         match self {
             Self::Direct => DURABLE,
-            Self::PastCache => OFlags::DIRECT,
+            Self::DirectUnsynced => OFlags::DIRECT,
             Self::Buffered => OFlags::empty(),
         }
     }
@@ -54,48 +55,48 @@ impl std::fmt::Display for WriteMode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Direct => "O_DIRECT|O_DSYNC",
-            Self::PastCache => "O_DIRECT and fdatasync",
+            Self::DirectUnsynced => "O_DIRECT and fdatasync",
             Self::Buffered => "write and fdatasync",
         })
     }
 }
 
-/// The file that the probe writes; removed again.
+/// The temporary file that the probe writes.
 const PROBE_FILE: &str = "probe";
 
-/// Tries which way the file system of the data directory takes.
+/// Detects the write mode that the data directory's file system supports.
 pub(crate) fn probe(disk: &RealDisk) -> DiskResult<WriteMode> {
     let written = open(disk, PROBE_FILE, DURABLE, OpenOptions::new().create(true)).and_then(|file| {
         let written = file.write_all_at(AlignedBuffer::default().fill(&[], ALIGNMENT), 0);
         written.map_err(|e| error("write", PROBE_FILE, &e))
     });
-    // Opening with O_DIRECT may fail before or after the file is made.
+    // Opening with O_DIRECT may fail before or after the file is created.
     disk.remove(PROBE_FILE).or_else(|e| if e.is_missing() { Ok(()) } else { Err(e) })?;
     let is_direct = match written {
-        // What is found on a full disk counts when there is room again: a file that is there has to do.
+        // The result must stay valid once space is freed, so on a full disk probe with an existing file.
         Err(error) if error.is_full() => open(disk, LOCK_FILE, DURABLE, &mut OpenOptions::new()).is_ok(),
         written => written.is_ok(),
     };
     Ok(if is_direct { WriteMode::Direct } else { WriteMode::Buffered })
 }
 
-/// Past the page cache, durable on return.
+/// Bypasses the page cache, durable on return.
 const DURABLE: OFlags = OFlags::from_bits_retain(DIRECT_DSYNC.cast_unsigned());
 
-/// Opens a file for writing, and for what the options say besides.
+/// Opens a file for writing, in addition to the given options.
 fn open(disk: &RealDisk, path: &str, flags: OFlags, options: &mut OpenOptions) -> DiskResult<File> {
-    let place = disk.locate("open", path)?;
+    let location = disk.locate("open", path)?;
     options.write(true).truncate(false).mode(0o600).custom_flags(flags.bits() as i32);
-    patiently(|| options.open(&place).map_err(|e| error("open", path, &e)))
+    retry_open(|| options.open(&location).map_err(|e| error("open", path, &e)))
 }
 
-/// Tries again while the process or the machine lacks what it takes to open a file. That says nothing of the disk, and a write
-/// that fails stops the journal for good.
-fn patiently<T>(mut attempt: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
-    let end = Instant::now() + OPEN_PATIENCE;
+/// Retries while descriptors or memory to open a file are exhausted. That is not a disk failure, and a failed write
+/// would stop the journal permanently.
+fn retry_open<T>(mut attempt: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
+    let end = Instant::now() + OPEN_TIMEOUT;
     loop {
         match attempt() {
-            Err(error) if error.stage == "open" && error.is_want_of_means() && Instant::now() < end => {
+            Err(error) if error.stage == "open" && error.is_resource_exhausted() && Instant::now() < end => {
                 sleep(OPEN_RETRY);
             }
             done => return done,
@@ -103,54 +104,54 @@ fn patiently<T>(mut attempt: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
     }
 }
 
-/// How data for another file become durable past the page cache.
+/// How a direct write to a file other than the journal becomes durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum DataWay {
-    /// The write is durable on return, and nothing else has to be.
-    Alone,
-    /// A sync behind the write makes it durable, with what the file has before it.
-    WithWhatIsBefore,
-    /// Written in parts, all of which one sync makes durable, with what the file has before them.
+enum DataWriteMode {
+    /// The write is durable on return, and no earlier data needs syncing.
+    Dsync,
+    /// A sync follows the write, and also covers the file's earlier data.
+    WriteThenSync,
+    /// Written in parts, followed by one sync that also covers the file's earlier data.
     InParts,
 }
 
-impl DataWay {
+impl DataWriteMode {
     fn of(data: &DataWrite) -> Self {
         match data {
             _ if data.bytes > PART_BYTES => Self::InParts,
-            _ if data.is_whole => Self::Alone,
-            _ => Self::WithWhatIsBefore,
+            _ if data.is_prefix_durable => Self::Dsync,
+            _ => Self::WriteThenSync,
         }
     }
 
-    /// How the file is opened. Where a sync follows, the write itself makes nothing durable: it would also report what became of
-    /// earlier bytes, and want of room for those is a failed sync, not a write that can be taken back.
+    /// The open flags. `O_DSYNC` is omitted if a sync follows, because the write would then also report writeback
+    /// errors of earlier bytes. `ENOSPC` for those is a failed sync, not a write that can be rolled back.
     fn flags(self) -> OFlags {
         if self.syncs() { OFlags::DIRECT } else { DURABLE }
     }
 
-    /// Whether a sync ends it.
+    /// Whether a sync follows the write.
     fn syncs(self) -> bool {
-        self != Self::Alone
+        self != Self::Dsync
     }
 }
 
-/// A journal's file in use, and the buffer that its writes pass through.
+/// A journal's current file and its write buffer.
 pub(crate) struct JournalFiles {
     disk: Arc<RealDisk>,
     mode: WriteMode,
     /// For writes of [`LARGE_BYTES`] and more.
     large: WriteMode,
     buffer: AlignedBuffer,
-    /// For large writes to other files past the page cache.
+    /// For large direct writes to other files.
     parts: Option<PartsWriter>,
     current: Option<(Path, File)>,
-    /// The same file, for large writes if they go another way.
+    /// A second handle to the current file, if large writes use another mode.
     current_large: Option<(Path, File)>,
 }
 
 impl JournalFiles {
-    /// How ordinary writes go, and large ones. With a thread that copies, if all go past the page cache.
+    /// Takes the modes of ordinary and of large writes. Spawns a copier thread if all writes are direct.
     pub(crate) fn start(
         disk: Arc<RealDisk>,
         (mode, large): (WriteMode, WriteMode),
@@ -162,15 +163,15 @@ impl JournalFiles {
         Ok(Self { disk, mode, large, buffer, parts, current: None, current_large: None })
     }
 
-    /// Carries out one write.
+    /// Executes one write.
     pub(crate) fn execute(&mut self, write: &JournalWrite) -> DiskResult<()> {
         for data in &write.data {
             self.put_data(data)?;
         }
         if let Some(next) = &write.open {
-            // The file before may be removed now, and its room is free only when nobody has it open.
+            // The previous file may now be removed, and its space is freed only once all handles are closed.
             self.current_large = None;
-            // What was written there is synced later, by somebody else.
+            // Another thread syncs the previous file later, so it must stay open.
             if self.mode == WriteMode::Buffered
                 && !write.sync
                 && let Some((path, file)) = self.current.take()
@@ -180,7 +181,7 @@ impl JournalFiles {
             let file = self.open(&next.free, self.mode, write.sync)?;
             self.put((&next.free, &file, self.mode), 0, std::slice::from_ref(&next.header), next.header.len(), true)?;
             self.disk.rename(&next.free, &write.path)?;
-            patiently(|| self.disk.sync_directory(parent(&write.path)))?;
+            retry_open(|| self.disk.sync_directory(parent(&write.path)))?;
             self.current = Some((write.path.clone(), file));
         }
         let mode = if write.bytes >= LARGE_BYTES { self.large } else { self.mode };
@@ -189,51 +190,51 @@ impl JournalFiles {
             _ => self.open(&write.path, mode, write.sync)?,
         };
         self.put((&write.path, &file, mode), write.offset, &write.pieces, write.bytes, write.sync)?;
-        self.check_is_there(&write.path, &file)?;
+        self.check_exists(&write.path, &file)?;
         *self.held(mode) = Some((write.path.clone(), file));
         Ok(())
     }
 
-    /// Somebody may have removed the file, alone or with the whole data directory. Writes would succeed all the same, and be lost once it
-    /// is closed. Some file systems do not count names: there this one is looked for.
-    fn check_is_there(&self, path: &Path, file: &File) -> DiskResult<()> {
+    /// Detects that the file, or the whole data directory, was deleted externally. Writes would still succeed, and be
+    /// lost on close. Some file systems keep no link count, so a zero count is confirmed by looking up the path.
+    fn check_exists(&self, path: &Path, file: &File) -> DiskResult<()> {
         if is_unlinked(file) {
             self.disk.size(path).map_err(|e| DiskError { stage: "write", ..e })?;
         }
         Ok(())
     }
 
-    /// The file that is open for such writes.
+    /// The cached handle for this mode.
     fn held(&mut self, mode: WriteMode) -> &mut Option<(Path, File)> {
         if mode == self.mode { &mut self.current } else { &mut self.current_large }
     }
 
-    /// What is not synced here is handed over to the disk later, and whoever gets it there may read it.
+    /// A file that is not synced here is later handed to the disk's handle cache, so it must also be readable.
     fn open(&self, path: &Path, mode: WriteMode, sync: bool) -> DiskResult<File> {
         open(&self.disk, path, mode.flags(), OpenOptions::new().read(!sync))
     }
 
-    /// What the write refers to, at the end of another file. Past the page cache it shares no block with what is there, so
-    /// that nobody who reads that can have a block of it in memory.
+    /// Appends the data that the journal write refers to, to another file. A direct write shares no block with existing
+    /// data, so concurrent readers cannot have one of its blocks in the page cache.
     fn put_data(&mut self, data: &DataWrite) -> DiskResult<()> {
         let is_in_blocks = data.bytes.is_multiple_of(ALIGNMENT) && data.offset.is_multiple_of(ALIGNMENT as u64);
         let parts = self.parts.as_ref().filter(|_| !data.pieces.is_empty() && is_in_blocks);
-        let Some(parts) = parts else { return patiently(|| data.execute(&*self.disk)) };
-        let way = DataWay::of(data);
-        let file = open(&self.disk, &data.path, way.flags(), OpenOptions::new().create(true))?;
-        let written = if way == DataWay::InParts {
+        let Some(parts) = parts else { return retry_open(|| data.execute(&*self.disk)) };
+        let mode = DataWriteMode::of(data);
+        let file = open(&self.disk, &data.path, mode.flags(), OpenOptions::new().create(true))?;
+        let written = if mode == DataWriteMode::InParts {
             parts.write(data.offset, &data.pieces, data.bytes, |part, offset| file.write_all_at(part, offset))
         } else {
             file.write_all_at(self.buffer.fill(&data.pieces, data.bytes), data.offset)
         };
         written.map_err(|e| error("write", &data.path, &e))?;
-        if way.syncs() {
+        if mode.syncs() {
             self.disk.sync_file(&data.path, &file)?;
         }
-        if data.is_new { patiently(|| self.disk.sync_directory(parent(&data.path))) } else { Ok(()) }
+        if data.is_new { retry_open(|| self.disk.sync_directory(parent(&data.path))) } else { Ok(()) }
     }
 
-    /// The pieces, and zeros up to `len`, at `offset`.
+    /// Writes the pieces at `offset`, zero-padded to `len`.
     fn put(
         &mut self,
         (path, file, mode): (&str, &File, WriteMode),
@@ -261,25 +262,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn want_of_descriptors_is_waited_out_and_nothing_else_is() {
+    fn only_resource_exhaustion_on_open_is_retried() {
         let failure = |stage, errno| DiskError { stage, path: "f".into(), errno, message: String::new() };
         let mut missing = vec![failure("open", DiskError::ENFILE), failure("open", DiskError::EMFILE)];
-        assert_eq!(patiently(|| missing.pop().map_or(Ok(()), Err)), Ok(()));
+        assert_eq!(retry_open(|| missing.pop().map_or(Ok(()), Err)), Ok(()));
         for (stage, errno) in [("open", DiskError::ENOENT), ("sync", DiskError::ENOMEM)] {
             let mut results = vec![Ok(()), Err(failure(stage, errno))];
-            assert_eq!(patiently(|| results.pop().unwrap()), Err(failure(stage, errno)), "it may not be done again");
+            assert_eq!(retry_open(|| results.pop().unwrap()), Err(failure(stage, errno)), "it must not be retried");
         }
     }
 
     #[test]
-    fn every_way_for_data_ends_durable() {
+    fn every_data_write_mode_is_durable() {
         for (bytes, is_whole) in
             [(PART_BYTES, true), (PART_BYTES, false), (2 * PART_BYTES, true), (2 * PART_BYTES, false)]
         {
-            let data = DataWrite { path: "f".into(), offset: 0, pieces: Vec::new(), bytes, is_whole, is_new: false };
-            let way = DataWay::of(&data);
-            assert_ne!(way.flags().contains(DURABLE), way.syncs(), "{way:?}: the write itself, by one of both");
-            assert!(is_whole || way.syncs(), "{way:?}: what is before it");
+            let data = DataWrite {
+                path: "f".into(),
+                offset: 0,
+                pieces: Vec::new(),
+                bytes,
+                is_prefix_durable: is_whole,
+                is_new: false,
+            };
+            let mode = DataWriteMode::of(&data);
+            assert_ne!(mode.flags().contains(DURABLE), mode.syncs(), "{mode:?}: exactly one of O_DSYNC and a sync");
+            assert!(is_whole || mode.syncs(), "{mode:?}: earlier data needs a sync");
         }
     }
 }

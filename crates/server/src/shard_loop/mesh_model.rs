@@ -1,8 +1,8 @@
-//! The way of a message from shard to shard, in every order that threads can take: outbox, inbox and wake. Nothing is lost,
-//! nothing overtakes, and nobody sleeps while something waits for it.
+//! A loom model of a message's path between shards: outbox, inbox and wake-up. In every interleaving, no message is
+//! lost or reordered, and no shard sleeps while a message waits for it.
 //!
-//! Outbox, inbox and wake are the real ones. What is modelled is the signal (an eventfd) and the loop around them: rest,
-//! look, wait, take, bounded. Threads change places at the model's own operations, which surround the others.
+//! The outbox, inbox and wake handle are the real ones. The model supplies the signal (an eventfd) and the loop: arm,
+//! check, wait, and take a bounded batch. Threads switch at the model's own operations, which surround the real ones.
 
 use std::sync::Arc;
 
@@ -10,45 +10,46 @@ use crossbeam_channel::Receiver;
 use loom::sync::{Condvar, Mutex};
 use loom::thread;
 
-use super::inbox::{InboxSender, Message, inbox};
 use super::outbox::Outbox;
 use crate::driver::{Signal, Wake};
+use crate::inbox::{InboxSender, Message, inbox};
 
-/// Preemptions in a run beyond those that waiting brings: bugs of this kind need few.
+/// The bound on preemptions per run. Bugs of this kind need few.
 const PREEMPTIONS_MAX: usize = 2;
-/// Messages of each sender.
+/// The number of messages per sender.
 const MESSAGES: u8 = 2;
 
 /// An eventfd.
 #[derive(Default)]
-struct Bell {
-    rung: Mutex<bool>,
+struct ModelEventFd {
+    is_signalled: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Bell {
+impl ModelEventFd {
     fn wait(&self) {
-        let mut rung = self.rung.lock().unwrap();
-        while !*rung {
-            rung = self.changed.wait(rung).unwrap();
+        let mut is_signalled = self.is_signalled.lock().unwrap();
+        while !*is_signalled {
+            is_signalled = self.changed.wait(is_signalled).unwrap();
         }
-        *rung = false;
+        *is_signalled = false;
     }
 
-    /// A wait that ends at once takes what has rung, too.
-    fn glance(&self) {
-        *self.rung.lock().unwrap() = false;
+    /// A wait with a zero timeout, which also consumes a pending signal.
+    fn poll(&self) {
+        *self.is_signalled.lock().unwrap() = false;
     }
 }
 
-impl Signal for Arc<Bell> {
+impl Signal for Arc<ModelEventFd> {
     fn signal(&self) {
-        *self.rung.lock().unwrap() = true;
+        *self.is_signalled.lock().unwrap() = true;
         self.changed.notify_one();
     }
 }
 
-/// How much was taken so far. A sender's timer: it ends when trying again can matter, so that a run has an end.
+/// The number of messages taken. It replaces a sender's retry timer, and fires only when a retry can succeed, so that
+/// runs terminate.
 #[derive(Default)]
 struct Taken {
     count: Mutex<usize>,
@@ -74,8 +75,8 @@ fn message(sender: u8, number: u8) -> Message {
     Message::WorkerPanicked(format!("{sender} {number}"))
 }
 
-/// As a shard's loop sends: it wakes the other one behind all of it. What finds no room waits in the outbox, and is tried again.
-fn send_all(sender: u8, inbox: &InboxSender<Arc<Bell>>, taken: &Taken) {
+/// Sends as a shard's loop does: one wake-up after the batch, and retries from the outbox.
+fn send_all(sender: u8, inbox: &InboxSender<Arc<ModelEventFd>>, taken: &Taken) {
     let mut outbox = Outbox::new();
     for number in 0..MESSAGES {
         outbox.push(message(sender, number), |message| inbox.try_put(message));
@@ -89,24 +90,24 @@ fn send_all(sender: u8, inbox: &InboxSender<Arc<Bell>>, taken: &Taken) {
     }
 }
 
-/// A shard that takes.
+/// A receiving shard.
 struct Taker {
-    bell: Arc<Bell>,
-    wake: Arc<Wake<Arc<Bell>>>,
+    event_fd: Arc<ModelEventFd>,
+    wake: Arc<Wake<Arc<ModelEventFd>>>,
     inbox: Receiver<Message>,
     taken: Arc<Taken>,
-    /// It stays awake for a moment before it waits.
-    keeps_vigil: bool,
+    /// It busy-polls before waiting.
+    busy_polls: bool,
 }
 
 impl Taker {
-    /// As a shard's loop: it waits only when it saw nothing after it had said that it rests.
+    /// Receives as a shard's loop does: it waits only if the inbox is empty after arming the wake handle.
     fn take_all(&self, count: usize, per_round: usize) -> Vec<String> {
         let mut texts = Vec::new();
         while texts.len() < count {
             thread::yield_now();
-            if self.keeps_vigil {
-                self.bell.glance();
+            if self.busy_polls {
+                self.event_fd.poll();
             }
             self.wait();
             self.take(per_round, &mut texts);
@@ -114,16 +115,16 @@ impl Taker {
         texts
     }
 
-    /// Until there is something. Nobody has to ring from then on.
+    /// Waits for a message, and then disarms the wake handle.
     fn wait(&self) {
-        self.wake.rest();
+        self.wake.arm();
         thread::yield_now();
         if self.inbox.is_empty() {
-            self.bell.wait();
+            self.event_fd.wait();
         } else {
-            self.bell.glance();
+            self.event_fd.poll();
         }
-        self.wake.mute();
+        self.wake.disarm();
     }
 
     fn take(&self, per_round: usize, texts: &mut Vec<String>) {
@@ -137,15 +138,16 @@ impl Taker {
         }
     }
 
-    /// As a shard's loop that has something for another one: it takes in every round, also while that has no room.
-    fn take_and_send_all(&self, own: u8, other: &InboxSender<Arc<Bell>>) -> Vec<String> {
+    /// Sends and receives as a shard's loop does: it drains its inbox in every round, even while the destination is
+    /// full.
+    fn take_and_send_all(&self, own: u8, other: &InboxSender<Arc<ModelEventFd>>) -> Vec<String> {
         let (mut texts, mut outbox) = (Vec::new(), Outbox::new());
         for number in 0..MESSAGES {
             outbox.push(message(own, number), |message| other.try_put(message));
         }
         other.wake();
         while texts.len() < usize::from(MESSAGES) || outbox.len() > 0 {
-            // With something to try again the wait ends soon, whoever rings.
+            // With a pending retry, the wait times out even without a signal.
             if outbox.len() == 0 {
                 self.wait();
             } else {
@@ -158,12 +160,12 @@ impl Taker {
     }
 }
 
-fn explore(senders: u8, capacity: usize, per_round: usize, keeps_vigil: bool) {
+fn explore(senders: u8, capacity: usize, per_round: usize, busy_polls: bool) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(PREEMPTIONS_MAX);
     model.check(move || {
-        let bell = Arc::new(Bell::default());
-        let wake = Arc::new(Wake::new(bell.clone()));
+        let event_fd = Arc::new(ModelEventFd::default());
+        let wake = Arc::new(Wake::new(event_fd.clone()));
         let (sender, inbox) = inbox(wake.clone(), capacity);
         let taken = Arc::new(Taken::default());
         let senders: Vec<_> = (0..senders)
@@ -173,7 +175,7 @@ fn explore(senders: u8, capacity: usize, per_round: usize, keeps_vigil: bool) {
             })
             .collect();
         let count = senders.len() * usize::from(MESSAGES);
-        let taker = Taker { bell, wake, inbox, taken, keeps_vigil };
+        let taker = Taker { event_fd, wake, inbox, taken, busy_polls };
         let texts = taker.take_all(count, per_round);
         senders.into_iter().for_each(|sender| sender.join().unwrap());
         assert!(taker.inbox.is_empty(), "something came twice");
@@ -191,7 +193,7 @@ fn no_message_is_lost_or_overtaken_and_no_wake_is_missed() {
 }
 
 #[test]
-fn a_shard_that_stays_awake_for_a_moment_sleeps_through_no_message() {
+fn busy_polling_misses_no_wake_up() {
     explore(2, 4, 4, true);
     explore(1, 1, 1, true);
 }
@@ -203,15 +205,15 @@ fn a_full_inbox_keeps_the_order_of_each_sender_and_wakes_all_the_same() {
 }
 
 #[test]
-fn two_shards_whose_inboxes_are_full_of_each_other_wait_for_nobody() {
+fn two_shards_with_full_inboxes_do_not_deadlock() {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(PREEMPTIONS_MAX);
     model.check(|| {
         let [(first, to_first), (second, to_second)] = [(); 2].map(|()| {
-            let bell = Arc::new(Bell::default());
-            let wake = Arc::new(Wake::new(bell.clone()));
+            let event_fd = Arc::new(ModelEventFd::default());
+            let wake = Arc::new(Wake::new(event_fd.clone()));
             let (sender, inbox) = inbox(wake.clone(), 1);
-            (Taker { bell, wake, inbox, taken: Arc::default(), keeps_vigil: false }, sender)
+            (Taker { event_fd, wake, inbox, taken: Arc::default(), busy_polls: false }, sender)
         });
         let second = thread::spawn(move || second.take_and_send_all(1, &to_first));
         assert_eq!(first.take_and_send_all(0, &to_second), ["1 0", "1 1"]);

@@ -1,11 +1,12 @@
-//! A shard's thread: the explicit loop around the engine.
+//! A shard's thread: the event loop around the engine.
 //!
-//! Wait; take what is there, bounded, and let the engine handle each; then carry out together what it wants done: one
-//! journal write for all, one vectored write per connection, one wake per shard that got something. What somebody waits for
-//! comes first, and upkeep behind it. Nothing here decides, and nothing here waits for anybody but the kernel's readiness.
+//! Each round waits for input, lets the engine handle a bounded amount of it, and then executes the outputs in batches:
+//! one journal write for all partitions, one vectored write per connection, and one wake-up per destination shard.
+//! Latency-sensitive work comes first, and maintenance last. The loop makes no decisions, and blocks only while waiting
+//! for readiness.
 
+mod busy_poll;
 mod handler;
-pub(crate) mod inbox;
 pub(crate) mod journal_thread;
 #[cfg(test)]
 mod mesh_model;
@@ -17,7 +18,6 @@ mod secrets;
 mod tests;
 mod translator;
 mod translators;
-mod vigil;
 mod workers;
 
 use std::collections::BTreeSet;
@@ -38,30 +38,30 @@ use crate::clock::{Clock, until};
 use crate::cpus::{Placement, pin};
 use crate::disk::RealDisk;
 use crate::driver::{Driver, Wake};
+use crate::inbox::{InboxSender, Message};
 use crate::peers::Dialler;
 use crate::postgres::Database;
 use crate::status::{LoopMetrics, NodeStatus, Published};
-use handler::{Deaf, EngineHandler};
-use inbox::{InboxSender, Message};
+use busy_poll::busy_poll;
+use handler::{EngineHandler, NullHandler};
 use journal_thread::WriteMode;
 use outbox::Outbox;
 use peers::Peers;
-pub(crate) use peers::peer_connections_max;
 use translators::{Candidate, Translators};
-use vigil::keep_vigil;
 use workers::{FileJob, Worker, WorkerContext};
 
-/// Messages of the inbox taken in one round.
+/// The maximum number of inbox messages per round.
 const MESSAGES_PER_ROUND: usize = 1024;
-/// How soon something that found no room is tried again, if nothing else ends the wait.
+/// The retry interval for items that found a queue full, unless another event ends the wait first.
 const RETRY: Duration = Duration::from_millis(1);
-/// How old published numbers may be while the shard works…
+/// The minimum interval at which an active shard publishes its metrics.
 const PUBLISH_EVERY_MS: u64 = 250;
-/// …or this, where gathering them would take more than one part in so many of its time: all partitions are gone through for them.
+/// The maximum interval. Collecting metrics visits every partition, so the interval grows to keep that cost below
+/// 1/`PUBLISH_COST_RATIO` of the shard's time.
 const PUBLISH_EVERY_MS_MAX: u64 = 1_000;
-const PUBLISH_PART: u64 = 400;
+const PUBLISH_COST_RATIO: u64 = 400;
 
-/// Everything that a shard's thread is started with.
+/// The parameters of a shard's thread.
 pub(crate) struct ShardSetup<D> {
     pub(crate) id: ShardId,
     pub(crate) placement: Placement,
@@ -76,24 +76,24 @@ pub(crate) struct ShardSetup<D> {
     /// All shards' inboxes by number, this one's included.
     pub(crate) inboxes: Arc<[InboxSender]>,
     pub(crate) status: Arc<NodeStatus>,
-    /// Opens connections to other nodes; `None`: there are none.
+    /// Opens peer connections; `None` on a standalone node.
     pub(crate) dialler: Option<Dialler>,
     /// On shard 0 of a controller with a metadata database.
     pub(crate) database: Option<Database>,
-    /// Called once, when the engine says that its replicas serve.
+    /// Called once, when the engine reports that its replicas serve.
     pub(crate) on_ready: Box<dyn FnOnce() + Send>,
     /// Called once, with the reason, when the node was removed from its cluster.
     pub(crate) on_removed: Box<dyn FnOnce(String) + Send>,
 }
 
-/// Why a shard ended before it was told to, or could not start.
+/// Why a shard failed to start or exited unexpectedly.
 #[derive(Debug)]
 pub(crate) enum ShardError {
-    /// What its disk holds cannot be used.
+    /// Recovery from its disk failed.
     Recovery(RecoveryError),
-    /// A thread of its own could not be started.
+    /// A helper thread could not be spawned.
     Spawn(io::Error),
-    /// Waiting for its connections failed.
+    /// Polling its connections failed.
     Poll(io::Error),
     /// One of its helper threads panicked.
     HelperPanicked(String),
@@ -124,7 +124,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         tracing::warn!(shard = setup.id.0, "{finding}");
     }
     let about = About { event: Some(EventKind::DamageFound), ..About::default() };
-    damage.iter().for_each(|damage| setup.status.events.tell(Some(setup.id), Level::Warn, &about, damage));
+    damage.iter().for_each(|damage| setup.status.events.record(Some(setup.id), Level::Warn, &about, damage));
     let took_ms = begin.elapsed().as_millis() as u64;
     tracing::info!(shard = setup.id.0, took_ms, journal_records, journal_bytes, ended_cleanly, "recovered");
     setup.status.shard(setup.id).recovered.store(true, Ordering::Release);
@@ -143,7 +143,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
     let mut out = Vec::new();
     let now = setup.clock.now();
     let has_peers = setup.node.peers.is_some();
-    let unstopped = Some(setup.status.unstopped.clone());
+    let running_token = Some(setup.status.running_token.clone());
     let peers = Peers::new(setup.id, &setup.node, setup.dialler);
     let shard = Shard::start(setup.node, setup.id, recovered, setup.seed, now, &mut out);
     let shard_loop = ShardLoop {
@@ -156,10 +156,10 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         inbox: setup.inbox,
         mesh: setup.inboxes.iter().map(|_| Outbox::new()).collect(),
         inboxes: setup.inboxes,
-        told: BTreeSet::new(),
+        pending_wakes: BTreeSet::new(),
         peers,
         translators: Translators::new(setup.status.clone()),
-        may_stay_awake: context.placement.leaves_room(),
+        may_busy_poll: context.placement.allows_busy_poll(),
         has_worked: false,
         read_lane: context.lane("read").map_err(ShardError::Spawn)?,
         journal_lane: context.lane("files").map_err(ShardError::Spawn)?,
@@ -177,7 +177,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         publish_at: now.mono.plus_ms(PUBLISH_EVERY_MS),
         unpublished: true,
         failure: None,
-        unstopped,
+        running_token,
         cut_off_before: None,
     };
     shard_loop.run()
@@ -187,21 +187,21 @@ struct ShardLoop<D> {
     id: ShardId,
     shard: Shard,
     clock: Clock,
-    /// Whether leases count.
+    /// Whether the node has peers, so that leader leases need a fresh clock.
     has_peers: bool,
     driver: D,
     wake: Arc<Wake>,
     inbox: Receiver<Message>,
     inboxes: Arc<[InboxSender]>,
-    /// What found no room in the inbox of the shard with this number.
+    /// Per destination shard, the messages that found its inbox full.
     mesh: Vec<Outbox<Message>>,
-    /// Shards that were given something, until they are woken.
-    told: BTreeSet<ShardId>,
+    /// Shards that were sent messages and have not been woken yet.
+    pending_wakes: BTreeSet<ShardId>,
     peers: Peers,
     translators: Translators,
-    /// It has a processor that nobody else needs.
-    may_stay_awake: bool,
-    /// The last round had messages or something of connections.
+    /// The shard has a CPU to itself, and helper threads have a spare one.
+    may_busy_poll: bool,
+    /// The last round handled messages or connection events.
     has_worked: bool,
     read_lane: Worker<FileJob>,
     journal_lane: Worker<FileJob>,
@@ -218,52 +218,52 @@ struct ShardLoop<D> {
     on_removed: Option<Box<dyn FnOnce(String) + Send>>,
     status: Arc<NodeStatus>,
     metrics: LoopMetrics,
-    /// When the numbers are published next, if something happens.
+    /// The earliest time at which metrics are published again.
     publish_at: MonoTime,
-    /// Something happened since they were.
+    /// Metrics may have changed since they were last published.
     unpublished: bool,
     failure: Option<ShardError>,
-    /// Tells the other shards that this one has not stopped.
-    unstopped: Option<Arc<()>>,
-    /// Connections that were cut off before it had stopped.
+    /// Held until this shard has stopped; other shards watch the reference count.
+    running_token: Option<Arc<()>>,
+    /// The number of connections cut off before the shard stopped.
     cut_off_before: Option<u64>,
 }
 
 impl<D: Driver> ShardLoop<D> {
     fn run(mut self) -> Result<(), ShardError> {
         let now = self.clock.now();
-        self.carry_out(now.mono);
+        self.dispatch_outputs(now.mono);
         while self.is_needed() && self.failure.is_none() {
-            self.stay_awake().map_err(ShardError::Poll)?;
-            // Before looking: whoever puts something in later ends the wait.
-            self.wake.rest();
+            self.poll_briefly().map_err(ShardError::Poll)?;
+            // Arm before checking the inbox, so that any later message interrupts the wait.
+            self.wake.arm();
             let timeout = self.timeout();
             self.driver.wait(timeout).map_err(ShardError::Poll)?;
-            // What comes during the round is seen before the next wait, so nobody has to call the kernel for it.
-            self.wake.mute();
+            // Messages that arrive during the round are seen before the next wait, so senders can skip the system call.
+            self.wake.disarm();
             self.round();
         }
         self.finish()
     }
 
-    /// A shard that has stopped goes on until all have, or the time for that is over: others may wait for what it says, and for
-    /// answers to what they still ask.
+    /// A stopped shard keeps running until all have stopped or the drain deadline passes, because others may still
+    /// await its messages and its responses to their requests.
     fn is_needed(&self) -> bool {
-        let others_go_on = Arc::strong_count(&self.status.unstopped) > 1;
+        let others_are_running = Arc::strong_count(&self.status.running_token) > 1;
         let is_in_time = || self.shard.drained_by().is_some_and(|end| self.clock.mono() < end);
-        self.unstopped.is_some() || (others_go_on && is_in_time())
+        self.running_token.is_some() || (others_are_running && is_in_time())
     }
 
-    /// Looks for more work for a moment, if there was some. The next wait finds it.
-    fn stay_awake(&mut self) -> io::Result<()> {
-        if !self.may_stay_awake {
+    /// Busy-polls briefly if the last round had work. The next wait picks up any new work.
+    fn poll_briefly(&mut self) -> io::Result<()> {
+        if !self.may_busy_poll {
             return Ok(());
         }
-        let stayed = keep_vigil(self.has_worked, || {
+        let stayed = busy_poll(self.has_worked, || {
             self.driver.wait(Some(Duration::ZERO))?;
             Ok(self.driver.has_work() || !self.inbox.is_empty())
         })?;
-        self.metrics.vigils += u64::from(stayed);
+        self.metrics.busy_polls += u64::from(stayed);
         Ok(())
     }
 
@@ -273,8 +273,8 @@ impl<D: Driver> ShardLoop<D> {
         self.metrics.rounds += 1;
         self.has_worked = !self.inbox.is_empty();
         self.take_messages(now);
-        // A journal's next write does not wait until the sockets are read.
-        self.carry_out(now.mono);
+        // Start the next journal write before reading the sockets.
+        self.dispatch_outputs(now.mono);
         let mut handler = EngineHandler {
             shard: &mut self.shard,
             now,
@@ -294,23 +294,25 @@ impl<D: Driver> ShardLoop<D> {
         if self.shard.next_deadline().is_some_and(|deadline| deadline <= now.mono) {
             self.handle(now, Input::Tick);
         }
-        // The other shards are at work while this one writes…
-        self.carry_out(now.mono);
+        // Each step is dispatched at once, to overlap with the next: other shards work while this one prepares its
+        // write.
+        self.dispatch_outputs(now.mono);
         self.translators.has_fed = false;
         self.shard.write(now, &mut self.out);
-        self.carry_out(now.mono);
-        // …the journal's thread while it answers…
+        self.dispatch_outputs(now.mono);
+        // The journal thread writes while this shard responds.
         self.shard.answer(&mut self.out);
-        self.carry_out(now.mono);
+        self.dispatch_outputs(now.mono);
         self.driver.flush(now.mono);
-        // …and the clients while it does the rest. What they were sent makes room for more: told later, it would take a round of its own.
+        // Clients work while this shard does maintenance. Written bytes release more output, and reporting them later
+        // would cost an extra round.
         for (connection, bytes) in self.driver.take_written() {
             if !self.translators.written(connection, bytes, now.mono) {
                 self.handle(now, Input::Written { connection, bytes });
             }
         }
         self.shard.look_after(&mut self.out);
-        self.carry_out(now.mono);
+        self.dispatch_outputs(now.mono);
         self.driver.flush(now.mono);
         self.retry();
         self.metrics.round_times.record_us(self.clock.mono().us_since(began));
@@ -322,7 +324,7 @@ impl<D: Driver> ShardLoop<D> {
         self.shard.handle(now, input, &mut self.out);
     }
 
-    /// How long to wait: until the engine, a closing connection, a retry or the published numbers want attention.
+    /// The time until the next deadline of the engine, the driver, a translator, a retry or metrics publication.
     fn timeout(&self) -> Option<Duration> {
         if !self.inbox.is_empty() || self.translators.has_work() {
             return Some(Duration::ZERO);
@@ -332,7 +334,8 @@ impl<D: Driver> ShardLoop<D> {
         let deadlines =
             [self.shard.next_deadline(), self.driver.next_deadline(), self.translators.deadline(), publish_at];
         let next = deadlines.into_iter().flatten().min().map(|deadline| until(now, deadline));
-        let waiting = self.metrics.mesh_frames_waiting + self.metrics.file_ops_waiting > 0 || self.unstopped.is_none();
+        let waiting =
+            self.metrics.mesh_frames_waiting + self.metrics.file_ops_waiting > 0 || self.running_token.is_none();
         next.into_iter().chain(waiting.then_some(RETRY)).min()
     }
 
@@ -357,10 +360,10 @@ impl<D: Driver> ShardLoop<D> {
                     }
                 }
                 Message::Peer { connection, stream, listener, peer, dialled } => {
-                    self.take_peer(now, connection, (stream, listener), peer, dialled)
+                    self.adopt_peer(now, connection, (stream, listener), peer, dialled)
                 }
                 Message::Rejected(why) => self.handle(now, Input::ConnectionRejected { why }),
-                Message::NotDialled { link, why } => self.handle(now, Input::DialFailed { link, why }),
+                Message::DialFailed { link, why } => self.handle(now, Input::DialFailed { link, why }),
                 Message::Mesh { from, frame } => self.handle(now, Input::Mesh { from, frame }),
                 Message::View(view) => self.handle(now, Input::View(view)),
                 Message::JournalWritten { journal, result } => {
@@ -376,17 +379,17 @@ impl<D: Driver> ShardLoop<D> {
         }
     }
 
-    /// Carries out the engine's outputs, and what the translated connections make of them.
-    fn carry_out(&mut self, now: MonoTime) {
-        self.carry_out_once(now);
+    /// Executes the engine's outputs, and those that the protocol translators cause in turn.
+    fn dispatch_outputs(&mut self, now: MonoTime) {
+        self.dispatch_outputs_once(now);
         if self.translators.is_due(now) {
             self.translators.run(self.clock.now(), &mut self.shard, &mut self.out, &mut self.driver);
             self.unpublished = true;
-            self.carry_out_once(now);
+            self.dispatch_outputs_once(now);
         }
     }
 
-    fn carry_out_once(&mut self, now: MonoTime) {
+    fn dispatch_outputs_once(&mut self, now: MonoTime) {
         let mut outputs = std::mem::take(&mut self.out);
         for output in outputs.drain(..) {
             match output {
@@ -411,10 +414,10 @@ impl<D: Driver> ShardLoop<D> {
                     Lane::Journal => self.journal_lane.push(FileJob { token, op }),
                     Lane::Background => self.background_lane.push(FileJob { token, op }),
                 },
-                Output::Secret { token, job } => self.work_on_secret(token, job),
+                Output::Secret { token, job } => self.submit_secret_job(token, job),
                 Output::Database(request) => self.database.iter().for_each(|database| database.send(request.clone())),
                 Output::View(view) => {
-                    self.peers.follow(&self.status, &view);
+                    self.peers.update_cluster_size(&self.status, &view);
                     self.status.history.record(&view);
                     let own = self.id;
                     for other in (0..self.inboxes.len() as u16).map(ShardId).filter(|shard| *shard != own) {
@@ -422,7 +425,7 @@ impl<D: Driver> ShardLoop<D> {
                     }
                 }
                 Output::Ready => {
-                    // Whoever asks from then on goes by what is still missing.
+                    // Publish first, so that the readiness probe sees any remaining catch-up.
                     self.publish_now();
                     if let Some(on_ready) = self.on_ready.take() {
                         on_ready();
@@ -435,7 +438,7 @@ impl<D: Driver> ShardLoop<D> {
                     }
                 }
                 Output::Stopped => {
-                    self.unstopped = None;
+                    self.running_token = None;
                     self.cut_off_before = Some(self.driver.cut_off());
                 }
                 Output::Settings(node) => {
@@ -443,17 +446,17 @@ impl<D: Driver> ShardLoop<D> {
                     self.status.settings.store(Some(node));
                 }
                 Output::Log { level, about, message } => {
-                    self.status.events.tell(Some(self.id), level, &about, &message);
+                    self.status.events.record(Some(self.id), level, &about, &message);
                     if let Some((node, standing)) = about.peer {
-                        self.status.note_peer(node, standing, message);
+                        self.status.record_peer(node, standing, message);
                     }
                 }
             }
         }
-        // Its room serves the next round.
+        // Reuse the allocation.
         self.out = outputs;
-        // Woken by the first message, a shard would take a few and come back for the others.
-        while let Some(shard) = self.told.pop_first() {
+        // Wake once per batch: a shard woken by the first message would need several rounds for the rest.
+        while let Some(shard) = self.pending_wakes.pop_first() {
             self.inboxes[usize::from(shard.0)].wake();
         }
     }
@@ -461,7 +464,7 @@ impl<D: Driver> ShardLoop<D> {
     fn send(&mut self, to: ShardId, message: Message) {
         let inbox = &self.inboxes[usize::from(to.0)];
         self.mesh[usize::from(to.0)].push(message, |message| inbox.try_put(message));
-        self.told.insert(to);
+        self.pending_wakes.insert(to);
     }
 
     fn write_journal(&mut self, write: JournalWrite) {
@@ -479,7 +482,7 @@ impl<D: Driver> ShardLoop<D> {
         }
     }
 
-    fn work_on_secret(&mut self, token: SecretToken, job: SecretJob) {
+    fn submit_secret_job(&mut self, token: SecretToken, job: SecretJob) {
         if self.secrets.is_none() {
             match self.context.secrets() {
                 Ok(worker) => self.secrets = Some(worker),
@@ -491,7 +494,7 @@ impl<D: Driver> ShardLoop<D> {
         }
     }
 
-    /// Tries again with everything that found no room.
+    /// Retries all items that found a queue full.
     fn retry(&mut self) {
         for (outbox, inbox) in self.mesh.iter_mut().zip(self.inboxes.iter()) {
             outbox.retry(|message| inbox.try_send(message));
@@ -507,7 +510,7 @@ impl<D: Driver> ShardLoop<D> {
         self.metrics.mesh_frames_waiting = self.mesh.iter().map(|outbox| outbox.len() as u64).sum();
         self.metrics.file_ops_waiting =
             [&self.read_lane, &self.journal_lane, &self.background_lane].iter().map(|lane| lane.waiting() as u64).sum();
-        // Others make room: the engine may have nothing to do then.
+        // Other threads drain these queues, so the gauges can change while the engine is idle.
         self.unpublished |= self.metrics != before;
     }
 
@@ -523,30 +526,30 @@ impl<D: Driver> ShardLoop<D> {
         let published = Published {
             engine: self.shard.metrics(),
             io: LoopMetrics { peer_connections: self.peers.len() as u64, ..self.metrics },
-            ways_in: self.driver.ways_in(),
+            transports: self.driver.transports(),
             impairments: self.shard.impairments(),
             catching_up: self.shard.catching_up(),
             awaited_database: self.shard.awaited_database(),
         };
         self.status.shard(self.id).published.store(Arc::new(published));
         let end = self.clock.mono();
-        self.publish_at = end.plus_ms(publish_again_ms(end.us_since(begin)));
+        self.publish_at = end.plus_ms(publish_interval_ms(end.us_since(begin)));
     }
 
-    /// Closes that are under way get the time that the engine gave them, until somebody wants to wait for no client.
+    /// Waits for closing connections until the deadlines that the engine set, or until [`Message::Abandon`] arrives.
     fn wait_for_closes(&mut self) -> Result<(), ShardError> {
         let before = self.cut_off_before.unwrap_or_else(|| self.driver.cut_off());
         while self.driver.is_closing()
             && let Some(deadline) = self.driver.next_deadline()
         {
-            self.wake.rest();
-            // Whatever else comes is too late, and must not take the room.
+            self.wake.arm();
+            // Other messages are too late to handle, and are dropped so that they do not fill the inbox.
             if self.inbox.try_iter().any(|message| matches!(message, Message::Abandon)) {
                 self.driver.close_all();
                 break;
             }
             self.driver.wait(Some(until(self.clock.mono(), deadline))).map_err(ShardError::Poll)?;
-            self.driver.receive(self.clock.mono(), &mut Deaf);
+            self.driver.receive(self.clock.mono(), &mut NullHandler);
             self.driver.flush(self.clock.mono());
         }
         let connections = self.driver.cut_off() - before;
@@ -558,11 +561,11 @@ impl<D: Driver> ShardLoop<D> {
         Ok(())
     }
 
-    /// Ends what the loop has started.
+    /// Finishes closing connections, and joins the helper threads.
     fn finish(mut self) -> Result<(), ShardError> {
         self.publish_now();
         self.wait_for_closes()?;
-        // Nothing reads the inbox any more, so it goes before its senders: nobody must wait for room in it.
+        // Drop the inbox before joining the helpers, so that none of them blocks on it.
         drop(self.inbox);
         self.synced.finish();
         if let Some(worker) = self.buffered {
@@ -578,7 +581,7 @@ impl<D: Driver> ShardLoop<D> {
     }
 }
 
-/// How long numbers are good for that took so long to gather.
-fn publish_again_ms(took_us: u64) -> u64 {
-    (took_us.saturating_mul(PUBLISH_PART) / 1_000).clamp(PUBLISH_EVERY_MS, PUBLISH_EVERY_MS_MAX)
+/// The interval until the next publication, given how long collecting the metrics took.
+fn publish_interval_ms(took_us: u64) -> u64 {
+    (took_us.saturating_mul(PUBLISH_COST_RATIO) / 1_000).clamp(PUBLISH_EVERY_MS, PUBLISH_EVERY_MS_MAX)
 }

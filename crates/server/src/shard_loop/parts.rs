@@ -1,7 +1,7 @@
-//! Large direct writes, in parts: while one is written, the next is copied to where it can be written from.
+//! Pipelines large direct writes: while one part is written, the next is copied to an aligned buffer.
 //!
-//! Direct I/O wants aligned memory, and batches lie where they were received. Were they copied as a whole, the device would
-//! stand still meanwhile.
+//! Direct I/O needs aligned memory, and batches stay where they were received. Copying a whole write first would leave
+//! the device idle meanwhile.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -14,15 +14,15 @@ use crate::disk::aligned::AlignedBuffer;
 
 /// How much is copied and written at a time.
 pub(super) const PART_BYTES: usize = 1 << 20;
-/// One is written, one is filled.
+/// One buffer is written while the other is filled.
 const BUFFERS: usize = 2;
 
-/// Pieces, and zeros up to a length in whole blocks.
+/// Pieces, and their zero-padded length in whole blocks.
 type Part = (Vec<Bytes>, usize);
 
-/// Writes through a thread that copies, which ends with it.
+/// A pipelined writer. Its copier thread exits when it is dropped.
 pub(super) struct PartsWriter {
-    /// The parts of one write. None: the thread is to end.
+    /// Sends the parts of one write. Set to `None` to stop the thread.
     jobs: Option<Sender<Vec<Part>>>,
     filled: Receiver<AlignedBuffer>,
     empty: Sender<AlignedBuffer>,
@@ -35,10 +35,10 @@ impl PartsWriter {
         let (fill, filled) = bounded(BUFFERS);
         let (empty, to_fill) = bounded(BUFFERS);
         for _ in 0..BUFFERS {
-            empty.send(AlignedBuffer::default()).expect("there is room for all buffers");
+            empty.send(AlignedBuffer::default()).expect("the channel holds all buffers");
         }
         let thread = placement.spawn_helper(name, move || {
-            // It ends when the other side is gone.
+            // Exits when the writer is dropped.
             for (pieces, len) in jobs_of_thread.iter().flatten() {
                 let Ok(mut buffer) = to_fill.recv() else { return };
                 buffer.fill(&pieces, len);
@@ -48,12 +48,12 @@ impl PartsWriter {
         Ok(Self { jobs: Some(jobs), filled, empty, thread: Some(thread) })
     }
 
-    /// Has the pieces, and zeros up to `len`, written by `write`, part by part: aligned memory, and where it goes. After an
-    /// error nothing more is written.
+    /// Calls `write` with the aligned bytes and the offset of each part of the pieces, zero-padded to `len`. Nothing is
+    /// written after an error.
     ///
     /// # Panics
     ///
-    /// If the pieces are longer than `len`. If the thread is gone, which it is only after a panic of its own.
+    /// If the pieces are longer than `len`, or if the copier thread has panicked.
     pub(super) fn write(
         &self,
         mut offset: u64,
@@ -61,7 +61,7 @@ impl PartsWriter {
         len: usize,
         mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
     ) -> io::Result<()> {
-        const GONE: &str = "the thread that copies lives as long as its owner";
+        const GONE: &str = "the copier thread lives as long as its writer";
         let parts = parts(pieces, len);
         let mut result = Ok(());
         let count = parts.len();
@@ -80,13 +80,13 @@ impl Drop for PartsWriter {
     fn drop(&mut self) {
         self.jobs = None;
         if let Some(thread) = self.thread.take() {
-            // A panic of it was told by whoever waited for a part.
+            // A panic of the copier was already propagated by `write`.
             drop(thread.join());
         }
     }
 }
 
-/// The pieces in parts of [`PART_BYTES`], the last one shorter.
+/// Splits the pieces into parts of [`PART_BYTES`]; the last may be shorter.
 fn parts(pieces: &[Bytes], len: usize) -> Vec<Part> {
     let mut rest = pieces.iter().cloned();
     let mut piece = Bytes::new();
@@ -148,7 +148,7 @@ mod tests {
             if offsets.len() == 2 { Err(io::Error::other("the second part")) } else { Ok(()) }
         });
         assert_eq!(failed.unwrap_err().to_string(), "the second part");
-        assert_eq!(offsets, [4096, 4096 + PART_BYTES as u64], "nothing behind a hole");
+        assert_eq!(offsets, [4096, 4096 + PART_BYTES as u64], "nothing is written after a failure");
         let mut written = Vec::new();
         let whole = writer.write(0, &pieces, 3 * PART_BYTES, |part, _| {
             written.extend_from_slice(part);
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     #[should_panic = "a write is as long as its pieces and padding"]
-    fn pieces_beyond_the_length_are_not_left_out_in_silence() {
+    fn pieces_beyond_the_length_panic() {
         parts(&[Bytes::from(vec![7; PART_BYTES]), Bytes::from_static(b"more")], PART_BYTES);
     }
 }

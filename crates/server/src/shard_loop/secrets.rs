@@ -1,4 +1,4 @@
-//! Work on secrets, on a thread of its own: random bits, and hashes that are slow on purpose.
+//! Cryptographic jobs, run on their own thread: random bytes, and deliberately slow password hashes.
 
 use std::sync::LazyLock;
 
@@ -11,74 +11,76 @@ use pbkdf2::pbkdf2_hmac;
 use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
-use crate::data_dir::random;
+use crate::random::random;
 
-/// What a new password is hashed with: some ten milliseconds, and memory that makes guessing in parallel expensive.
+/// The Argon2id parameters for new passwords: tens of milliseconds, and enough memory to make parallel guessing
+/// expensive.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
-/// Nobody's hash: to compare with it takes as long as with somebody's.
-static NOBODY: LazyLock<PasswordHash> = LazyLock::new(|| PasswordHash {
+/// Checked for unknown users, so that response times do not reveal whether a user exists.
+static DUMMY_HASH: LazyLock<PasswordHash> = LazyLock::new(|| PasswordHash {
     memory_kib: MEMORY_KIB,
     passes: PASSES,
     salt: vec![0; SALT_BYTES],
     hash: vec![0; HASH_BYTES],
 });
 
-/// Does one job.
+/// Executes one job.
 pub(super) fn execute(job: SecretJob) -> SecretResult {
     let done = match job {
-        SecretJob::Draw => drawn().map(SecretResult::Drawn),
+        SecretJob::Draw => random_bytes().map(SecretResult::Drawn),
         SecretJob::Protect(password) => protect(password.reveal()).map(SecretResult::Protected),
         SecretJob::VerifyToken { token, access, cluster } => {
             Ok(SecretResult::Token(lockgate_http::token::verify(token.reveal(), &access, cluster)))
         }
         SecretJob::Check { password, hash } => {
             let hash = hash.as_ref();
-            let made = argon2id(password.reveal(), hash.unwrap_or(&NOBODY));
-            made.map(|made| SecretResult::Checked(hash.is_some_and(|hash| same(&made, &hash.hash))))
+            let computed = argon2id(password.reveal(), hash.unwrap_or(&DUMMY_HASH));
+            computed
+                .map(|computed| SecretResult::Checked(hash.is_some_and(|hash| constant_time_eq(&computed, &hash.hash))))
         }
     };
     done.unwrap_or_else(SecretResult::Failed)
 }
 
-fn drawn<const N: usize>() -> Result<[u8; N], String> {
+fn random_bytes<const N: usize>() -> Result<[u8; N], String> {
     random().map_err(|errno| format!("cannot get random bytes from the operating system (errno {errno})"))
 }
 
 fn protect(password: &str) -> Result<Verifiers, String> {
-    let salt = drawn::<SALT_BYTES>()?.to_vec();
+    let salt = random_bytes::<SALT_BYTES>()?.to_vec();
     let mut hash = PasswordHash { memory_kib: MEMORY_KIB, passes: PASSES, salt, hash: Vec::new() };
     hash.hash = argon2id(password, &hash)?.to_vec();
-    let scram_sha512 = Some(scram::<Sha512>(password, drawn::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS));
+    let scram_sha512 = Some(scram::<Sha512>(password, random_bytes::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS));
     Ok(Verifiers {
         hash,
-        scram: scram::<Sha256>(password, drawn::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS),
+        scram: scram::<Sha256>(password, random_bytes::<SALT_BYTES>()?.to_vec(), SCRAM_ITERATIONS),
         scram_sha512,
     })
 }
 
-/// The password's hash, made as this one was.
+/// Hashes a password with the salt and parameters of `like`.
 fn argon2id(password: &str, like: &PasswordHash) -> Result<[u8; HASH_BYTES], String> {
     let mut hash = [0; HASH_BYTES];
-    let made = Params::new(like.memory_kib, like.passes, 1, Some(HASH_BYTES)).and_then(|params| {
+    let computed = Params::new(like.memory_kib, like.passes, 1, Some(HASH_BYTES)).and_then(|params| {
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params).hash_password_into(
             password.as_bytes(),
             &like.salt,
             &mut hash,
         )
     });
-    made.map(|()| hash).map_err(|error| format!("the password cannot be hashed: {error}"))
+    computed.map(|()| hash).map_err(|error| format!("the password cannot be hashed: {error}"))
 }
 
 /// Compares in constant time.
-fn same(one: &[u8], other: &[u8]) -> bool {
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.ct_eq(other).into()
 }
 
-/// What a server keeps of a password for SCRAM (RFC 5802, section 3).
+/// Computes the server's SCRAM verifier for a password (RFC 5802, section 3).
 fn scram<D: EagerHash + Digest>(password: &str, salt: Vec<u8>, iterations: u32) -> ScramVerifier {
     let mut salted = vec![0; <D as Digest>::output_size()];
     pbkdf2_hmac::<D>(password.as_bytes(), &salt, iterations, &mut salted);
@@ -96,22 +98,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_known_again_and_another_is_not() {
+    fn only_the_correct_password_verifies() {
         let kept = protect("correct horse").unwrap();
-        assert_ne!(kept, protect("correct horse").unwrap(), "two users with one password are not seen to have one");
-        let made = |text| same(&argon2id(text, &kept.hash).unwrap(), &kept.hash.hash);
-        assert!(made("correct horse") && !made("correct hors") && !made(""));
-        assert!(!same(&argon2id("x", &NOBODY).unwrap(), &NOBODY.hash));
+        assert_ne!(kept, protect("correct horse").unwrap(), "equal passwords have different hashes");
+        let computed = |text| constant_time_eq(&argon2id(text, &kept.hash).unwrap(), &kept.hash.hash);
+        assert!(computed("correct horse") && !computed("correct hors") && !computed(""));
+        assert!(!constant_time_eq(&argon2id("x", &DUMMY_HASH).unwrap(), &DUMMY_HASH.hash));
     }
 
-    /// The example of RFC 7677, section 3: its client's proof is what the stored key must accept.
+    /// The example of RFC 7677, section 3.
     #[test]
-    fn a_scram_verifier_is_that_of_the_standards_example() {
+    fn the_scram_verifier_matches_the_rfc_example() {
         let salt = vec![0x5b, 0x6d, 0x99, 0x68, 0x9d, 0x12, 0x35, 0x8e, 0xec, 0xa0, 0x4b, 0x14, 0x12, 0x36, 0xfa, 0x81];
         let verifier = scram::<Sha256>("pencil", salt, 4096);
-        let said = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
+        let auth_message = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                     s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let signature = hmac::<Sha256>(&verifier.server_key, said.as_bytes());
+        let signature = hmac::<Sha256>(&verifier.server_key, auth_message.as_bytes());
         // v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=
         let expected = "eabae24d1062db75a9451ff0b6ea7e98c8546549ff741e672d3251b2397de46e";
         assert_eq!(signature.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), expected);

@@ -1,4 +1,4 @@
-//! The journal thread's files against the meaning that storage gives a write, and the loop beside a shard that takes nothing.
+//! Tests of the journal thread against storage's reference semantics, and of the loop beside a shard with a full inbox.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use lockgate_storage::disk::{Disk, FileOp};
 use lockgate_storage::journal::{DataWrite, JournalKind, JournalWrite, OpenFile, Sequence};
 use lockgate_wire::NodeId;
 
-use super::inbox::inbox;
 use super::journal_thread::{JournalFiles, WriteMode, probe};
 use super::*;
 use crate::config::{Config, Machine, Sources};
 use crate::cpus::Placement;
 use crate::data_dir::DataDir;
 use crate::driver::epoll::EpollDriver;
+use crate::inbox::inbox;
 use crate::not_run::not_run;
 
 const BLOCK: usize = 4096;
@@ -23,7 +23,7 @@ fn disk() -> (tempfile::TempDir, Arc<RealDisk>) {
     let disk = Arc::new(RealDisk::new(directory.path()));
     disk.create_directory("j").unwrap();
     for n in 1..=2 {
-        // Recycled files are full of what they held before.
+        // Recycled files still hold their old contents.
         disk.write(&format!("j/free-{n}"), 0, &[Bytes::from(vec![0xAA; 32 * BLOCK])]).unwrap();
     }
     (directory, disk)
@@ -52,14 +52,14 @@ fn write(path: &str, free: Option<&str>, offset: usize, pieces: &[usize], sync: 
     }
 }
 
-/// Data at the end of a file that has this much.
+/// Data appended to a file that already has this many blocks.
 fn data(path: &str, blocks: usize, pieces: &[usize]) -> DataWrite {
     DataWrite {
         path: path.into(),
         offset: (blocks * BLOCK) as u64,
         pieces: pieces.iter().map(|len| Bytes::from(vec![b'A' + (*len % 26) as u8; *len])).collect(),
         bytes: pieces.iter().sum(),
-        is_whole: blocks == 0,
+        is_prefix_durable: blocks == 0,
         is_new: blocks < 2,
     }
 }
@@ -73,7 +73,7 @@ fn data_for_other_files_is_the_same_whichever_way_it_is_written_and_read() {
         let first = JournalWrite { data: ahead, ..write("j/1", Some("j/free-1"), BLOCK, &[BLOCK], true) };
         let ahead = vec![data("j/log-1", 0, &[]), data("j/log-2", 1, &[70_000, 3728])];
         let second = JournalWrite { data: ahead, ..write("j/1", None, 2 * BLOCK, &[BLOCK], true) };
-        // In parts, the last of which is a block, at the end of a file that is there and of a new one.
+        // Writes in parts, the last of them one block, to an existing file and to a new one.
         let ahead =
             vec![data("j/log-2", 19, &[700_000, 0, 1 << 20, 352_672]), data("j/log-3", 0, &[(2 << 20) + BLOCK])];
         [first, second, JournalWrite { data: ahead, ..write("j/1", None, 3 * BLOCK, &[BLOCK], true) }]
@@ -81,7 +81,7 @@ fn data_for_other_files_is_the_same_whichever_way_it_is_written_and_read() {
     let carry_out = |disk: &RealDisk, execute: &mut dyn FnMut(&JournalWrite)| {
         disk.write("j/log-1", 0, std::slice::from_ref(&small)).unwrap();
         for write in with_data() {
-            assert!(disk.read("j/log-1", 0, 1).unwrap() == small[..1], "somebody reads meanwhile");
+            assert!(disk.read("j/log-1", 0, 1).unwrap() == small[..1], "reads interleave with the writes");
             execute(&write);
         }
     };
@@ -134,7 +134,7 @@ fn every_way_of_writing_leaves_the_same_files_padded_with_zeros() {
             write.execute(&*expected).unwrap();
         }
         let (direct, buffered) = (WriteMode::Direct, WriteMode::Buffered);
-        for modes in [(direct, direct), (buffered, buffered), (buffered, WriteMode::PastCache)] {
+        for modes in [(direct, direct), (buffered, buffered), (buffered, WriteMode::DirectUnsynced)] {
             let (_directory, disk) = disk();
             if modes.1 != buffered && probe(&disk).unwrap() != direct {
                 not_run("journals that are written directly: the file system of temporary files does not take that");
@@ -200,13 +200,13 @@ fn a_file_made_with_zeros_and_opened_is_not_the_next_file_of_its_old_name() {
     assert_eq!(disk.read("j/free-3", 0, 1).unwrap(), "\0");
 }
 
-/// A shard that runs beside one that takes only what the test takes.
+/// A running shard beside a second one, whose inbox only the test drains.
 struct Beside {
     shard: std::thread::JoinHandle<Result<(), ShardError>>,
     inbox: InboxSender,
     untaken: Receiver<Message>,
     status: Arc<NodeStatus>,
-    /// What both need as long as they live.
+    /// Resources that must outlive both shards.
     _kept: (EpollDriver, DataDir, tempfile::TempDir),
 }
 
@@ -219,7 +219,7 @@ impl Beside {
         let data = DataDir::open(&config.data_dir, NodeId(1), 2, None).unwrap();
         let (driver, other) = (EpollDriver::new().unwrap(), EpollDriver::new().unwrap());
         let (own, messages) = inbox(driver.wake_handle(), 8);
-        // There is room in it only while somebody takes.
+        // With zero capacity, a send succeeds only while the test is receiving.
         let (others, untaken) = inbox(other.wake_handle(), 0);
         let status = Arc::new(NodeStatus::new(2, 1));
         let setup = ShardSetup {
@@ -243,7 +243,7 @@ impl Beside {
         Self { shard, inbox: own, untaken, status, _kept: (other, data, directory) }
     }
 
-    /// How many frames find no room, as far as it was told.
+    /// The number of waiting mesh frames, as last published.
     fn waiting(&self) -> u64 {
         self.status.shard(ShardId(0)).published.load().io.mesh_frames_waiting
     }
@@ -270,10 +270,10 @@ fn frames_for_a_shard_that_takes_nothing_wait_and_are_counted_until_it_does() {
 #[test]
 fn a_shard_that_has_stopped_hands_over_what_waits_as_long_as_another_has_not() {
     let beside = Beside::start();
-    let other = beside.status.unstopped.clone();
+    let other = beside.status.running_token.clone();
     let waiting = beside.wait_until_frames_wait();
     assert!(beside.inbox.send(Message::Stop));
-    // The status has one too, and the shard until it has stopped.
+    // The status holds one reference, and the shard another until it has stopped.
     while Arc::strong_count(&other) > 2 {
         std::thread::sleep(RETRY);
     }
@@ -286,9 +286,9 @@ fn a_shard_that_has_stopped_hands_over_what_waits_as_long_as_another_has_not() {
 
 #[test]
 fn the_numbers_of_many_partitions_take_little_of_a_shards_time_and_are_never_old() {
-    assert_eq!(publish_again_ms(100), PUBLISH_EVERY_MS);
-    // Of thousands.
-    assert_eq!(publish_again_ms(2_000), 2 * PUBLISH_PART);
-    // The shard was held up meanwhile.
-    assert_eq!(publish_again_ms(1_000_000), PUBLISH_EVERY_MS_MAX);
+    assert_eq!(publish_interval_ms(100), PUBLISH_EVERY_MS);
+    // Thousands of partitions.
+    assert_eq!(publish_interval_ms(2_000), 2 * PUBLISH_COST_RATIO);
+    // The shard was descheduled while collecting.
+    assert_eq!(publish_interval_ms(1_000_000), PUBLISH_EVERY_MS_MAX);
 }

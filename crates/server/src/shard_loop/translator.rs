@@ -1,4 +1,4 @@
-//! The translator of one connection, whatever its protocol.
+//! The translator of one connection, for either protocol.
 
 use bytes::Bytes;
 use lockgate_kafka::ToEngine;

@@ -17,14 +17,14 @@ use rustc_hash::FxHashMap;
 
 use super::translator::Translator;
 use crate::config::Protocol;
-use crate::data_dir::random;
 use crate::driver::Driver;
-use crate::listen::Listener;
+use crate::net::Listener;
+use crate::random::random;
 use crate::status::NodeStatus;
 
 static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
 
-/// What is kept of a connection until its first bytes tell its protocol.
+/// The state kept for a connection until its protocol is detected.
 pub(super) struct Candidate {
     pub(super) local: Option<SocketAddr>,
     pub(super) peer: Arc<str>,
@@ -33,7 +33,7 @@ pub(super) struct Candidate {
 
 struct Translated {
     connection: Translator,
-    /// Bytes of the engine's frames that it has taken and not reported yet.
+    /// Bytes of the engine's frames that the translator has consumed but not yet reported as written.
     taken_bytes: usize,
     /// The engine has sent a push, such as a heartbeat, and gets a sign of life for it.
     owes_heartbeat: bool,
@@ -47,7 +47,7 @@ pub(super) struct Translators {
     status: Arc<NodeStatus>,
     candidates: FxHashMap<ConnectionId, Candidate>,
     connections: FxHashMap<ConnectionId, Translated>,
-    /// The connections that something has happened to.
+    /// The connections with pending events.
     due: BTreeSet<ConnectionId>,
     deadlines: BTreeSet<(MonoTime, ConnectionId)>,
     /// The engine has been given a request since it last wrote.

@@ -1,5 +1,5 @@
-//! A shard's helpers: threads that may block on the disk, each fed by a bounded channel, each answering through the
-//! shard's inbox. They end when the shard drops their channel, after finishing what is in it.
+//! A shard's helper threads, which may block on the disk. Each takes jobs from a bounded channel and responds through
+//! the shard's inbox. A helper exits once the shard has dropped its channel and the queued jobs are done.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,20 +15,20 @@ use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_storage::journal::{JournalKind, JournalWrite};
 use lockgate_wire::ShardId;
 
-use super::inbox::{InboxSender, Message};
 use super::journal_thread::{JournalFiles, WriteMode};
 use super::outbox::Outbox;
 use super::secrets;
 use crate::cpus::Placement;
 use crate::disk::RealDisk;
+use crate::inbox::{InboxSender, Message};
 use crate::status::NodeStatus;
 
-/// File operations that wait in a lane; more stay with the shard.
+/// The capacity of a lane's channel. Further operations wait in the shard's outbox.
 const LANE_CAPACITY: usize = 64;
-/// Writes that wait for a journal's thread: one is in flight, none should wait.
+/// The capacity of a journal thread's channel. Only one write is in flight, so none should wait.
 const JOURNAL_CAPACITY: usize = 2;
 
-/// A file operation with the token of its answer.
+/// A file operation with the token for its response.
 pub(super) struct FileJob {
     pub(super) token: FileToken,
     pub(super) op: FileOp,
@@ -36,15 +36,15 @@ pub(super) struct FileJob {
 
 /// A helper thread and its queue.
 pub(super) struct Worker<T> {
-    /// Its receiver sleeps when there is nothing. One that first gives way to others for a while stands behind all of them when
-    /// something comes.
+    /// The standard channel's receiver sleeps when idle. A receiver that first yields for a while would be scheduled
+    /// behind all other threads when a job arrives.
     channel: SyncSender<T>,
     outbox: Outbox<T>,
     thread: JoinHandle<()>,
 }
 
 impl<T: Send + 'static> Worker<T> {
-    /// Starts the helper. Should it panic, the shard is told: it would wait for an answer for ever.
+    /// Spawns the helper. A panic is reported to the shard, which would otherwise wait forever for a response.
     fn spawn(
         (name, placement): (String, &Placement),
         capacity: usize,
@@ -52,70 +52,70 @@ impl<T: Send + 'static> Worker<T> {
         body: impl FnOnce(Receiver<T>) + Send + 'static,
     ) -> io::Result<Self> {
         let (channel, receiver) = sync_channel(capacity);
-        let told = name.clone();
+        let reported = name.clone();
         let thread = placement.spawn_helper(name, move || {
             if catch_unwind(AssertUnwindSafe(|| body(receiver))).is_err() {
-                inbox.send(Message::WorkerPanicked(told));
+                inbox.send(Message::WorkerPanicked(reported));
             }
         })?;
         Ok(Self { channel, outbox: Outbox::new(), thread })
     }
 
-    /// Hands a job over, now or as soon as there is room.
+    /// Sends a job now, or as soon as the channel has space.
     pub(super) fn push(&mut self, job: T) {
-        self.outbox.push(job, |job| hand_over(&self.channel, job));
+        self.outbox.push(job, |job| try_send(&self.channel, job));
     }
 
-    /// Tries again with what found no room.
+    /// Retries the jobs that found the channel full.
     pub(super) fn retry(&mut self) {
-        self.outbox.retry(|job| hand_over(&self.channel, job));
+        self.outbox.retry(|job| try_send(&self.channel, job));
     }
 
     pub(super) fn waiting(&self) -> usize {
         self.outbox.len()
     }
 
-    /// Ends the helper after what is in its channel.
+    /// Joins the helper after it has finished the jobs in its channel.
     pub(super) fn finish(self) {
         drop(self.channel);
-        // A panic of the body was caught and told: the thread itself always ends well.
+        // A panic of the body was caught and reported, so the join cannot fail.
         drop(self.thread.join());
     }
 }
 
-/// A job for a helper that is gone is dropped: the message about its panic ends the shard.
-fn hand_over<T>(channel: &SyncSender<T>, job: T) -> Option<T> {
+/// Drops the job if the helper has exited: its panic message stops the shard.
+fn try_send<T>(channel: &SyncSender<T>, job: T) -> Option<T> {
     match channel.try_send(job) {
         Err(TrySendError::Full(job)) => Some(job),
         Ok(()) | Err(TrySendError::Disconnected(_)) => None,
     }
 }
 
-/// Carries out file operations one after another. Directories that are wanted one behind the other, as those of a topic with many
-/// partitions, are made together, with one sync for all of their names.
-fn carry_out(jobs: &Receiver<FileJob>, disk: &RealDisk, done: impl Fn(FileToken, DiskResult<Bytes>)) {
+/// Executes file operations in order. Consecutive directory creations, as for a topic with many partitions, are batched
+/// so that each parent is synced once.
+fn run_lane(jobs: &Receiver<FileJob>, disk: &RealDisk, done: impl Fn(FileToken, DiskResult<Bytes>)) {
     let mut next = None;
     while let Some(first) = next.take().or_else(|| jobs.recv().ok()) {
-        let mut together = vec![first];
+        let mut batch = vec![first];
         while next.is_none()
-            && directory_of(&together[0]).is_some()
+            && directory_of(&batch[0]).is_some()
             && let Ok(job) = jobs.try_recv()
         {
             if directory_of(&job).is_some() {
-                together.push(job);
+                batch.push(job);
             } else {
                 next = Some(job);
             }
         }
-        let are_made = together.len() > 1 && disk.create_directories(together.iter().filter_map(directory_of)).is_ok();
-        for FileJob { token, op } in together {
-            // If one of them cannot be made, each is tried by itself.
-            done(token, if are_made { Ok(Bytes::new()) } else { op.execute(disk) });
+        let are_created = batch.len() > 1 && disk.create_directories(batch.iter().filter_map(directory_of)).is_ok();
+        for FileJob { token, op } in batch {
+            // If the batch failed, retry each creation separately.
+            done(token, if are_created { Ok(Bytes::new()) } else { op.execute(disk) });
         }
     }
 }
 
-/// The directory that a job makes, if it does.
+/// The directory that a job creates, if any.
 fn directory_of(job: &FileJob) -> Option<&str> {
     match &job.op {
         FileOp::CreateDirectory { path } => Some(path),
@@ -123,7 +123,7 @@ fn directory_of(job: &FileJob) -> Option<&str> {
     }
 }
 
-/// What all helpers of a shard are made with.
+/// The state from which a shard's helpers are created.
 #[derive(Clone)]
 pub(super) struct WorkerContext {
     pub(super) shard: ShardId,
@@ -136,7 +136,7 @@ pub(super) struct WorkerContext {
 }
 
 impl WorkerContext {
-    /// A lane that carries out file operations one after another.
+    /// Spawns a lane, which executes file operations in order.
     pub(super) fn lane(&self, what: &str) -> io::Result<Worker<FileJob>> {
         let Self { disk, inbox, .. } = self.clone();
         Worker::spawn(
@@ -144,14 +144,14 @@ impl WorkerContext {
             LANE_CAPACITY,
             inbox.clone(),
             move |jobs: Receiver<FileJob>| {
-                carry_out(&jobs, &disk, |token, result| {
+                run_lane(&jobs, &disk, |token, result| {
                     inbox.send(Message::FileDone { token, result });
                 });
             },
         )
     }
 
-    /// The thread that works on secrets. Its channel has room for all jobs that the engine gives.
+    /// Spawns the thread for cryptographic jobs. Its channel holds as many jobs as the engine may have in flight.
     pub(super) fn secrets(&self) -> io::Result<Worker<(SecretToken, SecretJob)>> {
         let inbox = self.inbox.clone();
         Worker::spawn(
@@ -166,13 +166,13 @@ impl WorkerContext {
         )
     }
 
-    /// The thread of one journal.
+    /// Spawns the thread of one journal.
     pub(super) fn journal(&self, kind: JournalKind) -> io::Result<Worker<JournalWrite>> {
         let Self { shard, placement, disk, inbox, status, synced_mode } = self.clone();
         let (what, modes) = match kind {
             JournalKind::Synced => ("journal", (synced_mode, synced_mode)),
             JournalKind::Buffered if synced_mode == WriteMode::Direct => {
-                ("buffered", (WriteMode::Buffered, WriteMode::PastCache))
+                ("buffered", (WriteMode::Buffered, WriteMode::DirectUnsynced))
             }
             JournalKind::Buffered => ("buffered", (WriteMode::Buffered, WriteMode::Buffered)),
         };
@@ -206,10 +206,10 @@ mod tests {
 
     use super::*;
     use crate::driver::{Driver, epoll::EpollDriver};
-    use crate::shard_loop::inbox::inbox;
+    use crate::inbox::inbox;
 
     #[test]
-    fn directories_are_made_together_and_one_that_cannot_be_made_keeps_back_no_other() {
+    fn a_failed_directory_creation_does_not_fail_its_batch() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(directory.path());
         let create = |path: &str| FileOp::CreateDirectory { path: path.into() };
@@ -220,14 +220,14 @@ mod tests {
             sender.send(FileJob { token: FileToken(number), op }).unwrap();
         }
         drop(sender);
-        let told = RefCell::new(Vec::new());
-        carry_out(&jobs, &disk, |token, result| told.borrow_mut().push((token.0, result.is_ok())));
-        assert_eq!(told.into_inner(), [(1, true), (2, true), (3, true), (4, false), (5, true)]);
+        let reported = RefCell::new(Vec::new());
+        run_lane(&jobs, &disk, |token, result| reported.borrow_mut().push((token.0, result.is_ok())));
+        assert_eq!(reported.into_inner(), [(1, true), (2, true), (3, true), (4, false), (5, true)]);
         assert_eq!(disk.list("p").unwrap().len(), 3);
     }
 
     #[test]
-    fn jobs_that_a_busy_helper_has_no_room_for_are_counted_and_come_in_order() {
+    fn overflowing_jobs_are_counted_and_delivered_in_order() {
         let (inbox, _messages) = inbox(EpollDriver::new().unwrap().wake_handle(), 8);
         let (go_on, busy) = sync_channel::<()>(0);
         let (done, jobs_done) = sync_channel(5);

@@ -1,4 +1,4 @@
-//! The one table of metrics: name, kind, label, help, and where the number comes from.
+//! The metrics table: each metric's name, kind, label, help text and source.
 
 use std::sync::atomic::Ordering;
 
@@ -9,7 +9,7 @@ use super::caches::CACHE_METRICS;
 use super::cluster::CLUSTER_METRICS;
 use super::groups::GROUP_METRICS;
 use super::{Metric, MetricKind, Read, ReadLatencies, Snapshot, Source};
-use crate::driver::way_in::{Refusal, Way};
+use crate::driver::handshake::{Refusal, TransportKind};
 use crate::status::Phase;
 
 pub(super) const fn counter(name: &'static str, help: &'static str, read: Read) -> Metric {
@@ -20,9 +20,9 @@ pub(super) const fn gauge(name: &'static str, help: &'static str, read: Read) ->
     Metric { name, kind: MetricKind::Gauge, label: None, help, source: Source::Shards(read) }
 }
 
-/// Of what every shard has for itself, and the node only as far as all of them do.
-const fn least(name: &'static str, help: &'static str, read: Read) -> Metric {
-    Metric { name, kind: MetricKind::Gauge, label: None, help, source: Source::Least(read) }
+/// A gauge that reports the minimum over all shards: the node has a property only if every shard has it.
+const fn minimum(name: &'static str, help: &'static str, read: Read) -> Metric {
+    Metric { name, kind: MetricKind::Gauge, label: None, help, source: Source::Min(read) }
 }
 
 const fn node(kind: MetricKind, name: &'static str, help: &'static str, read: fn(&Snapshot) -> u64) -> Metric {
@@ -46,13 +46,13 @@ const fn latencies(
     Metric { name, kind: MetricKind::Histogram, label, help, source: Source::Latencies(values) }
 }
 
-const fn is(
+const fn info(
     name: &'static str,
     label: &'static str,
     help: &'static str,
     read: fn(&Snapshot) -> &'static str,
 ) -> Metric {
-    Metric { name, kind: MetricKind::Gauge, label: Some(label), help, source: Source::Is(read) }
+    Metric { name, kind: MetricKind::Gauge, label: Some(label), help, source: Source::Info(read) }
 }
 
 const fn journal_gauge(name: &'static str, help: &'static str, values: &'static [(&'static str, Read)]) -> Metric {
@@ -328,11 +328,11 @@ const BROKER_METRICS: &[Metric] = &[
         label: Some("way"),
         help: "Connections established, by transport.",
         source: Source::Labelled(&[
-            ("tcp", |p| p.ways_in.came(Way::Tcp)),
-            ("tls", |p| p.ways_in.came(Way::Tls)),
-            ("websocket", |p| p.ways_in.came(Way::WebSocket)),
-            ("websocket_tls", |p| p.ways_in.came(Way::WebSocketOverTls)),
-            ("quic", |p| p.ways_in.came(Way::Quic)),
+            ("tcp", |p| p.transports.established(TransportKind::Tcp)),
+            ("tls", |p| p.transports.established(TransportKind::Tls)),
+            ("websocket", |p| p.transports.established(TransportKind::WebSocket)),
+            ("websocket_tls", |p| p.transports.established(TransportKind::WebSocketOverTls)),
+            ("quic", |p| p.transports.established(TransportKind::Quic)),
         ]),
     },
     Metric {
@@ -360,16 +360,18 @@ const BROKER_METRICS: &[Metric] = &[
         kind: MetricKind::Gauge,
         label: None,
         help: "Earliest expiry in the broker's certificate chain, as Unix time in seconds; absent without a certificate.",
-        source: Source::OfSome(|s| s.status.certificates.clients.as_ref().map(|certificate| certificate.expires_at())),
+        source: Source::Optional(|s| {
+            s.status.certificates.clients.as_ref().map(|certificate| certificate.expires_at())
+        }),
     },
     Metric {
         name: "lockgate_peer_certificate_expires_at_seconds",
         kind: MetricKind::Gauge,
         label: None,
         help: "Earliest expiry in the peer certificate chain, as Unix time in seconds; absent without a certificate.",
-        source: Source::OfSome(|s| s.status.certificates.nodes.as_ref().map(|certificate| certificate.expires_at())),
+        source: Source::Optional(|s| s.status.certificates.nodes.as_ref().map(|certificate| certificate.expires_at())),
     },
-    least("lockgate_peers", "Other nodes in the cluster.", |p| p.engine.peers),
+    minimum("lockgate_peers", "Other nodes in the cluster.", |p| p.engine.peers),
     gauge("lockgate_forward_sessions", "Upstream sessions that this broker has as a gateway.", |p| {
         p.engine.forward.sessions
     }),
@@ -450,7 +452,7 @@ const BROKER_METRICS: &[Metric] = &[
     gauge("lockgate_public_brokers", "Public brokers that are reachable and not draining, including this one.", |p| {
         p.engine.forward.public_brokers
     }),
-    least("lockgate_peers_reached", "Other nodes reachable from every shard.", |p| p.engine.peers_reached),
+    minimum("lockgate_peers_reached", "Other nodes reachable from every shard.", |p| p.engine.peers_reached),
     counter(
         "lockgate_peer_messages_lost_total",
         "Replication messages dropped because the peer was unreachable or too slow.",
@@ -514,7 +516,7 @@ const BROKER_METRICS: &[Metric] = &[
     counter("lockgate_internal_errors_total", "Internal errors returned; indicates a bug.", |p| {
         p.engine.internal_errors
     }),
-    least("lockgate_view_version", "Version of the cluster metadata applied by every shard.", |p| {
+    minimum("lockgate_view_version", "Version of the cluster metadata applied by every shard.", |p| {
         p.engine.view_version
     }),
     node(MetricKind::Gauge, "lockgate_shards", "Shards on this node.", |s| s.status.shards.len() as u64),
@@ -551,13 +553,13 @@ const BROKER_METRICS: &[Metric] = &[
         t.end_offsets
     }),
     node(MetricKind::Counter, "lockgate_telemetry_failures_total", "Failed exports to `telemetry.collector`.", |s| {
-        s.status.reports_failed.load(Ordering::Relaxed)
+        s.status.exports_failed.load(Ordering::Relaxed)
     }),
     node(
         MetricKind::Counter,
         "lockgate_log_lines_lost_total",
         "Log lines dropped because standard error was blocked or could not be written.",
-        |_| crate::log::left_out(),
+        |_| crate::log::dropped(),
     ),
     counter("lockgate_shard_rounds_total", "Iterations of the shard event loops.", |p| p.io.rounds),
     latencies(
@@ -566,11 +568,11 @@ const BROKER_METRICS: &[Metric] = &[
         "How long they took. A long one delays every request on its shard.",
         &[("", |_, p| p.io.round_times)],
     ),
-    counter("lockgate_shard_vigils_total", "Times a shard briefly busy-polled after doing work.", |p| p.io.vigils),
-    is("lockgate_build_info", "version", "Always 1; the label gives the Lockgate version.", |_| {
+    counter("lockgate_shard_vigils_total", "Times a shard briefly busy-polled after doing work.", |p| p.io.busy_polls),
+    info("lockgate_build_info", "version", "Always 1; the label gives the Lockgate version.", |_| {
         env!("CARGO_PKG_VERSION")
     }),
-    is("lockgate_io_driver_info", "driver", "Always 1; the label gives the socket I/O driver (io.driver).", |s| {
+    info("lockgate_io_driver_info", "driver", "Always 1; the label gives the socket I/O driver (io.driver).", |s| {
         s.status.io_driver.name()
     }),
     Metric {

@@ -1,4 +1,4 @@
-//! What came on a connection: read in turn, within bounds, and given to the handler frame by frame.
+//! The receive path: reads connections in turn, within per-round limits, and passes each frame to the handler.
 
 use std::time::{Duration, Instant};
 
@@ -8,23 +8,24 @@ use lockgate_wire::{ConnectionId, MonoTime};
 use super::Connections;
 use super::connection::State;
 use crate::driver::Handler;
+use crate::driver::handshake::Refused;
 use crate::driver::incoming::{Incoming, Received};
 use crate::driver::socket::{Read, Socket};
-use crate::driver::way_in::Refused;
 
-/// Bytes read from one connection in a round, and frames taken from it.
+/// The maximum bytes and frames read from one connection in a round.
 pub(in crate::driver) const MAX_CONNECTION_BYTES: usize = 256 * 1024;
 const MAX_CONNECTION_FRAMES: usize = 1024;
 /// The frames taken from a client in a round. Short rounds start the journal early and keep the client, the shard and
 /// the device busy at once; with long ones, a pipelining client's whole window moves from one to the next as a convoy.
 const MAX_CLIENT_FRAMES: usize = 32;
-/// How long its frames are taken in a round…
+/// The time budget for one connection's frames in a round.
 const MAX_CONNECTION_TIME: Duration = Duration::from_millis(5);
-/// …which is looked at after so many.
-const FRAMES_AT_ONCE: usize = 32;
+/// The time budget is checked after this many frames.
+const FRAMES_PER_CLOCK_CHECK: usize = 32;
 
 impl<S: Socket> Connections<S> {
-    /// Reads one connection for a round. Gives how many bytes that were, and whether it is to be read again without an event.
+    /// Reads one connection for a round. Returns the number of bytes read, and whether to read it again without a new
+    /// event.
     pub(super) fn receive_from(&mut self, id: ConnectionId, now: MonoTime, handler: &mut dyn Handler) -> (usize, bool) {
         let was_paused = self.connections.get(&id).is_some_and(|connection| connection.paused);
         let (mut bytes, mut frames) = (0, 0);
@@ -32,51 +33,51 @@ impl<S: Socket> Connections<S> {
         if bytes > 0 && frames == 0 && self.connections.get(&id).is_some_and(|c| c.state == State::Open) {
             handler.progressed(id);
         }
-        self.watch(id, now, bytes > 0 || was_paused);
+        self.track_progress(id, now, bytes > 0 || was_paused);
         (bytes, again)
     }
 
-    /// Notes that a connection's frame has begun, or has moved.
-    fn watch(&mut self, id: ConnectionId, now: MonoTime, moved: bool) {
+    /// Schedules a stall check for a partial frame, or records its progress.
+    fn track_progress(&mut self, id: ConnectionId, now: MonoTime, last_progress: bool) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        if connection.state != State::Open || !connection.incoming.has_begun() {
+        if connection.state != State::Open || !connection.incoming.has_partial_frame() {
             return;
         }
-        if moved || connection.watched.is_none() {
-            connection.moved = now;
+        if last_progress || connection.stall_check_at.is_none() {
+            connection.last_progress = now;
         }
-        if connection.watched.is_none() {
+        if connection.stall_check_at.is_none() {
             let at = now.plus_ms(FRAME_STALL_MS);
-            connection.watched = Some(at);
-            self.begun.insert((at, id));
+            connection.stall_check_at = Some(at);
+            self.stall_checks.insert((at, id));
         }
     }
 
-    /// Tells of connections whose begun frame stands still.
-    pub(super) fn look_after_begun(&mut self, now: MonoTime, handler: &mut dyn Handler) {
-        while let Some((at, id)) = self.begun.first().copied()
+    /// Reports connections whose partial frame has stalled.
+    pub(super) fn check_stalls(&mut self, now: MonoTime, handler: &mut dyn Handler) {
+        while let Some((at, id)) = self.stall_checks.first().copied()
             && at <= now
         {
-            self.begun.pop_first();
+            self.stall_checks.pop_first();
             let Some(connection) = self.connections.get_mut(&id) else { continue };
-            connection.watched = None;
-            if connection.state != State::Open || !connection.incoming.has_begun() {
+            connection.stall_check_at = None;
+            if connection.state != State::Open || !connection.incoming.has_partial_frame() {
                 continue;
             }
-            if connection.paused || connection.listed {
-                connection.moved = now;
+            if connection.paused || connection.in_read_queue {
+                connection.last_progress = now;
             }
-            let at = connection.moved.plus_ms(FRAME_STALL_MS);
+            let at = connection.last_progress.plus_ms(FRAME_STALL_MS);
             if at <= now {
                 handler.stalled(id);
             } else {
-                connection.watched = Some(at);
-                self.begun.insert((at, id));
+                connection.stall_check_at = Some(at);
+                self.stall_checks.insert((at, id));
             }
         }
     }
 
-    /// Hands a connection's frames to the handler; counts what it read and gave.
+    /// Passes a connection's frames to the handler, counting bytes and frames. Returns whether more may be available.
     fn take_frames(
         &mut self,
         id: ConnectionId,
@@ -86,7 +87,7 @@ impl<S: Socket> Connections<S> {
     ) -> bool {
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         let began = Instant::now();
-        let max_frames = if connection.listener.is_for_nodes { MAX_CONNECTION_FRAMES } else { MAX_CLIENT_FRAMES };
+        let max_frames = if connection.listener.is_peer { MAX_CONNECTION_FRAMES } else { MAX_CLIENT_FRAMES };
         loop {
             match connection.state {
                 State::Open => {}
@@ -97,24 +98,24 @@ impl<S: Socket> Connections<S> {
             if connection.paused {
                 return false;
             }
-            let is_time = *frames > 0 && frames.is_multiple_of(FRAMES_AT_ONCE);
-            let is_over = is_time && began.elapsed() >= MAX_CONNECTION_TIME;
+            let is_check_due = *frames > 0 && frames.is_multiple_of(FRAMES_PER_CLOCK_CHECK);
+            let is_over = is_check_due && began.elapsed() >= MAX_CONNECTION_TIME;
             if *bytes >= MAX_CONNECTION_BYTES || *frames >= max_frames || is_over {
                 return true;
             }
             let limit = handler.frame_limit(id);
-            let next = match connection.is_new {
+            let next = match connection.is_detecting {
                 true => {
-                    let first = connection.begin(limit);
-                    if !connection.is_new && !connection.listener.is_for_nodes {
-                        self.ways_in.count(connection.way());
-                        let of_quic = connection.listener.client_names.clone();
-                        if let Some(names) = of_quic.or_else(|| connection.transport.client_names()) {
+                    let first = connection.detect(limit);
+                    if !connection.is_detecting && !connection.listener.is_peer {
+                        self.transports.count(connection.transport_kind());
+                        let quic_names = connection.listener.client_names.clone();
+                        if let Some(names) = quic_names.or_else(|| connection.transport.client_names()) {
                             handler.certified(id, names);
                         }
                     }
-                    connection.list_writable(id, &mut self.writable);
-                    first.map_err(|refused| self.ways_in.refuse(refused))
+                    connection.queue_write(id, &mut self.writable);
+                    first.map_err(|refused| self.transports.refuse(refused))
                 }
                 false => connection.next(limit),
             };
@@ -137,7 +138,7 @@ impl<S: Socket> Connections<S> {
                     return false;
                 }
             }
-            if !connection.has_bytes {
+            if !connection.is_readable {
                 return false;
             }
             match connection.incoming.read(&mut connection.transport, &mut self.shared, limit) {
@@ -145,14 +146,14 @@ impl<S: Socket> Connections<S> {
                     *bytes += count;
                     if connection.transport.web.is_some() && connection.outgoing.is_empty() {
                         connection.push_pong();
-                        connection.list_writable(id, &mut self.writable);
+                        connection.queue_write(id, &mut self.writable);
                     }
-                    // The kernel will tell of later bytes; of an end that it has told already it will not.
-                    connection.has_bytes = !last || connection.peer_ended;
+                    // The kernel will signal later bytes, but will not repeat an EOF that it has already signalled.
+                    connection.is_readable = !last || connection.peer_ended;
                 }
-                Ok(Read::Blocked) => connection.has_bytes = false,
-                // Nodes end both sides of a connection: whoever says no more hears nothing either.
-                Ok(Read::End) if connection.listener.is_for_nodes => {
+                Ok(Read::Blocked) => connection.is_readable = false,
+                // Peers never half-close, so EOF means that the connection is gone.
+                Ok(Read::End) if connection.listener.is_peer => {
                     self.remove(id);
                     return false;
                 }
@@ -166,7 +167,7 @@ impl<S: Socket> Connections<S> {
                     match error.downcast::<Refused>() {
                         Ok(refused) => {
                             connection.state = State::Bad;
-                            handler.bad_bytes(id, self.ways_in.refuse(refused));
+                            handler.bad_bytes(id, self.transports.refuse(refused));
                         }
                         Err(_) => self.remove(id),
                     }
@@ -176,7 +177,7 @@ impl<S: Socket> Connections<S> {
         }
     }
 
-    /// Throws away what a lingering connection still sends; true if there may be more.
+    /// Discards a lingering connection's input. Returns whether there may be more.
     fn discard(&mut self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         let mut bytes = 0;
@@ -185,7 +186,7 @@ impl<S: Socket> Connections<S> {
             match connection.transport.socket.read_into(&mut self.shared) {
                 Ok(Read::Bytes { count, .. }) => bytes += count,
                 Ok(Read::Blocked) => {
-                    connection.has_bytes = false;
+                    connection.is_readable = false;
                     return false;
                 }
                 Ok(Read::End) | Err(_) => {

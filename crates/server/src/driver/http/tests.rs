@@ -9,15 +9,15 @@ fn read(head: &str, origins: &[&str]) -> Request {
 }
 
 fn status(request: &Request) -> &str {
-    let (Request::WebSocket { answer, .. } | Request::Refused { answer, .. }) = request else { return "none" };
-    std::str::from_utf8(answer).unwrap().split(' ').nth(1).unwrap()
+    let (Request::WebSocket { response, .. } | Request::Refused { response, .. }) = request else { return "none" };
+    std::str::from_utf8(response).unwrap().split(' ').nth(1).unwrap()
 }
 
 #[test]
 fn a_key_is_answered_as_the_protocols_own_example_says() {
-    let Request::WebSocket { bytes, answer } = read(ASKS, &[]) else { panic!("no WebSocket") };
+    let Request::WebSocket { bytes, response } = read(ASKS, &[]) else { panic!("no WebSocket") };
     assert_eq!(bytes, ASKS.len() + 2);
-    assert!(std::str::from_utf8(&answer).unwrap().contains("Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
+    assert!(std::str::from_utf8(&response).unwrap().contains("Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
 }
 
 #[test]
@@ -33,15 +33,15 @@ fn pages_connect_only_if_their_origin_is_listed() {
 #[test]
 fn a_request_for_anything_else_is_told_what_the_port_is_for() {
     for head in ["GET / HTTP/1.1\r\nHost: x\r\n", "POST /v1 HTTP/1.1\r\n", &ASKS.replace("GET", "PUT")] {
-        let Request::Refused { answer, why } = read(head, &[]) else { panic!("taken") };
-        assert!(answer.starts_with(b"HTTP/1.1 426 ") && why.contains("admin.listen"), "{why}");
+        let Request::Refused { response, why } = read(head, &[]) else { panic!("taken") };
+        assert!(response.starts_with(b"HTTP/1.1 426 ") && why.contains("admin.listen"), "{why}");
     }
     assert_eq!(status(&read(&ASKS.replace("13", "8"), &[])), "426");
 }
 
 #[test]
 fn a_request_is_waited_for_up_to_a_bound() {
-    assert_eq!(Request::read(ASKS.as_bytes(), &[]), Request::Unfinished);
-    assert_eq!(Request::read(&[b'x'; MAX_HEAD_BYTES - 1], &[]), Request::Unfinished);
+    assert_eq!(Request::read(ASKS.as_bytes(), &[]), Request::Incomplete);
+    assert_eq!(Request::read(&[b'x'; MAX_HEAD_BYTES - 1], &[]), Request::Incomplete);
     assert_eq!(status(&Request::read(&[b'x'; MAX_HEAD_BYTES], &[])), "431");
 }

@@ -1,18 +1,18 @@
-//! Connections that end while something of them is on its way.
+//! Connections that close with data in flight.
 
 use super::*;
 
-pub(super) fn what_a_peer_had_sent_before_it_ended_takes_no_answer_from_it<K: Kernel>(mut world: World<K>) {
+pub(super) fn unread_input_does_not_destroy_the_last_response<K: Kernel>(mut world: World<K>) {
     let (id, mut client) = world.connect();
-    // No frame, and more than is read to see that. The rest lies in the socket, with the end behind it.
+    // Invalid input, longer than the driver reads to detect it. The rest stays in the socket, followed by the EOF.
     client.write_all(&[b'x'; 80_000]).unwrap();
     client.shutdown(std::net::Shutdown::Write).unwrap();
-    world.until("the complaint", |toy| toy.bad.len() == 1);
+    world.until("the complaint", |recorder| recorder.bad.len() == 1);
     (0..5).for_each(|_| world.round());
-    // The kernel takes all of it, and the client's socket has no room for that before somebody reads.
-    let answer = frame(1, 600_000);
-    let expected = answer.to_bytes();
-    world.driver.send(id, answer);
+    // The kernel accepts the whole response, but the client's socket cannot hold it until the client reads.
+    let response = frame(1, 600_000);
+    let expected = response.to_bytes();
+    world.driver.send(id, response);
     let now = world.now();
     world.driver.close(id, now, now.plus_ms(10_000));
     (0..10).for_each(|_| world.round());
@@ -20,6 +20,6 @@ pub(super) fn what_a_peer_had_sent_before_it_ended_takes_no_answer_from_it<K: Ke
         let mut got = Vec::new();
         client.read_to_end(&mut got).map(|_| got)
     });
-    world.until("the close", |toy| toy.closed == [id]);
+    world.until("the close", |recorder| recorder.closed == [id]);
     assert!(reader.join().unwrap().expect("no reset") == expected);
 }

@@ -1,12 +1,12 @@
-//! One shard's `io_uring`, and everything about it that is `unsafe`.
+//! One shard's `io_uring`, and all of the `unsafe` code around it.
 //!
-//! The kernel uses memory and descriptors that it was told of until it says that it is done, whatever has become of the connection
-//! meanwhile. So an [`Operation`] owns what it uses, and stays in [`Ring::operations`] until its last completion. What is received
-//! goes to [`Buffers`] that live as long as the ring. Nobody outside of this file can take any of it away too early.
+//! The kernel uses an operation's memory and descriptor until its last completion, even if the connection has been
+//! closed. So an [`Operation`] owns them, and stays in [`Ring::operations`] until then. Receives use [`Buffers`], which
+//! live as long as the ring. No code outside this file can release any of them early.
 //!
-//! The ring belongs to the thread that waits first; only that one may use it from then on.
+//! The ring is bound to the first thread that waits on it; no other thread may use it afterwards.
 
-#![allow(unsafe_code, reason = "the kernel works on our memory behind the compiler's back; each block says why it may")]
+#![allow(unsafe_code, reason = "the kernel accesses memory asynchronously; each block has a SAFETY comment")]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::io;
@@ -28,77 +28,78 @@ use crate::driver::Wake;
 use crate::driver::connections::MAX_CONNECTION_BYTES;
 use crate::driver::outgoing::Outgoing;
 
-/// Entries that wait to be submitted. One more, and they are.
+/// The size of the submission queue. A full queue is submitted immediately.
 const SUBMISSIONS: u32 = 1024;
-/// Completions that wait to be looked at. The kernel keeps what is more until there is room.
+/// The size of the completion queue. The kernel buffers any overflow.
 const COMPLETIONS: u32 = 4096;
-/// Buffers that the kernel receives into, and the size of each. They are free again as soon as their bytes were looked at;
-/// a connection that finds none asks again.
+/// The number and size of the provided receive buffers. Each is returned as soon as its completion is handled. A
+/// receive that finds no buffer is resubmitted.
 const BUFFERS: u16 = 512;
 const BUFFER_BYTES: usize = 16 * 1024;
-/// The number of the only group of buffers.
+/// The id of the only buffer group.
 const GROUP: u16 = 0;
-/// How long the end of a ring waits for the kernel. What it still uses then is never freed.
-const END_MAX: Duration = Duration::from_secs(5);
-/// Names the bell among completions; operations have their numbers.
-const BELL: u64 = u64::MAX;
+/// How long dropping the ring waits for in-flight operations. Memory still in use after that is leaked.
+const DROP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The user data of the eventfd poll; operations use their index.
+const WAKE_TOKEN: u64 = u64::MAX;
 
 pub(super) struct Ring {
     ring: IoUring,
-    /// What is under way, by number. A number is free again after the last completion.
+    /// In-flight operations by index. An index is reused after its last completion.
     operations: Vec<Option<Operation>>,
     free: Vec<usize>,
     buffers: ManuallyDrop<Buffers>,
-    /// The buffer whose bytes were given out last.
+    /// The buffer that the last completion borrowed.
     lent: Option<u16>,
     wake: Arc<Wake>,
-    /// The bell is listened to.
-    listens: bool,
-    /// It belongs to a thread.
+    /// The eventfd poll is armed.
+    is_wake_armed: bool,
+    /// The ring is enabled, and thus bound to a thread.
     is_enabled: bool,
-    /// One receive may bring much, within a bound. Kernels before 6.17 know no bound, and get a receive for each buffer.
-    pub(super) receives_in_bulk: bool,
+    /// Whether to use multishot receives with a byte limit. Kernels before 6.17 lack the limit, and get one receive per
+    /// buffer.
+    pub(super) uses_multishot: bool,
 }
 
 struct Operation {
     connection: ConnectionId,
-    /// Open as long as the kernel may use it.
+    /// Keeps the descriptor open while the kernel may use it.
     socket: Arc<TcpStream>,
     job: Job,
 }
 
 enum Job {
-    /// In bulk, or one buffer ([`Ring::receives_in_bulk`]).
-    Receive { in_bulk: bool },
-    /// The queue is what is sent; the slices say where its pieces lie.
+    /// A multishot or single-buffer receive ([`Ring::uses_multishot`]).
+    Receive { is_multishot: bool },
+    /// The data being sent, and the iovecs that point into it.
     Send(Outgoing, Vec<Slice>),
-    /// For what is written to the socket itself.
-    WaitForRoom,
+    /// Waits for writability, for direct writes to the socket.
+    PollWritable,
 }
 
-/// `struct iovec`. The address is a number, as nobody here reads what is there.
+/// `struct iovec`. The address is an integer, because only the kernel dereferences it.
 #[repr(C)]
 struct Slice {
     address: usize,
     bytes: usize,
 }
 
-/// What was done.
-pub(super) enum Done<'a> {
-    /// Bytes came; none is the end. If it does not go on, nothing more is received until somebody asks.
-    Received { bytes: &'a [u8], goes_on: bool },
-    /// There was no buffer: somebody has to ask again.
+/// The result of an operation.
+pub(super) enum Completion<'a> {
+    /// Received bytes; empty means EOF. Unless `has_more` is set, the receive must be resubmitted.
+    Received { bytes: &'a [u8], has_more: bool },
+    /// Nothing was received, for lack of a buffer or of multishot support; the receive must be resubmitted.
     NotReceived,
     /// This many bytes of the queue were sent.
     Sent(Outgoing, usize),
-    /// The socket takes bytes.
-    Room,
+    /// The socket is writable.
+    Writable,
     /// The connection is broken.
     Failed,
 }
 
 impl Ring {
-    /// A ring, if the machine lets this process have one that can do what is needed.
+    /// Creates a ring. Fails if `io_uring` or a required feature is unavailable to this process.
     pub(super) fn new(wake: Arc<Wake>) -> io::Result<Self> {
         let ring = IoUring::builder()
             .setup_r_disabled()
@@ -109,8 +110,8 @@ impl Ring {
             .setup_cqsize(COMPLETIONS)
             .build(SUBMISSIONS)?;
         let mut buffers = Buffers::new();
-        // SAFETY: the memory is aligned to a page, has room for this many entries, and is freed only when no receive is under
-        // way, after which nobody looks for a buffer (see `drop`).
+        // SAFETY: the memory is page-aligned and large enough for this many entries. It is freed only when no receive
+        // is in flight, after which the kernel selects no more buffers (see `drop`).
         unsafe { ring.submitter().register_buf_ring_with_flags(buffers.start.as_ptr() as u64, BUFFERS, GROUP, 0)? };
         (0..BUFFERS).for_each(|buffer| buffers.provide(buffer));
         Ok(Self {
@@ -120,24 +121,24 @@ impl Ring {
             buffers: ManuallyDrop::new(buffers),
             lent: None,
             wake,
-            listens: false,
+            is_wake_armed: false,
             is_enabled: false,
-            receives_in_bulk: true,
+            uses_multishot: true,
         })
     }
 
-    /// Receives from the socket: at most [`MAX_CONNECTION_BYTES`] until somebody asks again.
+    /// Queues a receive of at most [`MAX_CONNECTION_BYTES`].
     pub(super) fn receive(&mut self, connection: ConnectionId, socket: &Arc<TcpStream>) -> io::Result<()> {
         let fd = Fd(socket.as_raw_fd());
-        let entry = match self.receives_in_bulk {
+        let entry = match self.uses_multishot {
             true => opcode::RecvMulti::new(fd, GROUP).total_len(MAX_CONNECTION_BYTES as u32).build(),
             false => opcode::Recv::new(fd, ptr::null_mut(), 0).buf_group(GROUP).build().flags(Flags::BUFFER_SELECT),
         };
-        let job = Job::Receive { in_bulk: self.receives_in_bulk };
+        let job = Job::Receive { is_multishot: self.uses_multishot };
         self.push(entry, Operation { connection, socket: socket.clone(), job })
     }
 
-    /// Sends what is first in the queue, and gives it back.
+    /// Queues a write of the front of the queue. The completion returns the queue.
     pub(super) fn send(
         &mut self,
         connection: ConnectionId,
@@ -150,10 +151,10 @@ impl Ring {
         self.push(entry, Operation { connection, socket: socket.clone(), job: Job::Send(queue, slices) })
     }
 
-    /// Tells when the socket takes bytes.
-    pub(super) fn wait_for_room(&mut self, connection: ConnectionId, socket: &Arc<TcpStream>) -> io::Result<()> {
+    /// Queues a poll for writability.
+    pub(super) fn poll_writable(&mut self, connection: ConnectionId, socket: &Arc<TcpStream>) -> io::Result<()> {
         let entry = opcode::PollAdd::new(Fd(socket.as_raw_fd()), PollFlags::OUT.bits().into()).build();
-        self.push(entry, Operation { connection, socket: socket.clone(), job: Job::WaitForRoom })
+        self.push(entry, Operation { connection, socket: socket.clone(), job: Job::PollWritable })
     }
 
     fn push(&mut self, entry: Entry, operation: Operation) -> io::Result<()> {
@@ -161,11 +162,11 @@ impl Ring {
             self.enter(Some(Duration::ZERO))?;
         }
         let number = self.free.last().copied().unwrap_or(self.operations.len());
-        // SAFETY: the entry names the operation's socket, and of memory at most its slices and the queue that they point to. All
-        // of it is on the heap, so it does not move with the operation, and nobody touches it until `next` has seen the last
-        // completion. Bytes in a queue are never written to.
+        // SAFETY: the entry refers only to the operation's socket, its slices and the queue that they point into. All
+        // of these are on the heap, so they do not move with the operation, and they are not touched until `next` has
+        // seen the last completion. Queued bytes are immutable.
         let pushed = unsafe { self.ring.submission().push(&entry.user_data(number as u64)) };
-        // Only for want of the kernel's memory.
+        // The queue can still be full only if the kernel lacked memory for the submission.
         pushed.map_err(|_| io::ErrorKind::OutOfMemory)?;
         match self.free.pop() {
             Some(_) => self.operations[number] = Some(operation),
@@ -174,18 +175,18 @@ impl Ring {
         Ok(())
     }
 
-    /// Submits what was asked for, and waits until something is done or the timeout ends. With a timeout of zero the kernel is
-    /// left alone if there is nothing to ask it.
+    /// Submits the queued entries, and waits for a completion or the timeout. With a zero timeout and nothing to submit
+    /// or reap, no system call is made.
     pub(super) fn enter(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         if !self.is_enabled {
             self.ring.submitter().register_enable_rings()?;
             self.is_enabled = true;
         }
-        if !self.listens {
-            self.listen();
+        if !self.is_wake_armed {
+            self.arm_wake();
         }
-        // Who does not hear the bell must not sleep.
-        let timeout = if self.listens { timeout } else { Some(Duration::ZERO) };
+        // Without the eventfd poll, a wake-up would be missed, so do not sleep.
+        let timeout = if self.is_wake_armed { timeout } else { Some(Duration::ZERO) };
         let entered = match timeout {
             None => self.ring.submit_and_wait(1),
             Some(Duration::ZERO) => {
@@ -200,106 +201,112 @@ impl Ring {
             }
         };
         match entered {
-            // The time is over, a signal came, or there is no room or memory for the moment: what waits is submitted next time.
-            Err(error) if is_passing(&error) => Ok(()),
+            // A timeout, a signal or a temporary lack of resources. Pending entries are submitted by the next call.
+            Err(error) if is_transient(&error) => Ok(()),
             entered => entered.map(drop),
         }
     }
 
-    /// Has each wake complete something, until further notice. Without room for that it is tried again by the next wait.
-    fn listen(&mut self) {
+    /// Arms a multishot poll of the eventfd, so that each wake-up posts a completion. If the submission queue is full,
+    /// the next wait retries.
+    fn arm_wake(&mut self) {
         let entry = opcode::PollAdd::new(Fd(self.wake.signal.as_raw_fd()), PollFlags::IN.bits().into()).multi(true);
-        // SAFETY: the entry names no memory, and the bell lives as long as the ring.
-        self.listens = unsafe { self.ring.submission().push(&entry.build().user_data(BELL)) }.is_ok();
+        // SAFETY: the entry refers to no memory, and the eventfd lives as long as the ring.
+        self.is_wake_armed = unsafe { self.ring.submission().push(&entry.build().user_data(WAKE_TOKEN)) }.is_ok();
     }
 
-    /// The next thing that was done. Bytes that were given out before are gone.
-    pub(super) fn next(&mut self) -> Option<(ConnectionId, Done<'_>)> {
+    /// The next completion. Returns the previous completion's buffer to the kernel.
+    pub(super) fn next(&mut self) -> Option<(ConnectionId, Completion<'_>)> {
         if let Some(buffer) = self.lent.take() {
             self.buffers.provide(buffer);
         }
         loop {
             let completion = self.ring.completion().next()?;
-            let goes_on = cqueue::more(completion.flags());
-            if completion.user_data() == BELL {
-                self.listens &= goes_on;
+            let has_more = cqueue::more(completion.flags());
+            if completion.user_data() == WAKE_TOKEN {
+                self.is_wake_armed &= has_more;
                 continue;
             }
             let number = completion.user_data() as usize;
             let result = usize::try_from(completion.result())
                 .map_err(|_| Errno::from_raw_os_error(completion.result().saturating_neg()));
             self.lent = cqueue::buffer_select(completion.flags());
-            return Some(self.done(number, result, goes_on));
+            return Some(self.done(number, result, has_more));
         }
     }
 
-    fn done(&mut self, number: usize, result: Result<usize, Errno>, goes_on: bool) -> (ConnectionId, Done<'_>) {
-        const NAMED: &str = "the kernel names what is under way";
-        let connection = self.operations[number].as_ref().expect(NAMED).connection;
-        if goes_on {
-            return (connection, self.received(result, goes_on));
+    fn done(&mut self, number: usize, result: Result<usize, Errno>, has_more: bool) -> (ConnectionId, Completion<'_>) {
+        const IN_FLIGHT: &str = "a completion refers to an in-flight operation";
+        let connection = self.operations[number].as_ref().expect(IN_FLIGHT).connection;
+        if has_more {
+            return (connection, self.received(result, has_more));
         }
-        let operation = self.operations[number].take().expect(NAMED);
+        let operation = self.operations[number].take().expect(IN_FLIGHT);
         self.free.push(number);
         let done = match (operation.job, result) {
-            // Said of each that was asked for before the first of them was refused.
-            (Job::Receive { in_bulk: true }, Err(Errno::INVAL)) => {
-                self.receives_in_bulk = false;
-                Done::NotReceived
+            // Every multishot receive submitted before the first rejection fails this way.
+            (Job::Receive { is_multishot: true }, Err(Errno::INVAL)) => {
+                self.uses_multishot = false;
+                Completion::NotReceived
             }
-            (Job::Receive { .. }, result) => self.received(result, goes_on),
+            (Job::Receive { .. }, result) => self.received(result, has_more),
             (Job::Send(queue, slices), Ok(bytes @ 1..)) => {
                 drop(slices);
-                Done::Sent(queue, bytes)
+                Completion::Sent(queue, bytes)
             }
-            (Job::WaitForRoom, Ok(_)) => Done::Room,
-            (Job::Send(..), Ok(0)) | (_, Err(_)) => Done::Failed,
+            (Job::PollWritable, Ok(_)) => Completion::Writable,
+            (Job::Send(..), Ok(0)) | (_, Err(_)) => Completion::Failed,
         };
         (connection, done)
     }
 
-    fn received(&self, result: Result<usize, Errno>, goes_on: bool) -> Done<'_> {
+    fn received(&self, result: Result<usize, Errno>, has_more: bool) -> Completion<'_> {
         match (result, self.lent) {
-            (Ok(count @ 1..), Some(buffer)) => Done::Received { bytes: self.buffers.filled(buffer, count), goes_on },
-            (Ok(_), _) => Done::Received { bytes: &[], goes_on },
-            (Err(Errno::NOBUFS), _) => Done::NotReceived,
-            (Err(_), _) => Done::Failed,
+            (Ok(count @ 1..), Some(buffer)) => {
+                Completion::Received { bytes: self.buffers.filled(buffer, count), has_more }
+            }
+            (Ok(_), _) => Completion::Received { bytes: &[], has_more },
+            (Err(Errno::NOBUFS), _) => Completion::NotReceived,
+            (Err(_), _) => Completion::Failed,
         }
     }
 }
 
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::TIME | Errno::INTR | Errno::BUSY | Errno::AGAIN))
 }
 
 impl Drop for Ring {
-    /// Ends what is under way, and waits until the kernel has let go of it.
+    /// Aborts the in-flight operations, and waits until the kernel has released them.
     fn drop(&mut self) {
         for operation in self.operations.iter().flatten() {
-            // One that is not connected any more has ended already.
+            // Fails only if the socket is already disconnected.
             drop(operation.socket.shutdown(Shutdown::Both));
         }
         let begin = Instant::now();
         while self.free.len() < self.operations.len() {
-            let left = END_MAX.saturating_sub(begin.elapsed());
+            let left = DROP_TIMEOUT.saturating_sub(begin.elapsed());
             if left.is_zero() || self.enter(Some(left)).is_err() {
-                tracing::error!("the kernel still uses a closed shard's memory after {END_MAX:?}; it stays allocated");
+                tracing::error!(
+                    "the kernel still uses a closed shard's memory after {DROP_TIMEOUT:?}; it stays allocated"
+                );
                 std::mem::forget(std::mem::take(&mut self.operations));
                 return;
             }
             while self.next().is_some() {}
         }
-        // SAFETY: this is the only place where they are dropped, and nothing is under way that could use them.
+        // SAFETY: the buffers are dropped only here, and no operation that could use them is in flight.
         unsafe { ManuallyDrop::drop(&mut self.buffers) };
     }
 }
 
-/// Memory that the kernel receives into: the ring that names free buffers, and the buffers behind it.
+/// The provided-buffer ring, followed by the buffers that the kernel receives into.
 ///
-/// A buffer is the kernel's from when it is provided until a completion names it, and ours from there until it is provided again.
+/// The kernel owns a buffer from when it is provided until a completion returns it. This process then owns it until it
+/// is provided again.
 struct Buffers {
     start: NonNull<u8>,
-    /// How many were ever provided, as the kernel counts: modulo 2^16.
+    /// The ring's tail: the number of buffers ever provided, modulo 2^16.
     tail: u16,
 }
 
@@ -307,13 +314,13 @@ struct Buffers {
 unsafe impl Send for Buffers {}
 
 impl Buffers {
-    const NAMES_BYTES: usize = BUFFERS as usize * size_of::<BufRingEntry>();
-    /// The largest page of any machine: the names must begin with one.
+    const RING_BYTES: usize = BUFFERS as usize * size_of::<BufRingEntry>();
+    /// The largest page size of any platform; the ring must be page-aligned.
     const PAGE_BYTES: usize = 64 * 1024;
 
     const LAYOUT: Layout = {
-        assert!(BUFFERS.is_power_of_two(), "the kernel wants it so");
-        match Layout::from_size_align(Self::NAMES_BYTES + BUFFERS as usize * BUFFER_BYTES, Self::PAGE_BYTES) {
+        assert!(BUFFERS.is_power_of_two(), "the kernel requires a power of two");
+        match Layout::from_size_align(Self::RING_BYTES + BUFFERS as usize * BUFFER_BYTES, Self::PAGE_BYTES) {
             Ok(layout) => layout,
             Err(_) => panic!("the size is far from any limit"),
         }
@@ -327,30 +334,31 @@ impl Buffers {
 
     fn of(&self, buffer: u16) -> NonNull<u8> {
         assert!(buffer < BUFFERS, "there is no buffer {buffer}");
-        // SAFETY: the allocation has this many buffers behind their names.
-        unsafe { self.start.add(Self::NAMES_BYTES + usize::from(buffer) * BUFFER_BYTES) }
+        // SAFETY: the allocation holds this many buffers after the ring entries.
+        unsafe { self.start.add(Self::RING_BYTES + usize::from(buffer) * BUFFER_BYTES) }
     }
 
-    /// Lets the kernel have a buffer.
+    /// Hands a buffer to the kernel.
     fn provide(&mut self, buffer: u16) {
         let address = self.of(buffer).as_ptr() as u64;
-        let names = self.start.cast::<BufRingEntry>();
-        // SAFETY: within the ring, which is aligned and zeroed, and so a valid entry; the kernel does not look at it before the
-        // new tail says so. There are as many entries as buffers, so none is overwritten that the kernel has yet to take.
-        let name = unsafe { names.add(usize::from(self.tail % BUFFERS)).as_mut() };
-        name.set_addr(address);
-        name.set_len(BUFFER_BYTES as u32);
-        name.set_bid(buffer);
+        let entries = self.start.cast::<BufRingEntry>();
+        // SAFETY: the index is within the ring, which is aligned and zeroed, so the entry is valid. The kernel does not
+        // read it before the new tail is published. There are as many entries as buffers, so no unconsumed entry is
+        // overwritten.
+        let entry = unsafe { entries.add(usize::from(self.tail % BUFFERS)).as_mut() };
+        entry.set_addr(address);
+        entry.set_len(BUFFER_BYTES as u32);
+        entry.set_bid(buffer);
         self.tail = self.tail.wrapping_add(1);
         // SAFETY: the ring's first entry, and all entries before the tail are written.
-        unsafe { BufRingEntry::publish_tail(names.as_ptr(), self.tail) };
+        unsafe { BufRingEntry::publish_tail(entries.as_ptr(), self.tail) };
     }
 
-    /// What the kernel has put into a buffer.
+    /// The bytes that the kernel has written to a buffer.
     fn filled(&self, buffer: u16, bytes: usize) -> &[u8] {
         assert!(bytes <= BUFFER_BYTES, "{bytes} bytes in a buffer of {BUFFER_BYTES}");
-        // SAFETY: a completion named the buffer, so the kernel has written these bytes and is done with them until `provide`, which
-        // needs this borrow to be over.
+        // SAFETY: a completion returned the buffer, so the kernel has written these bytes and does not touch them until
+        // `provide`, which cannot be called during this borrow.
         unsafe { std::slice::from_raw_parts(self.of(buffer).as_ptr(), bytes) }
     }
 }
@@ -367,25 +375,28 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::driver::Bell;
+    use crate::driver::EventFd;
     use crate::not_run::not_run;
 
     #[test]
-    fn an_older_kernel_refuses_bulk_to_several_at_once_and_none_of_them_is_lost() {
-        let mut ring = match Ring::new(Arc::new(Wake::new(Bell::new().unwrap()))) {
+    fn all_rejected_multishot_receives_fall_back_on_an_older_kernel() {
+        let mut ring = match Ring::new(Arc::new(Wake::new(EventFd::new().unwrap()))) {
             Ok(ring) => ring,
             Err(error) => return not_run(&format!("a ring of io_uring: {error}")),
         };
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = Arc::new(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
-        // The kernel never hears of them: it is played here.
+        // These are never submitted; the test plays the kernel's part.
         (1..=2).for_each(|connection| ring.receive(ConnectionId(connection), &socket).unwrap());
         for number in 0..2 {
-            assert!(matches!(ring.done(number, Err(Errno::INVAL), false).1, Done::NotReceived));
+            assert!(matches!(ring.done(number, Err(Errno::INVAL), false).1, Completion::NotReceived));
         }
-        assert!(!ring.receives_in_bulk);
+        assert!(!ring.uses_multishot);
         ring.receive(ConnectionId(1), &socket).unwrap();
         let number = ring.operations.iter().position(Option::is_some).unwrap();
-        assert!(matches!(ring.done(number, Err(Errno::INVAL), false).1, Done::Failed), "it is not asked for ever");
+        assert!(
+            matches!(ring.done(number, Err(Errno::INVAL), false).1, Completion::Failed),
+            "the fallback is not retried"
+        );
     }
 }

@@ -1,7 +1,7 @@
-//! A socket whose bytes go through the ring: a mailbox between connection and kernel, with one receive and one send under way at most.
+//! A socket whose I/O goes through the ring, with at most one receive and one send in flight.
 //!
-//! TLS writes to the socket itself, as it has bytes of its own making and nothing to gain: what it is refused is tried again when
-//! the kernel has room.
+//! TLS writes to the socket directly, since it has its own buffer and would gain nothing from the ring. A write that
+//! would block is retried once the socket is writable.
 
 use std::io;
 use std::net::{Shutdown, TcpStream};
@@ -17,32 +17,32 @@ use crate::driver::socket::{Read, Socket};
 
 pub(crate) struct RingSocket {
     stream: Arc<TcpStream>,
-    /// What came and was not read yet.
+    /// Bytes received but not yet read.
     received: BytesMut,
-    /// The other side sends no more than that.
+    /// EOF follows the received bytes.
     has_ended: bool,
     is_receiving: bool,
     sending: Sending,
-    room: Room,
+    writability: Writability,
 }
 
-/// What became of what was taken from the queue.
+/// The state of the data taken from the send queue.
 #[derive(Default)]
 enum Sending {
     #[default]
-    Nothing,
-    /// It waits to be handed to the ring, for the first time or because the kernel took only a part.
-    Waits(Outgoing),
-    UnderWay,
+    Idle,
+    /// Waiting for submission, for the first time or after a partial write.
+    Queued(Outgoing),
+    InFlight,
 }
 
-/// Whether the kernel takes what is written to the socket itself.
+/// Whether the socket accepts direct writes.
 #[derive(PartialEq, Eq)]
-enum Room {
-    Known,
-    /// It did not, and is to be asked when it does.
-    Wanted,
-    Asked,
+enum Writability {
+    Writable,
+    /// A write would have blocked, so a poll must be submitted.
+    PollNeeded,
+    PollInFlight,
 }
 
 impl RingSocket {
@@ -52,34 +52,34 @@ impl RingSocket {
             received: BytesMut::new(),
             has_ended: false,
             is_receiving: false,
-            sending: Sending::Nothing,
-            room: Room::Known,
+            sending: Sending::Idle,
+            writability: Writability::Writable,
         }
     }
 
-    /// Hands to the ring what is to be done. More is received only when everything that came was read.
-    pub(super) fn ask(&mut self, id: ConnectionId, ring: &mut Ring) -> io::Result<()> {
+    /// Submits the pending operations. A new receive is submitted only after all received bytes have been read.
+    pub(super) fn submit_io(&mut self, id: ConnectionId, ring: &mut Ring) -> io::Result<()> {
         if !self.is_receiving && !self.has_ended && self.received.is_empty() {
             ring.receive(id, &self.stream)?;
             self.is_receiving = true;
         }
         match std::mem::take(&mut self.sending) {
-            Sending::Waits(queue) => {
+            Sending::Queued(queue) => {
                 ring.send(id, &self.stream, queue)?;
-                self.sending = Sending::UnderWay;
+                self.sending = Sending::InFlight;
             }
             sending => self.sending = sending,
         }
-        if self.room == Room::Wanted {
-            ring.wait_for_room(id, &self.stream)?;
-            self.room = Room::Asked;
+        if self.writability == Writability::PollNeeded {
+            ring.poll_writable(id, &self.stream)?;
+            self.writability = Writability::PollInFlight;
         }
         Ok(())
     }
 
-    /// Takes what was received: nothing is the end.
-    pub(super) fn came(&mut self, bytes: &[u8], goes_on: bool) {
-        self.is_receiving = goes_on;
+    /// Buffers received bytes; an empty slice means EOF.
+    pub(super) fn on_received(&mut self, bytes: &[u8], has_more: bool) {
+        self.is_receiving = has_more;
         self.has_ended |= bytes.is_empty();
         match self.received.is_empty() {
             true => self.received = bytes.into(),
@@ -87,21 +87,21 @@ impl RingSocket {
         }
     }
 
-    /// Nothing was received, and the ring has forgotten that it was asked.
-    pub(super) fn nothing_came(&mut self) {
+    /// Records that the receive has ended without data, and must be resubmitted.
+    pub(super) fn on_no_data(&mut self) {
         self.is_receiving = false;
     }
 
-    /// This much of the queue was sent. Tells how many bytes of frames these were.
-    pub(super) fn went(&mut self, mut queue: Outgoing, bytes: usize) -> usize {
-        let of_frames = queue.advance(bytes);
-        self.sending = if queue.is_empty() { Sending::Nothing } else { Sending::Waits(queue) };
-        of_frames
+    /// Records that this much of the queue was sent. Returns how many of those bytes belonged to frames.
+    pub(super) fn on_sent(&mut self, mut queue: Outgoing, bytes: usize) -> usize {
+        let frame_bytes = queue.advance(bytes);
+        self.sending = if queue.is_empty() { Sending::Idle } else { Sending::Queued(queue) };
+        frame_bytes
     }
 
-    /// The kernel takes bytes again.
-    pub(super) fn has_room(&mut self) {
-        self.room = Room::Known;
+    /// Records that the socket is writable again.
+    pub(super) fn on_writable(&mut self) {
+        self.writability = Writability::Writable;
     }
 }
 
@@ -124,19 +124,19 @@ impl Socket for RingSocket {
         (!self.received.is_empty()).then(|| std::mem::take(&mut self.received))
     }
 
-    /// Takes the whole queue as soon as nothing of the last one is left. What went is told by the ring.
+    /// Takes the whole queue once the previous one is sent. The ring's completions report the written bytes.
     fn send(&mut self, queue: &mut Outgoing) -> io::Result<(usize, Flushed)> {
-        if matches!(self.sending, Sending::Nothing) {
+        if matches!(self.sending, Sending::Idle) {
             if queue.is_empty() {
                 return Ok((0, Flushed::All));
             }
-            self.sending = Sending::Waits(std::mem::take(queue));
+            self.sending = Sending::Queued(std::mem::take(queue));
         }
         Ok((0, Flushed::Blocked))
     }
 
-    fn holds_bytes(&self) -> bool {
-        !matches!(self.sending, Sending::Nothing)
+    fn has_unsent_bytes(&self) -> bool {
+        !matches!(self.sending, Sending::Idle)
     }
 
     fn finish(&mut self) -> io::Result<()> {
@@ -149,7 +149,7 @@ impl Socket for RingSocket {
     }
 }
 
-/// For TLS, which takes what came in pieces.
+/// For TLS, which reads the received bytes in chunks.
 impl io::Read for RingSocket {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.received.is_empty() && !self.has_ended {
@@ -164,12 +164,14 @@ impl io::Read for RingSocket {
     }
 }
 
-/// For TLS, straight to the kernel.
+/// For TLS, which bypasses the ring.
 impl io::Write for RingSocket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = send(&*self.stream, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL).map_err(io::Error::from);
-        if self.room == Room::Known && matches!(&sent, Err(error) if error.kind() == io::ErrorKind::WouldBlock) {
-            self.room = Room::Wanted;
+        if self.writability == Writability::Writable
+            && matches!(&sent, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+        {
+            self.writability = Writability::PollNeeded;
         }
         sent
     }
@@ -180,10 +182,13 @@ impl io::Write for RingSocket {
 }
 
 impl Drop for RingSocket {
-    /// What is under way keeps the descriptor open, and so the connection: this ends it.
+    /// In-flight operations keep the descriptor, and thus the connection, open. Shutting it down completes them.
     fn drop(&mut self) {
-        if self.is_receiving || self.room == Room::Asked || matches!(self.sending, Sending::UnderWay) {
-            // One that is not connected any more has ended already.
+        if self.is_receiving
+            || self.writability == Writability::PollInFlight
+            || matches!(self.sending, Sending::InFlight)
+        {
+            // Fails only if the socket is already disconnected.
             drop(self.stream.shutdown(Shutdown::Both));
         }
     }

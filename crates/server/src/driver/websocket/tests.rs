@@ -31,7 +31,7 @@ fn messages_are_one_stream_however_they_are_cut_and_whatever_comes_between() {
         for part in sent.chunks(step) {
             let begin = got.len();
             got.extend_from_slice(part);
-            socket.unwrap(&mut got, begin).unwrap();
+            socket.decode(&mut got, begin).unwrap();
         }
         assert!(got == expected, "in steps of {step}");
         assert_eq!(socket.take_pong().unwrap(), &b"\x8a\x06alive?"[..]);
@@ -43,7 +43,7 @@ fn messages_are_one_stream_however_they_are_cut_and_whatever_comes_between() {
 fn nothing_behind_a_close_counts() {
     let mut bytes = [masked(0x82, b"last"), masked(0x88, &[3, 0xe8]), masked(0x82, b"late")].concat();
     let mut socket = WebSocket::default();
-    socket.unwrap(&mut bytes, 0).unwrap();
+    socket.decode(&mut bytes, 0).unwrap();
     assert_eq!((bytes.as_slice(), socket.has_ended()), (&b"last"[..], true));
 }
 
@@ -60,12 +60,12 @@ fn what_breaks_the_protocol_is_named() {
         (masked(0x89, &[0; 126]), "fragmented WebSocket control frame"),
         (masked(0x83, b"?"), "unknown opcode"),
     ] {
-        let error = WebSocket::default().unwrap(&mut bytes.clone(), 0).unwrap_err();
+        let error = WebSocket::default().decode(&mut bytes.clone(), 0).unwrap_err();
         assert!(error.to_string().contains(problem), "{error}");
     }
 }
 
-/// Any bytes give the same stream, or the same error, however they are cut; none panics.
+/// Arbitrary input yields the same stream or error however it is split, and never panics.
 #[test]
 fn whatever_comes_means_the_same_however_it_is_cut() {
     let mut state = 7u64;
@@ -89,7 +89,7 @@ fn whatever_comes_means_the_same_however_it_is_cut() {
             for part in bytes.chunks(step) {
                 let begin = got.len();
                 got.extend_from_slice(part);
-                socket.unwrap(&mut got, begin)?;
+                socket.decode(&mut got, begin)?;
             }
             Ok::<_, FrameError>((got, socket.has_ended(), socket.take_pong()))
         };

@@ -1,0 +1,66 @@
+//! Fairness among many connections, and between them and the shard's other work.
+
+use super::*;
+use crate::driver::connections::MAX_ROUND;
+
+pub(super) fn many_that_send_much_at_once_are_all_read<K: Kernel>(mut world: World<K>) {
+    const CLIENTS: usize = 200;
+    const FRAMES: usize = 3;
+    let mut clients: Vec<TcpStream> = (0..CLIENTS).map(|_| world.connect().1).collect();
+    for client in &mut clients {
+        (0..FRAMES as u64).for_each(|n| client.write_all(&frame(n, 30_000).to_bytes()).unwrap());
+    }
+    world.until("all frames", |recorder| recorder.frames.len() == CLIENTS * FRAMES);
+    for id in 1..=CLIENTS as u64 {
+        let of_one = world.recorder.frames.iter().filter(|(from, _)| from.0 == id).map(|(_, frame)| frame.request_id);
+        assert!(of_one.eq(0..FRAMES as u64), "in order, and nothing of others");
+    }
+}
+
+pub(super) fn expensive_frames_are_spread_over_rounds<K: Kernel>(mut world: World<K>) {
+    world.recorder.busy = MAX_ROUND;
+    let mut clients: Vec<TcpStream> = (0..3).map(|_| world.connect().1).collect();
+    clients.iter_mut().for_each(|client| client.write_all(&frame(1, 10).to_bytes()).unwrap());
+    for taken in 1..=3 {
+        world.until("one more frame", |recorder| recorder.frames.len() >= taken);
+        assert_eq!(world.recorder.frames.len(), taken, "others have their turn after each");
+    }
+}
+
+pub(super) fn peers_are_read_before_clients<K: Kernel>(mut world: World<K>) {
+    let mut others: Vec<(ConnectionId, TcpStream)> = (0..3).map(|_| world.connect()).collect();
+    others.push(world.connect_by(Arc::new(Listener { is_peer: true, ..Listener::default() })));
+    send_at_once(&mut world, &mut others);
+    world.until("all frames", |recorder| recorder.frames.len() == others.len());
+    assert_eq!(world.recorder.frames[0].0, others[3].0, "though it came last");
+}
+
+pub(super) fn a_deferred_client_counts_as_alive<K: Kernel>(mut world: World<K>) {
+    let mut clients: Vec<(ConnectionId, TcpStream)> = (0..3).map(|_| world.connect()).collect();
+    send_at_once(&mut world, &mut clients);
+    world.recorder.busy = MAX_ROUND;
+    world.until("all frames", |recorder| recorder.frames.len() == clients.len());
+    assert!(world.recorder.progressed >= 3, "two wait for the second round, and one for the third");
+}
+
+pub(super) fn reported_writes_cause_no_extra_round<K: Kernel>(mut world: World<K>) {
+    let (id, _client) = world.connect();
+    world.round();
+    let response = frame(1, 10);
+    world.driver.send(id, response.clone());
+    let now = world.now();
+    world.driver.flush(now);
+    // With `io_uring`, the completion arrives later as an event.
+    let told: usize = world.driver.take_written().iter().map(|(_, bytes)| *bytes).sum();
+    assert!(!world.driver.has_work(), "a round would be for that alone");
+    world.until("all of it is told once", |recorder| told + recorder.written.get(&id).unwrap_or(&0) == response.size());
+}
+
+/// Ensures that every connection has sent a frame before the first is read.
+fn send_at_once<K: Kernel>(world: &mut World<K>, others: &mut [(ConnectionId, TcpStream)]) {
+    world.recorder.paused = others.iter().map(|(id, _)| *id).collect();
+    others.iter_mut().for_each(|(_, other)| other.write_all(&frame(1, 10).to_bytes()).unwrap());
+    world.until("something of each", |recorder| recorder.asked == recorder.paused);
+    world.recorder.paused.clear();
+    others.iter().for_each(|(id, _)| world.driver.resume(*id));
+}

@@ -1,0 +1,259 @@
+//! The broker's TLS certificates for clients and peers: loaded from files, validated before use, and reloaded when the
+//! files change.
+//!
+//! All shards share them, and use the current one for each new connection. The admin thread polls the files.
+
+mod names;
+
+use std::fmt;
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use ring::digest::{SHA256, digest};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+
+pub(crate) use names::client_names;
+
+/// The maximum file size; a certificate chain has a few KiB.
+const MAX_FILE_BYTES: u64 = 1024 * 1024;
+/// How often the files are polled. A change is applied once two polls agree, because a renewal writes the files one
+/// after another.
+pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The PEM files of a certificate.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TlsFiles {
+    /// The broker's certificate chain.
+    pub cert: TlsFile,
+    /// Its private key.
+    pub key: TlsFile,
+    /// The CAs for the remote side. If set, it must present a certificate.
+    pub ca: Option<TlsFile>,
+}
+
+/// A file that a setting names.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TlsFile {
+    /// The setting.
+    pub setting: &'static str,
+    /// The file.
+    pub path: PathBuf,
+}
+
+/// Why a certificate cannot be used.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TlsError {
+    /// The offending file.
+    pub file: TlsFile,
+    /// The problem.
+    pub problem: String,
+}
+
+impl fmt::Display for TlsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let TlsFile { setting, path } = &self.file;
+        write!(f, "cannot enable TLS with {setting} = {}: {}", path.display(), self.problem)
+    }
+}
+impl std::error::Error for TlsError {}
+
+/// The certificates of a node, if it has any.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Certificates {
+    /// The certificate presented to clients.
+    pub(crate) clients: Option<Arc<Certificate>>,
+    /// The certificate presented to peers.
+    pub(crate) nodes: Option<Arc<Certificate>>,
+    /// The admin port's.
+    pub(crate) admin: Option<Arc<Certificate>>,
+}
+
+/// A certificate that can be reloaded from its files.
+#[derive(Debug)]
+pub(crate) struct Certificate {
+    files: TlsFiles,
+    current: ArcSwap<Current>,
+    seen: Mutex<Seen>,
+}
+
+/// The TLS configurations built from the files.
+#[derive(Debug)]
+struct Current {
+    accepting: Arc<ServerConfig>,
+    dialling: Arc<ClientConfig>,
+    /// The earliest expiry in the chain, as Unix time in seconds.
+    expires_at: u64,
+}
+
+/// The files' contents at the last poll, as a digest because they include the private key.
+#[derive(Debug)]
+struct Seen {
+    digest: Vec<u8>,
+    /// These contents have been applied, or rejected and logged.
+    is_handled: bool,
+}
+
+impl Certificate {
+    pub(crate) fn load(files: &TlsFiles) -> Result<Self, TlsError> {
+        let contents = Contents::read(files);
+        let seen = Seen { digest: digest_of(&contents), is_handled: true };
+        let current = contents?.parse(files)?;
+        Ok(Self { files: files.clone(), current: ArcSwap::from_pointee(current), seen: Mutex::new(seen) })
+    }
+
+    /// The server configuration for a new connection.
+    pub(crate) fn current(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.current.load().accepting)
+    }
+
+    /// The client configuration for dialling a peer. It trusts the same CAs as the server side; without any, no peer is
+    /// trusted.
+    pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.current.load().dialling)
+    }
+
+    /// The earliest expiry in the chain, as Unix time in seconds.
+    pub(crate) fn expires_at(&self) -> u64 {
+        self.current.load().expires_at
+    }
+
+    /// Reloads the files if they have changed. Invalid contents are logged once, and the previous certificate stays in
+    /// use.
+    pub(crate) fn reload_if_changed(&self) {
+        let contents = Contents::read(&self.files);
+        let digest = digest_of(&contents);
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.digest != digest {
+            *seen = Seen { digest, is_handled: false };
+            return;
+        }
+        if std::mem::replace(&mut seen.is_handled, true) {
+            return;
+        }
+        match contents.and_then(|contents| contents.parse(&self.files)) {
+            Ok(current) => {
+                self.current.store(Arc::new(current));
+                tracing::info!(
+                    "reloaded the certificate in {}; new connections use it",
+                    self.files.cert.path.display()
+                );
+            }
+            Err(error) => tracing::error!("{error}; the previous certificate stays in use"),
+        }
+    }
+}
+
+/// The files' bytes.
+struct Contents {
+    cert: Vec<u8>,
+    key: Vec<u8>,
+    ca: Option<Vec<u8>>,
+}
+
+impl Contents {
+    fn read(files: &TlsFiles) -> Result<Self, TlsError> {
+        Ok(Self { cert: read(&files.cert)?, key: read(&files.key)?, ca: files.ca.as_ref().map(read).transpose()? })
+    }
+
+    fn parse(&self, files: &TlsFiles) -> Result<Current, TlsError> {
+        let chain = certificates(&files.cert, &self.cert)?;
+        let expires_at = chain.iter().filter_map(expiry).min().unwrap_or(u64::MAX);
+        let key = PrivateKeyDer::from_pem_slice(&self.key)
+            .map_err(|error| invalid(&files.key, format!("it contains no PEM private key ({error})")))?;
+        let authorities = Arc::new(self.authorities(files)?);
+        let verifier = match &files.ca {
+            None => WebPkiClientVerifier::no_client_auth(),
+            Some(file) => WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider())
+                .build()
+                .map_err(|error| invalid(file, error))?,
+        };
+        let unusable = |error: rustls::Error| match error {
+            rustls::Error::InconsistentKeys(_) => {
+                invalid(&files.key, format!("the key does not match the certificate in {}", files.cert.path.display()))
+            }
+            error => invalid(&files.cert, error),
+        };
+        let mut accepting = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .and_then(|builder| {
+                builder.with_client_cert_verifier(verifier).with_single_cert(chain.clone(), key.clone_key())
+            })
+            .map_err(unusable)?;
+        // A resumed session presents no certificate, and the client's may have expired since.
+        if files.ca.is_some() {
+            accepting.session_storage = Arc::new(NoServerSessionStorage {});
+        }
+        let mut dialling = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .and_then(|builder| builder.with_root_certificates(authorities).with_client_auth_cert(chain, key))
+            .map_err(unusable)?;
+        // Verify the peer's certificate on every dial.
+        dialling.resumption = Resumption::disabled();
+        Ok(Current { accepting: Arc::new(accepting), dialling: Arc::new(dialling), expires_at })
+    }
+
+    fn authorities(&self, files: &TlsFiles) -> Result<RootCertStore, TlsError> {
+        let mut authorities = RootCertStore::empty();
+        if let Some((file, pem)) = files.ca.as_ref().zip(self.ca.as_deref()) {
+            for authority in certificates(file, pem)? {
+                authorities.add(authority).map_err(|error| invalid(file, error))?;
+            }
+        }
+        Ok(authorities)
+    }
+}
+
+/// A certificate's expiry, as Unix time in seconds. Verifying it at the maximum time yields an error that contains the
+/// expiry.
+fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
+    let certificate = ParsedCertificate::try_from(certificate).ok()?;
+    let end_of_time = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
+    let no_roots = RootCertStore::empty();
+    match verify_server_cert_signed_by_trust_anchor(&certificate, &no_roots, &[], end_of_time, &[]) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            Some(not_after.as_secs())
+        }
+        _ => None,
+    }
+}
+
+/// The *ring* provider, which builds in seconds with only a C compiler. It lacks post-quantum key exchange;
+/// docs/internals/architecture.md names the alternative.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn certificates(file: &TlsFile, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    match found {
+        Ok(found) if found.is_empty() => Err(invalid(file, "it contains no PEM certificate")),
+        Ok(found) => Ok(found),
+        Err(error) => Err(invalid(file, error)),
+    }
+}
+
+fn read(file: &TlsFile) -> Result<Vec<u8>, TlsError> {
+    let pem = File::open(&file.path).and_then(|opened| lockgate_wire::text::read_pem(opened, MAX_FILE_BYTES));
+    pem.map_err(|error| invalid(file, error))
+}
+
+fn digest_of(contents: &Result<Contents, TlsError>) -> Vec<u8> {
+    let parts = match contents {
+        Ok(Contents { cert, key, ca }) => [cert, key, ca.as_deref().unwrap_or_default()].concat(),
+        Err(error) => error.to_string().into_bytes(),
+    };
+    digest(&SHA256, &parts).as_ref().to_vec()
+}
+
+fn invalid(file: &TlsFile, problem: impl fmt::Display) -> TlsError {
+    TlsError { file: file.clone(), problem: problem.to_string() }
+}
