@@ -1,6 +1,6 @@
-//! `cargo sim`: replays a seed, makes a failing one smaller, runs a range of seeds, or searches fresh ones.
+//! `cargo sim`: replays a seed, shrinks a failing one, runs a range of seeds, or searches fresh ones.
 //!
-//! The only part of the simulator that knows threads and the real clock: seeds run side by side, each by itself.
+//! This is the only part of the simulator that uses threads and the real clock. Seeds run in parallel and in isolation.
 
 mod options;
 mod search;
@@ -40,10 +40,11 @@ fn main() -> ExitCode {
     if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Prints what came of a seed, or of what a reduction left of it. True: nothing was broken.
+/// Prints the outcome of a full or reduced run. Returns whether all invariants held.
 fn report(outcome: &Outcome, world: World, reduction: &Reduction) -> bool {
     println!(
-        "seed {}: {:.1} simulated seconds, {} operations, {} batches acknowledged, {} processes, {}, {} steps, hash {:016x}",
+        "seed {}: {:.1} simulated seconds, {} operations, {} batches acknowledged, {} processes, {}, {} steps, hash \
+         {:016x}",
         outcome.seed,
         outcome.time as f64 / 1e9,
         outcome.operations,
@@ -60,11 +61,11 @@ fn report(outcome: &Outcome, world: World, reduction: &Reduction) -> bool {
     outcome.violation.is_none()
 }
 
-/// Makes a failed run smaller and prints what is left of it.
+/// Shrinks a failed run and prints the result.
 fn report_shrunk(failed: &Outcome, world: World) {
     let runs_max = world.shrinking_runs_max();
-    println!("making seed {} smaller, in {runs_max} runs at most", failed.seed);
-    // A panic that is provoked again and again has been told.
+    println!("shrinking seed {} in at most {runs_max} runs", failed.seed);
+    // The panic was already printed once; silence its repetitions.
     std::panic::set_hook(Box::new(|_| {}));
     let shrunk = shrink::shrink(failed, runs_max, &mut |reduction| world.run(failed.seed, reduction, false));
     drop(std::panic::take_hook());
@@ -73,6 +74,6 @@ fn report_shrunk(failed: &Outcome, world: World) {
             println!("after {} runs: {}", shrunk.runs, shrink::comparison(failed, &shrunk.outcome));
             report(&shrunk.outcome, world, &shrunk.reduction);
         }
-        None => println!("it does not fail a second time, which a seed must"),
+        None => println!("the failure did not reproduce: the run is not deterministic"),
     }
 }

@@ -4,36 +4,36 @@ use std::ops::Range;
 
 use lockgate_sim::reduction::{Reduction, parse_parts};
 
-/// What to do.
+/// A parsed command line.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Command {
-    /// One seed, or what a reduction leaves of it.
+    /// Replay one seed, optionally reduced.
     Replay { seed: u64, is_cluster: bool, reduction: Reduction, trace: bool },
-    /// One failing seed, made smaller.
+    /// Shrink one failing seed.
     Shrink { seed: u64, is_cluster: bool },
-    /// These seeds.
+    /// Run a range of seeds.
     Range { seeds: Range<u64>, jobs: usize, is_cluster: bool },
-    /// Fresh seeds for so long.
+    /// Run fresh seeds for a fixed time.
     Search { minutes: u64, jobs: usize, is_cluster: bool },
 }
 
-/// How to say it.
+/// The usage text.
 pub(crate) const USAGE: &str = "\
 usage: cargo sim --seed N [--trace] [--only PARTS] [--stir MS]
-                                           replays one seed, on demand step by step
-       cargo sim --seed N --shrink         makes a failing seed smaller and prints the command that replays what is left
+                                           replays one seed, optionally step by step
+       cargo sim --seed N --shrink         shrinks a failing seed and prints the command that replays the result
        cargo sim --seeds A..B [--jobs J]   runs the seeds from A up to, not including, B
        cargo sim --minutes M [--jobs J]    searches fresh seeds for M minutes, J at a time (default 1)
        with --cluster: whole clusters instead of one node
-PARTS: what is left of the run, such as client0:0-3,client4:2,node:1 (the seconds in which clients work, faults by their
-       number), or none; --stir MS ends work and faults after so many milliseconds
-exit codes: 0 nothing is broken; 1 a seed failed; 2 wrong usage";
+PARTS: the parts of the run to keep, such as client0:0-3,client4:2,node:1 (the seconds in which clients work, faults by
+       their number), or none; --stir MS ends load and faults after MS milliseconds
+exit codes: 0 all seeds passed; 1 a seed failed; 2 wrong usage";
 
-/// Most seeds at a time.
+/// Maximum number of seeds run in parallel.
 const JOBS_MAX: u64 = 256;
 
 #[derive(Default)]
-struct Given {
+struct Arguments {
     seed: Option<u64>,
     seeds: Option<Range<u64>>,
     minutes: Option<u64>,
@@ -45,27 +45,27 @@ struct Given {
 }
 
 pub(crate) fn parse(arguments: impl Iterator<Item = String>) -> Result<Command, String> {
-    let mut given = Given::default();
+    let mut parsed = Arguments::default();
     let mut arguments = arguments;
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
         match argument.as_str() {
-            "--seed" => given.seed = Some(number(&value()?)?),
-            "--seeds" => given.seeds = Some(range(&value()?)?),
-            "--minutes" => given.minutes = Some(number(&value()?)?),
-            "--jobs" => given.jobs = Some(number(&value()?)?),
-            "--only" => given.reduction.only = Some(parse_parts(&value()?)?),
-            "--stir" => given.reduction.stir_ms = Some(number(&value()?)?),
-            "--trace" => given.trace = true,
-            "--shrink" => given.shrink = true,
-            "--cluster" => given.cluster = true,
+            "--seed" => parsed.seed = Some(number(&value()?)?),
+            "--seeds" => parsed.seeds = Some(range(&value()?)?),
+            "--minutes" => parsed.minutes = Some(number(&value()?)?),
+            "--jobs" => parsed.jobs = Some(number(&value()?)?),
+            "--only" => parsed.reduction.only = Some(parse_parts(&value()?)?),
+            "--stir" => parsed.reduction.chaos_ms = Some(number(&value()?)?),
+            "--trace" => parsed.trace = true,
+            "--shrink" => parsed.shrink = true,
+            "--cluster" => parsed.cluster = true,
             other => return Err(format!("unknown argument {other}")),
         }
     }
-    given.command()
+    parsed.command()
 }
 
-impl Given {
+impl Arguments {
     fn command(self) -> Result<Command, String> {
         let jobs = self.jobs.unwrap_or(1);
         if !(1..=JOBS_MAX).contains(&jobs) {
@@ -87,11 +87,11 @@ impl Given {
 }
 
 fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("`{text}` is no number"))
+    text.parse().map_err(|_| format!("`{text}` is not a number"))
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {
-    let (start, end) = text.split_once("..").ok_or_else(|| format!("`{text}` is no range A..B"))?;
+    let (start, end) = text.split_once("..").ok_or_else(|| format!("`{text}` is not a range A..B"))?;
     Ok(number(start)?..number(end)?)
 }
 
@@ -104,14 +104,14 @@ mod tests {
     }
 
     #[test]
-    fn the_forms_of_the_command_are_understood_and_nothing_else_is() {
+    fn valid_command_lines_parse_and_invalid_ones_fail() {
         let faults = "link:0,node:1,start:2,steps:3-4,full:0,slow:0,clock:5,refused:0,rush:1";
         for (flag, is_cluster) in [("", false), (" --cluster", true)] {
             let replay = |reduction, trace| Ok(Command::Replay { seed: 7, is_cluster, reduction, trace });
             assert_eq!(parsed(&format!("--seed 7{flag} --trace")), replay(Reduction::default(), true));
             assert_eq!(parsed(&format!("--seed 7{flag} --shrink")), Ok(Command::Shrink { seed: 7, is_cluster }));
             for parts in ["none", "client0:1-2,node:4", faults] {
-                let reduction = Reduction { only: Some(parse_parts(parts).unwrap()), stir_ms: Some(900) };
+                let reduction = Reduction { only: Some(parse_parts(parts).unwrap()), chaos_ms: Some(900) };
                 let text = format!("--seed 7{flag}{}", reduction.arguments());
                 assert_eq!(parsed(&text), replay(reduction, false));
             }

@@ -1,39 +1,39 @@
-//! What is going to happen, in the order of (time, sequence): of two things at one time the one that was planned first.
+//! The event queue, ordered by (time, sequence): simultaneous events run in the order in which they were scheduled.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use crate::time::Time;
 
-/// The plan of the future.
+/// Scheduled events.
 pub(crate) struct Queue<H> {
-    heap: BinaryHeap<Planned<H>>,
+    heap: BinaryHeap<Scheduled<H>>,
     next: u64,
 }
 
-struct Planned<H> {
+struct Scheduled<H> {
     at: Time,
     sequence: u64,
-    happening: H,
+    event: H,
 }
 
-impl<H> Ord for Planned<H> {
-    /// The heap gives the greatest first: that is the one that comes first.
+impl<H> Ord for Scheduled<H> {
+    /// Reversed, because `BinaryHeap` is a max-heap and the earliest event must come first.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.sequence).cmp(&(self.at, self.sequence))
     }
 }
-impl<H> PartialOrd for Planned<H> {
+impl<H> PartialOrd for Scheduled<H> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
-impl<H> PartialEq for Planned<H> {
+impl<H> PartialEq for Scheduled<H> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
-impl<H> Eq for Planned<H> {}
+impl<H> Eq for Scheduled<H> {}
 
 impl<H> Default for Queue<H> {
     fn default() -> Self {
@@ -42,15 +42,15 @@ impl<H> Default for Queue<H> {
 }
 
 impl<H> Queue<H> {
-    /// Plans something.
-    pub(crate) fn push(&mut self, at: Time, happening: H) {
-        self.heap.push(Planned { at, sequence: self.next, happening });
+    /// Schedules an event.
+    pub(crate) fn push(&mut self, at: Time, event: H) {
+        self.heap.push(Scheduled { at, sequence: self.next, event });
         self.next += 1;
     }
 
-    /// What comes next, and when.
+    /// Removes the next event and returns it with its time.
     pub(crate) fn pop(&mut self) -> Option<(Time, H)> {
-        self.heap.pop().map(|planned| (planned.at, planned.happening))
+        self.heap.pop().map(|planned| (planned.at, planned.event))
     }
 }
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn happenings_come_by_time_and_then_in_the_order_of_planning() {
+    fn events_are_ordered_by_time_then_by_insertion() {
         let mut queue = Queue::default();
         for (at, client) in [(5, 1), (3, 2), (5, 3), (3, 4)] {
             queue.push(at, client);

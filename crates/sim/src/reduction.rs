@@ -1,50 +1,50 @@
-//! What is left of a seed's run: the seconds in which each client works, the faults that strike. A seed with a reduction is
-//! a run as good as any other: it replays bit for bit.
+//! Reductions select a subset of a seed's run: the seconds in which each client works, and the faults that are
+//! injected. A reduced run is as deterministic as a full one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-/// Where something comes from that a run can do without.
+/// A source of load or faults that a reduction can omit. Faults are numbered in order of occurrence unless noted
+/// otherwise.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Source {
-    /// An oracle, by its number: it works in the seconds that are kept, and with none of them stays away.
+    /// An oracle, by number. It works only in the selected seconds, and never connects if none is selected.
     Client(u32),
-    /// Faults of connections, in their order; in a cluster those of the network between nodes too.
+    /// Connection faults. In a cluster, also network faults between nodes.
     Link,
-    /// Faults of the node, or of some node, in their order.
+    /// Node faults.
     Node,
-    /// Starts that are cut off, by the number of the process; in a cluster those that change the number of shards, in
-    /// their order.
+    /// Interrupted starts, by process number. In a cluster, starts that change the shard count.
     Start,
-    /// Processes that die after a counted number of steps, by the number of the process.
+    /// Crashes after a given number of steps, by process number.
     Steps,
-    /// Times in which the disk is full, in their order.
+    /// Periods with a full disk.
     FullDisk,
-    /// Times in which the disk is slow, in their order.
+    /// Periods with a slow disk.
     SlowDisk,
-    /// Times in which the wall clock is wrong, in their order.
+    /// Periods with a wrong wall clock.
     WrongClock,
-    /// Times in which no segment and no checkpoint can be written, in their order.
+    /// Periods in which segment and checkpoint writes fail.
     RefusedFiles,
-    /// Times in which producers send as much as they can, in their order.
-    Rush,
-    /// Starts before which copies of the disk are hurt, by the number of the process; in a cluster losses of its one bad
-    /// disk, in their order.
+    /// Periods in which producers send at their maximum rate.
+    LoadSpike,
+    /// Starts before which copies of the disk are corrupted, by process number. In a cluster, corruptions of its one
+    /// bad disk.
     Rot,
-    /// Ways between two nodes that are slow, and nodes to which a user does not get through, in their order.
-    Way,
-    /// Faults around the processes of a cluster, in their order: of its power, of a disk's speed, of a clock, a lost disk.
+    /// Slow paths between two nodes, and nodes that are unreachable for one client.
+    NetworkPath,
+    /// Infrastructure faults in a cluster: power outages, slow disks, clock jumps and a lost disk.
     Site,
-    /// Faults for which votes and copies give the occasion, in their order.
-    Ambush,
-    /// The restart of all nodes, one after the other, when all has healed.
+    /// Faults triggered by a vote or a snapshot transfer.
+    Targeted,
+    /// The rolling restart after the cluster has healed.
     Rolling,
-    /// Changes of membership and placement in an elastic cluster, and the loss of nodes, in their order.
+    /// Membership and placement changes in an elastic cluster, and node losses.
     Operator,
 }
 
-/// The faults by their names in a reduction.
+/// The names of the fault sources in `--only`.
 const FAULTS: [(&str, Source); 15] = [
     ("link", Source::Link),
     ("node", Source::Node),
@@ -54,52 +54,52 @@ const FAULTS: [(&str, Source); 15] = [
     ("slow", Source::SlowDisk),
     ("clock", Source::WrongClock),
     ("refused", Source::RefusedFiles),
-    ("rush", Source::Rush),
+    ("rush", Source::LoadSpike),
     ("rot", Source::Rot),
-    ("way", Source::Way),
+    ("way", Source::NetworkPath),
     ("site", Source::Site),
-    ("ambush", Source::Ambush),
+    ("ambush", Source::Targeted),
     ("rolling", Source::Rolling),
     ("operator", Source::Operator),
 ];
-/// No run has more of anything; what is written larger is refused.
+/// The largest accepted part number. No run has this many parts of one source.
 const NUMBER_MAX: u32 = 1_000_000;
 
-/// A second of a client, or a fault.
+/// One second of a client's work, or one fault.
 pub type Part = (Source, u32);
 
-/// What a run is reduced to.
+/// The subset of a run to execute.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Reduction {
-    /// These parts and no others; none given: all.
+    /// The parts to keep; `None` keeps all.
     pub only: Option<BTreeSet<Part>>,
-    /// Work and faults end after so many milliseconds.
-    pub stir_ms: Option<u64>,
+    /// Ends load and faults after this many milliseconds.
+    pub chaos_ms: Option<u64>,
 }
 
 impl Reduction {
-    /// Whether a part is left.
+    /// Whether a part is kept.
     pub fn keeps(&self, part: Part) -> bool {
         self.only.as_ref().is_none_or(|parts| parts.contains(&part))
     }
 
-    /// Whether anything is left of a source.
+    /// Whether any part of a source is kept.
     pub fn has(&self, source: Source) -> bool {
         self.only.as_ref().is_none_or(|parts| parts.range((source, 0)..=(source, u32::MAX)).next().is_some())
     }
 
-    /// Counts one more occasion for a fault of this kind. True: it is left, and strikes.
-    pub(crate) fn strikes(&self, source: Source, struck: &mut BTreeMap<Source, u32>) -> bool {
-        let number = struck.entry(source).or_default();
+    /// Counts an opportunity for a fault from this source. Returns whether the fault is kept and must be injected.
+    pub(crate) fn should_inject(&self, source: Source, opportunities: &mut BTreeMap<Source, u32>) -> bool {
+        let number = opportunities.entry(source).or_default();
         *number += 1;
         self.keeps((source, *number - 1))
     }
 
-    /// The arguments of the command line that say the same.
+    /// The equivalent command-line arguments.
     pub fn arguments(&self) -> String {
         let only = self.only.as_ref().map(|parts| format!(" --only {}", Listed(parts))).unwrap_or_default();
-        let stir = self.stir_ms.map(|stir| format!(" --stir {stir}")).unwrap_or_default();
-        only + &stir
+        let chaos = self.chaos_ms.map(|chaos| format!(" --stir {chaos}")).unwrap_or_default();
+        only + &chaos
     }
 }
 
@@ -125,7 +125,7 @@ impl FromStr for Source {
     }
 }
 
-/// Parts as `client0:0-3,client0:7,node:2`; nothing at all is `none`.
+/// Formats parts as `client0:0-3,client0:7,node:2`, and the empty set as `none`.
 struct Listed<'a>(&'a BTreeSet<Part>);
 
 impl fmt::Display for Listed<'_> {
@@ -151,7 +151,7 @@ impl fmt::Display for Listed<'_> {
     }
 }
 
-/// Reads a list of parts.
+/// Parses a list of parts.
 pub fn parse_parts(text: &str) -> Result<BTreeSet<Part>, String> {
     let mut parts = BTreeSet::new();
     for item in text.split(',').filter(|_| text != "none") {
@@ -160,7 +160,7 @@ pub fn parse_parts(text: &str) -> Result<BTreeSet<Part>, String> {
         let (start, end) = numbers.split_once('-').unwrap_or((numbers, numbers));
         let number = |text: &str| {
             let number = text.parse().ok().filter(|number| *number <= NUMBER_MAX);
-            number.ok_or_else(|| format!("`{text}` in `{item}` is no number up to {NUMBER_MAX}"))
+            number.ok_or_else(|| format!("`{text}` in `{item}` is not a number up to {NUMBER_MAX}"))
         };
         parts.extend((number(start)?..=number(end)?).map(|number| (source, number)));
     }
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_of_parts_is_written_short_and_read_back() {
+    fn part_lists_round_trip() {
         for text in [
             "none",
             "client0:0-3",
@@ -188,8 +188,8 @@ mod tests {
     }
 
     #[test]
-    fn only_the_listed_parts_are_left() {
-        let reduction = Reduction { only: Some(parse_parts("client2:5,node:1").unwrap()), stir_ms: None };
+    fn only_the_listed_parts_are_kept() {
+        let reduction = Reduction { only: Some(parse_parts("client2:5,node:1").unwrap()), chaos_ms: None };
         assert!(reduction.keeps((Source::Node, 1)) && !reduction.keeps((Source::Node, 0)));
         assert!(reduction.has(Source::Client(2)) && !reduction.has(Source::Client(1)) && !reduction.has(Source::Link));
         assert!(Reduction::default().keeps((Source::Link, 9)) && Reduction::default().has(Source::Steps));

@@ -1,5 +1,5 @@
-//! The one source of chance: xoshiro256++ seeded by splitmix64. Every part of a run draws from a fork of the run's own
-//! generator, so that one part drawing more or less leaves the others alone.
+//! The only source of randomness: xoshiro256++ seeded by splitmix64. Each component draws from its own fork of the
+//! run's generator, so changing the number of draws in one does not affect the others.
 
 use std::ops::RangeInclusive;
 
@@ -10,14 +10,14 @@ pub struct Rng {
 }
 
 impl Rng {
-    /// The generator of a seed. Neighbouring seeds give unrelated streams.
+    /// Seeds a generator. Adjacent seeds give unrelated streams.
     pub fn new(seed: u64) -> Self {
         let mut mix = seed;
         let state = [0; 4].map(|_: u64| splitmix(&mut mix));
         Self { state }
     }
 
-    /// A generator of its own for another part of the run.
+    /// Derives an independent generator for another component.
     pub fn fork(&mut self) -> Self {
         Self::new(self.draw())
     }
@@ -38,17 +38,17 @@ impl Rng {
 
     /// A number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "a choice among nothing");
+        assert!(bound > 0, "the bound must be positive");
         ((u128::from(self.draw()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number of the range.
+    /// A uniformly distributed number in the range.
     pub fn within(&mut self, range: RangeInclusive<u64>) -> u64 {
         let span = range.end() - range.start();
         range.start() + if span == u64::MAX { self.draw() } else { self.below(span + 1) }
     }
 
-    /// A number of the range whose magnitude is uniform: as likely between 1 and 2 as between 1000 and 2000.
+    /// A roughly log-uniform number in the range: as likely between 1 and 2 as between 1000 and 2000.
     pub fn magnitude(&mut self, range: RangeInclusive<u64>) -> u64 {
         let (low, high) = (*range.start(), *range.end());
         let bits = |number: u64| u64::from(u64::BITS - number.leading_zeros());
@@ -57,17 +57,17 @@ impl Rng {
         self.within(low.max(ceiling / 2 + ceiling % 2)..=high.min(ceiling))
     }
 
-    /// True so many times in a thousand.
+    /// True with probability `chance` / 1000.
     pub fn per_mille(&mut self, chance: u64) -> bool {
         self.below(1000) < chance
     }
 
-    /// True every second time.
+    /// True with probability 1/2.
     pub fn coin(&mut self) -> bool {
         self.draw() & 1 == 1
     }
 
-    /// One of the choices, of which there must be one.
+    /// A random element of `choices`, which must not be empty.
     pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
         &choices[self.below(choices.len() as u64) as usize]
     }

@@ -1,4 +1,4 @@
-//! Many seeds, several at a time, and what came of them together.
+//! Runs many seeds in parallel and aggregates their outcomes.
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -11,17 +11,17 @@ use lockgate_sim::{Counts, Outcome, cluster, run_reduced};
 
 use crate::report_shrunk;
 
-/// How often a long search says that it lives.
+/// The interval between progress reports.
 const PROGRESS_EVERY: Duration = Duration::from_secs(60);
-/// So many failures are made smaller in the end; more are rarely different ones.
+/// The number of failures to shrink at the end. Further ones are usually duplicates.
 const SHRUNK_MAX: usize = 2;
 
-/// What seeds are of.
+/// The kind of system to simulate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum World {
-    /// One node.
+    /// A single node.
     Node,
-    /// Several.
+    /// A cluster.
     Cluster,
 }
 
@@ -30,14 +30,14 @@ impl World {
         if is_cluster { Self::Cluster } else { Self::Node }
     }
 
-    pub(crate) fn run(self, seed: u64, reduction: &Reduction, prints: bool) -> Outcome {
+    pub(crate) fn run(self, seed: u64, reduction: &Reduction, print_steps: bool) -> Outcome {
         match self {
-            Self::Node => run_reduced(seed, reduction, prints),
-            Self::Cluster => cluster::run_reduced(seed, reduction, prints),
+            Self::Node => run_reduced(seed, reduction, print_steps),
+            Self::Cluster => cluster::run_reduced(seed, reduction, print_steps),
         }
     }
 
-    /// What the command to replay one of its seeds has beside the seed.
+    /// The extra argument of the replay command.
     pub(crate) fn argument(self) -> &'static str {
         match self {
             Self::Node => "",
@@ -45,7 +45,7 @@ impl World {
         }
     }
 
-    /// How many runs it may take to make a failing seed smaller.
+    /// The budget of runs for shrinking a failing seed.
     pub(crate) fn shrinking_runs_max(self) -> u32 {
         match self {
             Self::Node => RUNS_MAX,
@@ -62,18 +62,18 @@ struct Tally {
     processes: u64,
     faults: Counts,
     failures: Vec<Outcome>,
-    said_at: Duration,
+    reported_at: Duration,
 }
 
-/// Runs a range of seeds. True: nothing was broken.
+/// Runs a range of seeds. Returns whether all passed.
 pub(crate) fn range(seeds: Range<u64>, jobs: usize, world: World) -> bool {
     search(seeds, None, jobs, world)
 }
 
-/// Runs fresh seeds for so many minutes. True: nothing was broken.
+/// Runs fresh seeds for `minutes`. Returns whether all passed.
 pub(crate) fn fresh(minutes: u64, jobs: usize, world: World) -> bool {
     let entropy = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
-    // Leaves room behind it and keeps seeds short to write.
+    // Keeps seeds short, and leaves headroom for counting upwards.
     let start = entropy / 1000 % 1_000_000_000_000;
     println!("searching from seed {start} for {minutes} min, {jobs} at a time");
     search(start..u64::MAX, Some(Duration::from_secs(60 * minutes)), jobs, world)
@@ -95,12 +95,12 @@ fn search(seeds: Range<u64>, limit: Option<Duration>, jobs: usize, world: World)
         }
     });
     let tally = tally.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    tally.say(began.elapsed());
+    tally.print_progress(began.elapsed());
     for failed in &tally.failures {
         let command = format!("cargo sim --seed {}{}", failed.seed, world.argument());
-        println!("{}\n  replay: {command} --trace\n  make it smaller: {command} --shrink", told(failed));
+        println!("{}\n  replay: {command} --trace\n  shrink: {command} --shrink", describe_failure(failed));
     }
-    // Of a cluster that takes minutes, which nobody expects behind a search.
+    // Shrinking a cluster seed takes minutes, too long to do unasked after a search.
     if world == World::Node {
         tally.failures.iter().take(SHRUNK_MAX).for_each(|failed| report_shrunk(failed, world));
     }
@@ -116,23 +116,23 @@ fn run_one(seed: u64, world: World, tally: &Mutex<Tally>, began: Instant) {
     tally.processes += u64::from(outcome.processes);
     tally.faults += &outcome.faults;
     if outcome.violation.is_some() {
-        println!("{}", told(&outcome));
+        println!("{}", describe_failure(&outcome));
         tally.failures.push(outcome);
     }
-    if began.elapsed() > tally.said_at + PROGRESS_EVERY {
-        tally.said_at = began.elapsed();
-        tally.say(began.elapsed());
+    if began.elapsed() > tally.reported_at + PROGRESS_EVERY {
+        tally.reported_at = began.elapsed();
+        tally.print_progress(began.elapsed());
     }
 }
 
-/// A failure in a line.
-fn told(failed: &Outcome) -> String {
+/// Describes a failure in one line.
+fn describe_failure(failed: &Outcome) -> String {
     let text = failed.violation.as_ref().map(ToString::to_string);
     format!("seed {} FAILED: {}", failed.seed, text.unwrap_or_default())
 }
 
 impl Tally {
-    fn say(&self, elapsed: Duration) {
+    fn print_progress(&self, elapsed: Duration) {
         println!(
             "{} seeds in {:.1} s ({:.1} a second), {:.2} simulated hours, {} operations, {} processes, {}, {} failures",
             self.seeds,

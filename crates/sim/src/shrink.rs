@@ -1,29 +1,29 @@
-//! Makes a failing run smaller: fewer seconds of work, fewer faults, a shorter time, and the same invariant still fails.
+//! Shrinks a failing run: less load, fewer faults and a shorter duration, with the same invariant still failing.
 //!
-//! Parts are left out chunk by chunk, each chunk half as long when none can be missed (delta debugging); every attempt is
-//! a run of the same seed. A run that fails for another reason is no success.
+//! Delta debugging: parts are removed chunk by chunk, and the chunk size is halved after each pass. Every attempt
+//! reruns the same seed. An attempt that fails for a different reason is discarded.
 
 use std::collections::BTreeSet;
 
-use crate::Outcome;
 use crate::invariants::Violation;
+use crate::outcome::Outcome;
 use crate::reduction::{Part, Reduction, Source};
 use crate::time::{MS, SECOND, Time};
 
-/// Runs that a search may take with one node: about a quarter of a minute…
+/// The budget of runs for a single node: about 15 seconds.
 pub const RUNS_MAX: u32 = 600;
-/// …and with a cluster: some minutes.
+/// The budget of runs for a cluster: a few minutes.
 pub const CLUSTER_RUNS_MAX: u32 = 300;
-/// A stirring phase shorter by less than this is not worth a run.
-const STIR_STEP_MS: u64 = 250;
+/// The resolution of the bisection of the chaos phase. A smaller gain is not worth a run.
+const CHAOS_STEP_MS: u64 = 250;
 
-/// What a search found.
+/// The result of shrinking.
 pub struct Shrunk {
     /// The smallest failing run.
     pub reduction: Reduction,
-    /// What came of it.
+    /// Its outcome.
     pub outcome: Outcome,
-    /// Runs that it took.
+    /// The number of runs used.
     pub runs: u32,
 }
 
@@ -36,7 +36,8 @@ struct Search<'a> {
     runs_max: u32,
 }
 
-/// Makes a failed run smaller, by running its seed under reductions, so many times at most. None: it does not fail again.
+/// Shrinks a failed run in at most `runs_max` reduced runs of its seed. Returns `None` if the failure does not
+/// reproduce.
 pub fn shrink(failed: &Outcome, runs_max: u32, run: &mut dyn FnMut(&Reduction) -> Outcome) -> Option<Shrunk> {
     let violation = failed.violation.clone()?;
     let reduction = whole(failed);
@@ -46,13 +47,13 @@ pub fn shrink(failed: &Outcome, runs_max: u32, run: &mut dyn FnMut(&Reduction) -
         return None;
     }
     loop {
-        let before = (search.parts().len(), search.reduction.stir_ms);
+        let before = (search.parts().len(), search.reduction.chaos_ms);
         search.shorten();
         search.drop_sources();
-        // There are few faults, and who reads what is left has to understand each of them.
+        // Faults go first: there are few, and each remaining one must be understood when debugging.
         search.drop_chunks(|source| !matches!(source, Source::Client(_)));
         search.drop_chunks(|source| matches!(source, Source::Client(_)));
-        if (search.parts().len(), search.reduction.stir_ms) == before || search.runs >= runs_max {
+        if (search.parts().len(), search.reduction.chaos_ms) == before || search.runs >= runs_max {
             break;
         }
     }
@@ -60,21 +61,21 @@ pub fn shrink(failed: &Outcome, runs_max: u32, run: &mut dyn FnMut(&Reduction) -
     Some(Shrunk { reduction, outcome, runs })
 }
 
-/// The reduction that leaves everything in: the same run.
+/// The reduction that keeps every part, and so reproduces the full run.
 pub fn whole(outcome: &Outcome) -> Reduction {
-    Reduction { only: Some(parts_of(outcome)), stir_ms: Some(outcome.stir.div_ceil(MS)) }
+    Reduction { only: Some(parts_of(outcome)), chaos_ms: Some(outcome.chaos.div_ceil(MS)) }
 }
 
-/// Everything that a run had and can do without.
+/// All removable parts of a run.
 fn parts_of(outcome: &Outcome) -> BTreeSet<Part> {
-    let seconds = (outcome.stir.min(outcome.time) / SECOND) as u32;
+    let seconds = (outcome.chaos.min(outcome.time) / SECOND) as u32;
     let clients = (0..outcome.clients).flat_map(|client| (0..=seconds).map(move |s| (Source::Client(client), s)));
-    let faults = outcome.struck.iter().flat_map(|(source, count)| (0..*count).map(|number| (*source, number)));
+    let faults = outcome.opportunities.iter().flat_map(|(source, count)| (0..*count).map(|number| (*source, number)));
     clients.chain(faults).collect()
 }
 
-/// The parts without those that their run never came to: with fewer it is the same run. A client with none at all would
-/// stay away, which is another one, so that each keeps at least its first.
+/// Drops the parts that the run never reached, which does not change the run. Each client keeps at least its first
+/// part, because a client without parts never connects, and that would be a different run.
 fn without_unreached(parts: &BTreeSet<Part>, outcome: &Outcome) -> BTreeSet<Part> {
     let mut left: BTreeSet<Part> = parts.intersection(&parts_of(outcome)).copied().collect();
     for (source, number) in parts {
@@ -92,19 +93,19 @@ impl Search<'_> {
         self.reduction.only.as_ref().unwrap_or(NONE)
     }
 
-    /// Keeps a reduction that fails as the whole run did, without what its run never came to.
+    /// Adopts a reduction, minus its unreached parts, if it fails like the full run.
     fn attempt(&mut self, candidate: Reduction) -> bool {
         self.attempt_within(candidate, Time::MAX)
     }
 
-    /// The same for a run that takes no longer than this.
+    /// Like `attempt`, but the run must also end within `bound`.
     fn attempt_within(&mut self, mut candidate: Reduction, bound: Time) -> bool {
         if self.runs >= self.runs_max {
             return false;
         }
         self.runs += 1;
         let outcome = (self.run)(&candidate);
-        let is_alike = outcome.violation.as_ref().is_some_and(|violation| violation.is_like(&self.violation));
+        let is_alike = outcome.violation.as_ref().is_some_and(|violation| violation.is_same_failure(&self.violation));
         let fails = is_alike && outcome.time <= bound;
         if fails {
             candidate.only = candidate.only.map(|parts| without_unreached(&parts, &outcome));
@@ -121,24 +122,25 @@ impl Search<'_> {
         self.attempt(candidate)
     }
 
-    /// Ends the stirring phase earlier, by bisection: a failure in it needs no more of it, one behind it maybe less.
+    /// Shortens the chaos phase by bisection. A failure during the phase needs none of the remainder, and a later
+    /// failure may need less of it.
     fn shorten(&mut self) {
-        let (mut low, mut high) = (0, self.reduction.stir_ms.unwrap_or_default());
+        let (mut low, mut high) = (0, self.reduction.chaos_ms.unwrap_or_default());
         if self.outcome.time < high * MS {
             high = self.outcome.time.div_ceil(MS);
-            let shorter = Reduction { stir_ms: Some(high), ..self.reduction.clone() };
+            let shorter = Reduction { chaos_ms: Some(high), ..self.reduction.clone() };
             if !self.attempt(shorter) {
                 return;
             }
         }
-        while high - low > STIR_STEP_MS {
+        while high - low > CHAOS_STEP_MS {
             let middle = low.midpoint(high);
-            let shorter = Reduction { stir_ms: Some(middle), ..self.reduction.clone() };
+            let shorter = Reduction { chaos_ms: Some(middle), ..self.reduction.clone() };
             if self.attempt_within(shorter, self.outcome.time) { high = middle } else { low = middle }
         }
     }
 
-    /// Leaves out whole clients and whole kinds of faults.
+    /// Tries to remove whole clients and whole kinds of faults.
     fn drop_sources(&mut self) {
         let sources: BTreeSet<Source> = self.parts().iter().map(|(source, _)| *source).collect();
         for source in sources {
@@ -147,29 +149,29 @@ impl Search<'_> {
         }
     }
 
-    fn parts_from(&self, is_meant: impl Fn(Source) -> bool) -> Vec<Part> {
-        self.parts().iter().filter(|(source, _)| is_meant(*source)).copied().collect()
+    fn parts_from(&self, is_selected: impl Fn(Source) -> bool) -> Vec<Part> {
+        self.parts().iter().filter(|(source, _)| is_selected(*source)).copied().collect()
     }
 
-    /// Leaves out chunks of the parts of these sources, at last single ones.
-    fn drop_chunks(&mut self, is_meant: impl Fn(Source) -> bool) {
-        let mut parts = self.parts_from(&is_meant);
+    /// Tries to remove ever smaller chunks of these sources' parts, down to single parts.
+    fn drop_chunks(&mut self, is_selected: impl Fn(Source) -> bool) {
+        let mut parts = self.parts_from(&is_selected);
         let mut size = parts.len().div_ceil(2);
         while size > 0 && self.runs < self.runs_max {
             for chunk in parts.chunks(size) {
-                // Some may have gone with an earlier chunk.
+                // An earlier attempt may have removed some of them.
                 let chunk: Vec<Part> = chunk.iter().filter(|part| self.parts().contains(part)).copied().collect();
                 if !chunk.is_empty() {
                     self.attempt_without(&chunk);
                 }
             }
-            parts = self.parts_from(&is_meant);
+            parts = self.parts_from(&is_selected);
             size = if size == 1 { 0 } else { size.div_ceil(2).min(parts.len()) };
         }
     }
 }
 
-/// What became smaller, for people.
+/// Summarizes how much the run shrank.
 pub fn comparison(before: &Outcome, after: &Outcome) -> String {
     let seconds = |time: Time| time as f64 / SECOND as f64;
     format!(
@@ -185,13 +187,13 @@ pub fn comparison(before: &Outcome, after: &Outcome) -> String {
     )
 }
 
-/// Runs what the arguments of a printed command say, as whoever reads it does: it has to be the same run.
+/// Parses and runs the printed replay arguments as a user would, and asserts that they reproduce the run.
 #[cfg(test)]
 pub(crate) fn replay_as_printed(shrunk: &Shrunk, run: &mut dyn FnMut(&Reduction) -> Outcome) {
     let arguments = shrunk.reduction.arguments();
     let words: Vec<&str> = arguments.split_whitespace().collect();
-    let ["--only", parts, "--stir", stir] = words[..] else { panic!("{arguments}") };
-    let reduction = Reduction { only: crate::reduction::parse_parts(parts).ok(), stir_ms: stir.parse().ok() };
+    let ["--only", parts, "--stir", chaos] = words[..] else { panic!("{arguments}") };
+    let reduction = Reduction { only: crate::reduction::parse_parts(parts).ok(), chaos_ms: chaos.parse().ok() };
     assert_eq!(reduction, shrunk.reduction);
     let replayed = run(&reduction);
     assert_eq!(replayed.hash, shrunk.outcome.hash, "seed {}{arguments}", replayed.seed);
@@ -202,19 +204,19 @@ pub(crate) fn replay_as_printed(shrunk: &Shrunk, run: &mut dyn FnMut(&Reduction)
 mod tests {
     use super::*;
 
-    /// A run that fails if these parts are in it and the stirring phase lasts so long.
-    fn fails_with(needed: &[Part], stir_ms: u64) -> impl FnMut(&Reduction) -> Outcome {
+    /// A run that fails if it keeps all `needed` parts and its chaos phase lasts at least `chaos_ms`.
+    fn fails_with(needed: &[Part], chaos_ms: u64) -> impl FnMut(&Reduction) -> Outcome {
         let needed: Vec<Part> = needed.to_vec();
         move |reduction: &Reduction| {
-            let stir_ms_here = reduction.stir_ms.unwrap_or(60_000);
-            let fails = stir_ms_here >= stir_ms && needed.iter().all(|part| reduction.keeps(*part));
+            let actual_chaos_ms = reduction.chaos_ms.unwrap_or(60_000);
+            let fails = actual_chaos_ms >= chaos_ms && needed.iter().all(|part| reduction.keeps(*part));
             let violation =
                 fails.then(|| Violation { invariant: "bounds_hold", at: 0, text: format!("{}", needed.len()) });
             Outcome {
                 violation,
                 clients: 12,
-                struck: [(Source::Node, 20), (Source::Link, 300)].into(),
-                stir: stir_ms_here * MS,
+                opportunities: [(Source::Node, 20), (Source::Link, 300)].into(),
+                chaos: actual_chaos_ms * MS,
                 time: 70 * SECOND,
                 ..Outcome::default()
             }
@@ -222,25 +224,25 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failure_does_not_need_is_left_out() {
+    fn shrinking_removes_unneeded_parts() {
         let needed = [(Source::Client(0), 3), (Source::Client(7), 4), (Source::Link, 250), (Source::Node, 11)];
         let mut run = fails_with(&needed, 5_100);
         let failed = run(&Reduction::default());
         let shrunk = shrink(&failed, RUNS_MAX, &mut run).unwrap();
         assert_eq!(shrunk.reduction.only, Some(needed.into()));
-        let stir_ms = shrunk.reduction.stir_ms.unwrap();
-        assert!((5_100..5_100 + STIR_STEP_MS).contains(&stir_ms), "{stir_ms}");
+        let chaos_ms = shrunk.reduction.chaos_ms.unwrap();
+        assert!((5_100..5_100 + CHAOS_STEP_MS).contains(&chaos_ms), "{chaos_ms}");
         assert!(shrunk.runs < RUNS_MAX, "{} runs", shrunk.runs);
     }
 
     #[test]
-    fn a_client_that_is_needed_but_not_reached_in_its_seconds_stays() {
-        // It is there from the beginning, and the failure comes before the second that is left of it.
+    fn a_needed_client_is_kept_even_if_its_seconds_are_not_reached() {
+        // The client connects at the start, and the failure precedes its only remaining second.
         let mut run = |reduction: &Reduction| {
             let is_there = reduction.has(Source::Client(3));
             let violation = is_there.then(|| Violation { invariant: "bounds_hold", at: 0, text: String::new() });
             let time = if reduction.keeps((Source::Client(3), 5)) { 60 * SECOND } else { 2 * SECOND };
-            Outcome { violation, clients: 4, stir: 60 * SECOND, time, ..Outcome::default() }
+            Outcome { violation, clients: 4, chaos: 60 * SECOND, time, ..Outcome::default() }
         };
         let failed = run(&Reduction::default());
         let shrunk = shrink(&failed, RUNS_MAX, &mut run).unwrap();
@@ -249,10 +251,10 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_breaks_another_rule_is_no_success() {
+    fn a_different_violation_is_not_a_reproduction() {
         let mut other = fails_with(&[(Source::Node, 1)], 0);
         let mut failed = other(&Reduction::default());
-        failed.violation = Some(Violation { invariant: "refused_never_appears", at: 0, text: String::new() });
+        failed.violation = Some(Violation { invariant: "rejected_batches_never_appear", at: 0, text: String::new() });
         assert!(shrink(&failed, RUNS_MAX, &mut other).is_none());
     }
 

@@ -1,113 +1,118 @@
-//! Clients in the cluster: when they act, what they want done, to which node they connect.
+//! Drives the clients of a cluster: their timers, their connection commands, and the choice of node.
 
 use std::collections::BTreeMap;
 
 use lockgate_engine::PeerLink;
 use lockgate_wire::NodeId;
 
-use super::network::{LinkNo, Party};
-use super::{Cluster, Happening, Place, WALL_START_MS};
-use crate::history::{ClientNo, Life};
-use crate::oracle::{Actor, ClientInput, Environment, Line, Wish};
-use crate::time::{MS, Time};
+use super::network::{Endpoint, LinkNo};
+use super::{Cluster, ShardRef, SimEvent};
+use crate::history::{ClientNo, Incarnation};
+use crate::oracle::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment};
+use crate::time::{MS, Time, WALL_START_MS};
 
 /// A client and its connections.
-pub(super) struct Member {
+pub(super) struct ClientSlot {
     pub(super) actor: Box<dyn Actor>,
-    pub(super) links: BTreeMap<Line, LinkNo>,
+    pub(super) links: BTreeMap<ConnectionHandle, LinkNo>,
     wakes_at: Time,
-    /// It has done what it was for, and says nothing more.
+    /// It has finished its task and gets no more inputs.
     is_retired: bool,
 }
 
-impl Member {
+impl ClientSlot {
     pub(super) fn new(actor: Box<dyn Actor>) -> Self {
         Self { actor, links: BTreeMap::new(), wakes_at: Time::MAX, is_retired: false }
     }
 
-    /// What it still waits for.
-    pub(super) fn waits_for(&self) -> Option<String> {
-        self.actor.waits_for().filter(|_| !self.is_retired)
+    /// Describes its unfinished work, if any.
+    pub(super) fn pending_work(&self) -> Option<String> {
+        self.actor.pending_work().filter(|_| !self.is_retired)
     }
 }
 
 impl Cluster {
-    /// A client joins.
+    /// Adds a client and schedules its first wake-up.
     pub(super) fn add_client(&mut self, actor: Box<dyn Actor>) {
-        self.clients.push(Member::new(actor));
-        self.plan_wake(self.clients.len() - 1);
+        self.clients.push(ClientSlot::new(actor));
+        self.schedule_wake(self.clients.len() - 1);
     }
 
-    /// A client has done what it was for.
+    /// Stops a client and closes its connections.
     pub(super) fn retire(&mut self, client: usize) {
         self.clients[client].is_retired = true;
         let links = std::mem::take(&mut self.clients[client].links);
-        links.into_values().for_each(|link| self.closes(link, 0));
+        links.into_values().for_each(|link| self.close_side(link, 0));
     }
 
     pub(super) fn client_wakes(&mut self, client: usize) {
         if self.clients[client].wakes_at == self.now {
             self.clients[client].wakes_at = Time::MAX;
-            self.tell_client(client, ClientInput::Wake);
+            self.notify_client(client, ClientInput::Wake);
         }
     }
 
-    /// Gives a client its input and carries out what it wants.
-    pub(super) fn tell_client(&mut self, client: usize, input: ClientInput) {
+    /// Passes an input to a client and executes its commands.
+    pub(super) fn notify_client(&mut self, client: usize, input: ClientInput) {
         if self.clients[client].is_retired {
             return;
         }
-        let is_rush = self.is_rushed(client);
+        let is_spike = self.is_in_spike(client);
         let mut environment = Environment {
             now: self.now,
             wall_ms: WALL_START_MS + (self.now / MS) as i64,
             phase: self.phase(client),
-            is_rush,
+            is_spike,
             board: &mut self.board,
             events: &mut self.events,
         };
         let actor = &mut self.clients[client].actor;
         actor.handle(input, &mut environment);
-        for (line, wish) in actor.takes_wishes(self.now) {
-            match (wish, self.clients[client].links.get(&line).copied()) {
-                (Wish::Connect(to), _) => self.connect(client, line, to),
-                (Wish::Send(bytes), Some(link)) => self.send(link, 0, bytes),
-                (Wish::Close, Some(link)) => {
-                    self.clients[client].links.remove(&line);
-                    self.closes(link, 0);
+        for (handle, command) in actor.take_commands(self.now) {
+            match (command, self.clients[client].links.get(&handle).copied()) {
+                (ConnectionCommand::Connect(to), _) => self.connect(client, handle, to),
+                (ConnectionCommand::Send(bytes), Some(link)) => self.send(link, 0, bytes),
+                (ConnectionCommand::Close, Some(link)) => {
+                    self.clients[client].links.remove(&handle);
+                    self.close_side(link, 0);
                 }
-                (Wish::Send(_) | Wish::Close, None) => {}
+                (ConnectionCommand::Send(_) | ConnectionCommand::Close, None) => {}
             }
         }
-        self.plan_wake(client);
+        self.schedule_wake(client);
     }
 
-    pub(super) fn plan_wake(&mut self, client: usize) {
-        let member = &mut self.clients[client];
-        let at = member.actor.next_wake().max(self.now);
-        if at < member.wakes_at {
-            member.wakes_at = at;
-            self.queue.push(at, Happening::ClientWakes { client });
+    pub(super) fn schedule_wake(&mut self, client: usize) {
+        let slot = &mut self.clients[client];
+        let at = slot.actor.next_wake().max(self.now);
+        if at < slot.wakes_at {
+            slot.wakes_at = at;
+            self.queue.push(at, SimEvent::ClientWakes { client });
         }
     }
 
-    fn connect(&mut self, client: usize, line: Line, to: Option<NodeId>) {
+    fn connect(&mut self, client: usize, handle: ConnectionHandle, to: Option<NodeId>) {
         let used: Vec<usize> = (0..self.machines.len()).filter(|node| self.machines[*node].duty.runs_node()).collect();
-        let some = *self.rng.pick(&used);
+        let any_node = *self.rng.pick(&used);
         let index = |node: NodeId| node.0 as usize - 1;
-        // A client that is posted at a node is on the internal network.
-        let node = match self.board.posts.get(&(client as ClientNo)) {
-            Some(post) => index(*post),
-            None => self.plan.layout.reached(to.map_or(some, index), &mut self.rng),
+        // A client that is pinned to a node is on the internal network.
+        let node = match self.board.pinned_nodes.get(&(client as ClientNo)) {
+            Some(pinned) => index(*pinned),
+            None => self.plan.layout.reached(to.map_or(any_node, index), &mut self.rng),
         };
         let unused = PeerLink { node: NodeId(0), class: Default::default() };
-        let link = self.attempt(Party::Client(client, line), node, (0, unused));
-        self.clients[client].links.insert(line, link);
+        let link = self.attempt(Endpoint::Client(client, handle), node, (0, unused));
+        self.clients[client].links.insert(handle, link);
     }
 
-    /// A client's attempt to connect was taken there.
-    pub(super) fn client_is_connected(&mut self, (client, line): (usize, Line), link: LinkNo, place: Place) {
-        let life = Life::of_node(NodeId(place.node as u32 + 1), place.process);
-        self.tell_client(client, ClientInput::Connected { line, connection: link, life });
+    /// The shard has accepted a client's connection.
+    pub(super) fn client_is_connected(
+        &mut self,
+        (client, handle): (usize, ConnectionHandle),
+        link: LinkNo,
+        shard_ref: ShardRef,
+    ) {
+        let incarnation = Incarnation::of_node(NodeId(shard_ref.node as u32 + 1), shard_ref.process);
+        self.notify_client(client, ClientInput::Connected { handle, connection: link, incarnation });
     }
 }

@@ -2,15 +2,15 @@
 
 use lockgate_wire::{ConnectionId, Frame, NodeId, Op, OutFrame, proto};
 
-use super::network::{Party, side_of};
+use super::network::{Endpoint, side_of};
 use super::outputs::is_of;
-use super::{Cluster, Place};
-use crate::history::What;
+use super::{Cluster, ShardRef};
+use crate::history::Observation;
 use crate::invariants::forwarding_is_faithful;
 
 impl Cluster {
     /// A shard sends a frame.
-    pub(super) fn check_forwarding(&mut self, place: Place, connection: ConnectionId, frame: &OutFrame) {
+    pub(super) fn check_forwarding(&mut self, shard_ref: ShardRef, connection: ConnectionId, frame: &OutFrame) {
         let (link, side) = side_of(connection);
         let verdict = if is_of(frame, Op::Forward) {
             let Ok(envelope) = Frame::nested(frame.to_bytes()) else { return };
@@ -21,7 +21,7 @@ impl Cluster {
                 return self.forwarding.owner_sent(tunnel, &nested);
             }
             if nested.op() == Some(Op::ForwardedSession) {
-                self.saw(What::Forwards { node: NodeId(place.node as u32 + 1) });
+                self.record(Observation::Forwards { node: NodeId(shard_ref.node as u32 + 1) });
             }
             self.forwarding.gateway_sent(tunnel, &nested)
         } else if is_of(frame, Op::Publish) {
@@ -31,11 +31,11 @@ impl Cluster {
             Ok(())
         };
         if let Err(text) = verdict {
-            self.report(forwarding_is_faithful::NAME, format!("node {}: {text}", place.node + 1));
+            self.report(forwarding_is_faithful::NAME, format!("node {}: {text}", shard_ref.node + 1));
         }
         let is_to_client =
-            self.links.get(&link).is_some_and(|one| matches!(one.sides[0].party, Some(Party::Client(..))));
-        if is_to_client && self.plan.layout.is_public(place.node) {
+            self.links.get(&link).is_some_and(|one| matches!(one.sides[0].endpoint, Some(Endpoint::Client(..))));
+        if is_to_client && self.plan.layout.is_public(shard_ref.node) {
             self.check_addresses(frame);
         }
     }

@@ -13,7 +13,7 @@ pub(super) struct Layout {
     pub(super) name: Option<&'static str>,
     /// The indexes of the nodes that clients can reach.
     public: Vec<usize>,
-    /// What no client of a public broker may see.
+    /// Addresses that no client of a public broker may see.
     pub(super) private_addresses: Vec<String>,
 }
 
@@ -57,7 +57,8 @@ impl Layout {
         !self.private_addresses.is_empty() && self.is_public(node)
     }
 
-    /// The node that a client reaches when it dials `node`: that one if it is public, else one behind the load balancer.
+    /// The node that a client reaches when it dials `node`: that one if it is public, else one behind the load
+    /// balancer.
     pub(super) fn reached(&self, node: usize, rng: &mut Rng) -> usize {
         if self.is_public(node) { node } else { *rng.pick(&self.public) }
     }

@@ -1,4 +1,4 @@
-//! A node's life: it reads its disk, starts its shards, runs, and ends: killed, without power, or in order.
+//! The life cycle of a node: recovery, shard start, and the end by kill, power loss or graceful shutdown.
 
 use std::sync::Arc;
 
@@ -7,33 +7,33 @@ use lockgate_storage::disk::memory::MemoryDisk;
 use lockgate_wire::{MonoTime, NodeId, Now, ShardId, Uid, WallMs};
 
 use super::elastic::Duty;
-use super::finale::Stage;
 use super::plan::SHARDS_MAX;
 use super::rounds::Slot;
-use super::{Cluster, Happening, Place, WALL_START_MS};
+use super::stages::Stage;
+use super::{Cluster, ShardRef, SimEvent};
 use crate::disk::{DiskSpeed, SimDisk};
-use crate::history::What;
+use crate::history::Observation;
 use crate::reduction::Source;
 use crate::rng::Rng;
 use crate::rot;
-use crate::time::{Clock, MS, SECOND, Time};
-use crate::world::moving::follow;
+use crate::time::{Clock, MS, SECOND, Time, WALL_START_MS};
+use crate::world::resharding::follow;
 use crate::world::{Slow, StartError, recover_shards};
 
-/// How much later than its own bound an orderly stop may be done: others take over first, and the disk takes its time.
+/// How far a graceful shutdown may exceed its own limit, to allow for leadership transfers and disk latency.
 const STOP_SLACK: Time = 10 * SECOND;
-/// How many nanoseconds a clock loses or wins in a millisecond at most: leases allow for a difference of 1 % between two.
+/// The maximum clock drift in nanoseconds per millisecond (8.3 %), which leader leases must tolerate.
 const DRIFT_MAX: u64 = MS / 1000 * 83;
 
-/// What a node is doing.
+/// The state of a node.
 enum State {
     /// No process runs.
     Down,
-    /// The disk has been read; the shards start soon.
+    /// The disk has been recovered, and the shards are about to start.
     Recovering(Vec<RecoveredShard>),
     /// The shards run.
     Running,
-    /// The shards run and finish what they took.
+    /// The shards are draining.
     Stopping,
 }
 
@@ -43,33 +43,33 @@ pub(super) struct Machine {
     pub(super) disk: SimDisk,
     pub(super) speed: DiskSpeed,
     pub(super) duty: Duty,
-    /// How often it was given an empty disk.
+    /// The number of times that its disk was replaced by an empty one.
     pub(super) wipes: u8,
     /// Whether a process has served with its present disk.
     pub(super) was_ready: bool,
-    /// When its disk is slow, if it ever was.
+    /// The latest slowdown of its disk.
     pub(super) slow: Option<Slow>,
-    /// Processes that have begun.
+    /// The number of processes started.
     pub(super) process: u32,
     pub(super) shards: Vec<Slot>,
     state: State,
     clock: Clock,
-    /// How far its wall clock is ahead of the clients' from the beginning of its process…
+    /// How far its wall clock is ahead of the clients', fixed when the process starts.
     pub(super) wall_skew_ms: i64,
-    /// …and how far it has jumped.
+    /// The additional offset from a clock jump.
     pub(super) wall_jump_ms: i64,
     works: u64,
-    /// What its disk had before an earlier start, if it is one that rots.
+    /// Its disk's contents before an earlier start, if this is the disk that gets corrupted.
     older: Option<MemoryDisk>,
-    /// Its disk has lost something.
-    pub(super) is_hurt: bool,
-    /// Its disk was full or failed since its process began, or will for the next one. It has lost nothing.
+    /// Its disk has lost data.
+    pub(super) is_damaged: bool,
+    /// Its disk has been full or has failed during this process, or will for the next one. No data was lost.
     pub(super) disk_failed: bool,
     /// A sync has failed on its disk at some time.
     pub(super) disk_ever_failed: bool,
-    /// Only another process can go on with its disk: somebody has to see that and end this one.
+    /// Only a new process can use the disk again, so the operator must kill this one.
     pub(super) needs_operator: bool,
-    /// The client that says that its disk was lost, until it is back.
+    /// The client that requests the replacement of its lost disk, until the node is ready again.
     pub(super) replacer: Option<usize>,
 }
 
@@ -91,7 +91,7 @@ impl Machine {
             wall_jump_ms: 0,
             works: 0,
             older: None,
-            is_hurt: false,
+            is_damaged: false,
             disk_failed: false,
             disk_ever_failed: false,
             needs_operator: false,
@@ -99,15 +99,15 @@ impl Machine {
         }
     }
 
-    /// Nothing is or was wrong with its disk.
-    pub(super) fn is_sound(&self) -> bool {
-        !self.is_hurt && !self.disk_failed
+    /// Whether its disk is free of damage and failures.
+    pub(super) fn is_healthy(&self) -> bool {
+        !self.is_damaged && !self.disk_failed
     }
 
-    /// What it had is gone for good: it goes on under the same number.
+    /// Replaces the disk with an empty one. The node keeps its id.
     pub(super) fn take_empty_disk(&mut self, rng: &mut Rng) {
         let mut config = (*self.config).clone();
-        let peers = config.peers.as_mut().expect("it is one of several");
+        let peers = config.peers.as_mut().expect("the node is a cluster member");
         peers.disk = Uid([u8::MAX - config.node.0 as u8; 16]);
         peers.disk.0[0] = self.wipes;
         peers.starts.clear();
@@ -115,19 +115,19 @@ impl Machine {
         (self.wipes, self.was_ready, self.older) = (self.wipes + 1, false, None);
         self.config = Arc::new(config);
         self.disk = SimDisk::new(rng.fork());
-        (self.is_hurt, self.disk_failed) = (true, false);
+        (self.is_damaged, self.disk_failed) = (true, false);
     }
 
     pub(super) fn disk_id(&self) -> Uid {
         self.config.peers.as_ref().map(|peers| peers.disk).unwrap_or_default()
     }
 
-    /// Its shards run: other nodes reach it.
+    /// Whether its shards are running, so that peers can connect.
     pub(super) fn runs(&self) -> bool {
         matches!(self.state, State::Running | State::Stopping) && !self.shards.is_empty()
     }
 
-    /// All shards serve: clients reach it.
+    /// Whether all shards are serving, so that clients can connect.
     pub(super) fn is_ready(&self) -> bool {
         matches!(self.state, State::Running) && self.shards.iter().all(|slot| slot.is_ready)
     }
@@ -136,13 +136,13 @@ impl Machine {
         matches!(self.state, State::Down)
     }
 
-    /// Both clocks as its process reads them.
-    pub(super) fn reads_clock(&self, now: Time) -> Now {
+    /// The process's monotonic and wall clock readings.
+    pub(super) fn read_clock(&self, now: Time) -> Now {
         let wall = WALL_START_MS + (now / MS) as i64 + self.wall_skew_ms + self.wall_jump_ms;
-        Now { mono: self.clock.shows(now), wall: WallMs(wall) }
+        Now { mono: self.clock.reading(now), wall: WallMs(wall) }
     }
 
-    /// When its clock will show this.
+    /// The simulated time at which its monotonic clock reaches `mono`.
     pub(super) fn time_of(&self, mono: MonoTime) -> Time {
         self.clock.time_of(mono)
     }
@@ -158,8 +158,8 @@ impl Machine {
 }
 
 impl Cluster {
-    /// A process begins: it reads its disk.
-    pub(super) fn begins(&mut self, node: usize) {
+    /// Starts a process, which recovers its disk.
+    pub(super) fn start_process(&mut self, node: usize) {
         if !self.machines[node].is_down() || !self.machines[node].duty.runs_node() || self.stage >= Stage::Stopping {
             return;
         }
@@ -174,49 +174,49 @@ impl Cluster {
         machine.config = Arc::new(config);
         let (process, disk_failed) = (machine.process, machine.disk_failed);
         let recovered = self.follow_shard_count(node).and_then(|()| self.read_disk(node));
-        // What was to fail in this start fails no more.
+        // Disarms any failure that was injected for this start.
         self.machines[node].disk.crash();
-        self.tell(node, "START", &format!(", process {process}"));
+        self.trace_node(node, "START", &format!(", process {process}"));
         let recovered = match recovered {
             Ok(recovered) => recovered,
-            Err(error) if disk_failed && error.is_of_the_disk => return self.start_is_refused(node, &error.text),
+            Err(error) if disk_failed && error.is_disk_error => return self.start_is_refused(node, &error.text),
             Err(error) => {
                 let text = format!("node {}: {}", node + 1, error.text);
-                return self.report("recovery_takes_what_a_crash_leaves", text);
+                return self.report("crash_recovery_succeeds", text);
             }
         };
         let is_of_disk = |error: &RecoveryError| disk_failed && error.disk().is_some();
         for (shard, recovered) in recovered.iter().enumerate() {
-            let who = Place { node, process, shard }.who();
-            self.trace.step(self.now, who, "recovered", &[], format_args!("{:?}", recovered.report));
+            let origin = ShardRef { node, process, shard }.origin();
+            self.trace.step(self.now, origin, "recovered", &[], format_args!("{:?}", recovered.report));
             let refused = recovered.refused().filter(|(_, error)| !is_of_disk(error));
             let refused = refused.map(|(partition, error)| format!("partition {partition}: {error}"));
             let found = refused.chain(recovered.report.damage.iter().cloned()).next();
-            if let Some(text) = found.filter(|_| !self.machines[node].is_hurt) {
-                self.judge.report("recovery_takes_what_a_crash_leaves", self.now, format!("node {}: {text}", node + 1));
+            if let Some(text) = found.filter(|_| !self.machines[node].is_damaged) {
+                self.checker.report("crash_recovery_succeeds", self.now, format!("node {}: {text}", node + 1));
             }
         }
-        // A partition may be refused while the others serve: that is for somebody to see.
+        // One partition may fail to open while the others serve. That needs an operator.
         if recovered.iter().flat_map(RecoveredShard::refused).any(|(_, error)| is_of_disk(error)) {
             self.faults.count("refused partitions");
-            self.call_operator(node);
+            self.schedule_operator_kill(node);
         }
         self.machines[node].state = State::Recovering(recovered);
         let at = self.now + self.rng.magnitude(MS..=300 * MS);
-        self.queue.push(at, Happening::Starts { node, process });
+        self.queue.push(at, SimEvent::StartShards { node, process });
     }
 
-    /// Gives a node that begins the journals that count. It may be to have another number of shards.
+    /// Selects the current journal set of a starting node, and sometimes reshards it.
     fn follow_shard_count(&mut self, node: usize) -> Result<(), StartError> {
-        let moves = self.stage == Stage::Stirring
-            && self.occasion_rng.per_mille(self.plan.faults.move_per_mille)
-            && self.strikes(Source::Start);
-        let wanted = moves.then(|| self.occasion_rng.within(1..=SHARDS_MAX) as u16);
+        let reshards = self.stage == Stage::Chaos
+            && self.trigger_rng.per_mille(self.plan.faults.reshard_per_mille)
+            && self.should_inject(Source::Start);
+        let wanted = reshards.then(|| self.trigger_rng.within(1..=SHARDS_MAX) as u16);
         let (machine, first) = (&mut self.machines[node], self.plan.nodes[node].shards);
         let mut followed = follow(&machine.disk, &machine.config, first, wanted, |_| {});
-        if machine.is_hurt && followed.as_ref().is_err_and(|error| !error.is_of_the_disk) {
-            // Where something was lost nothing is moved: whoever runs it leaves the number as it was.
-            self.faults.count("refused moves");
+        if machine.is_damaged && followed.as_ref().is_err_and(|error| !error.is_disk_error) {
+            // A damaged disk cannot be resharded, so the operator keeps the shard count.
+            self.faults.count("refused reshardings");
             followed = follow(&machine.disk, &machine.config, first, None, |_| {});
         }
         let (config, moved) = followed?;
@@ -224,30 +224,30 @@ impl Cluster {
         if let Some(moved) = moved {
             self.faults.count("other shard counts");
             let shards = machine.config.shards;
-            self.tell(node, "MOVED", &format!(" to {shards} shards: {moved:?}"));
+            self.trace_node(node, "MOVED", &format!(" to {shards} shards: {moved:?}"));
         }
         Ok(())
     }
 
-    /// Reads the disk of a node that begins. It may have lost something first.
+    /// Recovers the disk of a starting node, possibly after corrupting it.
     fn read_disk(&mut self, node: usize) -> Result<Vec<RecoveredShard>, StartError> {
-        let hurt = self.rot(node);
+        let damage = self.rot(node);
         let recovered = self.machines[node].recover();
         let has_lost_all = recovered.as_ref().is_err_and(|error| error.has_no_journal);
-        let Some(path) = hurt.filter(|_| has_lost_all) else { return recovered };
-        // That is as good as a lost disk, and the only damage that needs an operator. This one brings it back from a copy.
+        let Some(path) = damage.filter(|_| has_lost_all) else { return recovered };
+        // This equals a lost disk, and is the only damage that needs an operator, who restores the file from a backup.
         self.faults.count("rot refused a start");
         let machine = &self.machines[node];
-        let copy = machine.older.as_ref().expect("it was copied before it was hurt");
-        rot::put(&machine.disk, copy, &path).expect("a disk can be written to that nobody uses");
+        let copy = machine.older.as_ref().expect("the disk was copied before it was damaged");
+        rot::put(&machine.disk, copy, &path).expect("an unused disk is writable");
         machine.recover()
     }
 
-    /// The disk failed while it was read: the process ends and says so. Somebody starts it again, with the machine if its file
-    /// system takes no change any more.
+    /// The disk failed during recovery, and the process exits with an error. The operator restarts it, and reboots the
+    /// machine if the file system has become read-only.
     fn start_is_refused(&mut self, node: usize, why: &str) {
         self.faults.count("refused starts");
-        self.tell(node, "REFUSED", &format!(": {why}"));
+        self.trace_node(node, "REFUSED", &format!(": {why}"));
         let disk = &self.machines[node].disk;
         if disk.is_read_only() {
             disk.power_loss();
@@ -256,33 +256,33 @@ impl Cluster {
         self.end_process(node, false, down);
     }
 
-    /// The disk of a node that begins may have lost something, as others can make up for it. Gives the file that was hurt.
+    /// May corrupt the disk of a starting node, since other replicas can repair it. Returns the damaged file.
     fn rot(&mut self, node: usize) -> Option<String> {
-        if self.stage != Stage::Stirring || self.plan.faults.rots != Some(node) || self.machines[node].disk_failed {
+        if self.stage != Stage::Chaos || self.plan.faults.rots != Some(node) || self.machines[node].disk_failed {
             return None;
         }
-        let mut rng = self.occasion_rng.fork();
-        let is_hurt = rng.per_mille(self.plan.faults.rot_per_mille) && self.strikes(Source::Rot);
+        let mut rng = self.trigger_rng.fork();
+        let is_damaged = rng.per_mille(self.plan.faults.rot_per_mille) && self.should_inject(Source::Rot);
         let machine = &mut self.machines[node];
-        let copy = rot::copy(&machine.disk).expect("nothing fails before the start has begun");
+        let copy = rot::copy(&machine.disk).expect("no failure is armed before the start");
         let older = machine.older.take();
-        let hurt = is_hurt.then(|| rot::hurt(&machine.disk, (&copy, older.as_ref()), &mut rng));
+        let damage = is_damaged.then(|| rot::corrupt(&machine.disk, (&copy, older.as_ref()), &mut rng));
         machine.older = Some(copy);
-        let hurt = hurt?.expect("a disk can be written to that nobody uses")?;
-        machine.is_hurt = true;
-        self.saw(What::DiskHurt { node: NodeId(node as u32 + 1) });
+        let damage = damage?.expect("an unused disk is writable")?;
+        machine.is_damaged = true;
+        self.record(Observation::DiskDamaged { node: NodeId(node as u32 + 1) });
         self.faults.count("rot");
-        self.tell(node, "ROT", &format!(": {}", hurt.what));
-        Some(hurt.path)
+        self.trace_node(node, "ROT", &format!(": {}", damage.description));
+        Some(damage.path)
     }
 
-    pub(super) fn starts(&mut self, node: usize, process: u32) {
+    pub(super) fn start_shards(&mut self, node: usize, process: u32) {
         let machine = &mut self.machines[node];
         if machine.process != process || !matches!(machine.state, State::Recovering(_)) {
             return;
         }
         let State::Recovering(recovered) = std::mem::replace(&mut machine.state, State::Running) else { return };
-        let now = machine.reads_clock(self.now);
+        let now = machine.read_clock(self.now);
         let mut started = Vec::new();
         for (shard, recovered) in recovered.into_iter().enumerate() {
             let (id, config, mut outputs) = (ShardId(shard as u16), machine.config.clone(), Vec::new());
@@ -290,32 +290,32 @@ impl Cluster {
             machine.shards.push(Slot::new(shard));
             started.push(outputs);
         }
-        self.saw(What::ClockTaken { wall_ms: now.wall.0 });
-        self.look_at_clocks();
+        self.record(Observation::ClockAdopted { wall_ms: now.wall.0 });
+        self.record_clocks();
         for (shard, outputs) in started.into_iter().enumerate() {
-            let place = Place { node, process, shard };
-            self.carry_out(place, outputs);
-            self.plan_round(place);
+            let shard_ref = ShardRef { node, process, shard };
+            self.execute_outputs(shard_ref, outputs);
+            self.schedule_round(shard_ref);
         }
     }
 
-    /// The process dies; with its machine, if that loses its power.
+    /// Kills the process, with a power loss if `with_power` is set.
     pub(super) fn crash(&mut self, node: usize, with_power: bool, down: Time) {
         if self.machines[node].is_down() {
             return;
         }
         self.faults.count(if with_power { "power losses" } else { "kills" });
-        self.tear_what_is_under_way(node);
+        self.tear_in_flight_io(node);
         if with_power {
             self.machines[node].disk.power_loss();
         }
-        self.tell(node, if with_power { "POWER LOSS" } else { "KILL" }, "");
+        self.trace_node(node, if with_power { "POWER LOSS" } else { "KILL" }, "");
         self.end_process(node, with_power, down);
     }
 
-    fn end_process(&mut self, node: usize, in_silence: bool, down: Time) {
-        self.look_at_logs_of(node);
-        self.lose_links_of(node, in_silence);
+    fn end_process(&mut self, node: usize, is_silent: bool, down: Time) {
+        self.check_logs_of(node);
+        self.lose_links_of(node, is_silent);
         let machine = &mut self.machines[node];
         machine.state = State::Down;
         machine.shards.clear();
@@ -325,12 +325,12 @@ impl Cluster {
         if machine.duty == Duty::Leaving {
             return self.recycle(node);
         }
-        // Once the faults are over somebody starts it at once.
-        let down = if self.stage > Stage::Stirring { MS } else { down };
-        self.queue.push(self.now + down, Happening::Begins { node });
+        // After the faults have ended, the process is restarted immediately.
+        let down = if self.stage > Stage::Chaos { MS } else { down };
+        self.queue.push(self.now + down, SimEvent::StartProcess { node });
     }
 
-    /// A node is asked to stop in order.
+    /// Starts a graceful shutdown.
     pub(super) fn stop(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         if !matches!(machine.state, State::Running) {
@@ -339,18 +339,18 @@ impl Cluster {
         machine.state = State::Stopping;
         let (process, shards) = (machine.process, machine.shards.len());
         let at = self.now + machine.config.limits.drain_ms * MS + STOP_SLACK;
-        self.tell(node, "STOP", "");
-        (0..shards).for_each(|shard| self.give(Place { node, process, shard }, Input::Stop));
-        self.queue.push(at, Happening::StopIsOverdue { node, process });
+        self.trace_node(node, "STOP", "");
+        (0..shards).for_each(|shard| self.deliver(ShardRef { node, process, shard }, Input::Stop));
+        self.queue.push(at, SimEvent::StopIsOverdue { node, process });
     }
 
-    pub(super) fn shard_has_stopped(&mut self, place: Place) {
-        let machine = &mut self.machines[place.node];
-        machine.shards[place.shard].is_stopped = true;
+    pub(super) fn shard_has_stopped(&mut self, shard_ref: ShardRef) {
+        let machine = &mut self.machines[shard_ref.node];
+        machine.shards[shard_ref.shard].is_stopped = true;
         if machine.shards.iter().all(|slot| slot.is_stopped) {
-            self.tell(place.node, "STOPPED", "");
+            self.trace_node(shard_ref.node, "STOPPED", "");
             let down = self.rng.magnitude(MS..=self.plan.faults.down_max);
-            self.end_process(place.node, false, down);
+            self.end_process(shard_ref.node, false, down);
         }
     }
 
@@ -359,17 +359,17 @@ impl Cluster {
         if machine.process == process && !machine.is_down() {
             let late: Vec<_> = (0..machine.shards.len()).filter(|shard| !machine.shards[*shard].is_stopped).collect();
             let text = format!("node {}: shards {late:?} have not stopped", node + 1);
-            self.report("an_orderly_stop_ends_in_time", text);
+            self.report("graceful_shutdown_ends_in_time", text);
         }
     }
 
-    pub(super) fn shard_is_ready(&mut self, place: Place) {
-        let machine = &mut self.machines[place.node];
-        machine.shards[place.shard].is_ready = true;
+    pub(super) fn shard_is_ready(&mut self, shard_ref: ShardRef) {
+        let machine = &mut self.machines[shard_ref.node];
+        machine.shards[shard_ref.shard].is_ready = true;
         if machine.is_ready() {
             machine.was_ready = true;
             let replacer = machine.replacer.take();
-            self.tell(place.node, "READY", "");
+            self.trace_node(shard_ref.node, "READY", "");
             replacer.into_iter().for_each(|client| self.retire(client));
         }
     }

@@ -1,28 +1,28 @@
-//! The world around several nodes: their disks, their clocks, the network between them, and clients that go where their
-//! partition is led. Moved by one queue of happenings, from one seed.
+//! Cluster simulation: the nodes' disks and clocks, the network between them, and clients that follow partition
+//! leaders. One event queue drives everything from one seed.
 //!
-//! A run begins when the topics are made. Then oracles work while faults strike; then the faults end, and within a bound every
-//! partition has to take a publish, everything has to be read back, and all nodes have to hold the same. Before that some clusters
-//! are restarted node by node, and fail nobody who writes.
+//! A run starts by creating the topics. Oracles then work under faults. After the faults end, and within time limits,
+//! every partition must accept a publish, all data must be read back, and all replicas must be identical. Some clusters
+//! also go through a rolling restart, which must not fail any write.
 
 mod clients;
 mod elastic;
 mod faults;
-mod finale;
 mod forwarding;
 mod layout;
 mod logs;
 mod machine;
 mod network;
 mod outputs;
+mod paths;
 mod plan;
 mod rounds;
-mod rushes;
 mod site;
+mod spikes;
+mod stages;
 #[cfg(test)]
 mod tests;
 mod views;
-mod ways;
 mod work;
 
 use std::collections::BTreeMap;
@@ -33,126 +33,123 @@ use std::sync::Arc;
 use lockgate_engine::{ClusterView, Input};
 use lockgate_wire::PartitionId;
 
-use crate::history::{ClientNo, Event, WORLD, What};
+use crate::history::{ClientNo, Event, Observation, WORLD};
 use crate::invariants::committed_logs_agree::Committed;
 use crate::invariants::fenced_replicas_stay_out::Fences;
-use crate::invariants::only_the_given_up_is_removed::Replicas;
-use crate::invariants::{Judge, NOTHING_PANICS, Verdict, forwarding_is_faithful};
-use crate::oracle::{Board, Phase, founder};
+use crate::invariants::only_retired_replicas_are_deleted::Replicas;
+use crate::invariants::{Checker, NOTHING_PANICS, Verdict, forwarding_is_faithful};
+use crate::oracle::{Board, Phase, topic_creator};
+use crate::outcome::{Counts, Outcome};
 use crate::queue::Queue;
 use crate::reduction::{Reduction, Source};
 use crate::rng::Rng;
-use crate::telling;
 use crate::time::{MS, SECOND, Time};
-use crate::trace::{Trace, Who};
-use crate::world::{Counts, Outcome};
+use crate::trace::{Origin, Trace, display};
 
-use clients::Member;
-use elastic::{Errands, Incident, Scenario};
-use finale::Stage;
+use clients::ClientSlot;
+use elastic::{Incident, OperatorRequests, Scenario};
 use machine::Machine;
 use network::{Link, LinkNo};
 use plan::Plan;
+use stages::Stage;
 use views::Views;
 
-/// More than any seed takes that moves on: a run that needs more goes in circles.
-const HAPPENINGS_MAX: u64 = 20_000_000;
-/// Wall clock at the beginning of every run.
-const WALL_START_MS: i64 = 1_700_000_000_000;
+/// A run that needs more events than this is in a livelock.
+const EVENTS_MAX: u64 = 20_000_000;
 
-/// A shard of a process of a node. What belongs to an earlier process no longer happens.
+/// A shard of one process of a node. Events for an earlier process are dropped.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Place {
+struct ShardRef {
     node: usize,
     process: u32,
     shard: usize,
 }
 
-impl Place {
-    fn who(self) -> Who {
-        Who::ShardOf { node: self.node, shard: self.shard }
+impl ShardRef {
+    fn origin(self) -> Origin {
+        Origin::ShardOf { node: self.node, shard: self.shard }
     }
 }
 
-/// Something that happens at its time.
+/// A scheduled event.
 #[derive(Debug)]
-enum Happening {
-    /// A client's timer.
+enum SimEvent {
+    /// A client's timer fires.
     ClientWakes { client: usize },
-    /// An attempt to connect reaches the node, or does not.
-    Reaches { link: LinkNo },
-    /// The answer to it is back.
-    Reached { link: LinkNo },
+    /// A connection attempt reaches the node, unless it is unreachable.
+    ConnectArrives { link: LinkNo },
+    /// The result of the attempt reaches the dialer.
+    ConnectCompletes { link: LinkNo },
     /// Bytes may have arrived at this side.
     Arrives { link: LinkNo, side: usize },
-    /// This side learns that its connection is gone.
-    Notices { link: LinkNo, side: usize },
-    /// The time in which this side flushes what it has is over.
+    /// This side detects that its connection is gone.
+    DetectsLoss { link: LinkNo, side: usize },
+    /// This side's flush timeout expires.
     FlushEnds { link: LinkNo, side: usize },
-    /// Something for a shard arrives.
-    Given { place: Place, input: Input },
-    /// A shard takes what is ready.
-    Round { place: Place },
-    /// A shard's deadline may have come.
-    Tick { place: Place },
-    /// The disk is done with something.
-    Worked { place: Place, work: u64 },
-    /// A process begins.
-    Begins { node: usize },
-    /// It has read its disk and starts its shards.
-    Starts { node: usize, process: u32 },
-    /// An orderly stop took too long.
+    /// An input reaches a shard.
+    Deliver { shard_ref: ShardRef, input: Input },
+    /// A shard runs a round.
+    Round { shard_ref: ShardRef },
+    /// A shard's deadline may be due.
+    Tick { shard_ref: ShardRef },
+    /// A disk operation completes.
+    IoCompletes { shard_ref: ShardRef, work: u64 },
+    /// A process starts and recovers its disk.
+    StartProcess { node: usize },
+    /// Recovery is complete, and the process starts its shards.
+    StartShards { node: usize, process: u32 },
+    /// The time limit of a graceful shutdown expires.
     StopIsOverdue { node: usize, process: u32 },
-    /// A fault of a node strikes.
+    /// A node fault is due.
     NodeFault,
-    /// A fault of the network strikes.
+    /// A network fault is due.
     NetworkFault,
-    /// A fault of what is around the processes strikes.
+    /// An infrastructure fault is due.
     SiteFault,
-    /// Who has just voted dies, and is back at once.
-    VoterDies { place: Place },
-    /// One of two nodes between which something is copied dies, and is back at once.
-    CopyBreaks { node: usize, process: u32 },
-    /// A bit turns on a node's disk, if the node runs.
-    BitTurns { node: usize },
-    /// Somebody saw that a node's disk failed, and ends its process.
-    OperatorCalls { node: usize, process: u32 },
-    /// A node's disk is gone with all that was on it.
+    /// A node that has just voted crashes and restarts immediately.
+    VoterCrash { shard_ref: ShardRef },
+    /// The sender or receiver of a snapshot transfer crashes and restarts immediately.
+    TransferCrash { node: usize, process: u32 },
+    /// A bit flips on a node's disk, if the node is running.
+    BitFlip { node: usize },
+    /// The operator kills a process whose disk has failed.
+    OperatorKills { node: usize, process: u32 },
+    /// A node loses its entire disk.
     DiskIsLost { node: usize },
-    /// Other people's files on a node's disk are gone.
-    DiskHasRoom { node: usize },
-    /// Nobody gets through to a node, nor it to anybody.
+    /// The foreign files that filled a node's disk are removed.
+    DiskFreed { node: usize },
+    /// A node is cut off from all other nodes, in both directions.
     Isolation { node: usize, until: Time },
-    /// What goes from one node to another takes its time.
-    WaySlows { way: (usize, usize), bytes_per_second: u64, until: Time },
-    /// A client gets through to all nodes but this one.
-    ShutsOut { client: usize, node: usize, until: Time },
-    /// Whoever keeps to this partition sends as much as he can.
-    RushBegins { partition: PartitionId, until: Time },
-    /// The operator of an elastic cluster makes some change.
+    /// The path from one node to another is throttled.
+    ThrottlePath { path: (usize, usize), bytes_per_second: u64, until: Time },
+    /// A node becomes unreachable for one client.
+    BlockClient { client: usize, node: usize, until: Time },
+    /// The clients bound to this partition start sending at their maximum rate.
+    StartSpike { partition: PartitionId, until: Time },
+    /// The operator of an elastic cluster makes a random change.
     OperatorChanges { rng: Rng },
-    /// A node dies for good, or a disaster begins.
+    /// A node fails permanently, or a disaster begins.
     NodesAreLost { rng: Rng },
     /// These nodes go down together.
     Disaster { victims: Vec<usize>, rng: Rng },
-    /// It is looked whether the stage is over.
-    Look,
-    /// It is looked whether the logs of all nodes are the same as far as they are committed.
-    LookAtLogs,
+    /// Checks whether the current stage is complete.
+    CheckStage,
+    /// Checks that the committed logs of all nodes agree.
+    CheckLogs,
 }
 
-/// Runs a seed; `prints`: every step as a line on the standard output.
-pub fn run(seed: u64, prints: bool) -> Outcome {
-    run_reduced(seed, &Reduction::default(), prints)
+/// Runs a seed. If `print_steps` is set, each step is written to standard output.
+pub fn run(seed: u64, print_steps: bool) -> Outcome {
+    run_reduced(seed, &Reduction::default(), print_steps)
 }
 
-/// Runs what a reduction leaves of a seed.
-pub fn run_reduced(seed: u64, reduction: &Reduction, prints: bool) -> Outcome {
-    to_the_end(Cluster::new(seed, reduction.clone(), prints))
+/// Runs a seed under a reduction.
+pub fn run_reduced(seed: u64, reduction: &Reduction, print_steps: bool) -> Outcome {
+    run_to_end(Cluster::new(seed, reduction.clone(), print_steps))
 }
 
-fn to_the_end(mut cluster: Cluster) -> Outcome {
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| cluster.go())) {
+fn run_to_end(mut cluster: Cluster) -> Outcome {
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| cluster.run_events())) {
         let text = panic.downcast_ref::<String>().cloned().or(panic.downcast_ref::<&str>().map(|text| (*text).into()));
         cluster.report(NOTHING_PANICS, text.unwrap_or_default());
     }
@@ -163,72 +160,73 @@ struct Cluster {
     seed: u64,
     reduction: Reduction,
     now: Time,
-    happened: u64,
-    queue: Queue<Happening>,
+    event_count: u64,
+    queue: Queue<SimEvent>,
     trace: Trace,
     plan: Plan,
     machines: Vec<Machine>,
     links: BTreeMap<LinkNo, Link>,
     next_link: LinkNo,
-    /// Until when nothing gets from one node to another.
+    /// The end of each directed network partition, by (from, to).
     cuts: BTreeMap<(usize, usize), Time>,
-    /// Until when so many bytes a second get from one node to another.
-    slow_ways: BTreeMap<(usize, usize), (Time, u64)>,
-    /// Until when nothing gets from a client to a node or back.
-    shut_outs: BTreeMap<(usize, usize), Time>,
-    /// The last rush: at which partition, and until when.
-    rush: Option<(PartitionId, Time)>,
-    clients: Vec<Member>,
-    /// Those of them that work while faults strike, and that a reduction may leave out.
-    crew: Range<usize>,
+    /// The end and the bytes per second of each throttled path, by (from, to).
+    slow_paths: BTreeMap<(usize, usize), (Time, u64)>,
+    /// The end of each partition between a client and a node, by (client, node).
+    client_blocks: BTreeMap<(usize, usize), Time>,
+    /// The partition and the end of the latest load spike.
+    spike: Option<(PartitionId, Time)>,
+    clients: Vec<ClientSlot>,
+    /// The clients that work during the chaos stage, which a reduction may omit.
+    workload_clients: Range<usize>,
     board: Board,
     events: Vec<Event>,
-    /// The events that were judged, to be judged again after a recovery.
+    /// The events checked so far, kept to be checked again after a disaster recovery.
     history: Vec<Event>,
-    judge: Judge,
+    checker: Checker,
     forwarding: forwarding_is_faithful::Observer,
     stage: Stage,
-    stage_began: Time,
-    /// When a node last took a publish from a connection.
+    stage_started_at: Time,
+    /// When a node last read a publish from a connection.
     published_at: Time,
     /// When the faults ended, once they have.
-    stirred: Option<Time>,
-    /// The first of the clients that have to get a batch through when the faults are over.
-    first_witness: usize,
-    /// Nodes that were restarted in turn, when all had healed.
+    chaos_ended_at: Option<Time>,
+    /// The index of the first canary: a client that must publish one batch after the faults end.
+    first_canary: usize,
+    /// The number of nodes restarted so far in the rolling restart.
     rolled: usize,
-    /// What replicas were seen to have committed, by how often their group had been recovered.
+    /// The observed commit positions, by the number of recoveries of their group.
     committed: BTreeMap<u64, Committed>,
-    /// The newest catalog that some node had.
+    /// The newest catalog that any node has published.
     catalog: Arc<ClusterView>,
     views: Views,
     replicas: Replicas,
     fences: Fences,
-    errands: Errands,
+    operator_requests: OperatorRequests,
     incident: Incident,
-    /// Of all that is not drawn by somebody of its own.
+    /// The stream for all draws that have no dedicated one.
     rng: Rng,
-    /// Of the faults: when and how they strike depends on nothing else, so that one can be left out and the others stay.
+    /// The stream for node and network faults. Their timing and kind depend on nothing else, so omitting one leaves the
+    /// others unchanged.
     fault_rng: Rng,
-    /// Of those around the processes, likewise.
+    /// Likewise, for infrastructure faults.
     site_rng: Rng,
-    /// Of those for which the run gives the occasion: a vote, a copy, a start, a disk that failed.
-    occasion_rng: Rng,
+    /// The stream for faults that the run triggers: by a vote, a snapshot transfer, a start or a disk failure.
+    trigger_rng: Rng,
     faults: Counts,
-    /// Occasions for a fault that there were, taken or not.
-    struck: BTreeMap<Source, u32>,
+    /// The number of fault opportunities per source, whether or not the fault was injected.
+    opportunities: BTreeMap<Source, u32>,
 }
 
 impl Cluster {
-    fn new(seed: u64, reduction: Reduction, prints: bool) -> Self {
-        // Neither its nodes nor its clients have anything in common with the run of one node from the same seed.
+    fn new(seed: u64, reduction: Reduction, print_steps: bool) -> Self {
+        // Makes nodes and clients independent of the single-node run with the same seed.
         let mut rng = Rng::new(seed ^ 0x636c_7573_7465_7273);
-        // Drawn from nothing else, so that they leave all the others as they were.
+        // Seeded separately, so that they do not perturb the other streams.
         let mut site_rng = Rng::new(seed ^ 0x7369_7465);
-        let mut occasion_rng = Rng::new(seed ^ 0x6a_6f69_6e69_6e67);
-        let plan = Plan::draw(seed, &mut rng.fork(), &mut site_rng, &mut occasion_rng);
+        let mut trigger_rng = Rng::new(seed ^ 0x6a_6f69_6e69_6e67);
+        let plan = Plan::draw(seed, &mut rng.fork(), &mut site_rng, &mut trigger_rng);
         let machines = plan.nodes.iter().map(|config| Machine::new(config.clone(), &mut rng)).collect();
-        let clients = vec![Member::new(founder(plan.topics.clone(), rng.fork()))];
+        let clients = vec![ClientSlot::new(topic_creator(plan.topics.clone(), rng.fork()))];
         let mut board = Board::of_cluster(plan.replicas.clone()).for_seed(seed);
         board.evicts_producers = plan.evicts_producers;
         board.is_elastic = plan.elastic.is_some();
@@ -238,156 +236,158 @@ impl Cluster {
             seed,
             reduction,
             now: 0,
-            happened: 0,
+            event_count: 0,
             queue: Queue::default(),
-            trace: Trace::new(prints),
+            trace: Trace::new(print_steps),
             plan,
             machines,
             links: BTreeMap::new(),
             next_link: 1,
             cuts: BTreeMap::new(),
-            slow_ways: BTreeMap::new(),
-            shut_outs: BTreeMap::new(),
-            rush: None,
+            slow_paths: BTreeMap::new(),
+            client_blocks: BTreeMap::new(),
+            spike: None,
             clients,
-            crew: 0..0,
+            workload_clients: 0..0,
             board,
             events: Vec::new(),
             history: Vec::new(),
-            judge: Judge::default(),
+            checker: Checker::default(),
             forwarding: Default::default(),
-            stage: Stage::Founding,
-            stage_began: 0,
+            stage: Stage::Setup,
+            stage_started_at: 0,
             published_at: 0,
-            stirred: None,
-            first_witness: 0,
+            chaos_ended_at: None,
+            first_canary: 0,
             rolled: 0,
             committed: BTreeMap::new(),
             catalog: Arc::default(),
             views: Views::default(),
             replicas: Replicas::default(),
             fences: Fences::default(),
-            errands: Errands::default(),
+            operator_requests: OperatorRequests::default(),
             incident: Incident::default(),
             fault_rng: rng.fork(),
             site_rng,
-            occasion_rng,
+            trigger_rng,
             rng,
             faults: Counts::default(),
-            struck: BTreeMap::new(),
+            opportunities: BTreeMap::new(),
         }
     }
 
-    fn go(&mut self) {
+    fn run_events(&mut self) {
         let text = format!("{}: {:?}, {:?}", self.seed, self.scenario(), self.plan.faults);
-        self.trace.step(0, Who::World, "SEED", &[self.seed], format_args!("{text}"));
+        self.trace.step(0, Origin::World, "SEED", &[self.seed], format_args!("{text}"));
         self.assign_duties();
         for node in 0..self.machines.len() {
             let at = self.rng.below(100 * MS);
-            self.queue.push(at, Happening::Begins { node });
+            self.queue.push(at, SimEvent::StartProcess { node });
         }
-        self.queue.push(0, Happening::Look);
-        self.queue.push(0, Happening::LookAtLogs);
-        while self.judge.violation().is_none() && self.stage != Stage::Over {
-            let Some((at, happening)) = self.queue.pop() else {
-                return self.report("the_run_moves_on", "nothing is left to happen".to_owned());
+        self.queue.push(0, SimEvent::CheckStage);
+        self.queue.push(0, SimEvent::CheckLogs);
+        while self.checker.violation().is_none() && self.stage != Stage::Over {
+            let Some((at, event)) = self.queue.pop() else {
+                return self.report("the_run_makes_progress", "the event queue is empty".to_owned());
             };
-            (self.now, self.happened) = (at, self.happened + 1);
-            if self.happened > HAPPENINGS_MAX {
-                self.report("the_run_moves_on", format!("more than {HAPPENINGS_MAX} happenings"));
+            (self.now, self.event_count) = (at, self.event_count + 1);
+            if self.event_count > EVENTS_MAX {
+                self.report("the_run_makes_progress", format!("more than {EVENTS_MAX} events"));
             }
-            self.happen(happening);
-            self.judge_events();
+            self.dispatch(event);
+            self.check_events();
         }
-        if self.judge.violation().is_none() {
-            self.judge.finish(self.now);
+        if self.checker.violation().is_none() {
+            self.checker.finish(self.now);
         }
-        if let Some(violation) = self.judge.violation() {
-            self.trace.step(self.now, Who::World, "BROKEN", &[], format_args!("{violation}"));
-        }
-    }
-
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::ClientWakes { client } => self.client_wakes(client),
-            Happening::Reaches { link } => self.reaches(link),
-            Happening::Reached { link } => self.reached(link),
-            Happening::Arrives { link, side } => self.arrives(link, side),
-            Happening::Notices { link, side } => self.loses(link, side),
-            Happening::FlushEnds { link, side } => self.flush_ends(link, side),
-            Happening::Given { place, input } => self.give(place, input),
-            Happening::Round { place } => self.round(place),
-            Happening::Tick { place } => self.tick(place),
-            Happening::Worked { place, work } => self.worked(place, work),
-            Happening::Begins { node } => self.begins(node),
-            Happening::Starts { node, process } => self.starts(node, process),
-            Happening::StopIsOverdue { node, process } => self.stop_is_overdue(node, process),
-            Happening::NodeFault => self.node_fault(),
-            Happening::NetworkFault => self.network_fault(),
-            Happening::SiteFault => self.site_fault(),
-            Happening::VoterDies { place } => self.voter_dies(place),
-            Happening::CopyBreaks { node, process } => self.copy_breaks(node, process),
-            Happening::BitTurns { node } => self.bit_turns(node),
-            Happening::OperatorCalls { node, process } => self.operator_calls(node, process),
-            Happening::DiskIsLost { node } => self.disk_is_lost(node),
-            Happening::DiskHasRoom { node } => self.machines[node].disk.make_room(),
-            Happening::Isolation { node, until } => self.isolate(node, until),
-            Happening::WaySlows { way, bytes_per_second, until } => self.way_slows(way, bytes_per_second, until),
-            Happening::ShutsOut { client, node, until } => self.shuts_out(client, node, until),
-            Happening::RushBegins { partition, until } => self.rush_begins(partition, until),
-            Happening::OperatorChanges { mut rng } => self.operator_changes(&mut rng),
-            Happening::NodesAreLost { mut rng } => self.nodes_are_lost(&mut rng),
-            Happening::Disaster { victims, mut rng } => self.disaster(&victims, &mut rng),
-            Happening::Look => self.look(),
-            Happening::LookAtLogs => self.look_at_logs(),
+        if let Some(violation) = self.checker.violation() {
+            self.trace.step(self.now, Origin::World, "BROKEN", &[], format_args!("{violation}"));
         }
     }
 
-    fn judge_events(&mut self) {
+    fn dispatch(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::ClientWakes { client } => self.client_wakes(client),
+            SimEvent::ConnectArrives { link } => self.on_connect_arrives(link),
+            SimEvent::ConnectCompletes { link } => self.on_connect_completes(link),
+            SimEvent::Arrives { link, side } => self.arrives(link, side),
+            SimEvent::DetectsLoss { link, side } => self.drop_side(link, side),
+            SimEvent::FlushEnds { link, side } => self.flush_ends(link, side),
+            SimEvent::Deliver { shard_ref, input } => self.deliver(shard_ref, input),
+            SimEvent::Round { shard_ref } => self.round(shard_ref),
+            SimEvent::Tick { shard_ref } => self.tick(shard_ref),
+            SimEvent::IoCompletes { shard_ref, work } => self.complete_io(shard_ref, work),
+            SimEvent::StartProcess { node } => self.start_process(node),
+            SimEvent::StartShards { node, process } => self.start_shards(node, process),
+            SimEvent::StopIsOverdue { node, process } => self.stop_is_overdue(node, process),
+            SimEvent::NodeFault => self.node_fault(),
+            SimEvent::NetworkFault => self.network_fault(),
+            SimEvent::SiteFault => self.site_fault(),
+            SimEvent::VoterCrash { shard_ref } => self.crash_voter(shard_ref),
+            SimEvent::TransferCrash { node, process } => self.crash_during_transfer(node, process),
+            SimEvent::BitFlip { node } => self.on_bit_flip(node),
+            SimEvent::OperatorKills { node, process } => self.operator_kills(node, process),
+            SimEvent::DiskIsLost { node } => self.disk_is_lost(node),
+            SimEvent::DiskFreed { node } => self.machines[node].disk.free_space(),
+            SimEvent::Isolation { node, until } => self.isolate(node, until),
+            SimEvent::ThrottlePath { path, bytes_per_second, until } => {
+                self.throttle_path(path, bytes_per_second, until)
+            }
+            SimEvent::BlockClient { client, node, until } => self.on_block_client(client, node, until),
+            SimEvent::StartSpike { partition, until } => self.start_spike(partition, until),
+            SimEvent::OperatorChanges { mut rng } => self.operator_changes(&mut rng),
+            SimEvent::NodesAreLost { mut rng } => self.nodes_are_lost(&mut rng),
+            SimEvent::Disaster { victims, mut rng } => self.disaster(&victims, &mut rng),
+            SimEvent::CheckStage => self.check_stage(),
+            SimEvent::CheckLogs => self.check_logs(),
+        }
+    }
+
+    fn check_events(&mut self) {
         for event in std::mem::take(&mut self.events) {
-            let (who, text) = (Who::Client(event.client), telling::Event(&event.what));
-            self.trace.step(event.at, who, "", &[u64::from(event.client)], format_args!("{text}"));
-            self.judge.observe(&event);
+            let (origin, text) = (Origin::Client(event.client), display::Event(&event.observation));
+            self.trace.step(event.at, origin, "", &[u64::from(event.client)], format_args!("{text}"));
+            self.checker.observe(&event);
             self.history.push(event);
         }
     }
 
-    fn saw(&mut self, what: What) {
-        self.events.push(Event { at: self.now, client: WORLD, life: Default::default(), what });
+    fn record(&mut self, observation: Observation) {
+        self.events.push(Event { at: self.now, client: WORLD, incarnation: Default::default(), observation });
     }
 
     fn report(&mut self, invariant: &'static str, text: String) {
-        self.judge.report(invariant, self.now, text);
+        self.checker.report(invariant, self.now, text);
     }
 
-    fn hold(&mut self, invariant: &'static str, verdict: Verdict) {
+    fn enforce(&mut self, invariant: &'static str, verdict: Verdict) {
         if let Err(text) = verdict {
             self.report(invariant, text);
         }
     }
 
-    /// What happened to a node, so that it stands out.
-    fn tell(&mut self, node: usize, kind: &str, text: &str) {
-        self.trace.step(self.now, Who::World, kind, &[node as u64], format_args!("node {}{text}", node + 1));
+    /// Records a highlighted trace step about a node.
+    fn trace_node(&mut self, node: usize, kind: &str, text: &str) {
+        self.trace.step(self.now, Origin::World, kind, &[node as u64], format_args!("node {}{text}", node + 1));
     }
 
     fn phase(&self, client: usize) -> Phase {
         let second = (self.now / SECOND) as u32;
         let is_work_wanted = match self.stage {
-            Stage::Founding | Stage::Rolling => true,
-            Stage::Stirring if self.crew.contains(&client) => {
+            Stage::Setup | Stage::Rolling => true,
+            Stage::Chaos if self.workload_clients.contains(&client) => {
                 self.reduction.keeps((Source::Client(client as ClientNo), second))
             }
-            Stage::Stirring => true,
+            Stage::Chaos => true,
             _ => false,
         };
-        if is_work_wanted { Phase::Stir } else { Phase::Settle }
+        if is_work_wanted { Phase::Chaos } else { Phase::Settle }
     }
 
     fn outcome(&self) -> Outcome {
         Outcome {
             seed: self.seed,
-            violation: self.judge.violation().cloned(),
+            violation: self.checker.violation().cloned(),
             hash: self.trace.hash(),
             time: self.now,
             operations: self.board.operations,
@@ -395,9 +395,9 @@ impl Cluster {
             steps: self.trace.steps(),
             processes: self.machines.iter().map(|machine| machine.process).sum(),
             faults: self.faults.clone(),
-            clients: self.crew.end as ClientNo,
-            stir: self.stirred.unwrap_or_else(|| self.stir_ends()),
-            struck: self.struck.clone(),
+            clients: self.workload_clients.end as ClientNo,
+            chaos: self.chaos_ended_at.unwrap_or_else(|| self.chaos_end()),
+            opportunities: self.opportunities.clone(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a seed chooses before anything happens: the nodes, the topics, how hostile the world is.
+//! The choices that a seed makes before the run: nodes, topics and fault rates.
 
 use std::collections::BTreeMap;
 
@@ -12,118 +12,120 @@ use lockgate_wire::{HostPort, NodeId, Uid};
 use super::elastic::{Elasticity, Scenario};
 use super::layout::Layout;
 use crate::history::TopicFacts;
-use crate::oracle::{TopicPlan, admin_key, full_name, passing_topics};
+use crate::oracle::{TopicPlan, admin_key, full_name, transient_topics};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 use crate::world::link::LinkSpeed;
 use crate::world::{allocates_on_demand, draw_small_limits};
 
-/// Shards of a node at most.
+/// The maximum number of shards per node.
 pub(super) const SHARDS_MAX: u64 = 2;
-/// Largest batch of a topic.
+/// The `max_batch_bytes` of every topic.
 const MAX_BATCH_BYTES: u32 = 64 << 10;
-/// The smallest write of a journal: small batches that share an entry of any node fit it.
+/// The smallest journal write limit. An entry of coalesced small batches from any node fits into it.
 const SMALL_WRITE_BYTES: u32 = 384 << 10;
 
-/// What a topic with a retention by age keeps: longer than any run, shorter than the jumps of a wall clock…
-const KEEPS_MS: i64 = 3_600_000;
-/// …or so little that records go all the time.
-const KEEPS_SHORTLY_MS: i64 = 8_000;
+/// A long retention time: longer than any run, but shorter than a wall-clock jump.
+const RETENTION_MS: i64 = 3_600_000;
+/// A short retention time, so that records expire continuously.
+const SHORT_RETENTION_MS: i64 = 8_000;
 
-/// How long scrubs rest: damage has to be found while a run lasts.
+/// The pause between scrubs, short enough to find damage during a run.
 pub(super) const SCRUB_EVERY_MS: u64 = 2_000;
 
-/// Of a thousand clusters, how many know each kind of fault that has a stream of its own.
-const STRUCK_PER_MILLE: u64 = 300;
-/// What tells those streams apart. The seeds that found something before there were slow ways and shut outs know neither.
-const SLOW_WAYS: u64 = 0x6c6f_6e67_7761_7973;
-const SHUT_OUTS: u64 = 0x636c_6f73_6564;
+/// The share of clusters that get each optional fault kind, which has its own random stream.
+const OPTIONAL_FAULT_PER_MILLE: u64 = 300;
+/// Selectors of those streams. The values keep slow paths and client blocks out of the regression seeds that predate
+/// them.
+const SLOW_PATHS: u64 = 0x6c6f_6e67_7761_7973;
+const CLIENT_BLOCKS: u64 = 0x636c_6f73_6564;
 const ROLLING: u64 = 0x72_6f6c_6c69_6e67;
-/// The same of topics with few replicas, of rushes with their limits, and of topics whose records get the broker's time.
+/// Likewise for topics with few replicas, load spikes with their limits, and topics with append timestamps.
 const FEW_REPLICAS: u64 = 0x66_6577;
-const RUSHES: u64 = 0x7275_7368_6573;
+const SPIKES: u64 = 0x7275_7368_6573;
 const APPEND_TIMES: u64 = 0x7374_616d_7073;
 const LAYOUTS: u64 = 0x6c61_796f_7574;
 
-/// Everything that a seed fixes.
+/// The parameters that a seed fixes.
 pub(super) struct Plan {
     pub(super) nodes: Vec<NodeConfig>,
     pub(super) layout: Layout,
     pub(super) elastic: Option<Elasticity>,
     pub(super) evicts_producers: bool,
     pub(super) topics: Vec<TopicPlan>,
-    /// With how many replicas some topics are made, by full name; empty: all get as many as they do by themselves.
+    /// Explicit replication factors by full topic name. If it is empty, all topics use the default.
     pub(super) replicas: BTreeMap<String, u32>,
-    /// How fast connections are, drawn for each anew or one for all.
+    /// One speed for all connections; `None` draws one per connection.
     pub(super) link: Option<LinkSpeed>,
     pub(super) faults: Faults,
-    /// How long oracles work while faults strike.
-    pub(super) stir: Time,
-    /// How long a round of a shard takes, besides what it waits for.
+    /// The duration of the chaos stage.
+    pub(super) chaos: Time,
+    /// The mean processing time of a shard's round.
     pub(super) round: Time,
-    /// How long a frame of the mesh takes.
+    /// The usual maximum latency of a mesh frame.
     pub(super) mesh: Time,
-    /// Streams of faults that came later still; none: this cluster does not know them. Ways between nodes that are slow…
-    pub(super) slow_ways: Option<Rng>,
-    /// …users of the library that do not get through to a node…
-    pub(super) shut_outs: Option<Rng>,
-    /// …and a restart of all nodes one after the other, when all has healed.
+    /// The random stream of slow paths between nodes. Like the next two, `None` disables the fault for this cluster.
+    pub(super) slow_paths: Option<Rng>,
+    /// The stream of blocks between a library client and one node.
+    pub(super) client_blocks: Option<Rng>,
+    /// The stream of the rolling restart after healing.
     pub(super) rolling: Option<Rng>,
-    /// The stream of rushes, if there are any: then limits are small. Not where a way between two nodes stays slow, over which what came
-    /// in a rush would take minutes.
-    pub(super) rushes: Option<Rng>,
+    /// The stream of load spikes, which also selects small limits. Disabled together with slow paths, because one of
+    /// those stays slow and would need minutes for a spike's data.
+    pub(super) spikes: Option<Rng>,
 }
 
-/// How hostile the world is.
+/// Fault rates.
 #[derive(Clone, Debug)]
 pub(super) struct Faults {
-    /// Mean time between faults of nodes; none: they live undisturbed.
+    /// Mean time between node faults; `None` disables them.
     pub(super) node_every: Option<Time>,
-    /// Of a thousand of them, how many are losses of power…
+    /// The share of node faults that are power losses.
     pub(super) power_per_mille: u64,
-    /// …how many are orderly stops…
+    /// The share that are graceful shutdowns.
     pub(super) stop_per_mille: u64,
-    /// …and how many are nodes or shards that stand still for a while…
+    /// The share that stall a node or a shard.
     pub(super) freeze_per_mille: u64,
-    /// …and how many are syncs that fail once, of the running process or of the next start…
+    /// The share that fail one sync, in the running process or in the next start.
     pub(super) sync_error_per_mille: u64,
-    /// …and how many are disks that other people's files fill.
+    /// The share that fill the disk with foreign files.
     pub(super) full_disk_per_mille: u64,
-    /// A node that is down comes back within this.
+    /// The longest downtime of a node.
     pub(super) down_max: Time,
-    /// Mean time between faults of the network.
+    /// Mean time between network faults.
     pub(super) network_every: Option<Time>,
-    /// A node may be cut off from others for so long.
+    /// The longest network partition.
     pub(super) cut_max: Time,
-    /// The node whose disk loses some of what it was given. Never more than one: a majority keeps everything.
+    /// The node whose disk gets corrupted. There is at most one, so that a majority keeps all data.
     pub(super) rots: Option<usize>,
-    /// Mean time between bits that turn on that disk while the node runs.
+    /// Mean time between bit flips on that disk while the node is running.
     pub(super) rot_every: Option<Time>,
-    /// The node that loses its whole disk once, when, and goes on with an empty one. Not beside one whose disk rots.
+    /// The node that loses its whole disk once and continues with an empty one, and when. Never combined with `rots`.
     pub(super) loses_disk: Option<(usize, Time)>,
-    /// Of a thousand starts of that node, how many find damage.
+    /// The share of the `rots` node's starts that find damage.
     pub(super) rot_per_mille: u64,
-    /// Of a thousand votes, how many cost the voter its life.
-    pub(super) ambush_per_mille: u64,
-    /// Of a thousand frames of a copied log or catalog, how many cost one of the two nodes its life.
-    pub(super) copy_per_mille: u64,
-    /// Mean time between faults of what is around the processes.
+    /// The share of votes after which the voter crashes.
+    pub(super) voter_crash_per_mille: u64,
+    /// The share of snapshot transfer frames, of a log or the catalog, after which the sender or receiver crashes.
+    pub(super) transfer_crash_per_mille: u64,
+    /// Mean time between infrastructure faults.
     pub(super) site_every: Option<Time>,
-    /// Of a thousand of them, how many are losses of power of all nodes at once…
+    /// The share of those that cut the power of all nodes at once.
     pub(super) outage_per_mille: u64,
-    /// …and how many are disks that are slow for a while. The others are clocks that jump.
+    /// The share that slow a disk down for a while. The rest are clock jumps.
     pub(super) slow_disk_per_mille: u64,
-    /// Of a thousand starts, how many are with another number of shards, perhaps.
-    pub(super) move_per_mille: u64,
+    /// The share of starts that draw a new shard count.
+    pub(super) reshard_per_mille: u64,
 }
 
 impl Plan {
-    /// `site` and `copies`: for what came later than the rest, so that a seed keeps its nodes, its topics and its other faults.
+    /// `site` and `copies` are separate streams for features added later, so that a seed keeps its nodes, topics and
+    /// other faults.
     pub(super) fn draw(seed: u64, rng: &mut Rng, site: &mut Rng, copies: &mut Rng) -> Self {
         let count = *rng.pick(&[3, 3, 3, 3, 5]);
         let topics = (0..rng.within(1..=2)).map(|number| draw_topic(number, rng, site)).collect();
         let mut nodes: Vec<NodeConfig> = (1..=count).map(|id| draw_node(seed, id, count, rng)).collect();
-        // From a stream of their own, for the same reason. In half of the clusters journals are at their bound now and then.
+        // A separate stream, for the same reason. In half of the clusters, journals sometimes reach their size limit.
         let mut journals = Rng::new(seed ^ 0x6a6f_7572_6e61_6c73);
         if journals.coin() {
             nodes.iter_mut().for_each(|node| node.journal = draw_small_journal(&mut journals));
@@ -143,18 +145,18 @@ impl Plan {
             replicas: BTreeMap::new(),
             link: rng.coin().then(|| LinkSpeed::draw(rng)),
             faults: Faults::draw(count, rng, site, copies),
-            stir: rng.within(15 * SECOND..=40 * SECOND),
+            chaos: rng.within(15 * SECOND..=40 * SECOND),
             round: rng.magnitude(1_000..=MS / 2),
             mesh: rng.magnitude(1_000..=MS),
-            slow_ways: draw_stream(seed ^ SLOW_WAYS),
-            shut_outs: draw_stream(seed ^ SHUT_OUTS),
+            slow_paths: draw_stream(seed ^ SLOW_PATHS),
+            client_blocks: draw_stream(seed ^ CLIENT_BLOCKS),
             rolling: draw_stream(seed ^ ROLLING),
-            rushes: None,
+            spikes: None,
         };
-        if plan.slow_ways.is_none() {
-            plan.rushes = draw_stream(seed ^ RUSHES);
+        if plan.slow_paths.is_none() {
+            plan.spikes = draw_stream(seed ^ SPIKES);
         }
-        if let Some(rng) = &mut plan.rushes {
+        if let Some(rng) = &mut plan.spikes {
             let limits = draw_small_limits(rng);
             for node in &mut plan.nodes {
                 node.limits = Limits { seal_after_ms: node.limits.seal_after_ms, ..limits.clone() };
@@ -178,14 +180,14 @@ impl Plan {
             plan.replicas.values_mut().for_each(|replicas| *replicas = (*replicas).min(founders as u32));
         }
         let mut stamps = Rng::new(seed ^ APPEND_TIMES);
-        for topic in plan.topics.iter_mut().filter(|_| stamps.per_mille(STRUCK_PER_MILLE)) {
+        for topic in plan.topics.iter_mut().filter(|_| stamps.per_mille(OPTIONAL_FAULT_PER_MILLE)) {
             topic.append_time = true;
             topic.settings.insert("timestamps".to_owned(), "append".to_owned());
         }
         plan
     }
 
-    /// Whether no disk loses anything.
+    /// Whether no disk loses data.
     pub(super) fn keeps_every_disk(&self) -> bool {
         match &self.elastic {
             Some(elastic) => elastic.scenario.keeps_every_disk(),
@@ -193,15 +195,15 @@ impl Plan {
         }
     }
 
-    /// One more topic, which has one replica or two, and how many those get that come and go. Not where a disk loses something: what nobody
-    /// else has, or no majority, is not taken in anew, and its partition waits for an operator.
+    /// Adds a topic with one or two replicas, and draws the replication factors of the transient topics. Only valid if
+    /// no disk loses data: without a majority that has the data, the partition would wait for an operator.
     fn draw_few_replicas(&mut self, rng: &mut Rng) {
         let mut site = rng.fork();
         let topic = draw_topic(self.topics.len() as u64, rng, &mut site);
-        // All that is published to two replicas has to get from one node to the other, and a slow way stays slow.
-        let replicas = if self.slow_ways.is_some() { 1 } else { rng.within(1..=2) as u32 };
+        // With two replicas, every record must cross one path, and a slow path stays slow.
+        let replicas = if self.slow_paths.is_some() { 1 } else { rng.within(1..=2) as u32 };
         self.replicas.insert(full_name(&topic.name), replicas);
-        self.replicas.extend(passing_topics().map(|name| (name, rng.below(3) as u32)));
+        self.replicas.extend(transient_topics().map(|name| (name, rng.below(3) as u32)));
         self.topics.push(topic);
     }
 }
@@ -224,13 +226,13 @@ impl Faults {
             rots,
             loses_disk,
             rot_per_mille: *rng.pick(&[300, 1000]),
-            ambush_per_mille: *rng.pick(&[0, 0, 50, 200]),
-            copy_per_mille: *copies.pick(&[0, 0, 0, 100]),
+            voter_crash_per_mille: *rng.pick(&[0, 0, 50, 200]),
+            transfer_crash_per_mille: *copies.pick(&[0, 0, 0, 100]),
             rot_every: *copies.pick(&[None, None, Some(8 * SECOND)]),
             site_every: *site.pick(&[None, Some(10 * SECOND), Some(4 * SECOND)]),
             outage_per_mille: *site.pick(&[0, 100, 300]),
             slow_disk_per_mille: *site.pick(&[0, 300, 600]),
-            move_per_mille: *site.pick(&[0, 0, 200, 500]),
+            reshard_per_mille: *site.pick(&[0, 0, 200, 500]),
         }
     }
 }
@@ -244,17 +246,17 @@ fn draw_eviction(seed: u64, limits: &mut Limits) -> bool {
     evicts
 }
 
-/// The stream of a kind of fault that only some clusters know.
+/// The random stream of an optional fault kind, if this cluster has it.
 fn draw_stream(seed: u64) -> Option<Rng> {
     let mut rng = Rng::new(seed);
-    rng.per_mille(STRUCK_PER_MILLE).then_some(rng)
+    rng.per_mille(OPTIONAL_FAULT_PER_MILLE).then_some(rng)
 }
 
 fn draw_node(seed: u64, id: u32, nodes: u32, rng: &mut Rng) -> NodeConfig {
     let mut cluster = [1; 16];
     cluster[..8].copy_from_slice(&seed.to_le_bytes());
-    // Small files are full while a run lasts, and a full disk has no room for the next one. Small batches that share an entry fit
-    // a write of every node, as they do with all settings that a server takes.
+    // Small files fill up during a run, so that a full disk has no space for the next one. An entry of coalesced small
+    // batches fits every node's write limit, as it does with all settings that the server accepts.
     let (file_bytes, max_write_bytes) = *rng.pick(&[(4 << 20, 2 << 20), (512 << 10, SMALL_WRITE_BYTES)]);
     let address = |id| (NodeId(id), HostPort { host: format!("n{id}"), port: 7401 });
     NodeConfig {
@@ -299,30 +301,30 @@ fn draw_topic(number: u64, rng: &mut Rng, site: &mut Rng) -> TopicPlan {
         settings.insert("segment_bytes".to_owned(), "1MiB".to_owned());
     }
     let (partitions, purged) = (rng.within(1..=3) as u32, rng.per_mille(300));
-    // Where somebody purges nothing else takes records away, and most topics keep everything.
-    let (keeps_ms, is_bounded) = match site.below(8) {
+    // Purged topics have no retention, and most topics keep all records.
+    let (retention_ms, is_bounded) = match site.below(8) {
         _ if purged => (None, false),
-        0 => (Some(KEEPS_MS), false),
-        1 => (Some(KEEPS_SHORTLY_MS), false),
+        0 => (Some(RETENTION_MS), false),
+        1 => (Some(SHORT_RETENTION_MS), false),
         2 => (None, true),
         _ => (None, false),
     };
-    if let Some(keeps_ms) = keeps_ms {
-        settings.insert("retention_ms".to_owned(), format!("{keeps_ms}ms"));
+    if let Some(retention_ms) = retention_ms {
+        settings.insert("retention_ms".to_owned(), format!("{retention_ms}ms"));
     }
     if is_bounded {
         settings.insert("retention_bytes".to_owned(), "1MiB".to_owned());
     }
-    let expires_apart = keeps_ms.is_some() || is_bounded;
+    let expires_per_replica = retention_ms.is_some() || is_bounded;
     TopicPlan {
         name: format!("steady-{number}"),
         facts: TopicFacts {
             partitions,
             interval: None,
-            trims: purged || expires_apart,
-            keeps_ms,
+            trims: purged || expires_per_replica,
+            retention_ms,
             purged,
-            expires_apart,
+            expires_per_replica,
         },
         settings,
         max_batch_bytes: MAX_BATCH_BYTES,
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_have_fewer_than_three_replicas_where_every_disk_keeps_what_it_has_and_nowhere_else() {
+    fn topics_have_few_replicas_exactly_if_no_disk_loses_data() {
         let mut seen = BTreeSet::new();
         for seed in 0..200 {
             let plan = plan(seed);
@@ -354,13 +356,13 @@ mod tests {
     }
 
     #[test]
-    fn a_rush_meets_small_limits_on_every_node_and_no_way_that_stays_slow() {
-        let rushed: Vec<Plan> = (0..200).map(plan).filter(|plan| plan.rushes.is_some()).collect();
-        assert!((20..100).contains(&rushed.len()), "{} of 200 clusters know rushes", rushed.len());
-        for plan in rushed {
+    fn load_spikes_imply_small_limits_and_no_slow_paths() {
+        let with_spikes: Vec<Plan> = (0..200).map(plan).filter(|plan| plan.spikes.is_some()).collect();
+        assert!((20..100).contains(&with_spikes.len()), "{} of 200 clusters have load spikes", with_spikes.len());
+        for plan in with_spikes {
             let usual = Limits::default();
             let is_small = |node: &NodeConfig| node.limits.unanswered_requests < usual.unanswered_requests;
-            assert!(plan.nodes.iter().all(is_small) && plan.slow_ways.is_none());
+            assert!(plan.nodes.iter().all(is_small) && plan.slow_paths.is_none());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The loop of each shard: take what is ready, bounded; handle it; finish the round; carry the outputs out.
+//! The shard loop: handle a bounded number of ready inputs, finish the round, and execute the outputs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,44 +8,44 @@ use lockgate_wire::{ConnectionId, Frame, Op};
 
 use super::network::side_of;
 use super::work::Work;
-use super::{Cluster, Happening, Place};
-use crate::invariants::{bounds_hold, look_at, scrubs_find_damage_only};
-use crate::steps::trace_input;
+use super::{Cluster, ShardRef, SimEvent};
+use crate::invariants::{bounds_hold, check_shard, scrubs_find_damage_only};
 use crate::time::{Time, US};
+use crate::trace::steps::trace_input;
 
-/// Inputs and frames that a round takes at most.
+/// The maximum number of inputs per round.
 const ROUND_MAX: u64 = 64;
-/// Frames of one connection that a round takes at most.
+/// The maximum number of frames per connection and round.
 const FRAMES_MAX: u64 = 16;
-/// A deadline that stays in the past is a loop; so many ticks for one deadline are enough to tell.
+/// This many ticks for one deadline indicate a livelock.
 const TICKS_PER_DEADLINE_MAX: u32 = 1000;
 
-/// A shard of the running process and what is around it.
+/// A shard of the running process, with its simulated I/O state.
 pub(super) struct Slot {
     pub(super) shard: Shard,
     inbox: VecDeque<Input>,
-    /// Connections with bytes that the shard may want.
+    /// Connections that may have bytes to read.
     readable: BTreeSet<ConnectionId>,
-    /// Connections whose bytes went out since the last round.
+    /// Connections that have written bytes since the last round.
     written: BTreeSet<ConnectionId>,
-    /// What the disk does for it, and when it began with that.
+    /// Its disk operations in flight, with their start times.
     pub(super) works: BTreeMap<u64, (Time, Work)>,
-    /// When each lane is free.
+    /// When each lane becomes free.
     pub(super) lanes: BTreeMap<Lane, Time>,
-    /// How many files each journal had when it was first written to.
+    /// The number of files that each journal had at its first write.
     pub(super) found_files: BTreeMap<JournalKind, u64>,
-    /// When the last that each other shard sent arrives.
+    /// The arrival time of the latest input from each other shard.
     pub(super) mesh: BTreeMap<usize, Time>,
-    /// When the last of the work on secrets ends.
+    /// When the last queued secret job completes.
     pub(super) secrets: Time,
     pub(super) is_ready: bool,
     pub(super) is_stopped: bool,
-    round_is_planned: bool,
+    round_is_scheduled: bool,
     pub(super) busy_until: Time,
     tick_at: Time,
-    /// The last deadline that a tick was for, and how many were.
+    /// The deadline of the last tick, and the number of ticks for it.
     ticks: (Time, u32),
-    gone: bounds_hold::Gone,
+    closed: bounds_hold::ClosedConnections,
 }
 
 impl Slot {
@@ -62,114 +62,115 @@ impl Slot {
             secrets: 0,
             is_ready: false,
             is_stopped: false,
-            round_is_planned: false,
+            round_is_scheduled: false,
             busy_until: 0,
             tick_at: Time::MAX,
             ticks: (0, 0),
-            gone: bounds_hold::Gone::default(),
+            closed: bounds_hold::ClosedConnections::default(),
         }
     }
 }
 
 impl Cluster {
-    /// The shard at a place, if its process still lives.
-    pub(super) fn slot(&mut self, place: Place) -> Option<&mut Slot> {
-        let machine = self.machines.get_mut(place.node).filter(|machine| machine.process == place.process)?;
-        machine.shards.get_mut(place.shard)
+    /// The referenced shard, if its process is still alive.
+    pub(super) fn slot(&mut self, shard_ref: ShardRef) -> Option<&mut Slot> {
+        let machine = self.machines.get_mut(shard_ref.node).filter(|machine| machine.process == shard_ref.process)?;
+        machine.shards.get_mut(shard_ref.shard)
     }
 
     /// Puts an input into a shard's inbox and wakes it.
-    pub(super) fn give(&mut self, place: Place, input: Input) {
-        if let Some(slot) = self.slot(place) {
+    pub(super) fn deliver(&mut self, shard_ref: ShardRef, input: Input) {
+        if let Some(slot) = self.slot(shard_ref) {
             slot.inbox.push_back(input);
-            self.plan_round(place);
+            self.schedule_round(shard_ref);
         }
     }
 
-    /// Bytes that a shard sent have left.
-    pub(super) fn wrote(&mut self, place: Place, connection: ConnectionId) {
-        if let Some(slot) = self.slot(place) {
+    /// Notes that bytes sent by a shard have been written.
+    pub(super) fn wrote(&mut self, shard_ref: ShardRef, connection: ConnectionId) {
+        if let Some(slot) = self.slot(shard_ref) {
             slot.written.insert(connection);
-            self.plan_round(place);
+            self.schedule_round(shard_ref);
         }
     }
 
-    /// A connection may have something for a shard.
-    pub(super) fn may_read(&mut self, place: Place, connection: ConnectionId) {
-        if let Some(slot) = self.slot(place) {
+    /// Marks a connection as readable.
+    pub(super) fn may_read(&mut self, shard_ref: ShardRef, connection: ConnectionId) {
+        if let Some(slot) = self.slot(shard_ref) {
             slot.readable.insert(connection);
-            self.plan_round(place);
+            self.schedule_round(shard_ref);
         }
     }
 
-    pub(super) fn plan_round(&mut self, place: Place) {
+    pub(super) fn schedule_round(&mut self, shard_ref: ShardRef) {
         let at = self.now + self.rng.below(20 * US);
-        let Some(slot) = self.slot(place) else { return };
-        if !std::mem::replace(&mut slot.round_is_planned, true) {
+        let Some(slot) = self.slot(shard_ref) else { return };
+        if !std::mem::replace(&mut slot.round_is_scheduled, true) {
             let at = slot.busy_until.max(at);
-            self.queue.push(at, Happening::Round { place });
+            self.queue.push(at, SimEvent::Round { shard_ref });
         }
     }
 
-    pub(super) fn round(&mut self, place: Place) {
-        let Some(slot) = self.slot(place) else { return };
+    pub(super) fn round(&mut self, shard_ref: ShardRef) {
+        let Some(slot) = self.slot(shard_ref) else { return };
         let busy_until = slot.busy_until;
         if busy_until > self.now {
-            // It stands still since this was planned.
-            return self.queue.push(busy_until, Happening::Round { place });
+            // The shard was stalled after this round was scheduled.
+            return self.queue.push(busy_until, SimEvent::Round { shard_ref });
         }
-        let now = self.machines[place.node].reads_clock(self.now);
+        let now = self.machines[shard_ref.node].read_clock(self.now);
         let inputs_max = self.rng.within(1..=ROUND_MAX);
         let took = 1 + self.rng.below(2 * self.plan.round);
-        let slot = &mut self.machines[place.node].shards[place.shard];
-        slot.round_is_planned = false;
+        let slot = &mut self.machines[shard_ref.node].shards[shard_ref.shard];
+        slot.round_is_scheduled = false;
         slot.busy_until = self.now + took;
         let mut outputs = Vec::new();
         for _ in 0..inputs_max {
             let Some(input) = slot.inbox.pop_front() else { break };
-            trace_input(&mut self.trace, self.now, place.who(), &input);
+            trace_input(&mut self.trace, self.now, shard_ref.origin(), &input);
             slot.shard.handle(now, input, &mut outputs);
         }
         for connection in std::mem::take(&mut slot.written) {
             let (number, side) = side_of(connection);
             let Some(link) = self.links.get_mut(&number).filter(|link| !link.sides[side].is_gone) else { continue };
             let input = Input::Written { connection, bytes: std::mem::take(&mut link.sides[side].written) };
-            trace_input(&mut self.trace, self.now, place.who(), &input);
+            trace_input(&mut self.trace, self.now, shard_ref.origin(), &input);
             slot.shard.handle(now, input, &mut outputs);
         }
         let readable: Vec<_> = slot.readable.iter().copied().collect();
         let turn = if readable.is_empty() { 0 } else { self.rng.below(readable.len() as u64) as usize };
         for connection in readable[turn..].iter().chain(&readable[..turn]) {
-            self.read_frames(place, *connection, &mut outputs);
+            self.read_frames(shard_ref, *connection, &mut outputs);
         }
-        self.machines[place.node].shards[place.shard].shard.finish_round(now, &mut outputs);
-        self.carry_out(place, outputs);
-        self.plan_tick(place);
-        self.look_at_bounds(place);
-        if self.slot(place).is_some_and(|slot| !slot.inbox.is_empty() || !slot.readable.is_empty()) {
-            self.plan_round(place);
+        self.machines[shard_ref.node].shards[shard_ref.shard].shard.finish_round(now, &mut outputs);
+        self.execute_outputs(shard_ref, outputs);
+        self.schedule_tick(shard_ref);
+        self.check_bounds(shard_ref);
+        if self.slot(shard_ref).is_some_and(|slot| !slot.inbox.is_empty() || !slot.readable.is_empty()) {
+            self.schedule_round(shard_ref);
         }
     }
 
-    fn look_at_bounds(&mut self, place: Place) {
-        let (config, is_hurt) = (self.machines[place.node].config.clone(), self.machines[place.node].is_hurt);
-        let Some(slot) = self.slot(place) else { return };
-        for (name, verdict) in look_at(&mut slot.shard, &mut slot.gone, &config) {
+    fn check_bounds(&mut self, shard_ref: ShardRef) {
+        let (config, is_damaged) =
+            (self.machines[shard_ref.node].config.clone(), self.machines[shard_ref.node].is_damaged);
+        let Some(slot) = self.slot(shard_ref) else { return };
+        for (name, verdict) in check_shard(&mut slot.shard, &mut slot.closed, &config) {
             if let Err(text) = verdict
-                && !(is_hurt && name == scrubs_find_damage_only::NAME)
+                && !(is_damaged && name == scrubs_find_damage_only::NAME)
             {
-                self.report(name, format!("{place:?}: {text}"));
+                self.report(name, format!("{shard_ref:?}: {text}"));
             }
         }
     }
 
-    /// Decodes frames of a connection while the shard wants them.
-    fn read_frames(&mut self, place: Place, connection: ConnectionId, outputs: &mut Vec<Output>) {
-        let now = self.machines[place.node].reads_clock(self.now);
+    /// Decodes a connection's frames for as long as the shard accepts them.
+    fn read_frames(&mut self, shard_ref: ShardRef, connection: ConnectionId, outputs: &mut Vec<Output>) {
+        let now = self.machines[shard_ref.node].read_clock(self.now);
         let frames_max = self.rng.within(1..=FRAMES_MAX);
-        // Of parts shards hear where ways may be slow. Elsewhere they do not, so that earlier seeds go on as they did.
-        let tells_parts = self.plan.slow_ways.is_some();
-        let slot = &mut self.machines[place.node].shards[place.shard];
+        // Partial frames are reported only in clusters with slow paths, so that older seeds keep their runs.
+        let reports_partial_frames = self.plan.slow_paths.is_some();
+        let slot = &mut self.machines[shard_ref.node].shards[shard_ref.shard];
         let (number, at) = side_of(connection);
         let Some(link) = self.links.get_mut(&number).filter(|link| !link.sides[at].is_gone) else {
             slot.readable.remove(&connection);
@@ -194,14 +195,14 @@ impl Cluster {
                     }
                     Input::FrameReceived { connection, frame }
                 }
-                Ok(None) if has_moved && tells_parts => Input::BytesReceived { connection },
+                Ok(None) if has_moved && reports_partial_frames => Input::BytesReceived { connection },
                 Ok(None) => break,
                 Err(error) => {
                     side.unreadable = true;
                     Input::BadBytes { connection, error }
                 }
             };
-            trace_input(&mut self.trace, self.now, place.who(), &input);
+            trace_input(&mut self.trace, self.now, shard_ref.origin(), &input);
             slot.shard.handle(now, input, outputs);
         }
         let wants_more = !side.paused
@@ -212,36 +213,36 @@ impl Cluster {
             slot.readable.remove(&connection);
         }
         if is_at_end {
-            self.loses(number, at);
+            self.drop_side(number, at);
         }
     }
 
-    fn plan_tick(&mut self, place: Place) {
+    fn schedule_tick(&mut self, shard_ref: ShardRef) {
         let now = self.now;
-        let Some(deadline) = self.slot(place).and_then(|slot| slot.shard.next_deadline()) else { return };
-        let at = self.machines[place.node].time_of(deadline).max(now);
-        let Some(slot) = self.slot(place) else { return };
+        let Some(deadline) = self.slot(shard_ref).and_then(|slot| slot.shard.next_deadline()) else { return };
+        let at = self.machines[shard_ref.node].time_of(deadline).max(now);
+        let Some(slot) = self.slot(shard_ref) else { return };
         if at < slot.tick_at {
             slot.tick_at = at;
-            self.queue.push(at, Happening::Tick { place });
+            self.queue.push(at, SimEvent::Tick { shard_ref });
         }
     }
 
-    pub(super) fn tick(&mut self, place: Place) {
+    pub(super) fn tick(&mut self, shard_ref: ShardRef) {
         let now = self.now;
-        let Some(slot) = self.slot(place).filter(|slot| slot.tick_at == now) else { return };
+        let Some(slot) = self.slot(shard_ref).filter(|slot| slot.tick_at == now) else { return };
         slot.tick_at = Time::MAX;
         let Some(deadline) = slot.shard.next_deadline() else { return };
-        let deadline = self.machines[place.node].time_of(deadline);
+        let deadline = self.machines[shard_ref.node].time_of(deadline);
         if deadline > now {
-            return self.plan_tick(place);
+            return self.schedule_tick(shard_ref);
         }
-        let slot = &mut self.machines[place.node].shards[place.shard];
+        let slot = &mut self.machines[shard_ref.node].shards[shard_ref.shard];
         slot.ticks = if slot.ticks.0 == deadline { (deadline, slot.ticks.1 + 1) } else { (deadline, 1) };
         if slot.ticks.1 > TICKS_PER_DEADLINE_MAX {
-            let text = format!("{place:?} asks for a tick at {:.6} ms again and again", deadline as f64 / 1e6);
-            return self.report("the_run_moves_on", text);
+            let text = format!("{shard_ref:?} repeatedly requests a tick at {:.6} ms", deadline as f64 / 1e6);
+            return self.report("the_run_makes_progress", text);
         }
-        self.give(place, Input::Tick);
+        self.deliver(shard_ref, Input::Tick);
     }
 }

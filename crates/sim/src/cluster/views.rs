@@ -9,9 +9,9 @@ use lockgate_wire::{GroupId, NodeId, ReplicaId};
 
 use super::Cluster;
 use super::elastic::Duty;
-use super::finale::directory_of;
 use super::outputs::viewed;
-use crate::history::What;
+use super::stages::directory_of;
+use crate::history::Observation;
 use crate::invariants::follower_views_never_go_back::{self, LastViews, Published};
 use crate::invariants::{Verdict, only_eligible_nodes_get_replicas, the_cluster_converges};
 use crate::time::Time;
@@ -19,13 +19,13 @@ use crate::time::Time;
 /// The catalog's Raft group.
 pub(super) const CATALOG_GROUP: GroupId = GroupId(CATALOG.topic.0);
 
-/// What is kept of earlier views.
+/// The history of published views.
 #[derive(Default)]
 pub(super) struct Views {
     pub(super) last: LastViews,
-    /// Each version that was the newest, and since when.
+    /// Each version that has been the newest, and when it appeared.
     appeared: Vec<(u64, Time)>,
-    /// The first view that had converged in the resting stage, and when.
+    /// The first view that had converged in the idle stage, and when.
     pub(super) settled: Option<(Arc<ClusterView>, Time)>,
     /// The newest view before the final shutdown.
     pub(super) last_settled: Arc<ClusterView>,
@@ -44,9 +44,9 @@ impl Views {
 }
 
 impl Cluster {
-    pub(super) fn look_at_view(&mut self, node: usize, view: &Arc<ClusterView>) {
+    pub(super) fn check_view(&mut self, node: usize, view: &Arc<ClusterView>) {
         let id = NodeId(node as u32 + 1);
-        self.saw(viewed(ClusterView::clone(view)));
+        self.record(viewed(ClusterView::clone(view)));
         if view.epoch > self.catalog.epoch {
             self.catalog_is_recovered(id);
         }
@@ -55,10 +55,10 @@ impl Cluster {
         }
         let machine = &self.machines[node];
         let votes = machine.shards[0].shard.group_statuses().any(|(group, ..)| group == CATALOG_GROUP);
-        let is_durable = !votes && !machine.is_hurt && !view.is_voter(id);
+        let is_durable = !votes && !machine.is_damaged && !view.is_voter(id);
         let published = Published { process: machine.process, version: view.version, is_durable };
         let verdict = self.views.last.check(id, published);
-        self.hold(follower_views_never_go_back::NAME, verdict);
+        self.enforce(follower_views_never_go_back::NAME, verdict);
     }
 
     fn catalog_is_recovered(&mut self, survivor: NodeId) {
@@ -68,23 +68,26 @@ impl Cluster {
         self.incident.losses.catalog_recovered(version, superseded.map_or(Time::MAX, |(_, at)| *at));
         self.views.fence = self.catalog.version;
         self.fences.recovered(CATALOG_GROUP);
-        self.plan_survivor_crash(survivor);
+        self.schedule_survivor_crash(survivor);
     }
 
     fn catalog_advances(&mut self, view: &Arc<ClusterView>) {
         let before = std::mem::replace(&mut self.catalog, view.clone());
         self.views.appeared.push((view.version, self.now));
         if view.epoch == before.epoch {
-            self.hold(only_eligible_nodes_get_replicas::NAME, only_eligible_nodes_get_replicas::check(&before, view));
+            self.enforce(
+                only_eligible_nodes_get_replicas::NAME,
+                only_eligible_nodes_get_replicas::check(&before, view),
+            );
         }
         if let Some((settled, _)) = &self.views.settled {
-            self.hold(the_cluster_converges::NAME, the_cluster_converges::check_unchanged(settled, view));
+            self.enforce(the_cluster_converges::NAME, the_cluster_converges::check_unchanged(settled, view));
         }
         for assignment in view.assignments() {
             let (partition, earlier) = (assignment.partition, before.assignment(assignment.partition));
             for placed in &assignment.replicas {
                 if self.replicas.placed(assignment.group, placed.node, placed.replica) {
-                    self.saw(What::ReplicaRenewed { partition, node: placed.node });
+                    self.record(Observation::ReplicaRenewed { partition, node: placed.node });
                 }
             }
             if assignment.movement.is_some() && earlier.is_some_and(|earlier| earlier.movement.is_none()) {
@@ -95,13 +98,13 @@ impl Cluster {
                 self.faults.count(if is_given_up { "partitions given up" } else { "partition recoveries" });
                 self.incident.losses.partition_recovered(partition);
                 self.fences.recovered(assignment.group);
-                self.plan_survivor_crash(assignment.preferred_leader);
+                self.schedule_survivor_crash(assignment.preferred_leader);
             }
         }
     }
 
     /// Whether the catalog has converged, every node has it, and no node keeps the data of a replica that moved away.
-    pub(super) fn look_for_convergence(&self) -> Verdict {
+    pub(super) fn check_convergence(&self) -> Verdict {
         let (view, members) = (&self.catalog, self.machines_with(Duty::Member));
         let running: Vec<NodeId> = members.iter().map(|node| NodeId(*node as u32 + 1)).collect();
         let mut limits = self.plan.nodes[0].limits.cluster;

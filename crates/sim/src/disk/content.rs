@@ -1,15 +1,15 @@
-//! A file's bytes in pages, shared by reference where a whole page was written at once: zero-filling a journal file or
-//! keeping a durable twin costs no copy.
+//! File contents in pages. Pages that were written whole are shared by reference, so zero-filling a journal file or
+//! keeping a durable copy needs no copying.
 
 use bytes::{Bytes, BytesMut};
 
 const PAGE_BYTES: usize = 4096;
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
-/// Bytes with a size. Beyond the size the last page holds zeros.
+/// A sized byte sequence. The last page is zero beyond the size.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Content {
-    /// All of [`PAGE_BYTES`]; as many as the size needs.
+    /// Just enough pages for the size, each [`PAGE_BYTES`] long.
     pages: Vec<Bytes>,
     size: u64,
 }
@@ -19,7 +19,7 @@ impl Content {
         self.size
     }
 
-    /// Cuts the bytes or fills up with zeros.
+    /// Truncates, or extends with zeros.
     pub(super) fn resize(&mut self, size: u64) {
         self.pages.resize((size as usize).div_ceil(PAGE_BYTES), Bytes::from_static(&ZEROS));
         let kept = size as usize % PAGE_BYTES;
@@ -34,7 +34,7 @@ impl Content {
         self.size = size;
     }
 
-    /// Writes bytes, growing if they go beyond the end.
+    /// Writes bytes, extending the content if necessary.
     pub(super) fn write(&mut self, offset: u64, bytes: &Bytes) {
         if bytes.is_empty() {
             return;

@@ -1,12 +1,12 @@
-//! One file, twice: as the operating system shows it, and as the device would give it back after a power loss. Between
-//! them stand the changes that nobody has synced.
+//! A file as the page cache shows it, as the device would return it after a power loss, and the unsynced changes
+//! between the two.
 
 use bytes::Bytes;
 
 use super::content::Content;
 use crate::rng::Rng;
 
-/// The grain at which a device keeps or loses bytes.
+/// The unit of atomic writes on the device.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
 #[derive(Clone, Debug)]
@@ -15,18 +15,18 @@ enum Change {
     Size(u64),
 }
 
-/// How much of what was not synced a power loss leaves.
+/// How much unsynced data survives a power loss.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Survival {
     /// None of it.
     Nothing,
     /// All of it: the cache was written back just before.
     Everything,
-    /// The changes up to some point, in the order in which they were made.
+    /// A prefix of the changes, in their original order.
     Prefix,
-    /// Each change or not.
+    /// A random subset of the changes.
     Changes,
-    /// Each sector of each change or not.
+    /// A random subset of the sectors of each change.
     Sectors,
 }
 
@@ -66,28 +66,28 @@ impl File {
             }
         }
     }
-    /// A sync that fails: some of what was written reaches the device, and none of it is tried again. The operating system
-    /// goes on showing it all. A size is no page: it waits for the next sync.
+    /// Simulates a failed sync: some writes reach the device, and none is retried. The page cache still shows all of
+    /// them. Size changes are not pages, so they wait for the next sync.
     pub(super) fn sync_fails(&mut self, rng: &mut Rng) {
         let pending = std::mem::take(&mut self.pending);
         let (written, sizes) = pending.into_iter().partition(|change| matches!(change, Change::Write { .. }));
         self.pending = sizes;
         self.settle(written, rng);
     }
-    /// Drops what the operating system keeps in memory beside the device. It keeps the size.
+    /// Drops the file's cached pages, but keeps its size.
     pub(super) fn forget_cached(&mut self) {
         let size = self.now.size();
         self.now = self.durable.clone();
         self.now.resize(size);
     }
-    /// What is left when the power goes.
+    /// Simulates a power loss.
     pub(super) fn power_loss(&mut self, rng: &mut Rng) {
         let changes = std::mem::take(&mut self.pending);
         self.settle(changes, rng);
         self.now = self.durable.clone();
     }
 
-    /// Some of these changes are durable from now on, the others never will be.
+    /// Makes a random subset of these changes durable, and discards the rest.
     fn settle(&mut self, changes: Vec<Change>, rng: &mut Rng) {
         let survival = Survival::draw(rng);
         let kept = rng.below(changes.len() as u64 + 1) as usize;
@@ -112,7 +112,7 @@ impl File {
         }
     }
 
-    /// Keeps each sector of a write with one half; the growth that the write brought is kept or lost apart from them.
+    /// Keeps each sector of a write with probability 1/2. The size increase is kept or lost independently.
     fn keep_sectors(&mut self, change: Change, rng: &mut Rng) {
         let Change::Write { offset, bytes } = change else {
             if rng.coin() {
@@ -133,7 +133,7 @@ impl File {
     }
 }
 
-/// The parts of a write that lie in one sector each.
+/// Splits a write at sector boundaries.
 fn sectors(offset: u64, bytes: &Bytes) -> impl Iterator<Item = (u64, Bytes)> + use<> {
     let (mut at, mut rest) = (offset, bytes.clone());
     std::iter::from_fn(move || {

@@ -1,16 +1,15 @@
-//! The simulated disk: what is promised of a file system and no more.
+//! The simulated disk, which provides only the guarantees of a real file system.
 //!
-//! A file's bytes and size survive a power loss once the file was synced, a name once its directory was; of everything
-//! else each 512-byte sector, each change of a size and of a name survives or not. The death of the process loses
-//! nothing that was written. An operation under way is cut anywhere: [`SimDisk::cut_after`] ends the life of the process
-//! at a chosen call, in the middle of that call.
+//! A file's contents and size survive a power loss once the file is synced, and its name once its directory is. Each
+//! unsynced 512-byte sector, size change and name change may or may not survive. A process crash loses no written data.
+//! An operation in flight can be interrupted anywhere: [`SimDisk::cut_after`] kills the process in the middle of a
+//! chosen call.
 //!
-//! A disk may be full: other people's files take the rest of the device. What grows a file then gets as far as there is room.
+//! Foreign files may fill the device. A write that grows a file then stops where the free space ends.
 //!
-//! A sync that fails is that of Linux: the file's pages count as clean from then on. Reads go on showing what was written,
-//! the next sync succeeds and does nothing for it, and a power loss shows what the device has. When the sync of a directory
-//! fails, its names wait for the next one, or the file system has had enough and takes no change until the machine starts
-//! again.
+//! A failed sync behaves as on Linux: the file's pages are marked clean. Reads still return the written data, the next
+//! sync succeeds without persisting it, and a power loss reveals the device's contents. After a failed directory sync,
+//! either the names wait for the next sync, or the file system becomes read-only until a reboot.
 
 mod content;
 mod file;
@@ -31,13 +30,13 @@ use names::{Inode, Names};
 
 pub use speed::{DiskSpeed, SLOWEST};
 
-/// The errno of a device that failed.
+/// The errno of a device failure.
 pub const EIO: i32 = 5;
-/// The errno of every change once a file system has stopped taking any.
+/// The errno of any change to a file system that has become read-only.
 pub const EROFS: i32 = 30;
-/// The errno of every call after the process was cut off; nobody sees it but code that is already dead.
+/// The errno of every call after the process was killed. Only code of the dead process sees it.
 const CUT: i32 = 0;
-/// What the paths of journals begin with.
+/// The path prefix of journals.
 const JOURNALS: &str = "shards";
 
 /// A disk that outlives the processes that use it.
@@ -52,14 +51,14 @@ struct State {
     files: BTreeMap<Inode, File>,
     names: Names,
     next_inode: Inode,
-    /// Calls that the process still gets done; the one after them is torn.
+    /// The number of calls that still complete. The next one after them is torn.
     calls_left: Option<u64>,
     is_cut: bool,
     failure: Option<Failure>,
     refuses_files: bool,
-    forgets_syncs: bool,
+    ignores_syncs: bool,
     is_read_only: bool,
-    /// What the files of this disk may take together; none: the device is large.
+    /// The capacity for this disk's files; `None` is unlimited.
     room: Option<u64>,
 }
 
@@ -68,22 +67,22 @@ struct State {
 enum Failure {
     /// The next change or sync.
     Next,
-    /// The sync, of a file or a directory, after so many more.
+    /// The file or directory sync after this many successful ones.
     Sync(u64),
 }
 
-/// How far a call goes.
+/// How much of a call takes effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Extent {
     Whole,
-    /// The process dies in it.
+    /// The process dies during the call.
     Cut,
-    /// The device fails in it.
+    /// The device fails during the call.
     Failed,
 }
 
 impl State {
-    /// Whether this call is the one that was to fail.
+    /// Whether the injected failure applies to this call.
     fn fails(&mut self, stage: &'static str) -> bool {
         let is_sync = matches!(stage, "sync" | "sync directory");
         match &mut self.failure {
@@ -108,71 +107,71 @@ impl SimDisk {
             is_cut: false,
             failure: None,
             refuses_files: false,
-            forgets_syncs: false,
+            ignores_syncs: false,
             is_read_only: false,
             room: None,
         };
         Self { state: RefCell::new(state) }
     }
 
-    /// The process dies in the call after so many more: that call is torn, those after it do nothing.
+    /// Kills the process after `calls` more calls. The next call is torn, and later ones have no effect.
     pub fn cut_after(&self, calls: u64) {
         self.state.borrow_mut().calls_left = Some(calls);
     }
 
-    /// Whether the process was cut off in a call.
+    /// Whether the process was killed during a call.
     pub fn is_cut(&self) -> bool {
         self.state.borrow().is_cut
     }
 
-    /// How many files a directory has, as somebody sees it who looks from outside.
+    /// Counts a directory's files, without counting as a call of the process.
     pub fn count_files(&self, directory: &str) -> u64 {
         self.state.borrow().names.count(directory)
     }
 
-    /// The next write or sync fails with EIO, having done some of its work.
+    /// Makes the next write or sync fail with EIO, after taking partial effect.
     pub fn fail_next_write(&self) {
         self.state.borrow_mut().failure = Some(Failure::Next);
     }
 
-    /// The sync after so many more fails with EIO.
+    /// Makes a sync fail with EIO after `syncs` successful ones.
     pub fn fail_sync_after(&self, syncs: u64) {
         self.state.borrow_mut().failure = Some(Failure::Sync(syncs));
     }
 
-    /// Somebody else's files fill the device, but for so many bytes.
+    /// Fills the device with foreign files, leaving `left` bytes free.
     pub fn fill(&self, left: u64) {
         let state = &mut *self.state.borrow_mut();
         state.room = Some(state.used() + left);
     }
 
-    /// Somebody else's files are gone.
-    pub fn make_room(&self) {
+    /// Removes the foreign files.
+    pub fn free_space(&self) {
         self.state.borrow_mut().room = None;
     }
 
-    /// Whether other people's files fill the device.
+    /// Whether foreign files fill the device.
     pub fn is_filled(&self) -> bool {
         self.state.borrow().room.is_some()
     }
 
-    /// Whether the file system takes no change until the machine starts again.
+    /// Whether the file system is read-only until the next reboot.
     pub fn is_read_only(&self) -> bool {
         self.state.borrow().is_read_only
     }
 
-    /// While set, nothing can be written but journals: every other write fails with EIO and does nothing.
+    /// While set, every write outside the journals fails with EIO and has no effect.
     pub fn refuse_files(&self, refuses: bool) {
         self.state.borrow_mut().refuses_files = refuses;
     }
 
-    /// From now on the device confirms every sync of a file and forgets it: no promise holds on it, and whoever looks for
-    /// broken ones has to find some.
-    pub fn forget_syncs(&self) {
-        self.state.borrow_mut().forgets_syncs = true;
+    /// Makes the device acknowledge file syncs without performing them. That breaks durability, so the invariants must
+    /// find violations.
+    pub fn ignore_syncs(&self) {
+        self.state.borrow_mut().ignores_syncs = true;
     }
 
-    /// The process died. What the operating system was given stays, synced or not.
+    /// Simulates a process crash. The page cache survives, synced or not.
     pub fn crash(&self) {
         let state = &mut *self.state.borrow_mut();
         state.calls_left = None;
@@ -181,7 +180,7 @@ impl SimDisk {
         state.refuses_files = false;
     }
 
-    /// The machine lost its power. Only what was synced is promised.
+    /// Simulates a power loss. Only synced data is guaranteed to survive.
     pub fn power_loss(&self) {
         self.crash();
         let state = &mut *self.state.borrow_mut();
@@ -213,7 +212,7 @@ impl State {
         Ok(Extent::Whole)
     }
 
-    /// A call that changes the disk: torn by a cut or by a fault.
+    /// Starts a mutating call, which a crash or an injected failure may tear.
     fn enter_change(&mut self, stage: &'static str, path: &str) -> DiskResult<(Extent, DiskResult<()>)> {
         if self.enter(stage, path)? == Extent::Cut {
             return Ok((Extent::Cut, Err(error(stage, path, CUT, "the process died here"))));
@@ -227,7 +226,7 @@ impl State {
         Ok((Extent::Whole, Ok(())))
     }
 
-    /// Whether a change without parts happens: always if the call is whole, else by chance.
+    /// Whether an atomic change takes effect: always in a complete call, otherwise at random.
     fn happens(&mut self, extent: Extent) -> bool {
         extent == Extent::Whole || self.rng.coin()
     }
@@ -237,25 +236,25 @@ impl State {
     }
 
     fn file_mut(&mut self, inode: Inode) -> &mut File {
-        self.files.get_mut(&inode).expect("a name stands for a file")
+        self.files.get_mut(&inode).expect("a linked inode exists")
     }
 
-    /// The bytes of all files that have a name.
+    /// The total size of all linked files.
     fn used(&self) -> u64 {
         self.names.files().filter_map(|inode| self.files.get(&inode)).map(File::size).sum()
     }
 
-    /// How many bytes files may still grow by.
+    /// The free space in bytes.
     fn left(&self) -> u64 {
         self.room.map_or(u64::MAX, |room| room.saturating_sub(self.used()))
     }
 
-    /// A new name takes room too, if only for a moment.
-    fn check_room_for_name(&self, stage: &'static str, path: &str) -> DiskResult<()> {
+    /// A new directory entry also needs free space, if only briefly.
+    fn check_space_for_name(&self, stage: &'static str, path: &str) -> DiskResult<()> {
         if self.left() < SECTOR_BYTES { Err(full(stage, path)) } else { Ok(()) }
     }
 
-    /// Opens a file for writing, making it if its directory is there.
+    /// Opens a file for writing, and creates it if its directory exists.
     fn open(&mut self, path: &str) -> DiskResult<Inode> {
         if let Some(inode) = self.names.find(path) {
             return Ok(inode);
@@ -263,7 +262,7 @@ impl State {
         if !self.names.has_directory(parent(path)) {
             return Err(missing("open", path));
         }
-        self.check_room_for_name("open", path)?;
+        self.check_space_for_name("open", path)?;
         let inode = self.next_inode;
         self.next_inode += 1;
         self.files.insert(inode, File::default());
@@ -271,7 +270,7 @@ impl State {
         Ok(inode)
     }
 
-    /// Drops files that no name can stand for any more.
+    /// Drops unreachable inodes.
     fn collect(&mut self) {
         let reachable = self.names.reachable();
         self.files.retain(|inode, _| reachable.contains(inode));
@@ -361,12 +360,12 @@ impl Disk for SimDisk {
         let state = &mut *self.state.borrow_mut();
         let (extent, result) = state.enter_change("sync", path)?;
         let inode = state.file("sync", path)?;
-        let State { files, rng, forgets_syncs, .. } = state;
-        let file = files.get_mut(&inode).expect("a name stands for a file");
+        let State { files, rng, ignores_syncs, .. } = state;
+        let file = files.get_mut(&inode).expect("a linked inode exists");
         match extent {
             Extent::Failed => file.sync_fails(rng),
             Extent::Cut if rng.coin() => {}
-            _ if *forgets_syncs => {}
+            _ if *ignores_syncs => {}
             Extent::Whole | Extent::Cut => file.sync(),
         }
         result
@@ -419,7 +418,7 @@ impl Disk for SimDisk {
         let state = &mut *self.state.borrow_mut();
         let (extent, result) = state.enter_change("create directory", path)?;
         if !state.names.has_directory(path) {
-            state.check_room_for_name("create directory", path)?;
+            state.check_space_for_name("create directory", path)?;
         }
         if extent == Extent::Whole {
             state.names.create_directory(path);

@@ -1,5 +1,5 @@
-//! Which name stands for which file: as the operating system shows it, as the device has it, and the changes between
-//! that wait for their directory to be synced.
+//! The mapping from names to inodes: as the kernel shows it, as the device stores it, and the changes that wait for a
+//! directory sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use lockgate_storage::disk::{Entry, Path, parent};
 use super::file::Survival;
 use crate::rng::Rng;
 
-/// A file apart from its name.
+/// The identity of a file, independent of its name.
 pub(super) type Inode = u64;
 
 #[derive(Clone, Default, Debug)]
@@ -27,7 +27,7 @@ enum Change {
         name: Path,
         inode: Inode,
     },
-    /// Within one directory a rename happens as a whole or not.
+    /// A rename within one directory is atomic.
     Rename {
         from: Path,
         to: Path,
@@ -75,10 +75,10 @@ impl Tree {
         }
     }
 
-    /// What is durable in a directory whose own name is not goes with it.
-    fn forget_what_cannot_be_reached(&mut self) {
+    /// Drops durable entries whose parent directory is not durable.
+    fn drop_unreachable(&mut self) {
         let directories = std::mem::take(&mut self.directories);
-        // In name order: those above come first.
+        // Name order visits parents first.
         for path in directories {
             if self.has_directory(parent(&path)) {
                 self.directories.insert(path);
@@ -94,8 +94,8 @@ impl Tree {
     }
 }
 
-/// The directories on the way to a path, and itself.
-fn with_those_above(path: &str) -> impl Iterator<Item = &str> {
+/// A path's ancestors, followed by the path itself.
+fn with_ancestors(path: &str) -> impl Iterator<Item = &str> {
     let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
     ends.map(|end| &path[..end]).filter(|directory| !directory.is_empty())
 }
@@ -104,7 +104,7 @@ fn is_below(path: &str, directory: &str) -> bool {
     directory.is_empty() || path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }
 
-/// The names of a disk.
+/// The namespace of a disk.
 #[derive(Default, Debug)]
 pub(super) struct Names {
     now: Tree,
@@ -121,12 +121,12 @@ impl Names {
         self.now.has_directory(path)
     }
 
-    /// What the names stand for, as the operating system shows them.
+    /// The inodes that currently have a name.
     pub(super) fn files(&self) -> impl Iterator<Item = Inode> {
         self.now.files.values().copied()
     }
 
-    /// The entries of a directory in name order; `size` tells a file's.
+    /// The entries of a directory in name order. `size` returns a file's size.
     pub(super) fn list(&self, directory: &str, size: impl Fn(Inode) -> u64) -> Vec<Entry> {
         let child = |path: &Path| {
             (parent(path) == directory && is_below(path, directory))
@@ -146,7 +146,7 @@ impl Names {
         entries
     }
 
-    /// How many files a directory has.
+    /// The number of files in a directory.
     pub(super) fn count(&self, directory: &str) -> u64 {
         let below = self.now.files.range(Path::from(directory)..).take_while(|(path, _)| path.starts_with(directory));
         below.filter(|(path, _)| parent(path) == directory).count() as u64
@@ -169,7 +169,7 @@ impl Names {
         }
     }
 
-    /// Removes a directory: its files one by one, each durable or not by itself, then the directory.
+    /// Removes a directory's files and then the directory. Each removal becomes durable independently.
     pub(super) fn remove_directory(&mut self, path: &str) {
         let files: Vec<_> =
             self.now.files.iter().filter(|(name, _)| is_below(name, path)).map(|(n, i)| (n.clone(), *i)).collect();
@@ -179,17 +179,17 @@ impl Names {
         self.change(Change::RemoveDirectory { path: path.into() });
     }
 
-    /// Makes a directory and those above it, durably.
+    /// Durably creates a directory and its ancestors.
     pub(super) fn create_directory(&mut self, path: &str) {
-        for directory in with_those_above(path) {
+        for directory in with_ancestors(path) {
             self.make_directory(directory);
             self.sync_directory(parent(directory));
         }
     }
 
-    /// Begins to make a directory and those above it: so many are made, and the last of these is not synced.
+    /// An interrupted `create_directory`: creates the first `made` components, and does not sync the last of them.
     pub(super) fn begin_directory(&mut self, path: &str, made: usize) {
-        let mut directories = with_those_above(path).take(made).peekable();
+        let mut directories = with_ancestors(path).take(made).peekable();
         while let Some(directory) = directories.next() {
             self.make_directory(directory);
             if directories.peek().is_some() {
@@ -217,7 +217,7 @@ impl Names {
         }
     }
 
-    /// What is left when the power goes.
+    /// Simulates a power loss.
     pub(super) fn power_loss(&mut self, rng: &mut Rng) {
         let survival = Survival::draw(rng);
         let changes = std::mem::take(&mut self.pending);
@@ -233,11 +233,11 @@ impl Names {
                 self.durable.apply(change);
             }
         }
-        self.durable.forget_what_cannot_be_reached();
+        self.durable.drop_unreachable();
         self.now = self.durable.clone();
     }
 
-    /// Every file that some name, present or possible after a power loss, stands for.
+    /// The inodes that have a name now, or may have one after a power loss.
     pub(super) fn reachable(&self) -> BTreeSet<Inode> {
         let pending = self.pending.iter().filter_map(|change| match change {
             Change::Link { inode, .. } | Change::Unlink { inode, .. } | Change::Rename { inode, .. } => Some(*inode),

@@ -1,4 +1,4 @@
-//! How long the disk takes. Drawn once a seed: fast devices, slow ones, and those that stall now and then.
+//! Disk latencies, drawn once per seed: fast devices, slow ones, and those that stall occasionally.
 
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::journal::JournalWrite;
@@ -6,7 +6,7 @@ use lockgate_storage::journal::JournalWrite;
 use crate::rng::Rng;
 use crate::time::{MS, Time, US};
 
-/// Above this nothing takes on a disk that is not slow for a while; bounds of the liveness phase build on it.
+/// The maximum latency outside a slowdown. The liveness time limits depend on it.
 pub const SLOWEST: Time = 800 * MS;
 
 /// The latencies of a disk.
@@ -19,7 +19,7 @@ pub struct DiskSpeed {
 }
 
 impl DiskSpeed {
-    /// A disk of some kind.
+    /// Draws a random device.
     pub fn draw(rng: &mut Rng) -> Self {
         Self {
             read: rng.magnitude(20 * US..=4 * MS),

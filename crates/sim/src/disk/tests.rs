@@ -19,7 +19,7 @@ fn read(disk: &SimDisk, path: &str) -> Option<Bytes> {
 }
 
 #[test]
-fn what_was_synced_with_its_name_survives_a_power_loss() {
+fn a_synced_file_in_a_synced_directory_survives_a_power_loss() {
     for seed in 0..50 {
         let disk = disk(seed);
         disk.create_directory("a/b").unwrap();
@@ -35,7 +35,7 @@ fn what_was_synced_with_its_name_survives_a_power_loss() {
 }
 
 #[test]
-fn the_death_of_the_process_loses_nothing_that_was_written() {
+fn a_process_crash_loses_no_written_data() {
     let disk = disk(1);
     disk.write("f", 0, &[bytes(1, 5000)]).unwrap();
     disk.crash();
@@ -64,7 +64,7 @@ fn unsynced_bytes_survive_wholly_partly_or_not_at_all() {
 }
 
 #[test]
-fn a_name_that_was_not_synced_may_be_lost_and_a_rename_happens_as_a_whole() {
+fn an_unsynced_rename_is_atomic_but_may_be_lost() {
     let (mut renamed, mut old) = (0, 0);
     for seed in 0..100 {
         let disk = disk(seed);
@@ -115,7 +115,7 @@ fn a_removed_directory_comes_back_at_most_until_its_parent_is_synced() {
 }
 
 #[test]
-fn a_directory_whose_making_was_cut_short_may_be_gone_with_the_power_until_it_is_made_again() {
+fn an_interrupted_directory_creation_is_not_durable_until_repeated() {
     let (mut made, mut lost) = (0, 0);
     for seed in 0..200 {
         let disk = disk(seed);
@@ -139,7 +139,7 @@ fn a_directory_whose_making_was_cut_short_may_be_gone_with_the_power_until_it_is
 }
 
 #[test]
-fn a_journals_directory_lasts_once_a_start_has_read_it_whoever_began_to_make_it() {
+fn recovery_makes_a_half_created_journal_directory_durable() {
     for seed in 0..200 {
         let disk = disk(seed);
         let identity = JournalIdentity { cluster: Uid([7; 16]), node: NodeId(1), shard: ShardId(0) };
@@ -175,7 +175,7 @@ fn a_cut_call_is_torn_and_nothing_follows_it() {
 }
 
 #[test]
-fn a_failing_write_says_so_once() {
+fn an_injected_write_error_occurs_once() {
     let disk = disk(5);
     disk.fail_next_write();
     assert_eq!(disk.write("f", 0, &[bytes(1, 4096)]).unwrap_err().errno, super::EIO);
@@ -183,7 +183,7 @@ fn a_failing_write_says_so_once() {
 }
 
 #[test]
-fn what_a_failed_sync_did_not_save_no_later_sync_saves_and_reads_show_it_until_the_power_goes() {
+fn pages_of_a_failed_sync_stay_readable_but_are_never_persisted() {
     let (mut lost, mut torn) = (0, 0);
     for seed in 0..100 {
         let disk = disk(seed);
@@ -197,7 +197,7 @@ fn what_a_failed_sync_did_not_save_no_later_sync_saves_and_reads_show_it_until_t
         disk.sync("f").unwrap();
         disk.power_loss();
         let left = read(&disk, "f").unwrap();
-        assert_eq!(left[4096..], bytes(2, 512), "what was written since is saved by the sync that succeeded");
+        assert_eq!(left[4096..], bytes(2, 512), "the successful sync persists later writes");
         let kept = left[..4096].iter().filter(|byte| **byte == 1).count();
         lost += usize::from(kept == 0);
         torn += usize::from((1..4096).contains(&kept));
@@ -206,7 +206,7 @@ fn what_a_failed_sync_did_not_save_no_later_sync_saves_and_reads_show_it_until_t
 }
 
 #[test]
-fn after_forgetting_reads_show_what_a_power_loss_would_leave() {
+fn dropping_the_page_cache_reveals_the_durable_contents() {
     for seed in 0..50 {
         let disk = disk(seed);
         disk.write("f", 0, &[bytes(1, 3000)]).unwrap();
@@ -221,8 +221,8 @@ fn after_forgetting_reads_show_what_a_power_loss_would_leave() {
         disk.write("f", 512, &[bytes(3, 512)]).unwrap();
         disk.forget_cached("f").unwrap();
         let shown = read(&disk, "f").unwrap();
-        assert_eq!(shown.len(), 5000, "the size is no page");
-        assert_eq!(shown[512..1024], bytes(3, 512), "what waits for a sync gets it");
+        assert_eq!(shown.len(), 5000, "the size is kept");
+        assert_eq!(shown[512..1024], bytes(3, 512), "pending writes are synced");
         disk.power_loss();
         let left = read(&disk, "f").unwrap();
         assert_eq!(shown[..left.len()], left);
@@ -231,7 +231,7 @@ fn after_forgetting_reads_show_what_a_power_loss_would_leave() {
 }
 
 #[test]
-fn names_whose_sync_failed_wait_for_the_next_one_or_the_file_system_takes_no_change_until_the_machine_starts_again() {
+fn a_failed_directory_sync_is_retriable_or_makes_the_file_system_read_only() {
     let (mut waiting, mut stopped) = (0, 0);
     for seed in 0..50 {
         let disk = disk(seed);
@@ -258,7 +258,7 @@ fn names_whose_sync_failed_wait_for_the_next_one_or_the_file_system_takes_no_cha
 }
 
 #[test]
-fn a_full_disk_takes_what_there_is_room_for_and_what_needs_none() {
+fn a_full_disk_accepts_partial_writes_and_overwrites() {
     let disk = disk(1);
     disk.write("f", 0, &[bytes(1, 1000)]).unwrap();
     disk.fill(600);
@@ -273,12 +273,12 @@ fn a_full_disk_takes_what_there_is_room_for_and_what_needs_none() {
     assert!(disk.write("g", 600, &[bytes(1, 1)]).unwrap_err().is_full());
     disk.crash();
     assert!(disk.write("g", 600, &[bytes(1, 1)]).unwrap_err().is_full(), "it is full for the next process too");
-    disk.make_room();
+    disk.free_space();
     disk.write("g", 600, &[bytes(1, 4096)]).unwrap();
 }
 
 #[test]
-fn missing_things_are_said_to_be_missing() {
+fn missing_paths_report_enoent() {
     let disk = disk(1);
     assert!(disk.read("f", 0, 1).unwrap_err().is_missing());
     assert!(disk.write("d/f", 0, &[]).unwrap_err().is_missing());

@@ -14,7 +14,7 @@ pub enum CacheCall {
     },
     /// Stores a value if the key still has the version of the expected value, or is still missing.
     CompareAndSet {
-        /// What the client last saw.
+        /// The value that the client last saw.
         expected: Option<i64>,
         /// The new value.
         value: i64,

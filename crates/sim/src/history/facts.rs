@@ -1,40 +1,40 @@
-//! What is known of topics and of the node's life, kept beside the history for all invariants alike.
+//! Facts about topics and the node's life cycle, derived from the history and shared by all invariants.
 
 use std::collections::BTreeMap;
 
 use lockgate_engine::shard_of;
 use lockgate_wire::{PartitionId, ShardId, TopicId};
 
-use super::{Event, Life, What};
+use super::{Event, Incarnation, Observation};
 use crate::time::Time;
 
-/// What to expect of a topic.
+/// The properties of a topic that affect its guarantees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TopicFacts {
-    /// Its partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// With `fsync = interval`: how long a power loss may reach back.
+    /// With `fsync = interval`: the window of writes that a power loss may discard.
     pub interval: Option<Time>,
-    /// Retention may take away what is old.
+    /// Old records may be deleted.
     pub trims: bool,
-    /// It takes only what is older than this.
-    pub keeps_ms: Option<i64>,
-    /// Somebody deletes from its beginning, and nothing else does.
+    /// Retention deletes only records older than this.
+    pub retention_ms: Option<i64>,
+    /// Records are deleted by purges, and only by purges.
     pub purged: bool,
-    /// Each of several replicas takes away what is old by itself: another leader may have more of it.
-    pub expires_apart: bool,
+    /// Each replica applies retention independently, so another leader may have an earlier log start.
+    pub expires_per_replica: bool,
 }
 
-/// The run as every invariant sees it.
+/// The shared state of all invariants.
 #[derive(Default, Debug)]
 pub struct Facts {
     topics: BTreeMap<TopicId, (TopicFacts, bool)>,
     power_losses: Vec<Time>,
     journal_stops: Vec<JournalStop>,
-    /// Processes that were killed, and when.
+    /// The time and process number of each kill.
     kills: Vec<(Time, u32)>,
     recoveries: Vec<Time>,
-    /// Times in which the disk was slow, in their order.
+    /// The periods in which the disk was slow, in order.
     slow: Vec<(Time, Time)>,
 }
 
@@ -48,53 +48,53 @@ struct JournalStop {
 }
 
 impl Facts {
-    /// Takes note of an event, before the invariants see it.
+    /// Updates the facts with an event, before the invariants see it.
     pub fn observe(&mut self, event: &Event) {
-        match &event.what {
-            What::TopicMade { topic, facts } => drop(self.topics.insert(*topic, (*facts, false))),
-            What::TopicDoomed { topic } => {
-                if let Some((_, is_doomed)) = self.topics.get_mut(topic) {
-                    *is_doomed = true;
+        match &event.observation {
+            Observation::TopicCreated { topic, facts } => drop(self.topics.insert(*topic, (*facts, false))),
+            Observation::TopicDeleting { topic } => {
+                if let Some((_, is_deleting)) = self.topics.get_mut(topic) {
+                    *is_deleting = true;
                 }
             }
-            What::PowerLost => self.power_losses.push(event.at),
-            What::JournalStopped { shard, shards } => {
-                let (at, process, shard, shards) = (event.at, event.life.process, *shard, *shards);
+            Observation::PowerLost => self.power_losses.push(event.at),
+            Observation::JournalStopped { shard, shards } => {
+                let (at, process, shard, shards) = (event.at, event.incarnation.process, *shard, *shards);
                 self.journal_stops.push(JournalStop { at, process, shard, shards });
             }
-            What::Crashed => self.kills.push((event.at, event.life.process)),
-            What::Recovered => self.recoveries.push(event.at),
-            What::DiskIsSlow { until } => self.slow.push((event.at, *until)),
+            Observation::Crashed => self.kills.push((event.at, event.incarnation.process)),
+            Observation::Recovered => self.recoveries.push(event.at),
+            Observation::DiskIsSlow { until } => self.slow.push((event.at, *until)),
             _ => {}
         }
     }
 
-    /// What to expect of a topic; of one that nobody announced, the most.
+    /// A topic's properties. An unannounced topic gets the strictest guarantees.
     pub fn topic(&self, topic: TopicId) -> TopicFacts {
         let most = TopicFacts {
             partitions: 1,
             interval: None,
             trims: false,
-            keeps_ms: None,
+            retention_ms: None,
             purged: false,
-            expires_apart: false,
+            expires_per_replica: false,
         };
         self.topics.get(&topic).map_or(most, |(facts, _)| *facts)
     }
 
-    /// Whether somebody asked for the topic's deletion.
-    pub fn is_doomed(&self, topic: TopicId) -> bool {
-        self.topics.get(&topic).is_some_and(|(_, is_doomed)| *is_doomed)
+    /// Whether the topic's deletion was requested.
+    pub fn is_deleting(&self, topic: TopicId) -> bool {
+        self.topics.get(&topic).is_some_and(|(_, is_deleting)| *is_deleting)
     }
 
-    /// Within one era of a partition nothing that was seen is taken back. A topic that syncs later begins a new one with
-    /// every power loss.
-    pub fn era(&self, partition: PartitionId, life: Life) -> u32 {
-        self.topic(partition.topic).interval.map_or(0, |_| life.power)
+    /// Within one era of a partition, observed data is never rolled back. For a topic with interval sync, every power
+    /// loss starts a new era.
+    pub fn era(&self, partition: PartitionId, incarnation: Incarnation) -> u32 {
+        self.topic(partition.topic).interval.map_or(0, |_| incarnation.power_losses)
     }
 
-    /// When something is done at the latest that was begun then and takes at most so long on a disk that is not slow: the
-    /// time in which the disk was slow does not count.
+    /// The deadline of an operation that starts at `begun` and takes at most `takes_max` on a normal disk. Time during
+    /// which the disk was slow does not count.
     pub fn done_by(&self, begun: Time, takes_max: Time) -> Time {
         let mut due = begun + takes_max;
         for (from, until) in self.slow.iter().filter(|(_, until)| *until > begun) {
@@ -105,20 +105,21 @@ impl Facts {
         due
     }
 
-    /// When what this process wrote to the buffered journal, and should have synced by `due`, is durable: then, or if the
-    /// journal failed or the process was killed before, once a start has recovered it.
-    pub fn durable_at(&self, partition: PartitionId, life: Life, due: Time) -> Time {
+    /// When this process's writes to the buffered journal become durable. That is at `due`, unless the journal failed
+    /// or the process was killed earlier: then it is when a start recovers the journal.
+    pub fn durable_at(&self, partition: PartitionId, incarnation: Incarnation, due: Time) -> Time {
         let concerns = |stop: &&JournalStop| {
-            stop.process == life.process && stop.at < due && shard_of(partition, stop.shards) == stop.shard
+            stop.process == incarnation.process && stop.at < due && shard_of(partition, stop.shards) == stop.shard
         };
         let stops = self.journal_stops.iter().filter(concerns).map(|stop| stop.at);
-        let kills = self.kills.iter().filter(|(at, process)| *process == life.process && *at < due).map(|(at, _)| *at);
+        let kills =
+            self.kills.iter().filter(|(at, process)| *process == incarnation.process && *at < due).map(|(at, _)| *at);
         let Some(ended) = stops.chain(kills).min() else { return due };
         self.recoveries.iter().copied().find(|recovered| *recovered > ended).unwrap_or(Time::MAX)
     }
 
-    /// The first power loss that a process with this many before it was hit by.
-    pub fn power_loss_after(&self, life: Life) -> Option<Time> {
-        self.power_losses.get(life.power as usize).copied()
+    /// The time of the first power loss after this incarnation started.
+    pub fn power_loss_after(&self, incarnation: Incarnation) -> Option<Time> {
+        self.power_losses.get(incarnation.power_losses as usize).copied()
     }
 }

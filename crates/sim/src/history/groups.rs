@@ -32,7 +32,7 @@ impl WorkGroup {
     }
 }
 
-/// What a producer put into a message.
+/// The attributes that a producer gave a message.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Job {
     /// The partition that it was sent to.
@@ -56,7 +56,7 @@ pub struct Lease {
     pub group: WorkGroup,
     /// The message.
     pub message: MessageNo,
-    /// Tags order the deliveries of a partition and group, whatever order they arrive in.
+    /// Tags order the deliveries of a partition and group, regardless of their arrival order.
     pub tag: u64,
 }
 
@@ -72,12 +72,12 @@ impl Lease {
     }
 }
 
-/// What a worker does with a lease.
+/// A worker's action on a lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Action {
     /// Acknowledges it.
     Ack,
-    /// Rejects it for good.
+    /// Rejects it permanently.
     Fail,
     /// Returns it without a failure.
     Requeue,
@@ -105,7 +105,7 @@ pub struct DeadLetter {
     pub reason: String,
 }
 
-/// What the producers, workers and the auditor of the queue saw.
+/// An observation of the queue's producers, workers or auditor.
 #[derive(Clone, Debug)]
 pub enum WorkEvent {
     /// A message was sent. It is never sent again.
@@ -141,14 +141,14 @@ pub enum WorkEvent {
     Requested {
         /// The lease.
         lease: Lease,
-        /// What was requested.
+        /// The requested action.
         action: Action,
     },
     /// Its outcome is known.
     Responded {
         /// The lease.
         lease: Lease,
-        /// What was requested.
+        /// The requested action.
         action: Action,
         /// When the request was sent.
         sent_at: Time,
@@ -159,7 +159,7 @@ pub enum WorkEvent {
     Drained(Vec<DeadLetter>),
 }
 
-/// What the members of the consumer group saw.
+/// An observation of a consumer group member.
 #[derive(Clone, Debug)]
 pub enum GroupEvent {
     /// A heartbeat response assigned partitions.
@@ -209,7 +209,7 @@ pub enum GroupEvent {
     },
 }
 
-/// What a member of the classic group was told.
+/// A response to a member of the classic group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClassicEvent {
     /// A sync succeeded.

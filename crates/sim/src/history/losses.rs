@@ -1,10 +1,10 @@
-//! What a disaster recovery may have lost, and which events of the history hold in spite of it.
+//! The data that a disaster recovery may have lost, and the history events that must hold nevertheless.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::PartitionId;
 
-use super::{Event, SettingsEvent, TopicEvent, What};
+use super::{Event, Observation, SettingsEvent, TopicEvent};
 use crate::time::Time;
 
 /// The recoveries of a run.
@@ -42,7 +42,7 @@ impl Losses {
         self.partitions.get(&partition) == Some(&None)
     }
 
-    /// What must still hold of an event from before the recovery.
+    /// The parts of an event from before the recovery that must still hold.
     pub fn surviving(&self, event: &Event) -> Vec<Event> {
         let lost_from = |partition: &PartitionId| self.partitions.get(partition).map(|from| from.unwrap_or(u64::MAX));
         if let (Some(partition), claims) = event.claims()
@@ -50,70 +50,24 @@ impl Losses {
         {
             // A record that was read is as much a promise as one that was acknowledged.
             let kept = claims.iter().filter(|placed| placed.end() <= from);
-            let promise = |placed| What::Acknowledged { placed, partition, duplicate: false };
-            return kept.map(|placed| Event { what: promise(*placed), ..*event }).collect();
+            let promise = |placed| Observation::Acknowledged { placed, partition, duplicate: false };
+            return kept.map(|placed| Event { observation: promise(*placed), ..*event }).collect();
         }
-        let holds = match &event.what {
-            What::Opened { partition, .. } | What::Bounds { partition, .. } | What::Purged { partition, .. } => {
-                lost_from(partition).is_none()
-            }
-            What::Stamped { partition, offset, .. } => lost_from(partition).is_none_or(|from| *offset < from),
-            What::Topic { what: TopicEvent::Done { .. } | TopicEvent::Seen { .. }, .. } => {
+        let holds = match &event.observation {
+            Observation::Opened { partition, .. }
+            | Observation::Bounds { partition, .. }
+            | Observation::Purged { partition, .. } => lost_from(partition).is_none(),
+            Observation::Stamped { partition, offset, .. } => lost_from(partition).is_none_or(|from| *offset < from),
+            Observation::Topic { observation: TopicEvent::Done { .. } | TopicEvent::Seen { .. }, .. } => {
                 self.catalog.is_none_or(|(_, superseded)| event.at < superseded)
             }
-            What::Settings(SettingsEvent::Changed { version, .. } | SettingsEvent::Seen { version, .. }) => {
+            Observation::Settings(SettingsEvent::Changed { version, .. } | SettingsEvent::Seen { version, .. }) => {
                 self.catalog.is_none_or(|(recovered, _)| *version <= recovered)
             }
             // Their clients are gone, and nothing reads this state again.
-            What::Cursor { .. } | What::Work(_) | What::Group(_) | What::Cache(_) => false,
+            Observation::Cursor { .. } | Observation::Work(_) | Observation::Group(_) | Observation::Cache(_) => false,
             _ => true,
         };
         if holds { vec![event.clone()] } else { Vec::new() }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::history::{Life, Placed};
-    use crate::invariants::Judge;
-
-    /// Whether it is acceptable that only the first `left` of three acknowledged records are in partition 0.
-    fn accepts(losses: &Losses, left: u32) -> bool {
-        let (partition, mut judge) = (PartitionId::default(), Judge::default());
-        let event = |what| Event { at: 1, client: 1, life: Life::default(), what };
-        let placed = |batch: u32| Placed { offset: batch.into(), records: 1, batch };
-        for batch in 0..3 {
-            let sent = What::Sent { batch, partition, chain: 1, version: 0 };
-            let acknowledged = What::Acknowledged { placed: placed(batch), partition, duplicate: false };
-            let events = [sent, acknowledged].map(event);
-            events.iter().flat_map(|event| losses.surviving(event)).for_each(|event| judge.observe(&event));
-        }
-        let batches = (0..left).map(placed).collect();
-        judge.observe(&event(What::Audited { partition, earliest: 0, high_watermark: left.into(), batches }));
-        judge.finish(2);
-        judge.violation().is_none()
-    }
-
-    #[test]
-    fn records_may_be_lost_only_in_a_recovered_partition_and_from_the_reported_offset() {
-        let (mut losses, partition) = (Losses::default(), PartitionId::default());
-        losses.reported(partition, 2);
-        assert!(accepts(&losses, 3) && !accepts(&losses, 2));
-        losses.partition_recovered(partition);
-        assert!(!accepts(&losses, 2));
-        losses.reported(partition, 2);
-        assert!(accepts(&losses, 2) && !accepts(&losses, 1));
-    }
-
-    #[test]
-    fn only_catalog_changes_after_the_recovered_version_may_be_lost() {
-        let mut losses = Losses::default();
-        losses.catalog_recovered(7, 100);
-        let holds = |at, what| !losses.surviving(&Event { at, client: 1, life: Life::default(), what }).is_empty();
-        let changed = |version| What::Settings(SettingsEvent::Changed { from: 0, version, value: 1 });
-        assert!(holds(200, changed(7)) && !holds(200, changed(8)));
-        let done = || What::Topic { name: "orders".into(), what: TopicEvent::Done { operation: 1, topic: None } };
-        assert!(holds(99, done()) && !holds(100, done()));
     }
 }

@@ -1,6 +1,6 @@
-//! What the oracles saw, as a list of events in the order in which they saw it. The invariants know nothing else.
+//! The history: the oracles' observations in order. It is the only input of the history invariants.
 //!
-//! An answer that never came leaves its request *unknown*: never failed, never done.
+//! A request without a response has an *unknown* outcome: it counts as neither failed nor applied.
 
 mod cache;
 mod facts;
@@ -21,118 +21,119 @@ pub use losses::Losses;
 
 /// An oracle client of the run.
 pub type ClientNo = u32;
-/// A batch that some oracle made; its values exist nowhere else.
+/// A batch that an oracle created. Its values are unique in the run.
 pub type BatchNo = u32;
-/// One read from a position on: a subscription, or a chain of fetches.
+/// One sequential read from a start position: a subscription, or a chain of fetches.
 pub type ReaderNo = u32;
 /// An operation on a cursor or on a topic.
 pub type OperationNo = u32;
 
-/// How far apart the numbers are of processes of one of several nodes.
+/// The stride between the process numbers of one cluster node.
 const PROCESSES_APART: u32 = 100;
 
-/// Which process of the node an event is about: that of the connection on which it was seen.
+/// The broker process that an event concerns: the one at the other end of the observing connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Life {
-    /// Processes before it.
+pub struct Incarnation {
+    /// The process number.
     pub process: u32,
-    /// Power losses before it.
-    pub power: u32,
+    /// The number of power losses before it started.
+    pub power_losses: u32,
 }
 
-impl Life {
-    /// That of a process of one of several nodes. No two of them have the same number: the third one of node 2 is process 302.
+impl Incarnation {
+    /// The incarnation of a cluster node's process. Numbers are unique across nodes: the third process of node 2 is
+    /// 302.
     pub fn of_node(node: NodeId, process: u32) -> Self {
-        Self { process: PROCESSES_APART * process + node.0, power: 0 }
+        Self { process: PROCESSES_APART * process + node.0, power_losses: 0 }
     }
 
-    /// The node of such a process.
+    /// The node of a cluster process.
     pub fn node(self) -> NodeId {
         NodeId(self.process % PROCESSES_APART)
     }
 }
 
-/// Something an oracle saw or did.
+/// An observation or action of an oracle.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// When.
+    /// The simulated time.
     pub at: Time,
-    /// Which oracle; [`WORLD`] for what happened to the node.
+    /// The oracle, or [`WORLD`] for events of the node.
     pub client: ClientNo,
     /// The process it concerns.
-    pub life: Life,
-    /// What.
-    pub what: What,
+    pub incarnation: Incarnation,
+    /// The observation.
+    pub observation: Observation,
 }
 
-/// Set in the chains of what the library sends under a key: one of each producer and key.
+/// Marks the chains of keyed records from the client library. There is one chain per producer and key.
 pub const KEYED_CHAIN: u64 = 1 << 61;
 
-/// The client number of events that the world itself reports.
+/// The client number of events that the simulator itself reports.
 pub const WORLD: ClientNo = u32::MAX;
 
-/// A batch in its place.
+/// A batch and its position in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Placed {
+pub struct PlacedBatch {
     /// Offset of its first record.
     pub offset: u64,
-    /// Its records.
+    /// The number of records.
     pub records: u32,
-    /// Which batch.
+    /// The batch.
     pub batch: BatchNo,
 }
 
-impl Placed {
+impl PlacedBatch {
     /// The offset after its last record.
     pub fn end(&self) -> u64 {
         self.offset + u64::from(self.records)
     }
 }
 
-/// A batch as a node has it on its disk.
+/// A batch as stored on a node's disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredBatch {
     /// Offset of its first record.
     pub offset: u64,
-    /// Its records.
+    /// The number of records.
     pub records: u32,
-    /// The entry that brought it.
+    /// The index of the Raft entry that contained it.
     pub index: LogIndex,
     /// That entry's term.
     pub term: Term,
     /// A hash of its bytes.
-    pub print: u64,
+    pub digest: u64,
 }
 
-/// Where a reader wanted to begin.
+/// A reader's requested start position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Start {
     /// At the first retained record.
     Earliest,
     /// At the high watermark.
     Latest,
-    /// Here.
+    /// At this offset.
     Offset(u64),
     /// At the first record of this time or later.
     Time(i64),
-    /// So many before the high watermark.
+    /// This many records before the high watermark.
     Last(u64),
-    /// At a cursor that stands here or later.
+    /// At a cursor whose position is at least this.
     Cursor(u64),
 }
 
 /// The kinds of events.
 #[derive(Clone, Debug)]
-pub enum What {
+pub enum Observation {
     /// A topic exists.
-    TopicMade {
+    TopicCreated {
         /// Its id.
         topic: TopicId,
-        /// What to expect of it.
+        /// Its properties.
         facts: TopicFacts,
     },
-    /// Somebody asked for the topic's deletion: from here on nothing of it is promised.
-    TopicDoomed {
+    /// The topic's deletion was requested, which ends all guarantees for it.
+    TopicDeleting {
         /// Its id.
         topic: TopicId,
     },
@@ -140,132 +141,132 @@ pub enum What {
     Sent {
         /// The batch.
         batch: BatchNo,
-        /// Where to.
+        /// The target partition.
         partition: PartitionId,
         /// Batches of one chain to one partition keep their order: an idempotent producer, or a plain connection.
         chain: u64,
-        /// The partitioning version that it was sent under; 0 if that is not known.
+        /// The partitioning version that it was sent under; 0 if unknown.
         version: u32,
     },
-    /// A topic was given partitions.
-    Grown {
-        /// Which.
+    /// Partitions were added to a topic.
+    Expanded {
+        /// The topic.
         topic: TopicId,
-        /// The partitioning version that began.
+        /// The new partitioning version.
         version: u32,
-        /// For each partition that there was: where it began.
+        /// The offset at which that version starts in each existing partition.
         fences: Vec<u64>,
     },
-    /// It was acknowledged.
+    /// A batch was acknowledged.
     Acknowledged {
-        /// The batch and the place that the answer gave it.
-        placed: Placed,
-        /// Where.
+        /// The batch, at the offset given in the response.
+        placed: PlacedBatch,
+        /// The partition.
         partition: PartitionId,
-        /// The answer called it one that had been appended before.
+        /// The response marked it as a duplicate.
         duplicate: bool,
     },
-    /// The answer named the time at which it was appended.
+    /// The response reported a batch's append time.
     Stamped {
-        /// Where.
+        /// The partition.
         partition: PartitionId,
         /// The offset of its first record.
         offset: u64,
-        /// The time.
+        /// The append time.
         append_time_ms: i64,
     },
-    /// An attempt was refused: by the answer it was not applied and will not be.
+    /// An attempt was rejected definitively: it was not applied and never will be.
     Refused {
         /// The batch.
         batch: BatchNo,
-        /// The answer.
+        /// The error.
         kind: ErrorKind,
     },
     /// A reader got its start position.
     Opened {
         /// The reader.
         reader: ReaderNo,
-        /// What it reads.
+        /// The partition.
         partition: PartitionId,
-        /// What it asked for.
+        /// The requested position.
         start: Start,
-        /// Where it begins.
+        /// The resolved offset.
         next: u64,
         /// First retained offset.
         earliest: u64,
-        /// End of what can be read.
+        /// End of the readable records.
         high_watermark: u64,
     },
     /// A reader got batches.
     Read {
         /// The reader.
         reader: ReaderNo,
-        /// What it reads.
+        /// The partition.
         partition: PartitionId,
-        /// In the order given.
-        batches: Vec<Placed>,
-        /// Where it goes on.
+        /// The batches, in delivery order.
+        batches: Vec<PlacedBatch>,
+        /// The next offset to read.
         next: u64,
-        /// End of what can be read.
+        /// End of the readable records.
         high_watermark: u64,
     },
-    /// A reader with a filter got batches, and went over others.
+    /// A reader with a filter received some batches and skipped others.
     ReadFiltered {
         /// The reader.
         reader: ReaderNo,
-        /// What it reads.
+        /// The partition.
         partition: PartitionId,
-        /// Where it stood.
+        /// The reader's previous position.
         from: u64,
-        /// Where it goes on.
+        /// The next offset to read.
         next: u64,
-        /// Batches with so many records fit, and no others.
-        least_records: u32,
-        /// In the order given.
-        batches: Vec<Placed>,
-        /// End of what can be read.
+        /// The filter matches exactly the batches with at least this many records.
+        min_records: u32,
+        /// The batches, in delivery order.
+        batches: Vec<PlacedBatch>,
+        /// End of the readable records.
         high_watermark: u64,
     },
-    /// An answer told a partition's bounds.
+    /// A response reported a partition's offset range.
     Bounds {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
-        /// When the question was asked.
-        asked: Time,
+        /// When the request was sent.
+        sent_at: Time,
         /// First retained offset.
         earliest: u64,
-        /// End of what can be read.
+        /// End of the readable records.
         high_watermark: u64,
     },
-    /// Somebody wants a partition's records below this offset to be deleted.
+    /// A purge was requested.
     Purging {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
-        /// The offset.
+        /// Records below this offset are to be deleted.
         before: u64,
     },
-    /// They are, for good.
+    /// A purge is durable.
     Purged {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
-        /// Where it begins now.
+        /// The new log start offset.
         earliest: u64,
     },
-    /// Something about a cursor.
+    /// An event of a cursor.
     Cursor {
-        /// Which cursor, of all of the run.
+        /// The cursor's number, unique in the run.
         cursor: u32,
-        /// What.
-        what: CursorEvent,
+        /// The event.
+        observation: CursorEvent,
     },
-    /// Something about a topic name.
+    /// An event of a topic name.
     Topic {
-        /// The name; its owner alone changes it.
+        /// The name. Only its owning oracle changes the topic.
         name: String,
-        /// What.
-        what: TopicEvent,
+        /// The event.
+        observation: TopicEvent,
     },
-    /// Something about the settings of the cluster.
+    /// An event of the cluster settings.
     Settings(SettingsEvent),
     /// An event of a tenant's signing keys.
     Keys(KeyEvent),
@@ -277,32 +278,32 @@ pub enum What {
     Work(WorkEvent),
     /// An event of the consumer group.
     Group(GroupEvent),
-    /// A partition read from end to end after everything healed.
+    /// A partition was read completely after healing.
     Audited {
-        /// Which.
+        /// The partition.
         partition: PartitionId,
         /// First retained offset.
         earliest: u64,
-        /// End of what can be read.
+        /// End of the readable records.
         high_watermark: u64,
-        /// All of it.
-        batches: Vec<Placed>,
+        /// All of its batches.
+        batches: Vec<PlacedBatch>,
     },
-    /// The process of the node ended without being asked.
+    /// The node's process crashed.
     Crashed,
-    /// The machine lost its power.
+    /// The machine lost power.
     PowerLost,
-    /// A shard's buffered journal failed: until a start has recovered it, nothing more of it becomes durable.
+    /// A shard's buffered journal failed. Nothing more in it becomes durable until a start recovers it.
     JournalStopped {
         /// The shard.
         shard: ShardId,
-        /// Of so many.
+        /// The node's shard count.
         shards: u16,
     },
-    /// A process took the wall clock as it is: it began, or the clock jumped before it had looked at it everywhere. One of a
-    /// cluster may do so after every jump, for a partition that it comes to lead.
-    ClockTaken {
-        /// What it showed.
+    /// A process adopted the wall clock without slewing: it started, or the clock jumped before all its partitions had
+    /// read it. A cluster node may do so after any jump, for a partition whose leader it becomes.
+    ClockAdopted {
+        /// The clock's reading.
         wall_ms: i64,
     },
     /// From now on, no wall clock is further ahead of the true time than this.
@@ -310,15 +311,15 @@ pub enum What {
         /// Negative if all are behind.
         ms: i64,
     },
-    /// The disk is slow until then, and may finish nothing before.
+    /// The disk is slow, and may complete nothing until the slowdown ends.
     DiskIsSlow {
-        /// When that is over.
+        /// The end of the slowdown.
         until: Time,
     },
-    /// A process has recovered its journals: all that is in them is durable now.
+    /// A process has recovered its journals, so all of their contents are durable.
     Recovered,
-    /// A node's disk has lost something: its replicas may begin anew from here on.
-    DiskHurt {
+    /// A node's disk has lost data, so its replicas may be rebuilt from now on.
+    DiskDamaged {
         /// The node.
         node: NodeId,
     },
@@ -334,132 +335,132 @@ pub enum What {
         /// The gateway.
         node: NodeId,
     },
-    /// A node says that it leads a partition, or the catalog, which is topic 0.
+    /// A node claims to lead a partition, or the catalog, which is topic 0.
     Leads {
-        /// What it leads.
+        /// The partition.
         partition: PartitionId,
-        /// In this term.
+        /// The term.
         term: Term,
         /// The node.
         node: NodeId,
     },
-    /// A replica says that it votes for one that stands for election, maybe for itself.
+    /// A replica votes for a candidate, possibly itself.
     Votes {
-        /// Their group.
+        /// The Raft group.
         group: GroupId,
-        /// Who votes.
+        /// The voter.
         voter: ReplicaId,
-        /// In this term.
+        /// The term.
         term: Term,
-        /// For whom.
+        /// The candidate.
         candidate: ReplicaId,
     },
     /// A node has this version of the catalog.
     Viewed {
         /// The version.
         version: u64,
-        /// A hash of all that is in it.
-        print: u64,
+        /// A hash of its contents.
+        digest: u64,
     },
-    /// What a node's disk has of a partition in the end, after an orderly stop.
+    /// A partition on a node's disk after the final graceful shutdown.
     Stored {
         /// The node.
         node: NodeId,
         /// The partition.
         partition: PartitionId,
-        /// All of its log.
+        /// Its whole log.
         batches: Vec<StoredBatch>,
-        /// A hash of what replicas remember beside the log: producers with their last numbers, cursors, purges, fences.
+        /// A hash of the state machine: producer sequences, cursors, purges and fences.
         state: u64,
     },
-    /// An answer, a push or a state that no rule allows; the text says which.
+    /// A response, push or state that violates the protocol, with a description.
     Unexpected(String),
 }
 
-/// What happened to a cursor. One client at a time changes it.
+/// An event of a cursor. Only one client at a time changes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CursorEvent {
     /// A commit was sent; `None` is a deletion.
     Sent {
-        /// Which operation.
+        /// The operation.
         operation: OperationNo,
-        /// The partition, for its durability.
+        /// The partition, which determines the cursor's durability.
         partition: PartitionId,
         /// The new position.
         to: Option<u64>,
-        /// It may go back.
+        /// Whether the cursor may move backwards.
         force: bool,
     },
-    /// It is durable.
+    /// The operation is durable.
     Done {
-        /// Which operation.
+        /// The operation.
         operation: OperationNo,
     },
-    /// It was refused.
+    /// The operation was rejected.
     Refused {
-        /// Which operation.
+        /// The operation.
         operation: OperationNo,
-        /// For going back without force.
+        /// Whether the reason was a backward move without force.
         backwards: bool,
     },
-    /// A question that was asked then was answered now.
+    /// A read of the cursor returned.
     Seen {
-        /// When it was asked.
-        asked: Time,
-        /// The answer.
+        /// When the request was sent.
+        sent_at: Time,
+        /// The returned position.
         position: Option<u64>,
     },
 }
 
-/// What happened to a topic name. One client at a time changes it.
+/// An event of a topic name. Only one client at a time changes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TopicEvent {
     /// A change was sent.
     Sent {
-        /// Which operation.
+        /// The operation.
         operation: OperationNo,
-        /// The state that it leads to.
+        /// The resulting state.
         to: TopicState,
     },
-    /// It is durable.
+    /// The change is durable.
     Done {
-        /// Which operation.
+        /// The operation.
         operation: OperationNo,
-        /// The topic, as far as the answer told it.
+        /// The topic's id, if the response included it.
         topic: Option<TopicId>,
     },
-    /// It was refused.
+    /// The change was rejected.
     Refused {
-        /// Which operation.
+        /// The operation.
         operation: OperationNo,
     },
-    /// A question that was asked then was answered now.
+    /// A read of the topic returned.
     Seen {
-        /// When it was asked.
-        asked: Time,
-        /// The answer.
+        /// When the request was sent.
+        sent_at: Time,
+        /// The returned state.
         state: TopicState,
         /// The topic, if there is one.
         topic: Option<TopicId>,
     },
 }
 
-/// What happened to the setting that is varied. Several clients change it.
+/// An event of the setting under test. Several clients change it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SettingsEvent {
-    /// A change was answered.
+    /// A change was acknowledged.
     Changed {
-        /// The version that it named.
+        /// The version that it required.
         from: u64,
-        /// The one that it made.
+        /// The resulting version.
         version: u64,
         /// The new value.
         value: u64,
     },
-    /// A question that was asked then was answered now.
+    /// A read of the setting returned.
     Seen {
-        /// When it was asked.
-        asked: Time,
+        /// When the request was sent.
+        sent_at: Time,
         /// The version of the settings.
         version: u64,
         /// The value.
@@ -467,7 +468,7 @@ pub enum SettingsEvent {
     },
 }
 
-/// What the only client that rotates a tenant's signing keys was told.
+/// A response to the only client that rotates a tenant's signing keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum KeyEvent {
     /// A rotation was acknowledged.
@@ -479,26 +480,26 @@ pub enum KeyEvent {
     Listed(Vec<u64>),
 }
 
-/// A topic name's state as far as its owner varies it.
+/// The properties of a topic that its owning oracle changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum TopicState {
     /// No topic of that name.
     Absent,
     /// One with this `max_batch_bytes`.
     Present {
-        /// The setting that is varied.
+        /// The setting under test.
         max_batch_bytes: u32,
     },
 }
 
 impl Event {
-    /// The places of batches that this event claims.
-    pub fn claims(&self) -> (Option<PartitionId>, &[Placed]) {
-        match &self.what {
-            What::Acknowledged { placed, partition, .. } => (Some(*partition), std::slice::from_ref(placed)),
-            What::Read { partition, batches, .. }
-            | What::ReadFiltered { partition, batches, .. }
-            | What::Audited { partition, batches, .. } => (Some(*partition), batches),
+    /// The batch positions that this event asserts.
+    pub fn claims(&self) -> (Option<PartitionId>, &[PlacedBatch]) {
+        match &self.observation {
+            Observation::Acknowledged { placed, partition, .. } => (Some(*partition), std::slice::from_ref(placed)),
+            Observation::Read { partition, batches, .. }
+            | Observation::ReadFiltered { partition, batches, .. }
+            | Observation::Audited { partition, batches, .. } => (Some(*partition), batches),
             _ => (None, &[]),
         }
     }

@@ -1,11 +1,11 @@
-//! In a partition's log no append time is earlier than one before it, whatever the broker's wall clock does.
+//! Append times in a partition's log never decrease, regardless of the broker's wall clock.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::PartitionId;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, What};
+use crate::history::{Event, Facts, Observation};
 
 /// The append times by offset, for each partition and era.
 #[derive(Default)]
@@ -17,8 +17,8 @@ impl Invariant for AppendTimesNeverFall {
     }
 
     fn observe(&mut self, event: &Event, facts: &Facts) -> Verdict {
-        let What::Stamped { partition, offset, append_time_ms } = &event.what else { return Ok(()) };
-        let times = self.0.entry((*partition, facts.era(*partition, event.life))).or_default();
+        let Observation::Stamped { partition, offset, append_time_ms } = &event.observation else { return Ok(()) };
+        let times = self.0.entry((*partition, facts.era(*partition, event.incarnation))).or_default();
         let before = times.range(..offset).next_back().filter(|(_, time)| *time > append_time_ms);
         let same = times.get_key_value(offset).filter(|(_, time)| *time != append_time_ms);
         let after = times.range(offset..).next().filter(|(_, time)| *time < append_time_ms);
@@ -38,7 +38,7 @@ mod tests {
     use super::AppendTimesNeverFall;
 
     #[test]
-    fn times_that_stay_or_grow_with_the_offsets_are_fine_however_they_become_known() {
+    fn non_decreasing_times_pass_in_any_observation_order() {
         good::<AppendTimesNeverFall>([stamped(0, 5), stamped(7, 9), stamped(3, 5), stamped(7, 9)]);
     }
 
@@ -50,8 +50,13 @@ mod tests {
     }
 
     #[test]
-    fn a_power_loss_may_take_the_times_of_a_topic_that_syncs_later_with_it() {
-        good::<AppendTimesNeverFall>([weak_topic(), stamped(0, 5), power_lost(), in_power(1, stamped(0, 4))]);
-        bad::<AppendTimesNeverFall>([stamped(0, 5), power_lost(), in_power(1, stamped(0, 4))]);
+    fn a_power_loss_may_reset_times_only_with_interval_sync() {
+        good::<AppendTimesNeverFall>([
+            interval_sync_topic(),
+            stamped(0, 5),
+            power_lost(),
+            after_power_losses(1, stamped(0, 4)),
+        ]);
+        bad::<AppendTimesNeverFall>([stamped(0, 5), power_lost(), after_power_losses(1, stamped(0, 4))]);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Action, Event, Facts, MAX_ATTEMPTS, MessageNo, What, WorkEvent, WorkGroup};
+use crate::history::{Action, Event, Facts, MAX_ATTEMPTS, MessageNo, Observation, WorkEvent, WorkGroup};
 
 #[derive(Default)]
 pub(super) struct AttemptsNeverFall {
@@ -25,14 +25,16 @@ impl Invariant for AttemptsNeverFall {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        let (lease, delivery) = match event.what {
-            What::Work(WorkEvent::Delivered { lease, attempt, redelivered, .. }) => {
+        let (lease, delivery) = match event.observation {
+            Observation::Work(WorkEvent::Delivered { lease, attempt, redelivered, .. }) => {
                 if attempt == 0 || (lease.group == WorkGroup::Unordered && attempt > MAX_ATTEMPTS) {
                     return Err(format!("{lease:?} is attempt {attempt}"));
                 }
                 (lease, Some(Delivery { attempt, redelivered, was_retried: false }))
             }
-            What::Work(WorkEvent::Responded { lease, action: Action::Retry(_), applied: true, .. }) => (lease, None),
+            Observation::Work(WorkEvent::Responded { lease, action: Action::Retry(_), applied: true, .. }) => {
+                (lease, None)
+            }
             _ => return Ok(()),
         };
         let known = self.deliveries.entry(lease.subject()).or_default();

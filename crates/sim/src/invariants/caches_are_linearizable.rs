@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Invariant, Verdict};
-use crate::history::{CacheCall, CacheEvent, ClientNo, Event, Facts, What};
+use crate::history::{CacheCall, CacheEvent, ClientNo, Event, Facts, Observation};
 
 /// One explanation of a key's history.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 struct Order {
     value: Option<i64>,
     expires: bool,
-    /// The calls in flight that have taken effect, with what they must return.
+    /// The calls in flight that have taken effect, with the values that they must return.
     effective: BTreeMap<ClientNo, Option<i64>>,
 }
 
@@ -47,13 +47,14 @@ impl Invariant for CachesAreLinearizable {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        let What::Cache(what @ (CacheEvent::Invoked { key, .. } | CacheEvent::Returned { key, .. })) = event.what
+        let Observation::Cache(observation @ (CacheEvent::Invoked { key, .. } | CacheEvent::Returned { key, .. })) =
+            event.observation
         else {
             return Ok(());
         };
         let Key { in_flight, orders } =
             self.0.entry(key).or_insert_with(|| Key { in_flight: BTreeMap::new(), orders: [Order::default()].into() });
-        let returned = match what {
+        let returned = match observation {
             CacheEvent::Returned { value, .. } => value,
             CacheEvent::Invoked { call, .. } => {
                 in_flight.insert(event.client, call);
@@ -89,11 +90,11 @@ mod tests {
     use crate::invariants::testing::{bad, good, plain};
 
     fn invoked(client: ClientNo, call: CacheCall) -> Event {
-        Event { client, ..plain(What::Cache(CacheEvent::Invoked { key: 0, call })) }
+        Event { client, ..plain(Observation::Cache(CacheEvent::Invoked { key: 0, call })) }
     }
 
     fn returned(client: ClientNo, value: Option<i64>) -> Event {
-        Event { client, ..plain(What::Cache(CacheEvent::Returned { key: 0, value, version: 0 })) }
+        Event { client, ..plain(Observation::Cache(CacheEvent::Returned { key: 0, value, version: 0 })) }
     }
 
     /// Reads by one client while another's write is in flight.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, GroupEvent, What};
+use crate::history::{Event, Facts, GroupEvent, Observation};
 use crate::time::Time;
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ struct Commit {
 }
 
 impl CommitsAreDurable {
-    fn seen(&mut self, partition: u32, offset: Option<u64>, asked_at: Time) -> Verdict {
+    fn seen(&mut self, partition: u32, offset: Option<u64>, queried_at: Time) -> Verdict {
         // A commit without a response can take effect at any later time.
         let applied_by = match offset.map(|offset| self.commits.get_mut(&offset)) {
             None => 0,
@@ -34,7 +34,7 @@ impl CommitsAreDurable {
         let replaces = |commit: &Commit| {
             commit.partition == partition
                 && commit.sent_at > applied_by
-                && commit.confirmed_at.is_some_and(|at| at < asked_at)
+                && commit.confirmed_at.is_some_and(|at| at < queried_at)
         };
         match self.commits.iter().find(|(_, commit)| replaces(commit)) {
             Some((lost, _)) => Err(format!("partition {partition} is at {offset:?} after commit {lost} was confirmed")),
@@ -49,20 +49,20 @@ impl Invariant for CommitsAreDurable {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match event.what {
-            What::Group(GroupEvent::CommitSent { partition, offset, .. }) => {
+        match event.observation {
+            Observation::Group(GroupEvent::CommitSent { partition, offset, .. }) => {
                 let commit =
                     Commit { partition, sent_at: event.at, confirmed_at: None, is_rejected: false, was_seen: false };
                 self.commits.insert(offset, commit);
             }
-            What::Group(GroupEvent::CommitEnded { offset, applied }) => {
+            Observation::Group(GroupEvent::CommitEnded { offset, applied }) => {
                 let Some(commit) = self.commits.get_mut(&offset) else { return Ok(()) };
                 (commit.confirmed_at, commit.is_rejected) = (applied.then_some(event.at), !applied);
                 if commit.is_rejected && commit.was_seen {
                     return Err(format!("commit {offset} was applied and rejected"));
                 }
             }
-            What::Group(GroupEvent::OffsetSeen { partition, offset, sent_at }) => {
+            Observation::Group(GroupEvent::OffsetSeen { partition, offset, sent_at }) => {
                 return self.seen(partition, offset, sent_at);
             }
             _ => {}

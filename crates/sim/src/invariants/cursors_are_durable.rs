@@ -1,10 +1,10 @@
-//! A cursor stands where its last answered commit put it, or where one that is still unknown may have put it; it never
-//! goes back without force. A power loss may take commits only of a topic that syncs later.
+//! A cursor is at the position of its last acknowledged commit, or of a commit with an unknown outcome. It never moves
+//! backwards without force. A power loss may discard commits only in a topic with interval sync.
 
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{CursorEvent, Event, Facts, OperationNo, What};
+use crate::history::{CursorEvent, Event, Facts, Observation, OperationNo};
 use crate::time::Time;
 
 #[derive(Clone, Copy)]
@@ -12,28 +12,28 @@ struct Operation {
     number: OperationNo,
     to: Option<u64>,
     force: bool,
-    /// When its answer came.
+    /// When its response arrived.
     done: Option<Time>,
     era: u32,
 }
 
 impl Operation {
-    /// It can put a cursor lower than it stands.
+    /// Whether it can move the cursor backwards.
     fn lowers(&self) -> bool {
         self.force || self.to.is_none()
     }
 }
 
-/// The operations of one cursor that may still matter, in the order in which they were sent.
+/// The operations on one cursor that may still matter, in send order.
 #[derive(Default)]
 struct Cursor {
     operations: Vec<Operation>,
 }
 
 impl Cursor {
-    /// Where the cursor may stand for a question asked then.
-    fn possible(&self, asked: Time, era: u32) -> Vec<Option<u64>> {
-        let settled = self.operations.iter().rposition(|op| op.done.is_some_and(|done| done < asked));
+    /// The positions that a read sent at `sent_at` may return.
+    fn possible(&self, sent_at: Time, era: u32) -> Vec<Option<u64>> {
+        let settled = self.operations.iter().rposition(|op| op.done.is_some_and(|done| done < sent_at));
         let base = settled.map(|at| self.operations[at]);
         if base.is_some_and(|op| op.era < era) || (base.is_none() && era > 0) {
             return self.operations.iter().map(|op| op.to).chain([None]).collect();
@@ -46,7 +46,7 @@ impl Cursor {
         others.chain([position]).collect()
     }
 
-    /// An answer that shows an open operation's position proves that it is done.
+    /// A read that returns a pending operation's position proves that the operation was applied.
     fn settle(&mut self, at: Time, position: Option<u64>) {
         let settled = self.operations.iter().rposition(|op| op.done.is_some()).map_or(0, |at| at + 1);
         if let Some(op) = self.operations[settled..].iter_mut().rfind(|op| op.to == position) {
@@ -67,21 +67,21 @@ impl Invariant for CursorsAreDurable {
     }
 
     fn observe(&mut self, event: &Event, facts: &Facts) -> Verdict {
-        let What::Cursor { cursor: number, what } = &event.what else { return Ok(()) };
-        if let CursorEvent::Sent { partition, .. } = what {
+        let Observation::Cursor { cursor: number, observation } = &event.observation else { return Ok(()) };
+        if let CursorEvent::Sent { partition, .. } = observation {
             self.partitions.insert(*number, *partition);
         }
         let cursor = self.cursors.entry(*number).or_default();
         let Some(partition) = self.partitions.get(number) else {
-            return match what {
+            return match observation {
                 CursorEvent::Seen { position: Some(at), .. } => {
-                    Err(format!("cursor {number} stands at {at} and was never committed"))
+                    Err(format!("cursor {number} is at {at} and was never committed"))
                 }
                 _ => Ok(()),
             };
         };
-        let era = facts.era(*partition, event.life);
-        match *what {
+        let era = facts.era(*partition, event.incarnation);
+        match *observation {
             CursorEvent::Sent { operation, to, force, .. } => {
                 cursor.operations.push(Operation { number: operation, to, force, done: None, era });
             }
@@ -95,15 +95,15 @@ impl Invariant for CursorsAreDurable {
                 let to = refused.map(|at| cursor.operations.remove(at)).and_then(|op| op.to);
                 if backwards && !cursor.possible(event.at, era).iter().any(|position| *position > to) {
                     return Err(format!(
-                        "a commit of cursor {number} to {to:?} was refused as a step back, which it was not"
+                        "a commit of cursor {number} to {to:?} was wrongly rejected as a backward move"
                     ));
                 }
             }
-            CursorEvent::Seen { asked, position } => {
-                let possible = cursor.possible(asked, era);
+            CursorEvent::Seen { sent_at, position } => {
+                let possible = cursor.possible(sent_at, era);
                 if !possible.contains(&position) {
                     return Err(format!(
-                        "cursor {number} of partition {partition} stands at {position:?}, not at one of {possible:?}"
+                        "cursor {number} of partition {partition} is at {position:?}, not at one of {possible:?}"
                     ));
                 }
                 cursor.settle(event.at, position);
@@ -119,10 +119,10 @@ mod tests {
 
     use super::super::testing::*;
     use super::CursorsAreDurable as This;
-    use crate::history::{CursorEvent, Event, What};
+    use crate::history::{CursorEvent, Event, Observation};
 
-    fn cursor(time: u64, what: CursorEvent) -> Event {
-        at(time, plain(What::Cursor { cursor: 1, what }))
+    fn cursor(time: u64, observation: CursorEvent) -> Event {
+        at(time, plain(Observation::Cursor { cursor: 1, observation }))
     }
     fn commit(time: u64, operation: u32, to: u64, force: bool) -> Event {
         let partition = PartitionId { topic: TOPIC, partition: 0 };
@@ -132,11 +132,11 @@ mod tests {
         cursor(time, CursorEvent::Done { operation })
     }
     fn seen(time: u64, position: u64) -> Event {
-        cursor(time, CursorEvent::Seen { asked: time - 1, position: Some(position) })
+        cursor(time, CursorEvent::Seen { sent_at: time - 1, position: Some(position) })
     }
 
     #[test]
-    fn an_answered_commit_is_seen_and_an_unknown_one_may_be() {
+    fn an_acknowledged_commit_is_visible_and_an_unknown_one_may_be() {
         good::<This>([commit(1, 1, 5, false), done(2, 1), seen(9, 5)]);
         good::<This>([commit(1, 1, 5, false), done(2, 1), commit(3, 2, 8, false), seen(9, 5)]);
         good::<This>([commit(1, 1, 5, false), done(2, 1), commit(3, 2, 8, false), seen(9, 8), seen(20, 8)]);
@@ -146,34 +146,34 @@ mod tests {
     fn a_lost_or_invented_commit_is_found() {
         bad::<This>([commit(1, 1, 5, false), done(2, 1), commit(3, 2, 8, false), done(4, 2), seen(9, 5)]);
         bad::<This>([commit(1, 1, 5, false), seen(9, 6)]);
-        bad::<This>([commit(1, 1, 5, false), done(2, 1), cursor(9, CursorEvent::Seen { asked: 8, position: None })]);
+        bad::<This>([commit(1, 1, 5, false), done(2, 1), cursor(9, CursorEvent::Seen { sent_at: 8, position: None })]);
     }
 
     #[test]
-    fn going_back_takes_force() {
+    fn moving_backwards_requires_force() {
         good::<This>([commit(1, 1, 5, false), done(2, 1), commit(3, 2, 3, true), seen(9, 3)]);
         bad::<This>([commit(1, 1, 5, false), done(2, 1), commit(3, 2, 3, false), seen(9, 3)]);
         bad::<This>([commit(1, 1, 5, false), done(2, 1), commit(3, 2, 8, false), seen(9, 8), seen(20, 5)]);
     }
 
     #[test]
-    fn a_refusal_for_going_back_must_be_one() {
+    fn only_a_backward_move_is_rejected_as_one() {
         let refused = |operation| cursor(4, CursorEvent::Refused { operation, backwards: true });
         good::<This>([commit(1, 1, 5, false), done(2, 1), commit(3, 2, 3, false), refused(2)]);
         bad::<This>([commit(1, 1, 5, false), done(2, 1), commit(3, 2, 8, false), refused(2)]);
     }
 
     #[test]
-    fn a_power_loss_takes_commits_only_where_that_is_allowed() {
+    fn a_power_loss_discards_commits_only_with_interval_sync() {
         let lost = [
             commit(1, 1, 5, false),
             done(2, 1),
             commit(3, 2, 8, false),
             done(4, 2),
             power_lost(),
-            in_power(1, seen(9, 5)),
+            after_power_losses(1, seen(9, 5)),
         ];
         bad::<This>(lost.clone());
-        good::<This>([weak_topic()].into_iter().chain(lost));
+        good::<This>([interval_sync_topic()].into_iter().chain(lost));
     }
 }

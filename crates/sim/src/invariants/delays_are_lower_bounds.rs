@@ -1,16 +1,15 @@
 //! No message is delivered before the delay of its publish or of a confirmed retry has passed.
 //!
-//! A broker that starts with a wrong wall clock cannot tell how long it was down. So under a later leader, a delay may fall
-//! short by the difference between two wall clocks.
+//! A broker that starts with a wrong wall clock cannot tell how long it was down. So under a later leader, a delay may
+//! fall short by the difference between two wall clocks.
 //!
-//! An absolute time counts by the leader's wall clock on arrival, whatever a clock showed earlier.
+//! An absolute time counts by the leader's wall clock on arrival, regardless of earlier clock readings.
 
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Action, Event, Facts, Lease, MessageNo, What, WorkEvent};
-use crate::time::{MS, Time, at_least};
-use crate::world::WALL_START_MS;
+use crate::history::{Action, Event, Facts, Lease, MessageNo, Observation, WorkEvent};
+use crate::time::{MS, Time, WALL_START_MS, at_least};
 
 /// Brokers count in whole milliseconds.
 const ROUNDING: Time = 5 * MS;
@@ -60,29 +59,34 @@ impl Invariant for DelaysAreLowerBounds {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match event.what {
-            What::ClockTaken { wall_ms } => {
+        match event.observation {
+            Observation::ClockAdopted { wall_ms } => {
                 let error_ms = wall_ms.abs_diff(WALL_START_MS + (event.at / MS) as i64);
                 self.clock_error = self.clock_error.max(error_ms.saturating_mul(MS));
                 Ok(())
             }
-            What::ClocksAhead { ms } => {
+            Observation::ClocksAhead { ms } => {
                 self.ahead = u64::try_from(ms).unwrap_or(0).saturating_mul(MS);
                 let in_flight = self.delays.values_mut().flatten().filter(|delay| delay.term.is_none());
                 in_flight.filter_map(|delay| delay.ahead.as_mut()).for_each(|ahead| *ahead = self.ahead.max(*ahead));
                 Ok(())
             }
-            What::Work(WorkEvent::Sent { message, job }) if job.delay > 0 => {
+            Observation::Work(WorkEvent::Sent { message, job }) if job.delay > 0 => {
                 let (until, ahead) = (event.at + at_least(job.delay), job.is_absolute.then_some(self.ahead));
                 self.delays.insert(message, vec![Delay { after: None, term: None, until, ahead }]);
                 Ok(())
             }
-            What::Work(WorkEvent::Acknowledged { message, term, .. }) => {
+            Observation::Work(WorkEvent::Acknowledged { message, term, .. }) => {
                 let delays = self.delays.get_mut(&message).into_iter().flatten();
                 delays.filter(|delay| delay.after.is_none()).for_each(|delay| delay.term = Some(term));
                 self.check(message)
             }
-            What::Work(WorkEvent::Responded { lease, action: Action::Retry(Some(delay)), sent_at, applied: true }) => {
+            Observation::Work(WorkEvent::Responded {
+                lease,
+                action: Action::Retry(Some(delay)),
+                sent_at,
+                applied: true,
+            }) => {
                 let delay = Delay {
                     after: Some(lease),
                     term: Some(lease.term()),
@@ -92,7 +96,7 @@ impl Invariant for DelaysAreLowerBounds {
                 self.delays.entry(lease.message).or_default().push(delay);
                 self.check(lease.message)
             }
-            What::Work(WorkEvent::Delivered { lease, .. }) => {
+            Observation::Work(WorkEvent::Delivered { lease, .. }) => {
                 self.deliveries.entry(lease.message).or_default().push((lease, event.at));
                 self.check(lease.message)
             }
@@ -106,7 +110,7 @@ mod tests {
     use super::super::testing::plain;
     use super::super::testing_groups::*;
     use super::DelaysAreLowerBounds as This;
-    use crate::history::{Action, Job, What};
+    use crate::history::{Action, Job, Observation};
     use crate::time::SECOND;
 
     #[test]
@@ -114,7 +118,7 @@ mod tests {
         let delayed = || sent(1, Job { delay: SECOND, ..Job::default() });
         good::<This>([delayed(), delivered(1_000, lease(1, 2, 0))]);
         bad::<This>([delayed(), delivered(500, lease(1, 2, 0))]);
-        let jump = || plain(What::ClockTaken { wall_ms: 0 });
+        let jump = || plain(Observation::ClockAdopted { wall_ms: 0 });
         good::<This>([delayed(), acknowledged(1), jump(), delivered(500, lease(1, 2, 0))]);
         bad::<This>([delayed(), jump(), delivered(500, lease(1, 1, 0)), acknowledged(1)]);
     }
@@ -122,7 +126,7 @@ mod tests {
     #[test]
     fn an_absolute_time_is_early_only_by_a_clock_that_is_ahead_on_its_arrival() {
         let delayed = || sent(1, Job { delay: 4 * SECOND, is_absolute: true, ..Job::default() });
-        let ahead = |ms| plain(What::ClocksAhead { ms });
+        let ahead = |ms| plain(Observation::ClocksAhead { ms });
         good::<This>([delayed(), ahead(9_000), acknowledged(1), delivered(500, lease(1, 1, 0))]);
         bad::<This>([ahead(9_000), ahead(0), delayed(), acknowledged(1), delivered(500, lease(1, 1, 0))]);
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{CacheEvent, ClientNo, Event, Facts, What};
+use crate::history::{CacheEvent, ClientNo, Event, Facts, Observation};
 
 /// Versions of one key.
 #[derive(Clone, Copy, Default)]
@@ -17,7 +17,7 @@ struct Known {
 #[derive(Default)]
 pub(super) struct ExpiredKeysNeverReturn {
     keys: BTreeMap<u8, Known>,
-    /// What was known when each call in flight was invoked.
+    /// The known versions when each call in flight was invoked.
     at_invocation: BTreeMap<ClientNo, Known>,
 }
 
@@ -27,11 +27,11 @@ impl Invariant for ExpiredKeysNeverReturn {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match event.what {
-            What::Cache(CacheEvent::Invoked { key, .. }) => {
+        match event.observation {
+            Observation::Cache(CacheEvent::Invoked { key, .. }) => {
                 self.at_invocation.insert(event.client, *self.keys.entry(key).or_default());
             }
-            What::Cache(CacheEvent::Returned { key, version, .. }) => {
+            Observation::Cache(CacheEvent::Returned { key, version, .. }) => {
                 let (earlier, known) =
                     (self.at_invocation.remove(&event.client).unwrap_or_default(), self.keys.entry(key).or_default());
                 if version == 0 {
@@ -61,7 +61,7 @@ mod tests {
                 CacheEvent::Returned { key: 0, value: None, version },
             ]
         };
-        versions.into_iter().flat_map(read).map(|event| plain(What::Cache(event)))
+        versions.into_iter().flat_map(read).map(|event| plain(Observation::Cache(event)))
     }
 
     #[test]

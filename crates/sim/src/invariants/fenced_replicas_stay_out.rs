@@ -33,7 +33,7 @@ impl Fences {
         }
     }
 
-    /// A replica sends a message. `is_fenced` judges by the newest catalog.
+    /// Checks a message that a replica sends. `is_fenced` uses the newest catalog.
     pub fn check(&mut self, envelope: &Envelope, is_fenced: impl Fn(ReplicaId) -> bool) -> Verdict {
         let Envelope { group, from, to, term, ref message } = *envelope;
         let Some(&recoveries) = self.recoveries.get(&group) else { return Ok(()) };

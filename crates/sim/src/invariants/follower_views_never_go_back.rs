@@ -13,7 +13,7 @@ pub const NAME: &str = "follower_views_never_go_back";
 /// A view that a node has published.
 #[derive(Clone, Copy, Debug)]
 pub struct Published {
-    /// The process that did.
+    /// The publishing process.
     pub process: u32,
     /// The view's version. A recovery of the catalog raises it.
     pub version: u64,

@@ -39,8 +39,8 @@ pub struct Observer {
     forwarded: BTreeMap<(Tunnel, u64), RequestKey>,
 }
 
-/// What identifies a publish that expects a response.
-fn publish_print(frame: &Frame) -> Option<u64> {
+/// Identifies a publish that expects a response.
+fn publish_digest(frame: &Frame) -> Option<u64> {
     let is_publish = frame.kind == FrameKind::Request && frame.op() == Some(Op::Publish);
     let body = is_publish.then(|| frame.message::<proto::Publish>().ok()).flatten()?;
     (body.ack() != Ack::None).then(|| fingerprint(&frame.payload) ^ u64::from(body.partition))
@@ -56,17 +56,17 @@ fn implied(frame: &Frame) -> State {
 }
 
 impl Observer {
-    fn matching(&mut self, client: ConnectionId, print: u64) -> impl Iterator<Item = (RequestKey, &mut State)> {
+    fn matching(&mut self, client: ConnectionId, digest: u64) -> impl Iterator<Item = (RequestKey, &mut State)> {
         let of_client = self.publishes.range_mut((client, 0)..=(client, u64::MAX));
-        of_client.filter(move |(_, (known, _))| *known == print).map(|(key, (_, state))| (*key, state))
+        of_client.filter(move |(_, (known, _))| *known == digest).map(|(key, (_, state))| (*key, state))
     }
 
     /// A broker has read a frame from a client.
     pub fn client_sent(&mut self, client: ConnectionId, frame: &Frame) {
-        let Some(print) = publish_print(frame) else { return };
-        let twins = self.matching(client, print).map(|(_, state)| *state = State::Ambiguous).count();
+        let Some(digest) = publish_digest(frame) else { return };
+        let twins = self.matching(client, digest).map(|(_, state)| *state = State::Ambiguous).count();
         let state = if twins > 0 { State::Ambiguous } else { State::NotApplied };
-        self.publishes.insert((client, frame.request_id), (print, state));
+        self.publishes.insert((client, frame.request_id), (digest, state));
     }
 
     /// A gateway has sent a nested frame.
@@ -75,8 +75,8 @@ impl Observer {
             let open: proto::ForwardedSession = frame.message().map_err(|error| error.to_string())?;
             self.clients.insert(tunnel, ConnectionId(open.connection_id));
         }
-        let Some((print, &client)) = publish_print(frame).zip(self.clients.get(&tunnel)) else { return Ok(()) };
-        let Some((key, state)) = self.matching(client, print).next() else {
+        let Some((digest, &client)) = publish_digest(frame).zip(self.clients.get(&tunnel)) else { return Ok(()) };
+        let Some((key, state)) = self.matching(client, digest).next() else {
             return Err(format!("a publish of connection {client} is forwarded after its response, or was changed"));
         };
         match state {
@@ -101,9 +101,9 @@ impl Observer {
         let Some((_, state)) = self.publishes.remove(&(client, frame.request_id)) else { return Ok(()) };
         match (implied(frame), state) {
             (State::MayBeApplied, _) | (_, State::NotApplied | State::Ambiguous) => Ok(()),
-            (told, state) if told == state => Ok(()),
-            (told, state) => Err(format!(
-                "request {} of connection {client} is answered as {told:?}, but is {state:?}",
+            (reported, state) if reported == state => Ok(()),
+            (reported, state) => Err(format!(
+                "request {} of connection {client} is answered as {reported:?}, but is {state:?}",
                 frame.request_id
             )),
         }
@@ -168,8 +168,8 @@ mod tests {
         assert!(forwarded(None).gateway_sent(TUNNEL, &publish(4)).is_err());
         let rejected = || forwarded(Some(error(3, ErrorKind::NotLeader)));
         assert!(rejected().gateway_sent(TUNNEL, &publish(4)).is_ok());
-        let mut answered = rejected();
-        answered.broker_responded(CLIENT, &error(5, ErrorKind::LeaderUnknown)).unwrap();
-        assert!(answered.gateway_sent(TUNNEL, &publish(4)).is_err());
+        let mut responded = rejected();
+        responded.broker_responded(CLIENT, &error(5, ErrorKind::LeaderUnknown)).unwrap();
+        assert!(responded.gateway_sent(TUNNEL, &publish(4)).is_err());
     }
 }

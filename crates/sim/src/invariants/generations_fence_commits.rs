@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{ClassicEvent, Event, Facts, What};
+use crate::history::{ClassicEvent, Event, Facts, Observation};
 use crate::time::Time;
 
 #[derive(Default)]
@@ -21,8 +21,8 @@ impl Invariant for GenerationsFenceCommits {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match event.what {
-            What::Classic(ClassicEvent::Committed { generation, sent_at }) => {
+        match event.observation {
+            Observation::Classic(ClassicEvent::Committed { generation, sent_at }) => {
                 self.lasting_since.get_or_insert(event.at);
                 if let Some((later, _)) = self.received.range(generation + 1..).find(|(_, at)| **at < sent_at) {
                     return Err(format!(
@@ -30,7 +30,7 @@ impl Invariant for GenerationsFenceCommits {
                     ));
                 }
             }
-            What::Classic(ClassicEvent::Assigned { generation, assignment, sent_at })
+            Observation::Classic(ClassicEvent::Assigned { generation, assignment, sent_at })
                 if self.lasting_since.is_some_and(|since| since < sent_at) =>
             {
                 self.received.entry(generation).or_insert(event.at);

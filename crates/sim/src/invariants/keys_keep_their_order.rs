@@ -1,16 +1,16 @@
-//! Whoever reads a topic by the library gets what one producer sent under one key in the order in which it was sent, also when the
-//! key went to another partition on the way.
+//! A library reader receives one producer's records with the same key in send order, even if the key moved to another
+//! partition in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Invariant, Verdict};
-use crate::history::{BatchNo, ClientNo, Event, Facts, KEYED_CHAIN, What};
+use crate::history::{BatchNo, ClientNo, Event, Facts, KEYED_CHAIN, Observation};
 
 #[derive(Default)]
 pub(super) struct KeysKeepTheirOrder {
-    /// Chains of one producer and key. Batches are numbered in the order in which they were sent.
+    /// The chain of each keyed batch, one chain per producer and key. Batches are numbered in send order.
     chains: BTreeMap<BatchNo, u64>,
-    /// Clients that read and write by the library.
+    /// The clients that use the client library.
     libraries: BTreeSet<ClientNo>,
     read: BTreeMap<(ClientNo, u64), BatchNo>,
 }
@@ -21,18 +21,19 @@ impl Invariant for KeysKeepTheirOrder {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match &event.what {
-            What::Sent { batch, chain, .. } if chain & KEYED_CHAIN != 0 => {
+        match &event.observation {
+            Observation::Sent { batch, chain, .. } if chain & KEYED_CHAIN != 0 => {
                 self.chains.insert(*batch, *chain);
                 self.libraries.insert(event.client);
             }
-            What::Read { partition, batches, .. } if self.libraries.contains(&event.client) => {
+            Observation::Read { partition, batches, .. } if self.libraries.contains(&event.client) => {
                 for placed in batches {
                     let Some(chain) = self.chains.get(&placed.batch) else { continue };
                     let last = self.read.insert((event.client, *chain), placed.batch);
                     if let Some(last) = last.filter(|last| *last >= placed.batch) {
                         return Err(format!(
-                            "partition {partition}: {placed:?} comes after batch {last}, which was sent later under its key"
+                            "partition {partition}: {placed:?} comes after batch {last}, which was sent later under \
+                             its key"
                         ));
                     }
                 }

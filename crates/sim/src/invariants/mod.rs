@@ -1,7 +1,7 @@
-//! What must hold whatever happens, one file each, named after the invariant. Each sees the history event by event.
+//! The invariants, one per file and named after it. Most of them observe the history event by event.
 
 mod acknowledged_is_read_once_at_its_offset;
-mod answers_fit_their_questions;
+pub mod all_replicas_recover;
 mod append_times_never_fall;
 mod attempts_never_fall;
 pub mod bounds_hold;
@@ -10,33 +10,35 @@ mod commits_are_durable;
 pub mod committed_logs_agree;
 mod cursors_are_durable;
 mod delays_are_lower_bounds;
-mod every_node_has_the_same;
-pub mod every_replica_is_back;
 mod expired_keys_never_return;
 pub mod fenced_replicas_stay_out;
 mod fences_keep_versions_apart;
-mod filters_leave_out_nothing_that_fits;
+mod filters_omit_no_match;
 pub mod follower_views_never_go_back;
 pub mod forwarding_is_faithful;
 mod generations_fence_commits;
 mod high_watermark_never_falls;
-pub mod journals_keep_their_bound;
+pub mod journals_stay_bounded;
 mod keys_keep_their_order;
+#[cfg(test)]
+mod loss_tests;
+mod no_duplicate_batches;
 mod no_message_is_lost;
-mod nobody_votes_twice;
-mod nothing_appears_twice;
 mod one_leader_per_term;
 mod one_lease_per_message;
 mod one_owner_per_partition;
 mod one_value_per_offset;
+mod one_vote_per_term;
 pub mod only_eligible_nodes_get_replicas;
 mod only_owners_commit;
-pub mod only_the_given_up_is_removed;
-mod only_the_old_expires;
-mod only_the_purged_goes;
+pub mod only_retired_replicas_are_deleted;
 mod order_per_producer;
+mod purges_respect_their_offset;
 mod readers_neither_skip_nor_go_back;
-mod refused_never_appears;
+mod rejected_batches_never_appear;
+mod replicas_are_identical;
+mod responses_follow_the_protocol;
+mod retention_respects_age;
 mod revoked_keys_never_return;
 pub mod scrubs_find_damage_only;
 mod settings_change_one_at_a_time;
@@ -58,39 +60,43 @@ use lockgate_engine::{NodeConfig, Shard};
 use crate::history::{Event, Facts};
 use crate::time::Time;
 
-/// What an invariant says to an event.
+/// The result of a check. The error describes the violation.
 pub type Verdict = Result<(), String>;
 
-/// What a shard shows of itself after each round, judged by each rule that needs no history.
-pub fn look_at(shard: &mut Shard, gone: &mut bounds_hold::Gone, node: &NodeConfig) -> [(&'static str, Verdict); 2] {
+/// Checks the invariants that need only a shard's current state. Called after each round.
+pub fn check_shard(
+    shard: &mut Shard,
+    closed: &mut bounds_hold::ClosedConnections,
+    node: &NodeConfig,
+) -> [(&'static str, Verdict); 2] {
     let connections: Vec<_> = shard.connections().collect();
     let metrics = shard.metrics();
     [
-        (bounds_hold::NAME, bounds_hold::check(&metrics, &connections, gone, node)),
+        (bounds_hold::NAME, bounds_hold::check(&metrics, &connections, closed, node)),
         (scrubs_find_damage_only::NAME, scrubs_find_damage_only::check(&metrics)),
     ]
 }
 
-/// A rule over the history.
+/// An invariant over the history.
 pub trait Invariant {
-    /// Its name, that of its file.
+    /// Its name, which is also the name of its file.
     fn name(&self) -> &'static str;
-    /// The next event; the facts know it already.
+    /// Checks the next event. `facts` already includes it.
     fn observe(&mut self, event: &Event, facts: &Facts) -> Verdict;
-    /// The history is over and everything was audited.
+    /// Runs the final checks, after the audit.
     fn finish(&mut self, _facts: &Facts) -> Verdict {
         Ok(())
     }
 }
 
-/// A broken invariant.
+/// A violation of an invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Which.
+    /// The invariant's name.
     pub invariant: &'static str,
-    /// When it was seen.
+    /// When the violation was detected.
     pub at: Time,
-    /// What was seen.
+    /// Its description.
     pub text: String,
 }
 
@@ -98,8 +104,8 @@ pub struct Violation {
 pub const NOTHING_PANICS: &str = "nothing_panics";
 
 impl Violation {
-    /// Whether it is the same failure: of the same invariant, and of panics those that say the same but for numbers.
-    pub fn is_like(&self, other: &Violation) -> bool {
+    /// Whether both are the same failure: the same invariant and, for panics, the same message apart from numbers.
+    pub fn is_same_failure(&self, other: &Violation) -> bool {
         let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
         self.invariant == other.invariant
             && (self.invariant != NOTHING_PANICS || words(&self.text) == words(&other.text))
@@ -112,14 +118,14 @@ impl fmt::Display for Violation {
     }
 }
 
-/// All invariants over one history.
-pub struct Judge {
+/// Checks one history against all invariants.
+pub struct Checker {
     facts: Facts,
     invariants: Vec<Box<dyn Invariant>>,
     violation: Option<Violation>,
 }
 
-impl Default for Judge {
+impl Default for Checker {
     fn default() -> Self {
         Self { facts: Facts::default(), invariants: all(), violation: None }
     }
@@ -127,19 +133,19 @@ impl Default for Judge {
 
 fn all() -> Vec<Box<dyn Invariant>> {
     vec![
-        Box::<answers_fit_their_questions::AnswersFitTheirQuestions>::default(),
+        Box::<responses_follow_the_protocol::ResponsesFollowTheProtocol>::default(),
         Box::<one_value_per_offset::OneValuePerOffset>::default(),
-        Box::<nothing_appears_twice::NothingAppearsTwice>::default(),
-        Box::<refused_never_appears::RefusedNeverAppears>::default(),
+        Box::<no_duplicate_batches::NoDuplicateBatches>::default(),
+        Box::<rejected_batches_never_appear::RejectedBatchesNeverAppear>::default(),
         Box::<order_per_producer::OrderPerProducer>::default(),
         Box::<acknowledged_is_read_once_at_its_offset::AcknowledgedIsReadOnce>::default(),
         Box::<readers_neither_skip_nor_go_back::ReadersNeitherSkipNorGoBack>::default(),
-        Box::<filters_leave_out_nothing_that_fits::FiltersLeaveOutNothingThatFits>::default(),
+        Box::<filters_omit_no_match::FiltersOmitNoMatch>::default(),
         Box::<high_watermark_never_falls::HighWatermarkNeverFalls>::default(),
         Box::<cursors_are_durable::CursorsAreDurable>::default(),
         Box::<append_times_never_fall::AppendTimesNeverFall>::default(),
-        Box::<only_the_old_expires::OnlyTheOldExpires>::default(),
-        Box::<only_the_purged_goes::OnlyThePurgedGoes>::default(),
+        Box::<retention_respects_age::RetentionRespectsAge>::default(),
+        Box::<purges_respect_their_offset::PurgesRespectTheirOffset>::default(),
         Box::<keys_keep_their_order::KeysKeepTheirOrder>::default(),
         Box::<fences_keep_versions_apart::FencesKeepVersionsApart>::default(),
         Box::<topic_operations_persist::TopicOperationsPersist>::default(),
@@ -148,9 +154,9 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<caches_are_linearizable::CachesAreLinearizable>::default(),
         Box::<revoked_keys_never_return::RevokedKeysNeverReturn>::default(),
         Box::<settings_change_one_at_a_time::SettingsChangeOneAtATime>::default(),
-        Box::<nobody_votes_twice::NobodyVotesTwice>::default(),
+        Box::<one_vote_per_term::OneVotePerTerm>::default(),
         Box::<one_leader_per_term::OneLeaderPerTerm>::default(),
-        Box::<every_node_has_the_same::EveryNodeHasTheSame>::default(),
+        Box::<replicas_are_identical::ReplicasAreIdentical>::default(),
         Box::<no_message_is_lost::NoMessageIsLost>::default(),
         Box::<one_lease_per_message::OneLeasePerMessage>::default(),
         Box::<settles_are_final::SettlesAreFinal>::default(),
@@ -163,8 +169,8 @@ fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-impl Judge {
-    /// Shows an event to every invariant. The first violation of a run is kept.
+impl Checker {
+    /// Passes an event to every invariant. Only the first violation of a run is kept.
     pub fn observe(&mut self, event: &Event) {
         self.facts.observe(event);
         for invariant in &mut self.invariants {
@@ -174,7 +180,7 @@ impl Judge {
         }
     }
 
-    /// The history is over.
+    /// Runs the final checks.
     pub fn finish(&mut self, at: Time) {
         for invariant in &mut self.invariants {
             if let Err(text) = invariant.finish(&self.facts) {
@@ -188,7 +194,7 @@ impl Judge {
         self.violation.as_ref()
     }
 
-    /// Reports what no event tells: a bound or a state that the world itself saw broken.
+    /// Reports a violation that the simulator detected directly, outside the history.
     pub fn report(&mut self, invariant: &'static str, at: Time, text: String) {
         self.violation.get_or_insert(Violation { invariant, at, text });
     }

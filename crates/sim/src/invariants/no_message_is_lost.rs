@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Invariant, Verdict};
-use crate::history::{Action, DeadLetter, Event, Facts, MessageNo, What, WorkEvent, WorkGroup};
+use crate::history::{Action, DeadLetter, Event, Facts, MessageNo, Observation, WorkEvent, WorkGroup};
 
 #[derive(Default)]
 pub(super) struct NoMessageIsLost {
@@ -41,7 +41,7 @@ impl Invariant for NoMessageIsLost {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        let What::Work(work) = &event.what else { return Ok(()) };
+        let Observation::Work(work) = &event.observation else { return Ok(()) };
         match *work {
             WorkEvent::Sent { message, job } => {
                 self.dead_letters = None;

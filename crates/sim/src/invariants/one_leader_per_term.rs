@@ -1,11 +1,11 @@
-//! In one term one node leads a partition, or the catalog.
+//! A partition, or the catalog, has at most one leader per term.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::{NodeId, PartitionId, Term};
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, What};
+use crate::history::{Event, Facts, Observation};
 
 #[derive(Default)]
 pub(super) struct OneLeaderPerTerm {
@@ -18,7 +18,7 @@ impl Invariant for OneLeaderPerTerm {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        let What::Leads { partition, term, node } = event.what else { return Ok(()) };
+        let Observation::Leads { partition, term, node } = event.observation else { return Ok(()) };
         let first = *self.leaders.entry((partition, term)).or_insert(node);
         if first != node {
             return Err(format!("partition {partition} is led by node {first} and by node {node} in term {term}"));
@@ -32,15 +32,15 @@ mod tests {
     use lockgate_wire::{NodeId, PartitionId, Term};
 
     use super::super::testing::*;
-    use crate::history::{Event, What};
+    use crate::history::{Event, Observation};
 
     fn leads(partition: u32, term: u64, node: u32) -> Event {
         let partition = PartitionId { topic: TOPIC, partition };
-        plain(What::Leads { partition, term: Term(term), node: NodeId(node) })
+        plain(Observation::Leads { partition, term: Term(term), node: NodeId(node) })
     }
 
     #[test]
-    fn a_leader_says_so_often_and_others_follow_in_later_terms() {
+    fn repeated_claims_and_later_terms_pass() {
         good::<super::OneLeaderPerTerm>([leads(0, 2, 1), leads(0, 2, 1), leads(1, 2, 3), leads(0, 3, 2)]);
     }
 

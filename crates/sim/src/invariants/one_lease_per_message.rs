@@ -1,12 +1,12 @@
 //! Within a term, a message has at most one live lease in each work group.
 //!
-//! A lease is known to be live after a later delivery if the broker accepts its tag in a request sent after that delivery,
-//! or if its time has not run out and its holder has not given it up.
+//! A lease is known to be live after a later delivery if the broker accepts its tag in a request sent after that
+//! delivery, or if its time has not run out and its holder has not given it up.
 
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Action, Event, Facts, Lease, MessageNo, What, WorkEvent, WorkGroup};
+use crate::history::{Action, Event, Facts, Lease, MessageNo, Observation, WorkEvent, WorkGroup};
 use crate::time::Time;
 
 #[derive(Default)]
@@ -30,8 +30,8 @@ impl Invariant for OneLeasePerMessage {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match event.what {
-            What::Work(WorkEvent::Delivered { lease, held_until, .. }) => {
+        match event.observation {
+            Observation::Work(WorkEvent::Delivered { lease, held_until, .. }) => {
                 let known = self.deliveries.entry(lease.subject()).or_default();
                 let overlaps = |other: &&Delivery| {
                     other.lease == lease
@@ -43,11 +43,11 @@ impl Invariant for OneLeasePerMessage {
                 }
                 known.push(Delivery { lease, received_at: event.at, held_until });
             }
-            What::Work(WorkEvent::Requested { lease, action }) if action != Action::Extend => {
+            Observation::Work(WorkEvent::Requested { lease, action }) if action != Action::Extend => {
                 let known = self.deliveries.entry(lease.subject()).or_default();
                 known.iter_mut().filter(|own| own.lease == lease).for_each(|own| own.held_until = 0);
             }
-            What::Work(WorkEvent::Responded { lease, action, sent_at, applied: true }) => {
+            Observation::Work(WorkEvent::Responded { lease, action, sent_at, applied: true }) => {
                 let mut known = self.deliveries.get(&lease.subject()).into_iter().flatten();
                 if let Some(later) = known.find(|other| supersedes(other.lease, lease) && other.received_at < sent_at) {
                     return Err(format!("{action:?} of {lease:?} was accepted after {:?} was delivered", later.lease));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, GroupEvent, Instance, What};
+use crate::history::{Event, Facts, GroupEvent, Instance, Observation};
 use crate::time::Time;
 
 #[derive(Default)]
@@ -18,9 +18,9 @@ impl Invariant for OneOwnerPerPartition {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match &event.what {
+        match &event.observation {
             // A response that arrives after its session timeout grants nothing.
-            What::Group(GroupEvent::Assigned { instance, partitions, until, .. }) if event.at < *until => {
+            Observation::Group(GroupEvent::Assigned { instance, partitions, until, .. }) if event.at < *until => {
                 for partition in partitions {
                     let previous = self.owners.insert(*partition, (*instance, *until));
                     if let Some((other, _)) = previous.filter(|(other, until)| other != instance && event.at < *until) {
@@ -28,7 +28,7 @@ impl Invariant for OneOwnerPerPartition {
                     }
                 }
             }
-            What::Group(GroupEvent::Released { instance, partitions }) => {
+            Observation::Group(GroupEvent::Released { instance, partitions }) => {
                 self.owners.retain(|partition, (owner, _)| owner != instance || !partitions.contains(partition));
             }
             _ => {}

@@ -1,16 +1,16 @@
-//! An offset of a partition stands for one record for ever: all answers, all readers, before and after every crash.
-//! Only a power loss under a topic that syncs later begins anew.
+//! An offset always identifies the same record, in all responses, for all readers, and across crashes. The only
+//! exception is a power loss in a topic with interval sync.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::PartitionId;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, Placed};
+use crate::history::{Event, Facts, PlacedBatch};
 
 #[derive(Default)]
 pub(super) struct OneValuePerOffset {
-    places: BTreeMap<(PartitionId, u32), BTreeMap<u64, Placed>>,
+    places: BTreeMap<(PartitionId, u32), BTreeMap<u64, PlacedBatch>>,
 }
 
 impl Invariant for OneValuePerOffset {
@@ -20,7 +20,7 @@ impl Invariant for OneValuePerOffset {
 
     fn observe(&mut self, event: &Event, facts: &Facts) -> Verdict {
         let (Some(partition), claims) = event.claims() else { return Ok(()) };
-        let places = self.places.entry((partition, facts.era(partition, event.life))).or_default();
+        let places = self.places.entry((partition, facts.era(partition, event.incarnation))).or_default();
         for claim in claims {
             match places.range(..claim.end()).next_back() {
                 Some((_, other)) if other == claim => {}
@@ -39,7 +39,7 @@ mod tests {
     use super::super::testing::*;
 
     #[test]
-    fn the_same_batch_may_be_seen_at_its_offset_by_everybody() {
+    fn repeated_observations_of_a_batch_pass() {
         good::<super::OneValuePerOffset>([
             acked(0, 0, 3, 7),
             read(0, &[(0, 3, 7), (3, 1, 8)]),
@@ -61,14 +61,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_topic_that_syncs_later_may_rewrite_and_only_after_a_power_loss() {
+    fn offsets_are_reused_only_after_a_power_loss_with_interval_sync() {
         good::<super::OneValuePerOffset>([
-            weak_topic(),
+            interval_sync_topic(),
             acked(0, 0, 1, 7),
             power_lost(),
-            in_power(1, acked(0, 0, 1, 8)),
+            after_power_losses(1, acked(0, 0, 1, 8)),
         ]);
-        bad::<super::OneValuePerOffset>([weak_topic(), acked(0, 0, 1, 7), crashed(), acked(0, 0, 1, 8)]);
-        bad::<super::OneValuePerOffset>([acked(0, 0, 1, 7), power_lost(), in_power(1, acked(0, 0, 1, 8))]);
+        bad::<super::OneValuePerOffset>([interval_sync_topic(), acked(0, 0, 1, 7), crashed(), acked(0, 0, 1, 8)]);
+        bad::<super::OneValuePerOffset>([acked(0, 0, 1, 7), power_lost(), after_power_losses(1, acked(0, 0, 1, 8))]);
     }
 }

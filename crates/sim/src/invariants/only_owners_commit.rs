@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, GroupEvent, Instance, What};
+use crate::history::{Event, Facts, GroupEvent, Instance, Observation};
 use crate::time::Time;
 
 #[derive(Default)]
@@ -20,7 +20,7 @@ impl Invariant for OnlyOwnersCommit {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        let What::Group(group) = &event.what else { return Ok(()) };
+        let Observation::Group(group) = &event.observation else { return Ok(()) };
         match *group {
             GroupEvent::Assigned { instance, ref partitions, sent_at, .. } => {
                 for partition in partitions {

@@ -1,12 +1,12 @@
-//! What one producer sends to one partition, one after another, stands there in that order: over everything for an
-//! idempotent producer, within one connection for any other. Batches are numbered in the order of their first sending.
+//! One producer's batches appear in a partition in send order: always for an idempotent producer, and within one
+//! connection for others. Batches are numbered in the order of their first send.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::PartitionId;
 
 use super::{Invariant, Verdict};
-use crate::history::{BatchNo, Event, Facts, What};
+use crate::history::{BatchNo, Event, Facts, Observation};
 
 #[derive(Default)]
 pub(super) struct OrderPerProducer {
@@ -20,11 +20,11 @@ impl Invariant for OrderPerProducer {
     }
 
     fn observe(&mut self, event: &Event, facts: &Facts) -> Verdict {
-        if let What::Sent { batch, chain, .. } = event.what {
+        if let Observation::Sent { batch, chain, .. } = event.observation {
             self.chains.entry(batch).or_insert(chain);
         }
         let (Some(partition), claims) = event.claims() else { return Ok(()) };
-        let era = facts.era(partition, event.life);
+        let era = facts.era(partition, event.incarnation);
         for claim in claims {
             let Some(chain) = self.chains.get(&claim.batch) else { continue };
             let places = self.places.entry((partition, era, *chain)).or_default();
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn other_producers_stand_in_any_order() {
+    fn different_producers_may_interleave() {
         good::<super::OrderPerProducer>([sent(7, 0), sent_by(2, 8, 0), acked(0, 3, 1, 8), acked(0, 4, 1, 7)]);
     }
 }

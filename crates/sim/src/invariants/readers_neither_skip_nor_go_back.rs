@@ -1,10 +1,10 @@
-//! A reader begins where it asked to, and then every batch begins where the one before ended. Only the first may begin
-//! earlier, because a batch is never cut.
+//! A reader starts at its requested position, and each batch starts where the previous one ended. Only the first batch
+//! may start earlier, because batches are never split.
 
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, Placed, ReaderNo, Start, What};
+use crate::history::{Event, Facts, Observation, PlacedBatch, ReaderNo, Start};
 
 struct Reader {
     next: u64,
@@ -23,14 +23,14 @@ impl Invariant for ReadersNeitherSkipNorGoBack {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match &event.what {
-            What::Opened { reader, partition, start, next, earliest, high_watermark } => {
+        match &event.observation {
+            Observation::Opened { reader, partition, start, next, earliest, high_watermark } => {
                 check_start(*start, *next, *earliest, *high_watermark)
                     .map_err(|text| format!("reader {reader} of partition {partition}: {text}"))?;
                 self.readers.insert(*reader, Reader { next: *next, high_watermark: *high_watermark, has_read: false });
                 Ok(())
             }
-            What::Read { reader, partition, batches, next, high_watermark } => {
+            Observation::Read { reader, partition, batches, next, high_watermark } => {
                 let Some(state) = self.readers.get_mut(reader) else {
                     return Err(format!(
                         "reader {reader} of partition {partition} got {batches:?} and was never opened"
@@ -46,7 +46,7 @@ impl Invariant for ReadersNeitherSkipNorGoBack {
 }
 
 impl Reader {
-    fn take(&mut self, batches: &[Placed], next: u64, high_watermark: u64) -> Verdict {
+    fn take(&mut self, batches: &[PlacedBatch], next: u64, high_watermark: u64) -> Verdict {
         for placed in batches {
             let may_overlap = !self.has_read && (placed.offset..placed.end()).contains(&self.next);
             if placed.offset != self.next && !may_overlap {
@@ -56,7 +56,7 @@ impl Reader {
             self.next = placed.end();
         }
         if next != self.next {
-            return Err(format!("told to go on at {next}, the batches end at {}", self.next));
+            return Err(format!("the next offset is {next}, the batches end at {}", self.next));
         }
         if high_watermark < self.next || high_watermark < self.high_watermark {
             return Err(format!(
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_begins_where_it_asked_to() {
+    fn a_reader_starts_at_its_requested_position() {
         good::<This>([opened(Start::Last(4), 6, 1, 10)]);
         good::<This>([opened(Start::Last(40), 1, 1, 10)]);
         bad::<This>([opened(Start::Last(4), 7, 1, 10)]);

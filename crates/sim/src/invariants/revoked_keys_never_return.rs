@@ -4,7 +4,7 @@
 use lockgate_engine::catalog_limits::MAX_SIGNING_KEYS;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, KeyEvent, What};
+use crate::history::{Event, Facts, KeyEvent, Observation};
 
 /// Key ids increase with every rotation.
 #[derive(Default)]
@@ -21,12 +21,12 @@ impl Invariant for RevokedKeysNeverReturn {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match &event.what {
-            What::Keys(KeyEvent::Rotated { revokes }) => {
+        match &event.observation {
+            Observation::Keys(KeyEvent::Rotated { revokes }) => {
                 self.newest += 1;
                 self.oldest = if *revokes { self.newest } else { self.oldest };
             }
-            What::Keys(KeyEvent::Listed(ids)) => {
+            Observation::Keys(KeyEvent::Listed(ids)) => {
                 let (oldest, newest) = (ids.first().copied().unwrap_or(0), ids.last().copied().unwrap_or(0));
                 if oldest < self.oldest || newest < self.newest || ids.len() > MAX_SIGNING_KEYS {
                     let Self { oldest, newest } = self;
@@ -46,14 +46,14 @@ impl Invariant for RevokedKeysNeverReturn {
 mod tests {
     use super::super::testing::*;
     use super::RevokedKeysNeverReturn as This;
-    use crate::history::{Event, KeyEvent, What};
+    use crate::history::{Event, KeyEvent, Observation};
 
     fn rotated(revokes: bool) -> Event {
-        plain(What::Keys(KeyEvent::Rotated { revokes }))
+        plain(Observation::Keys(KeyEvent::Rotated { revokes }))
     }
 
     fn listed(ids: &[u64]) -> Event {
-        plain(What::Keys(KeyEvent::Listed(ids.into())))
+        plain(Observation::Keys(KeyEvent::Listed(ids.into())))
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A scrub finds nothing on a disk that keeps what it was given.
+//! A scrub finds no damage on an intact disk.
 
 use lockgate_engine::ShardMetrics;
 
@@ -7,11 +7,11 @@ use super::Verdict;
 /// The invariant's name.
 pub const NAME: &str = "scrubs_find_damage_only";
 
-/// Looks for what a shard's scrub has found.
+/// Checks that a shard's scrub has found nothing.
 pub fn check(metrics: &ShardMetrics) -> Verdict {
     match metrics.damaged_places {
         0 => Ok(()),
-        places => Err(format!("the disk is as it was written, and the scrub found damaged places: {places}")),
+        places => Err(format!("the scrub found {places} damaged places on an intact disk")),
     }
 }
 
@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_is_found() {
+    fn reported_damage_is_a_violation() {
         assert_eq!(check(&ShardMetrics::default()), Ok(()));
         assert!(check(&ShardMetrics { damaged_places: 1, ..ShardMetrics::default() }).is_err());
     }

@@ -1,19 +1,19 @@
-//! A change of settings that names a version is applied to that version or not at all; what was answered holds from then on,
-//! after every crash and power loss; a version has one value, wherever it is seen.
+//! A conditional settings change applies to the version that it names, or not at all. An acknowledged change survives
+//! crashes and power losses. Each version has the same value everywhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, SettingsEvent, What};
+use crate::history::{Event, Facts, Observation, SettingsEvent};
 use crate::time::Time;
 
 #[derive(Default)]
 pub(super) struct SettingsChangeOneAtATime {
     values: BTreeMap<u64, u64>,
-    /// Versions that an answered change was applied to.
+    /// The versions that an acknowledged change was applied to.
     changed: BTreeSet<u64>,
-    /// Answered changes: when, and the version that they made.
-    answered: Vec<(Time, u64)>,
+    /// The time and resulting version of each acknowledged change.
+    acknowledged: Vec<(Time, u64)>,
 }
 
 impl SettingsChangeOneAtATime {
@@ -29,21 +29,22 @@ impl Invariant for SettingsChangeOneAtATime {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        match event.what {
-            What::Settings(SettingsEvent::Changed { from, version, value }) => {
+        match event.observation {
+            Observation::Settings(SettingsEvent::Changed { from, version, value }) => {
                 if version <= from {
                     return Err(format!("a change of version {from} made version {version}"));
                 }
                 if !self.changed.insert(from) {
                     return Err(format!("version {from} was changed twice"));
                 }
-                self.answered.push((event.at, version));
+                self.acknowledged.push((event.at, version));
                 self.has_value(version, value)
             }
-            What::Settings(SettingsEvent::Seen { asked, version, value }) => {
-                let newest = self.answered.iter().filter(|(at, _)| *at < asked).map(|(_, version)| *version).max();
+            Observation::Settings(SettingsEvent::Seen { sent_at, version, value }) => {
+                let newest =
+                    self.acknowledged.iter().filter(|(at, _)| *at < sent_at).map(|(_, version)| *version).max();
                 if let Some(newest) = newest.filter(|newest| *newest > version) {
-                    return Err(format!("version {version} holds after {newest} was answered"));
+                    return Err(format!("version {version} was read after {newest} was acknowledged"));
                 }
                 self.has_value(version, value)
             }
@@ -56,13 +57,13 @@ impl Invariant for SettingsChangeOneAtATime {
 mod tests {
     use super::super::testing::*;
     use super::SettingsChangeOneAtATime as This;
-    use crate::history::{Event, SettingsEvent, What};
+    use crate::history::{Event, Observation, SettingsEvent};
 
     fn changed(time: u64, from: u64, version: u64, value: u64) -> Event {
-        at(time, plain(What::Settings(SettingsEvent::Changed { from, version, value })))
+        at(time, plain(Observation::Settings(SettingsEvent::Changed { from, version, value })))
     }
     fn seen(time: u64, version: u64, value: u64) -> Event {
-        at(time, plain(What::Settings(SettingsEvent::Seen { asked: time - 1, version, value })))
+        at(time, plain(Observation::Settings(SettingsEvent::Seen { sent_at: time - 1, version, value })))
     }
 
     #[test]

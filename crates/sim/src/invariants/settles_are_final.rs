@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, MessageNo, What, WorkEvent, WorkGroup};
+use crate::history::{Event, Facts, MessageNo, Observation, WorkEvent, WorkGroup};
 
 #[derive(Default)]
 pub(super) struct SettlesAreFinal {
@@ -17,9 +17,9 @@ impl Invariant for SettlesAreFinal {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        let (lease, settles) = match event.what {
-            What::Work(WorkEvent::Delivered { lease, .. }) => (lease, false),
-            What::Work(WorkEvent::Responded { lease, action, applied: true, .. }) => (lease, action.is_final()),
+        let (lease, settles) = match event.observation {
+            Observation::Work(WorkEvent::Delivered { lease, .. }) => (lease, false),
+            Observation::Work(WorkEvent::Responded { lease, action, applied: true, .. }) => (lease, action.is_final()),
             _ => return Ok(()),
         };
         let (highest, settled) = self.tags.entry(lease.subject()).or_default();

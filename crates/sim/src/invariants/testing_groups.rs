@@ -1,17 +1,17 @@
 //! Builders for hand-made histories of work groups and consumer groups. Times are in milliseconds.
 
 use super::testing::{at, plain};
-use crate::history::{Action, DeadLetter, Event, GroupEvent, Job, Lease, MessageNo, What, WorkEvent, WorkGroup};
+use crate::history::{Action, DeadLetter, Event, GroupEvent, Job, Lease, MessageNo, Observation, WorkEvent, WorkGroup};
 use crate::time::MS;
 
 pub(super) use super::testing::{bad, good};
 
 pub(super) fn work(at_ms: u64, event: WorkEvent) -> Event {
-    at(at_ms * MS, plain(What::Work(event)))
+    at(at_ms * MS, plain(Observation::Work(event)))
 }
 
 pub(super) fn group(at_ms: u64, event: GroupEvent) -> Event {
-    at(at_ms * MS, plain(What::Group(event)))
+    at(at_ms * MS, plain(Observation::Group(event)))
 }
 
 /// A lease of the ordered group.

@@ -8,7 +8,7 @@ use lockgate_engine::{ClusterLimits, ClusterView};
 use lockgate_wire::NodeId;
 
 use super::Verdict;
-use super::every_replica_is_back::REPLICAS;
+use super::all_replicas_recover::REPLICAS;
 
 /// The invariant's name.
 pub const NAME: &str = "the_cluster_converges";

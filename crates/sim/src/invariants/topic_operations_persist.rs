@@ -1,12 +1,11 @@
-//! A topic that was made is there with its settings, one that was deleted is not, after every crash and power loss; the
-//! id of a deleted topic never comes back.
+//! Topic creations, settings and deletions survive every crash and power loss. A deleted topic's id is never reused.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::TopicId;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, OperationNo, TopicEvent, TopicState, What};
+use crate::history::{Event, Facts, Observation, OperationNo, TopicEvent, TopicState};
 use crate::time::Time;
 
 struct Operation {
@@ -18,15 +17,15 @@ struct Operation {
 #[derive(Default)]
 struct Name {
     operations: Vec<Operation>,
-    /// The topic that the name stands for, as far as is known.
+    /// The last known id of the topic with this name.
     topic: Option<TopicId>,
-    /// Ids up to here belong to topics that were deleted.
+    /// Ids up to this one belong to deleted topics.
     gone: Option<TopicId>,
 }
 
 impl Name {
-    fn possible(&self, asked: Time) -> Vec<TopicState> {
-        let settled = self.operations.iter().rposition(|op| op.done.is_some_and(|done| done < asked));
+    fn possible(&self, sent_at: Time) -> Vec<TopicState> {
+        let settled = self.operations.iter().rposition(|op| op.done.is_some_and(|done| done < sent_at));
         let base = settled.map_or(TopicState::Absent, |at| self.operations[at].to);
         let open =
             self.operations.iter().enumerate().filter(|(at, op)| op.done.is_none() || settled.is_none_or(|s| *at > s));
@@ -39,7 +38,7 @@ impl Name {
             return Err(format!("topic {topic} is back after its deletion"));
         }
         if self.topic.is_some_and(|known| topic < known) {
-            return Err(format!("topic {topic} stands where the younger {:?} stood", self.topic));
+            return Err(format!("topic {topic} has replaced the newer {:?}", self.topic));
         }
         self.topic = Some(topic);
         Ok(())
@@ -57,12 +56,12 @@ impl Invariant for TopicOperationsPersist {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        let What::Topic { name: text, what } = &event.what else { return Ok(()) };
+        let Observation::Topic { name: text, observation } = &event.observation else { return Ok(()) };
         let name = self.names.entry(text.clone()).or_default();
-        match *what {
+        match *observation {
             TopicEvent::Sent { operation, to } => name.operations.push(Operation { number: operation, to, done: None }),
             TopicEvent::Done { operation, topic } => {
-                name.meet(topic).map_err(|what| format!("{text}: {what}"))?;
+                name.meet(topic).map_err(|error| format!("{text}: {error}"))?;
                 if let Some(op) = name.operations.iter_mut().find(|op| op.number == operation) {
                     op.done = Some(event.at);
                     if op.to == TopicState::Absent {
@@ -71,12 +70,12 @@ impl Invariant for TopicOperationsPersist {
                 }
             }
             TopicEvent::Refused { operation } => name.operations.retain(|op| op.number != operation),
-            TopicEvent::Seen { asked, state, topic } => {
-                let possible = name.possible(asked);
+            TopicEvent::Seen { sent_at, state, topic } => {
+                let possible = name.possible(sent_at);
                 if !possible.contains(&state) {
                     return Err(format!("{text} is {state:?}, not one of {possible:?}"));
                 }
-                name.meet(topic).map_err(|what| format!("{text}: {what}"))?;
+                name.meet(topic).map_err(|error| format!("{text}: {error}"))?;
             }
         }
         Ok(())
@@ -89,13 +88,13 @@ mod tests {
 
     use super::super::testing::*;
     use super::TopicOperationsPersist as This;
-    use crate::history::{Event, TopicEvent, TopicState, What};
+    use crate::history::{Event, Observation, TopicEvent, TopicState};
 
     const SMALL: TopicState = TopicState::Present { max_batch_bytes: 1 };
     const LARGE: TopicState = TopicState::Present { max_batch_bytes: 2 };
 
-    fn topic(time: u64, what: TopicEvent) -> Event {
-        at(time, plain(What::Topic { name: "a".into(), what }))
+    fn topic(time: u64, observation: TopicEvent) -> Event {
+        at(time, plain(Observation::Topic { name: "a".into(), observation }))
     }
     fn sent(time: u64, operation: u32, to: TopicState) -> Event {
         topic(time, TopicEvent::Sent { operation, to })
@@ -104,11 +103,11 @@ mod tests {
         topic(time, TopicEvent::Done { operation, topic: id.map(TopicId) })
     }
     fn seen(time: u64, state: TopicState, id: Option<u64>) -> Event {
-        topic(time, TopicEvent::Seen { asked: time - 1, state, topic: id.map(TopicId) })
+        topic(time, TopicEvent::Seen { sent_at: time - 1, state, topic: id.map(TopicId) })
     }
 
     #[test]
-    fn what_was_answered_stays_and_what_is_unknown_may_be() {
+    fn acknowledged_changes_persist_and_unknown_ones_may_apply() {
         good::<This>([
             sent(1, 1, SMALL),
             done(2, 1, Some(7)),

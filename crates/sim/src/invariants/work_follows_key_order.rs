@@ -1,10 +1,10 @@
-//! In the ordered work group, a message is delivered only after every earlier message with its key may have been settled,
-//! and no earlier one is delivered after it. This also holds across a partition expansion.
+//! In the ordered work group, a message is delivered only after every earlier message with its key may have been
+//! settled, and no earlier one is delivered after it. This also holds across a partition expansion.
 
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict};
-use crate::history::{Event, Facts, Job, Lease, MessageNo, What, WorkEvent, WorkGroup};
+use crate::history::{Event, Facts, Job, Lease, MessageNo, Observation, WorkEvent, WorkGroup};
 
 /// Orders the messages of a key: the partitioning version and the offset.
 type Position = (u32, u64);
@@ -59,7 +59,7 @@ impl Invariant for WorkFollowsKeyOrder {
     }
 
     fn observe(&mut self, event: &Event, _facts: &Facts) -> Verdict {
-        let What::Work(work) = &event.what else { return Ok(()) };
+        let Observation::Work(work) = &event.observation else { return Ok(()) };
         let is_ordered = |lease: Lease| lease.group == WorkGroup::Ordered;
         match *work {
             WorkEvent::Sent { message, job } => drop(self.jobs.insert(message, job)),

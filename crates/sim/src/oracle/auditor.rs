@@ -1,50 +1,50 @@
-//! Reads everything back when all has healed: every partition from its first offset to its end, every topic.
+//! Reads everything back after healing: every topic, and every partition from its log start to its end.
 
 use std::collections::VecDeque;
 
 use lockgate_wire::{Error, ErrorKind, Frame, PartitionId, TopicId, proto};
 
 use super::client::Io;
-use super::founder::{passes, see_described};
 use super::payload::read_batches;
+use super::topic_creator::{is_transient, record_description};
 use super::{Board, Role};
-use crate::history::{Placed, What};
+use crate::history::{Observation, PlacedBatch};
 use crate::time::{MS, Time};
 
 const READ_BYTES: u32 = 256 << 10;
 
 enum Task {
     Describe(String),
-    Read { partition: PartitionId, next: Option<u64>, batches: Vec<Placed> },
+    Read { partition: PartitionId, next: Option<u64>, batches: Vec<PlacedBatch> },
 }
 
 pub(super) struct Auditor {
     tasks: VecDeque<Task>,
-    asked: Option<Time>,
+    in_flight: Option<Time>,
 }
 
 impl Auditor {
     pub(super) fn new(board: &Board) -> Self {
-        // Which partitions there are the answers tell: a topic may have grown without an answer to whoever asked for that.
+        // The responses list the partitions, because an expansion may have been applied without a response.
         let describe = board.topics.iter().map(|topic| Task::Describe(topic.name.clone()));
-        Self { tasks: describe.collect(), asked: None }
+        Self { tasks: describe.collect(), in_flight: None }
     }
 
-    /// Of one partition alone.
+    /// Audits only one partition.
     pub(super) fn of(partition: PartitionId) -> Self {
-        Self { tasks: VecDeque::from([Task::Read { partition, next: None, batches: Vec::new() }]), asked: None }
+        Self { tasks: VecDeque::from([Task::Read { partition, next: None, batches: Vec::new() }]), in_flight: None }
     }
 
-    fn ask(&mut self, io: &mut Io<'_>) {
+    fn send_request(&mut self, io: &mut Io<'_>) {
         match self.tasks.front() {
             None => return,
-            Some(Task::Describe(name)) => io.ask(&proto::DescribeTopic { name: name.clone() }),
-            Some(Task::Read { partition, next: None, .. }) => io.ask(&proto::ListOffsets {
+            Some(Task::Describe(name)) => io.request(&proto::DescribeTopic { name: name.clone() }),
+            Some(Task::Read { partition, next: None, .. }) => io.request(&proto::ListOffsets {
                 topic_id: partition.topic.0,
                 partition: partition.partition,
                 timestamp_ms: None,
             }),
-            Some(Task::Read { partition, next: Some(offset), .. }) => io.ask(&proto::Fetch {
+            Some(Task::Read { partition, next: Some(offset), .. }) => io.request(&proto::Fetch {
                 topic_id: partition.topic.0,
                 partition: partition.partition,
                 offset: *offset,
@@ -52,10 +52,10 @@ impl Auditor {
                 max_wait_ms: 0,
             }),
         };
-        self.asked = Some(io.now);
+        self.in_flight = Some(io.now);
     }
 
-    /// Whether retention took what was being read; the partition is then read once more from its beginning.
+    /// Whether retention deleted the records being read. If so, the read restarts from the new log start.
     fn was_overtaken(&mut self, io: &Io<'_>, error: &Error) -> bool {
         let Some(Task::Read { partition, next, batches }) = self.tasks.front_mut() else { return false };
         let trims = io.board.topic(partition.topic).is_some_and(|topic| topic.facts.trims);
@@ -67,40 +67,40 @@ impl Auditor {
         true
     }
 
-    /// Takes an answer to the first task. True: the task is done.
-    fn take(&mut self, io: &mut Io<'_>, asked: Time, frame: &Frame) -> Result<bool, String> {
+    /// Handles a response for the first task. Returns whether the task is complete.
+    fn take(&mut self, io: &mut Io<'_>, sent_at: Time, frame: &Frame) -> Result<bool, String> {
         let text = |error: Error| error.to_string();
         match self.tasks.front_mut() {
             None => Ok(false),
             Some(Task::Describe(_)) => {
-                let answer: proto::DescribeTopicOk = frame.message().map_err(text)?;
-                see_described(io, asked, &answer);
-                let errors = answer.partitions.iter().filter_map(|partition| partition.error.clone());
-                let (passing, lasting): (Vec<_>, Vec<_>) =
+                let response: proto::DescribeTopicOk = frame.message().map_err(text)?;
+                record_description(io, sent_at, &response);
+                let errors = response.partitions.iter().filter_map(|partition| partition.error.clone());
+                let (transient, lasting): (Vec<_>, Vec<_>) =
                     errors.map(Error::from_proto).partition(|error| error.kind == ErrorKind::Recovering);
                 if let Some(error) = lasting.first() {
                     return Err(format!("a partition does not serve: {error}"));
                 }
-                // One that is new may be made still.
-                if !passing.is_empty() {
+                // A new partition may still be starting.
+                if !transient.is_empty() {
                     return Ok(false);
                 }
-                let topic = TopicId(answer.topic_id);
-                self.tasks.extend(answer.partitions.iter().map(|told| {
-                    let partition = PartitionId { topic, partition: told.partition };
+                let topic = TopicId(response.topic_id);
+                self.tasks.extend(response.partitions.iter().map(|described| {
+                    let partition = PartitionId { topic, partition: described.partition };
                     Task::Read { partition, next: None, batches: Vec::new() }
                 }));
                 Ok(true)
             }
             Some(Task::Read { partition, next: next @ None, .. }) => {
-                let answer: proto::ListOffsetsOk = frame.message().map_err(text)?;
-                let (earliest, high_watermark) = (answer.earliest_offset, answer.high_watermark);
-                io.saw(What::Bounds { partition: *partition, asked, earliest, high_watermark });
-                *next = Some(answer.earliest_offset);
+                let response: proto::ListOffsetsOk = frame.message().map_err(text)?;
+                let (earliest, high_watermark) = (response.earliest_offset, response.high_watermark);
+                io.record(Observation::Bounds { partition: *partition, sent_at, earliest, high_watermark });
+                *next = Some(response.earliest_offset);
                 Ok(false)
             }
             Some(Task::Read { partition, next: Some(next), batches }) => {
-                let answer: proto::FetchOk = frame.message().map_err(text)?;
+                let response: proto::FetchOk = frame.message().map_err(text)?;
                 let append_time = io.board.topic(partition.topic).is_some_and(|topic| topic.append_time);
                 let read = read_batches(io.board, &frame.payload, *next, append_time)?;
                 for placed in read {
@@ -110,18 +110,18 @@ impl Auditor {
                     *next = placed.end();
                     batches.push(placed);
                 }
-                if *next != answer.next_offset {
+                if *next != response.next_offset {
                     return Err(format!(
-                        "partition {partition}: told to go on at {}, read up to {next}",
-                        answer.next_offset
+                        "partition {partition}: the next offset is {}, read up to {next}",
+                        response.next_offset
                     ));
                 }
-                if *next < answer.high_watermark {
+                if *next < response.high_watermark {
                     return Ok(false);
                 }
                 let (earliest, high_watermark, batches) =
-                    (answer.earliest_offset, answer.high_watermark, std::mem::take(batches));
-                io.saw(What::Audited { partition: *partition, earliest, high_watermark, batches });
+                    (response.earliest_offset, response.high_watermark, std::mem::take(batches));
+                io.record(Observation::Audited { partition: *partition, earliest, high_watermark, batches });
                 Ok(true)
             }
         }
@@ -130,34 +130,35 @@ impl Auditor {
 
 impl Role for Auditor {
     fn act(&mut self, io: &mut Io<'_>) {
-        if self.asked.is_none() {
-            self.ask(io);
+        if self.in_flight.is_none() {
+            self.send_request(io);
         }
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, answer: Result<Frame, Error>) {
-        let Some(asked) = self.asked.take() else { return };
-        match answer {
-            Ok(frame) => match self.take(io, asked, &frame) {
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+        let Some(sent_at) = self.in_flight.take() else { return };
+        match response {
+            Ok(frame) => match self.take(io, sent_at, &frame) {
                 Ok(is_done) => {
                     if is_done {
                         self.tasks.pop_front();
                     }
-                    self.ask(io);
+                    self.send_request(io);
                 }
                 Err(text) => io.unexpected(format!("the audit: {text}")),
             },
-            Err(error) if passes(&error) => io.act_in(100 * MS),
-            Err(error) if self.was_overtaken(io, &error) => self.ask(io),
+            Err(error) if is_transient(&error) => io.act_in(100 * MS),
+            Err(error) if self.was_overtaken(io, &error) => self.send_request(io),
             Err(error) => io.unexpected(format!("the audit was refused: {error}")),
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
-        self.asked = None;
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
+        self.in_flight = None;
     }
 
-    fn waits_for(&self) -> Option<String> {
-        (!self.tasks.is_empty()).then(|| format!("{} tasks, asked at {:?}", self.tasks.len(), self.asked))
+    fn pending_work(&self) -> Option<String> {
+        (!self.tasks.is_empty())
+            .then(|| format!("{} tasks, last request sent at {:?}", self.tasks.len(), self.in_flight))
     }
 }

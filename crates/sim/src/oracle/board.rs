@@ -1,14 +1,14 @@
-//! What the oracles tell each other: the topics that exist, numbers that must be unique in the run, and which batches
-//! are known to stand where.
+//! State shared by the oracles: the existing topics, counters for run-wide unique numbers, and the known positions of
+//! batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_wire::{Frame, NodeId, Offset, PartitionId, TopicId};
 
-use super::gate::Gate;
+use super::grants::GrantHistory;
 use super::groups::Shared;
-use super::session::Known;
-use crate::history::{BatchNo, ClientNo, Life, OperationNo, Placed, ReaderNo, TopicFacts};
+use super::session::KnownSession;
+use crate::history::{BatchNo, ClientNo, Incarnation, OperationNo, PlacedBatch, ReaderNo, TopicFacts};
 use crate::rng::Rng;
 use crate::time::Time;
 
@@ -19,22 +19,22 @@ pub struct TopicInfo {
     pub id: TopicId,
     /// Its full name.
     pub name: String,
-    /// What to expect of it.
+    /// Its properties.
     pub facts: TopicFacts,
-    /// Largest batch.
+    /// Its batch size limit.
     pub max_batch_bytes: u32,
-    /// The version that publishes name.
+    /// The partitioning version to publish under.
     pub partitioning_version: u32,
-    /// Where each growth began in the partitions that there were.
+    /// For each expansion, the fence offsets in the partitions that already existed.
     pub fences: Vec<Vec<Offset>>,
-    /// The records' times are those of the broker.
+    /// Whether the broker assigns the record timestamps.
     pub append_time: bool,
 }
 
 /// A batch of the run.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchInfo {
-    /// Its records.
+    /// The number of records.
     pub records: u32,
     /// Timestamp of its first record; each further one is a millisecond later.
     pub first_ms: i64,
@@ -47,18 +47,18 @@ impl BatchInfo {
     }
 }
 
-/// What oracles change of the catalog.
+/// A part of the catalog that oracles change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Part {
     Topics,
     Settings,
 }
 
-/// The last change of a part of the catalog that was answered.
+/// The last acknowledged change of a part of the catalog.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastChange {
     pub(super) at: Time,
-    /// Who is known to have it, and all before it.
+    /// The process that is known to have this change and all earlier ones.
     pub(super) process: Option<u32>,
 }
 
@@ -67,50 +67,51 @@ pub(super) struct LastChange {
 pub struct Board {
     /// The id of the cache, once it exists.
     pub(super) cache: Option<u64>,
-    /// The topics to work on; empty until they are founded.
+    /// The topics to work on; empty until they are created.
     pub topics: Vec<TopicInfo>,
-    /// There are several nodes: requests go to the one that leads the partition.
+    /// There are several nodes, and requests must go to the partition's leader.
     pub is_cluster: bool,
     /// Nodes join and leave.
     pub is_elastic: bool,
     /// No partitions are added to topics.
     pub keeps_partitions: bool,
-    /// Some delays are sent as absolute times. No clock then jumps behind the true time: by it, they would last for hours.
+    /// Some delays are sent as absolute times. No clock then jumps behind the true time: by it, they would last for
+    /// hours.
     pub has_absolute_times: bool,
     /// Successful responses to the operator, until it takes them.
     pub responses: Vec<Frame>,
     /// Brokers evict producers that pause.
     pub evicts_producers: bool,
-    /// With how many replicas some topics are made, by full name. The others get as many as they do by themselves.
+    /// Explicit replication factors by full topic name. Other topics use the default.
     pub replicas: BTreeMap<String, u32>,
-    /// Clients that use one partition alone, and go where it is led.
-    pub homes: BTreeMap<ClientNo, PartitionId>,
+    /// Clients that are bound to one partition and follow its leader.
+    pub bound_partitions: BTreeMap<ClientNo, PartitionId>,
     /// By part of the catalog.
     pub(super) last_changes: BTreeMap<Part, LastChange>,
-    /// Clients that stay at one node.
-    pub posts: BTreeMap<ClientNo, NodeId>,
-    /// Requests that oracles sent.
+    /// Clients that are pinned to one node.
+    pub pinned_nodes: BTreeMap<ClientNo, NodeId>,
+    /// The number of requests sent.
     pub operations: u64,
-    /// Batches that were acknowledged.
+    /// The number of acknowledged batches.
     pub acknowledged: u64,
-    /// Whether the administrator's key was taken once: from then on it always is.
+    /// Whether the administrator's key has been accepted once. It must always be accepted afterwards.
     pub knows_admin: bool,
-    /// What the guest may do.
-    pub gate: Gate,
-    /// Cursors that never go back and that nothing may take: where they stand, or later.
+    /// The guest's permissions.
+    pub grants: GrantHistory,
+    /// Cursors that never move backwards and cannot be lost, with a lower bound of their positions.
     pub steady_cursors: BTreeMap<String, (PartitionId, u64)>,
-    /// The session that some client got last. Others may steal it.
-    pub(super) last_session: Option<Known>,
-    /// Those that somebody stole, or tried to.
-    pub(super) taken_sessions: BTreeSet<u64>,
-    /// Wire batches whose every record was compared, by the fingerprint of their bytes: what they hold.
-    pub(super) looked_into: BTreeMap<u64, Vec<Placed>>,
+    /// The most recently opened session. Other clients may steal it.
+    pub(super) last_session: Option<KnownSession>,
+    /// The sessions that another client has tried to steal.
+    pub(super) stolen_sessions: BTreeSet<u64>,
+    /// The contents of fully verified wire batches, by the fingerprint of their bytes.
+    pub(super) verified_batches: BTreeMap<u64, Vec<PlacedBatch>>,
     /// The state of the group workload.
     pub(super) groups: Shared,
     batches: Vec<BatchInfo>,
-    places: BTreeMap<PartitionId, BTreeMap<u64, Placed>>,
+    places: BTreeMap<PartitionId, BTreeMap<u64, PlacedBatch>>,
     producers: BTreeSet<i64>,
-    power: u32,
+    power_losses: u32,
     readers: ReaderNo,
     operation_numbers: OperationNo,
     cursors: u32,
@@ -127,17 +128,17 @@ impl Board {
         if self.has_absolute_times { ms.abs() } else { ms }
     }
 
-    /// That of oracles of a cluster, where some topics are made with so many replicas.
+    /// The board of a cluster with these explicit replication factors.
     pub fn of_cluster(replicas: BTreeMap<String, u32>) -> Self {
         Self { is_cluster: true, replicas, ..Self::default() }
     }
 
-    /// With how many replicas this topic is made; 0: with as many as it gets by itself.
+    /// The replication factor to request for this topic; 0 selects the default.
     pub fn replicas_of(&self, name: &str) -> u32 {
         self.replicas.get(name).copied().unwrap_or(0)
     }
 
-    /// A topic and one of its partitions.
+    /// A random topic and one of its partitions.
     pub fn pick(&self, rng: &mut Rng) -> (&TopicInfo, PartitionId) {
         let topic = rng.pick(&self.topics);
         let partition = rng.below(u64::from(topic.facts.partitions)) as u32;
@@ -166,13 +167,13 @@ impl Board {
         self.topics.iter().find(|topic| topic.id == id)
     }
 
-    /// A number for a new batch.
+    /// Registers a new batch and returns its number.
     pub fn new_batch(&mut self, info: BatchInfo) -> BatchNo {
         self.batches.push(info);
         self.batches.len() as BatchNo - 1
     }
 
-    /// What was put into a batch.
+    /// The description of a registered batch.
     pub fn batch(&self, batch: BatchNo) -> Option<BatchInfo> {
         self.batches.get(batch as usize).copied()
     }
@@ -195,45 +196,45 @@ impl Board {
         self.cursors
     }
 
-    /// A batch was acknowledged in its place, by this process.
-    pub fn placed(&mut self, partition: PartitionId, placed: Placed, life: Life) {
+    /// Records a batch that this incarnation has acknowledged.
+    pub fn placed(&mut self, partition: PartitionId, placed: PlacedBatch, incarnation: Incarnation) {
         self.acknowledged += 1;
-        if life.power < self.power && self.is_weak(partition) {
+        if incarnation.power_losses < self.power_losses && self.has_interval_sync(partition) {
             return;
         }
         self.places.entry(partition).or_default().insert(placed.offset, placed);
     }
 
     /// The batches known to be in a partition, by offset.
-    pub fn places(&self, partition: PartitionId) -> impl DoubleEndedIterator<Item = &Placed> {
+    pub fn places(&self, partition: PartitionId) -> impl DoubleEndedIterator<Item = &PlacedBatch> {
         self.places.get(&partition).into_iter().flat_map(BTreeMap::values)
     }
 
-    /// The end of what is known to be in a partition.
+    /// The end offset of a partition's known batches.
     pub fn known_end(&self, partition: PartitionId) -> u64 {
-        self.places(partition).next_back().map_or(0, Placed::end)
+        self.places(partition).next_back().map_or(0, PlacedBatch::end)
     }
 
-    /// Whether a power loss may take what was acknowledged.
-    pub fn is_weak(&self, partition: PartitionId) -> bool {
+    /// Whether a power loss may discard acknowledged batches.
+    pub fn has_interval_sync(&self, partition: PartitionId) -> bool {
         self.topic(partition.topic).is_some_and(|topic| topic.facts.interval.is_some())
     }
 
-    /// The machine lost its power: nothing is known any more of what was not synced.
+    /// Forgets the positions of batches that a power loss may have discarded.
     pub fn power_lost(&mut self) {
-        self.power += 1;
+        self.power_losses += 1;
         let mut places = std::mem::take(&mut self.places);
-        places.retain(|partition, _| !self.is_weak(*partition));
+        places.retain(|partition, _| !self.has_interval_sync(*partition));
         self.places = places;
     }
 
-    /// Forgets where batches are and what the group workload has done, after a recovery that may have lost some of it.
-    pub fn start_anew(&mut self) {
+    /// Forgets batch positions and the group workload's progress, after a recovery that may have lost some of them.
+    pub fn reset_after_recovery(&mut self) {
         self.places.clear();
         self.groups.abandon();
     }
 
-    /// Takes note of a producer id. False: somebody has it already.
+    /// Registers a producer id. Returns false if it was issued before.
     pub fn is_new_producer(&mut self, id: i64) -> bool {
         self.producers.insert(id)
     }

@@ -8,10 +8,10 @@ use lockgate_wire::proto::{self, CacheAction, CacheOp, CacheStatus};
 use lockgate_wire::{Error, ErrorKind, Frame};
 
 use super::client::{Client, Io, Phase};
-use super::founder::passes;
 use super::groups::body;
+use super::topic_creator::is_transient;
 use super::{Actor, Role};
-use crate::history::{CacheCall, CacheEvent, ClientNo, What};
+use crate::history::{CacheCall, CacheEvent, ClientNo, Observation};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 
@@ -83,7 +83,7 @@ impl User {
         }
         self.writer.sequence += 1;
         self.pending = Some(Pending { key, call, op, first_sent: None });
-        io.saw(What::Cache(CacheEvent::Invoked { key, call }));
+        io.record(Observation::Cache(CacheEvent::Invoked { key, call }));
     }
 
     fn returned(&mut self, io: &mut Io<'_>, response: &proto::CacheOk) {
@@ -97,7 +97,7 @@ impl User {
         if call == CacheCall::Get {
             self.seen[usize::from(key)] = value.map(|value| (value, version));
         }
-        io.saw(What::Cache(CacheEvent::Returned { key, value, version }));
+        io.record(Observation::Cache(CacheEvent::Returned { key, value, version }));
     }
 }
 
@@ -113,8 +113,8 @@ impl Role for User {
             let (name, kind, partitions) = (TOPIC.into(), proto::TopicKind::Cache as i32, CACHE_PARTITIONS);
             let settings = [("max_batch_bytes".into(), "8KiB".into())].into();
             match self.is_created {
-                true => io.ask(&proto::Topology { topics: vec![name] }),
-                false => io.ask(&proto::CreateTopic { name, kind, partitions, replication_factor: 0, settings }),
+                true => io.request(&proto::Topology { topics: vec![name] }),
+                false => io.request(&proto::CreateTopic { name, kind, partitions, replication_factor: 0, settings }),
             };
             return;
         };
@@ -126,11 +126,11 @@ impl Role for User {
         first_sent.get_or_insert(io.now);
         let (partition, writer) =
             (partition_of_key(&op.key, CACHE_PARTITIONS), proto::CacheWriter { resent_after_ms, ..self.writer });
-        io.ask(&proto::Cache { topic_id, partition, ops: vec![op.clone()], writer: Some(writer) });
+        io.request(&proto::Cache { topic_id, partition, ops: vec![op.clone()], writer: Some(writer) });
         self.in_flight = Some(Request::Call);
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
         match (self.in_flight.take(), &response) {
             (None, _) => {}
             (Some(Request::Call), _) => body(io, &response).iter().for_each(|ok| self.returned(io, ok)),
@@ -139,7 +139,8 @@ impl Role for User {
                 topics.filter(|topic| topic.error.is_none()).for_each(|topic| io.board.cache = Some(topic.topic_id));
             }
             // Faults can postpone the finalization of the feature.
-            (_, Err(error)) if passes(error) || error.kind == ErrorKind::NotSupported || io.lacks_capacity(error) => {}
+            (_, Err(error))
+                if is_transient(error) || error.kind == ErrorKind::NotSupported || io.lacks_capacity(error) => {}
             (_, Err(error)) if error.kind != ErrorKind::TopicExists => {
                 io.unexpected(format!("creation failed: {error}"))
             }
@@ -147,11 +148,11 @@ impl Role for User {
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
         self.in_flight = None;
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         self.pending.as_ref().map(|pending| format!("{:?} on cache key {}", pending.call, pending.key))
     }
 }

@@ -1,4 +1,4 @@
-//! One oracle: a session and the role that uses it, driven by the world.
+//! An oracle client: a session and the role that uses it, driven by the simulator.
 
 use std::ops::RangeInclusive;
 
@@ -8,107 +8,107 @@ use lockgate_wire::op::Body;
 use lockgate_wire::{Error, ErrorKind, NodeId, Op, PartitionId};
 
 use super::board::{LastChange, Part};
-use super::founder::passes;
-use super::gardener::told_of_partitions;
-use super::session::{Incoming, Known, Session, Stage};
+use super::partition_admin::on_partitions_added;
+use super::session::{Incoming, KnownSession, Session, Stage};
+use super::topic_creator::is_transient;
 use super::{Board, Role};
-use crate::history::{ClientNo, Event, Life, What};
+use crate::history::{ClientNo, Event, Incarnation, Observation};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 
-/// Pushes that change nothing for an oracle.
-const PASSING: [Option<Op>; 4] =
+/// Pushes that oracles ignore.
+const IGNORED_PUSHES: [Option<Op>; 4] =
     [Some(Op::GoingAway), Some(Op::Ping), Some(Op::TopologyUpdate), Some(Op::PartitionsAdded)];
 
-/// What is wanted of the oracles.
+/// The workload phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// Work, whatever happens.
-    Stir,
-    /// Finish what was begun.
+    /// Generate load, regardless of faults.
+    Chaos,
+    /// Finish the work in flight.
     Settle,
 }
 
-/// One of a client's connections, by the number that the client asked for it under. Most clients have one at a time.
-pub type Line = u64;
+/// The client's own identifier for one of its connections. Most clients have one at a time.
+pub type ConnectionHandle = u64;
 
-/// The line of a client that has only one.
-const ONLY_LINE: Line = 0;
+/// The handle of a client with a single connection.
+const ONLY_HANDLE: ConnectionHandle = 0;
 
-/// What an oracle is told.
+/// An input to an oracle.
 #[derive(Debug)]
 pub enum ClientInput {
-    /// The time has come that it asked for.
+    /// Its timer has fired.
     Wake,
-    /// A connection is there.
+    /// A connection was established.
     Connected {
-        /// Which.
-        line: Line,
+        /// The connection.
+        handle: ConnectionHandle,
         /// Unique in the run.
         connection: u64,
         /// The process on the other side.
-        life: Life,
+        incarnation: Incarnation,
     },
-    /// Producers are to send as much as they can.
-    Hurry,
-    /// Bytes came.
+    /// A load spike starts: producers must send at their maximum rate.
+    SpikeStarts,
+    /// Bytes have arrived.
     Received {
-        /// On this connection.
-        line: Line,
+        /// The connection.
+        handle: ConnectionHandle,
         /// The bytes.
         bytes: Bytes,
     },
-    /// A connection is gone, or could not be made.
+    /// A connection was lost, or could not be established.
     Lost {
-        /// Which.
-        line: Line,
+        /// The connection.
+        handle: ConnectionHandle,
     },
 }
 
-/// What a client wants done with one of its connections.
+/// A client's command for one of its connections.
 #[derive(Debug)]
-pub enum Wish {
-    /// Open it, to this node; none: to whichever there is.
+pub enum ConnectionCommand {
+    /// Connect to this node, or to any node if `None`.
     Connect(Option<NodeId>),
     /// Send bytes on it.
     Send(Bytes),
-    /// Close it from this side, after what was sent.
+    /// Close it after the bytes already sent.
     Close,
 }
 
-/// What all oracles share while one of them acts.
+/// The shared context of the oracle that is running.
 pub struct Environment<'a> {
-    /// The time.
+    /// The simulated time.
     pub now: Time,
     /// The clients' wall clock.
     pub wall_ms: i64,
-    /// What is wanted.
+    /// The workload phase.
     pub phase: Phase,
-    /// Whether producers are to send as much as they can.
-    pub is_rush: bool,
-    /// What the oracles tell each other.
+    /// Whether producers must send at their maximum rate.
+    pub is_spike: bool,
+    /// The oracles' shared state.
     pub board: &'a mut Board,
-    /// What they saw.
+    /// Their new observations.
     pub events: &'a mut Vec<Event>,
 }
 
-/// A client as the world sees it.
+/// The simulator's interface to a client.
 pub trait Actor {
-    /// Handles an input. Afterwards the world asks what is to be done.
+    /// Handles an input. The simulator calls [`Actor::take_commands`] afterwards.
     fn handle(&mut self, input: ClientInput, environment: &mut Environment<'_>);
-    /// What is to be done with its connections, in order; asked once.
-    fn takes_wishes(&mut self, now: Time) -> Vec<(Line, Wish)>;
+    /// Drains the pending connection commands, in order.
+    fn take_commands(&mut self, now: Time) -> Vec<(ConnectionHandle, ConnectionCommand)>;
     /// When the next [`ClientInput::Wake`] is due.
     fn next_wake(&self) -> Time;
-    /// What is left to be done in the settling phase, if anything is.
-    fn waits_for(&self) -> Option<String>;
-    /// Whether it uses the library, which finds a way to each leader by itself.
+    /// Describes the work that must finish before the run can settle, if any.
+    fn pending_work(&self) -> Option<String>;
+    /// Whether it uses the client library, which routes to each leader itself.
     fn uses_library(&self) -> bool {
         false
     }
 }
 
-/// An oracle client that speaks the protocol itself.
+/// An oracle client that implements the protocol directly.
 pub(super) struct Client {
     number: ClientNo,
     rng: Rng,
@@ -116,21 +116,21 @@ pub(super) struct Client {
     role: Box<dyn Role>,
     act_at: Time,
     wants_close: bool,
-    /// Where the leader is said to be.
-    heads_for: Option<NodeId>,
-    /// When it leaves for there.
-    leaves_at: Time,
-    /// The administrator's key may not be there yet: the first start makes it, and may have no room for it.
+    /// The node named by the last redirect.
+    redirect_target: Option<NodeId>,
+    /// When it disconnects in order to move there.
+    disconnect_at: Time,
+    /// The administrator's key may not exist yet: the first start creates it, and may lack the disk space.
     is_early: bool,
     /// It follows every redirect, and neither steals sessions nor exposes its own.
     is_self_contained: bool,
 }
 
 impl Client {
-    /// A client that connects for the first time then.
+    /// A client that first connects at `first_attempt`.
     pub(super) fn new(number: ClientNo, role: Box<dyn Role>, rng: Rng, first_attempt: Time) -> Self {
         let session = Session::new(first_attempt);
-        let (act_at, leaves_at) = (Time::MAX, Time::MAX);
+        let (act_at, disconnect_at) = (Time::MAX, Time::MAX);
         Self {
             number,
             rng,
@@ -138,46 +138,49 @@ impl Client {
             role,
             act_at,
             wants_close: false,
-            heads_for: None,
-            leaves_at,
+            redirect_target: None,
+            disconnect_at,
             is_early: true,
             is_self_contained: false,
         }
     }
 
-    /// For a role with topics of its own, whose leases nobody else may release.
+    /// For a role with its own topics, whose leases no other client may release.
     pub(super) fn self_contained(self) -> Self {
         Self { is_self_contained: true, ..self }
     }
 
-    /// A refusal may say that another node leads, or that this one does not know who does.
-    fn look_for_leader(&mut self, error: &Error, environment: &mut Environment<'_>) {
+    /// May move to another node if the error is a redirect, or says that the leader is unknown.
+    fn follow_redirect(&mut self, error: &Error, environment: &mut Environment<'_>) {
         let leaves = match error.kind {
             ErrorKind::NotLeader if !environment.board.is_cluster => {
-                return self.with_role(environment, |_, io| io.unexpected(format!("a node alone says: {error}")));
+                return self
+                    .with_role(environment, |_, io| io.unexpected(format!("a standalone node redirects: {error}")));
             }
-            _ if !environment.board.is_cluster || self.leaves_at < Time::MAX => false,
-            _ if environment.board.posts.contains_key(&self.number) => false,
+            _ if !environment.board.is_cluster || self.disconnect_at < Time::MAX => false,
+            _ if environment.board.pinned_nodes.contains_key(&self.number) => false,
             ErrorKind::NotLeader if self.is_self_contained => true,
-            ErrorKind::NotLeader => environment.board.homes.contains_key(&self.number) || self.rng.per_mille(100),
+            ErrorKind::NotLeader => {
+                environment.board.bound_partitions.contains_key(&self.number) || self.rng.per_mille(100)
+            }
             ErrorKind::LeaderUnknown | ErrorKind::ShuttingDown => self.rng.per_mille(150),
             _ => false,
         };
         if leaves {
-            self.heads_for = error.details.leader_address.as_deref().and_then(node_at);
-            self.leaves_at = environment.now + self.rng.magnitude(MS..=50 * MS);
+            self.redirect_target = error.details.leader_address.as_deref().and_then(node_at);
+            self.disconnect_at = environment.now + self.rng.magnitude(MS..=50 * MS);
         }
     }
 
     fn wake(&mut self, environment: &mut Environment<'_>) {
-        if let Stage::Apart { retry_at } = &mut self.session.stage
+        if let Stage::Disconnected { retry_at } = &mut self.session.stage
             && *retry_at <= environment.now
             && !self.role.may_connect(environment.board)
         {
             *retry_at = environment.now + SECOND;
             return;
         }
-        if !self.session.tick(environment.now) || self.leaves_at <= environment.now {
+        if !self.session.tick(environment.now) || self.disconnect_at <= environment.now {
             self.wants_close = true;
             self.lose(environment);
         } else if self.session.stage == Stage::Open && self.act_at <= environment.now {
@@ -195,28 +198,28 @@ impl Client {
                 environment.board.knows_admin = true;
                 self.with_role(environment, |role, io| role.act(io));
             }
-            Incoming::NotLetIn(error) => {
+            Incoming::AuthFailed(error) => {
                 let is_early = error.kind == ErrorKind::Unauthenticated && self.is_early;
-                if !is_early && !passes(&error) {
+                if !is_early && !is_transient(&error) {
                     self.with_role(environment, |_, io| io.unexpected(format!("a credential was refused: {error}")));
                 }
                 self.wants_close = true;
                 self.lose(environment);
             }
-            Incoming::Answer { request, answer } => {
-                if let Err(error) = &answer {
-                    self.look_for_leader(error, environment);
+            Incoming::Response { request, response } => {
+                if let Err(error) = &response {
+                    self.follow_redirect(error, environment);
                 }
-                self.with_role(environment, |role, io| role.answered(io, request, answer))
+                self.with_role(environment, |role, io| role.on_response(io, request, response))
             }
-            // The node that takes publishes knows of them; the one that the gardener asks may be behind.
+            // The node that accepts publishes knows the new partitions, while the partition admin's node may lag.
             Incoming::Push(frame) if frame.op() == Some(Op::PartitionsAdded) && environment.board.is_cluster => {
-                self.with_role(environment, |_, io| told_of_partitions(io, &frame))
+                self.with_role(environment, |_, io| on_partitions_added(io, &frame))
             }
-            Incoming::Push(frame) if PASSING.contains(&frame.op()) => {}
-            Incoming::Push(frame) => self.with_role(environment, |role, io| role.pushed(io, frame)),
-            Incoming::Farewell(error) => {
-                // The connection ends; the world will say so. A broker in its stop or at a limit may do that.
+            Incoming::Push(frame) if IGNORED_PUSHES.contains(&frame.op()) => {}
+            Incoming::Push(frame) => self.with_role(environment, |role, io| role.on_push(io, frame)),
+            Incoming::Closing(error) => {
+                // The simulator reports the disconnect separately. A broker may close during shutdown or at a limit.
                 if !matches!(
                     error.kind,
                     ErrorKind::ShuttingDown
@@ -224,7 +227,9 @@ impl Client {
                         | ErrorKind::StorageFailed
                         | ErrorKind::ConnectionLost
                 ) {
-                    self.with_role(environment, |_, io| io.unexpected(format!("the broker said farewell: {error}")));
+                    self.with_role(environment, |_, io| {
+                        io.unexpected(format!("the broker closed the connection: {error}"))
+                    });
                 }
             }
             Incoming::Unexpected(text) => self.with_role(environment, |_, io| io.unexpected(text)),
@@ -233,12 +238,12 @@ impl Client {
 
     fn lose(&mut self, environment: &mut Environment<'_>) {
         if self.session.stage == Stage::Open {
-            self.with_role(environment, |role, io| role.lost(io));
+            self.with_role(environment, |role, io| role.on_disconnect(io));
         }
         let pause = self.rng.magnitude(MS..=500 * MS);
-        self.session.lost(environment.now + pause);
-        if std::mem::replace(&mut self.leaves_at, Time::MAX) == Time::MAX {
-            self.heads_for = None;
+        self.session.on_disconnect(environment.now + pause);
+        if std::mem::replace(&mut self.disconnect_at, Time::MAX) == Time::MAX {
+            self.redirect_target = None;
         }
         self.act_at = Time::MAX;
     }
@@ -248,13 +253,13 @@ impl Client {
             now: environment.now,
             wall_ms: environment.wall_ms,
             phase: environment.phase,
-            is_rush: environment.is_rush,
+            is_spike: environment.is_spike,
             rng: &mut self.rng,
             board: environment.board,
             client: self.number,
             session: &mut self.session,
             act_at: &mut self.act_at,
-            leaves_at: &mut self.leaves_at,
+            disconnect_at: &mut self.disconnect_at,
             events: environment.events,
         };
         act(&mut *self.role, &mut io);
@@ -266,13 +271,13 @@ impl Actor for Client {
         let now = environment.now;
         match input {
             ClientInput::Wake => self.wake(environment),
-            ClientInput::Hurry => self.act_at = self.act_at.min(now),
-            ClientInput::Connected { connection, life, .. } => {
+            ClientInput::SpikeStarts => self.act_at = self.act_at.min(now),
+            ClientInput::Connected { connection, incarnation, .. } => {
                 let (credential, other) = (self.role.credential(), environment.board.last_session.as_ref());
                 let other = other.filter(|_| !self.is_self_contained);
-                self.session.connected((connection, life), credential, other, now, &mut self.rng);
+                self.session.connected((connection, incarnation), credential, other, now, &mut self.rng);
                 self.is_early = !environment.board.knows_admin;
-                environment.board.taken_sessions.extend(self.session.taken);
+                environment.board.stolen_sessions.extend(self.session.stolen);
             }
             ClientInput::Received { bytes, .. } => {
                 self.session.receive(&bytes, now);
@@ -287,91 +292,92 @@ impl Actor for Client {
         }
     }
 
-    fn takes_wishes(&mut self, now: Time) -> Vec<(Line, Wish)> {
-        let mut wishes: Vec<Wish> = self.session.outgoing.drain(..).map(Wish::Send).collect();
+    fn take_commands(&mut self, now: Time) -> Vec<(ConnectionHandle, ConnectionCommand)> {
+        let mut commands: Vec<ConnectionCommand> =
+            self.session.outgoing.drain(..).map(ConnectionCommand::Send).collect();
         if std::mem::take(&mut self.wants_close) {
-            wishes.push(Wish::Close);
+            commands.push(ConnectionCommand::Close);
         }
-        if matches!(self.session.stage, Stage::Apart { retry_at } if retry_at <= now) {
+        if matches!(self.session.stage, Stage::Disconnected { retry_at } if retry_at <= now) {
             self.session.stage = Stage::Connecting;
-            // Now and then it asks somebody else, as one does who does not get through.
-            wishes.push(Wish::Connect(self.heads_for.filter(|_| !self.rng.per_mille(100))));
+            // Sometimes tries another node, as a real client does when it cannot connect.
+            commands.push(ConnectionCommand::Connect(self.redirect_target.filter(|_| !self.rng.per_mille(100))));
         }
-        wishes.into_iter().map(|wish| (ONLY_LINE, wish)).collect()
+        commands.into_iter().map(|command| (ONLY_HANDLE, command)).collect()
     }
 
     fn next_wake(&self) -> Time {
-        let act_at = if self.session.stage == Stage::Open { self.act_at.min(self.leaves_at) } else { Time::MAX };
+        let act_at = if self.session.stage == Stage::Open { self.act_at.min(self.disconnect_at) } else { Time::MAX };
         act_at.min(self.session.next_deadline())
     }
 
-    fn waits_for(&self) -> Option<String> {
-        let what = self.role.waits_for()?;
-        Some(format!("client {} ({:?}) waits for {what}", self.number, self.session.stage))
+    fn pending_work(&self) -> Option<String> {
+        let work = self.role.pending_work()?;
+        Some(format!("client {} ({:?}) waits for {work}", self.number, self.session.stage))
     }
 }
 
-/// The node whose clients reach it at this address, as nodes of a simulated cluster are named.
+/// The node with this client address, by the naming scheme of simulated clusters.
 pub fn node_at(address: &str) -> Option<NodeId> {
     let (host, _) = address.split_once(':')?;
     host.strip_prefix('n')?.parse().ok().map(NodeId)
 }
 
-/// A role's hands.
+/// A role's access to its session, timer, random stream and the shared state.
 pub struct Io<'a> {
     pub(super) now: Time,
     pub(super) wall_ms: i64,
     pub(super) phase: Phase,
-    pub(super) is_rush: bool,
+    pub(super) is_spike: bool,
     pub(super) rng: &'a mut Rng,
     pub(super) board: &'a mut Board,
     client: ClientNo,
     session: &'a mut Session,
     act_at: &'a mut Time,
-    leaves_at: &'a mut Time,
+    disconnect_at: &'a mut Time,
     events: &'a mut Vec<Event>,
 }
 
 impl Io<'_> {
     /// The session of this connection.
     pub(super) fn session(&self) -> Option<(u32, u64)> {
-        self.session.own.as_ref().map(Known::name)
+        self.session.own.as_ref().map(KnownSession::name)
     }
 
-    /// Whether this connection has that session, and nobody else has had it.
-    pub(super) fn goes_on_with(&self, session: Option<(u32, u64)>) -> bool {
-        self.session() == session && session.is_some_and(|(_, id)| !self.board.taken_sessions.contains(&id))
+    /// Whether this connection has resumed `session`, and no other client has tried to steal it.
+    pub(super) fn has_resumed(&self, session: Option<(u32, u64)>) -> bool {
+        self.session() == session && session.is_some_and(|(_, id)| !self.board.stolen_sessions.contains(&id))
     }
 
-    /// The client's own partition, or some partition.
+    /// The partition that the client is bound to, or else a random one.
     pub(super) fn pick(&mut self) -> PartitionId {
-        let home = self.board.homes.get(&self.client).copied();
-        home.unwrap_or_else(|| self.board.pick(self.rng).1)
+        let bound = self.board.bound_partitions.get(&self.client).copied();
+        bound.unwrap_or_else(|| self.board.pick(self.rng).1)
     }
 
-    /// Sends a request, gives its number.
-    pub(super) fn ask<B: Body>(&mut self, body: &B) -> u64 {
-        self.ask_with(body, Vec::new())
+    /// Sends a request and returns its id.
+    pub(super) fn request<B: Body>(&mut self, body: &B) -> u64 {
+        self.request_with(body, Vec::new())
     }
 
-    /// Sends a request with a payload, gives its number.
-    pub(super) fn ask_with<B: Body>(&mut self, body: &B, payload: Vec<Bytes>) -> u64 {
+    /// Sends a request with a payload and returns its id.
+    pub(super) fn request_with<B: Body>(&mut self, body: &B, payload: Vec<Bytes>) -> u64 {
         self.board.operations += 1;
-        self.session.ask(body, payload, self.now)
+        self.session.request(body, payload, self.now)
     }
 
-    /// Sends a request that has no answer.
-    pub(super) fn tell<B: Body>(&mut self, body: &B, payload: Vec<Bytes>) {
+    /// Sends a request that has no response.
+    pub(super) fn send_one_way<B: Body>(&mut self, body: &B, payload: Vec<Bytes>) {
         self.board.operations += 1;
-        self.session.tell(body, payload, self.now);
+        self.session.send_one_way(body, payload, self.now);
     }
 
-    /// Acts again after this long, or earlier if that was asked for before.
+    /// Schedules the next `act` after `pause`, unless an earlier one is scheduled.
     pub(super) fn act_in(&mut self, pause: Time) {
         *self.act_at = (*self.act_at).min(self.now + pause);
     }
 
-    /// Acts again after some pause of this range.
+    /// Schedules the next `act` after a random pause from this range.
     pub(super) fn act_within(&mut self, pause: RangeInclusive<Time>) {
         let pause = self.rng.magnitude(pause);
         self.act_in(pause);
@@ -379,17 +385,22 @@ impl Io<'_> {
 
     /// Drops the connection without a Close.
     pub(super) fn disconnect(&mut self) {
-        *self.leaves_at = self.now;
+        *self.disconnect_at = self.now;
     }
 
-    /// Writes down what was seen.
-    pub(super) fn saw(&mut self, what: What) {
-        self.events.push(Event { at: self.now, client: self.client, life: self.session.life, what });
+    /// Records an observation.
+    pub(super) fn record(&mut self, observation: Observation) {
+        self.events.push(Event {
+            at: self.now,
+            client: self.client,
+            incarnation: self.session.incarnation,
+            observation,
+        });
     }
 
-    /// Writes down what no rule allows.
+    /// Records a protocol violation.
     pub(super) fn unexpected(&mut self, text: String) {
-        self.saw(What::Unexpected(text));
+        self.record(Observation::Unexpected(text));
     }
 
     /// Whether an elastic cluster has too few brokers for new partitions at the moment, or too low caps.
@@ -399,30 +410,31 @@ impl Io<'_> {
             && (is_about(ErrorKind::LimitReached, "node.max_replicas") || is_about(ErrorKind::NotSupported, "brokers"))
     }
 
-    /// Which connection this is, and to which process.
+    /// The connection's number, unique in the run.
     pub(super) fn connection(&self) -> u64 {
         self.session.connection
     }
 
     /// The process on the other side.
-    pub(super) fn life(&self) -> Life {
-        self.session.life
+    pub(super) fn incarnation(&self) -> Incarnation {
+        self.session.incarnation
     }
 
-    /// This process answered a change of the catalog: its view has that, and all before it, unless it waited for that in vain. Its
-    /// clock may be faster than this one. What another process answered since this was asked may be missing.
+    /// Notes that this process acknowledged a catalog change. Its view then has that change and all earlier ones,
+    /// unless its wait for the view timed out, on a clock that may run fast. Changes that another process acknowledged
+    /// after this request was sent may be missing.
     pub(super) fn catalog_changed(&mut self, part: Part) {
-        let (asked, process) = (self.session.answered_ask, Some(self.session.life.process));
-        let has_it = self.now - asked < VIEW_WAIT_MS * MS / 2;
+        let (sent_at, process) = (self.session.last_response_sent_at, Some(self.session.incarnation.process));
+        let has_it = self.now - sent_at < VIEW_WAIT_MS * MS / 2;
         let last = self.board.last_changes.get(&part);
-        let has_others = last.is_none_or(|last| last.at < asked || last.process == process);
+        let has_others = last.is_none_or(|last| last.at < sent_at || last.process == process);
         let process = process.filter(|_| has_it && has_others);
         self.board.last_changes.insert(part, LastChange { at: self.now, process });
     }
 
-    /// Whether the view of the process on the other side is known to have all that was answered. Other nodes of a cluster may be behind.
+    /// Whether the connected process's view is known to include all acknowledged changes. Other nodes may lag.
     pub(super) fn is_current(&self, part: Part) -> bool {
         let last = self.board.last_changes.get(&part);
-        !self.board.is_cluster || last.is_some_and(|last| last.process == Some(self.session.life.process))
+        !self.board.is_cluster || last.is_some_and(|last| last.process == Some(self.session.incarnation.process))
     }
 }

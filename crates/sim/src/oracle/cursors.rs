@@ -1,11 +1,12 @@
-//! Owns a few cursors: commits, steps back with and without force, deletes, reads them back one by one and in a list.
+//! Owns a few cursors. It commits them, moves them backwards with and without force, deletes them, and reads them
+//! singly and as a list.
 
 use lockgate_wire::{Error, ErrorKind, Frame, PartitionId, proto};
 
 use super::Role;
 use super::client::{Io, Phase};
-use super::founder::passes;
-use crate::history::{CursorEvent, OperationNo, What};
+use super::topic_creator::is_transient;
+use crate::history::{CursorEvent, Observation, OperationNo};
 use crate::rng::Rng;
 use crate::time::{MS, Time};
 
@@ -13,14 +14,14 @@ struct Cursor {
     number: u32,
     partition: PartitionId,
     name: String,
-    /// The last position that was asked for.
+    /// The last requested position.
     last: u64,
-    /// Only goes forward, on a topic that loses nothing.
+    /// It only moves forward, on a topic that loses no records.
     is_steady: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum Request {
     Change { cursor: usize, operation: OperationNo, to: Option<u64> },
     Get { cursor: usize, at: Time },
     List { partition: PartitionId, at: Time },
@@ -29,13 +30,18 @@ enum Asked {
 pub(super) struct CursorKeeper {
     cursors: Vec<Cursor>,
     wanted: u64,
-    asked: Option<Asked>,
+    in_flight: Option<Request>,
     pace: Time,
 }
 
 impl CursorKeeper {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Self { cursors: Vec::new(), wanted: rng.within(2..=6), asked: None, pace: rng.magnitude(500 * MS..=5000 * MS) }
+        Self {
+            cursors: Vec::new(),
+            wanted: rng.within(2..=6),
+            in_flight: None,
+            pace: rng.magnitude(500 * MS..=5000 * MS),
+        }
     }
 
     fn choose(&mut self, io: &mut Io<'_>) {
@@ -60,24 +66,27 @@ impl CursorKeeper {
             _ => (Some(end.min(cursor.last + io.rng.below(20))), false),
         };
         cursor.last = to.unwrap_or(0);
-        io.saw(What::Cursor { cursor: number, what: CursorEvent::Sent { operation, partition, to, force } });
+        io.record(Observation::Cursor {
+            cursor: number,
+            observation: CursorEvent::Sent { operation, partition, to, force },
+        });
         let (topic_id, partition, name) = (partition.topic.0, partition.partition, cursor.name.clone());
         match to {
-            Some(offset) => io.ask(&proto::CommitCursor { topic_id, partition, name, offset, force }),
-            None => io.ask(&proto::DeleteCursor { topic_id, partition, name }),
+            Some(offset) => io.request(&proto::CommitCursor { topic_id, partition, name, offset, force }),
+            None => io.request(&proto::DeleteCursor { topic_id, partition, name }),
         };
-        self.asked = Some(Asked::Change { cursor: at, operation, to });
+        self.in_flight = Some(Request::Change { cursor: at, operation, to });
     }
 
-    fn look(&mut self, io: &mut Io<'_>, at: usize) {
+    fn read(&mut self, io: &mut Io<'_>, at: usize) {
         let cursor = &self.cursors[at];
         let (topic_id, partition) = (cursor.partition.topic.0, cursor.partition.partition);
         if io.rng.per_mille(300) {
-            io.ask(&proto::ListCursors { topic_id, partition, after: String::new(), limit: 0 });
-            self.asked = Some(Asked::List { partition: cursor.partition, at: io.now });
+            io.request(&proto::ListCursors { topic_id, partition, after: String::new(), limit: 0 });
+            self.in_flight = Some(Request::List { partition: cursor.partition, at: io.now });
         } else {
-            io.ask(&proto::GetCursor { topic_id, partition, name: cursor.name.clone() });
-            self.asked = Some(Asked::Get { cursor: at, at: io.now });
+            io.request(&proto::GetCursor { topic_id, partition, name: cursor.name.clone() });
+            self.in_flight = Some(Request::Get { cursor: at, at: io.now });
         }
     }
 
@@ -87,26 +96,32 @@ impl CursorKeeper {
         at: usize,
         operation: OperationNo,
         to: Option<u64>,
-        answer: Result<Frame, Error>,
+        response: Result<Frame, Error>,
     ) {
         let cursor = &self.cursors[at];
-        let error = match answer {
+        let error = match response {
             Ok(_) => {
                 if let (true, Some(to)) = (cursor.is_steady, to) {
                     io.board.steady_cursors.insert(cursor.name.clone(), (cursor.partition, to));
                 }
-                return io.saw(What::Cursor { cursor: cursor.number, what: CursorEvent::Done { operation } });
+                return io.record(Observation::Cursor {
+                    cursor: cursor.number,
+                    observation: CursorEvent::Done { operation },
+                });
             }
             Err(error) => error,
         };
         let backwards = error.kind == ErrorKind::CursorBackwards;
         if error.advice() != proto::Advice::Unknown {
-            io.saw(What::Cursor { cursor: cursor.number, what: CursorEvent::Refused { operation, backwards } });
+            io.record(Observation::Cursor {
+                cursor: cursor.number,
+                observation: CursorEvent::Refused { operation, backwards },
+            });
         }
         let may_be_out = error.kind == ErrorKind::OffsetOutOfRange
-            && (io.board.is_weak(cursor.partition)
+            && (io.board.has_interval_sync(cursor.partition)
                 || io.board.topic(cursor.partition.topic).is_some_and(|t| t.facts.trims));
-        if !backwards && !passes(&error) && !may_be_out {
+        if !backwards && !is_transient(&error) && !may_be_out {
             io.unexpected(format!(
                 "a commit of {} in partition {} was refused: {error}",
                 cursor.name, cursor.partition
@@ -114,13 +129,16 @@ impl CursorKeeper {
         }
     }
 
-    fn listed(&mut self, io: &mut Io<'_>, partition: PartitionId, asked: Time, answer: &proto::ListCursorsOk) {
+    fn listed(&mut self, io: &mut Io<'_>, partition: PartitionId, sent_at: Time, response: &proto::ListCursorsOk) {
         for cursor in self.cursors.iter().filter(|cursor| cursor.partition == partition) {
-            let listed = answer.cursors.iter().find(|listed| listed.name == cursor.name).map(|listed| listed.offset);
-            io.saw(What::Cursor { cursor: cursor.number, what: CursorEvent::Seen { asked, position: listed } });
+            let listed = response.cursors.iter().find(|listed| listed.name == cursor.name).map(|listed| listed.offset);
+            io.record(Observation::Cursor {
+                cursor: cursor.number,
+                observation: CursorEvent::Seen { sent_at, position: listed },
+            });
         }
-        if answer.more || !answer.cursors.is_sorted_by(|a, b| a.name < b.name) {
-            io.unexpected(format!("a list of few cursors, in no order or with more to come: {answer:?}"));
+        if response.more || !response.cursors.is_sorted_by(|a, b| a.name < b.name) {
+            io.unexpected(format!("a short cursor list is unsorted or incomplete: {response:?}"));
         }
     }
 }
@@ -128,42 +146,42 @@ impl CursorKeeper {
 impl Role for CursorKeeper {
     fn act(&mut self, io: &mut Io<'_>) {
         io.act_within(self.pace / 50..=2 * self.pace);
-        if self.asked.is_some() || io.board.topics.is_empty() || io.phase == Phase::Settle {
+        if self.in_flight.is_some() || io.board.topics.is_empty() || io.phase == Phase::Settle {
             return;
         }
         if self.cursors.is_empty() {
             self.choose(io);
         }
         let at = io.rng.below(self.cursors.len() as u64) as usize;
-        if io.rng.per_mille(600) { self.change(io, at) } else { self.look(io, at) }
+        if io.rng.per_mille(600) { self.change(io, at) } else { self.read(io, at) }
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, answer: Result<Frame, Error>) {
-        let Some(asked) = self.asked.take() else { return };
-        let result = match (asked, answer) {
-            (Asked::Change { cursor, operation, to }, answer) => {
-                return self.changed(io, cursor, operation, to, answer);
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+        let Some(request) = self.in_flight.take() else { return };
+        let result = match (request, response) {
+            (Request::Change { cursor, operation, to }, response) => {
+                return self.changed(io, cursor, operation, to, response);
             }
-            (_, Err(error)) if passes(&error) => return,
+            (_, Err(error)) if is_transient(&error) => return,
             (_, Err(error)) => Err(error),
-            (Asked::Get { cursor, at }, Ok(frame)) => frame.message::<proto::GetCursorOk>().map(|answer| {
-                let what = CursorEvent::Seen { asked: at, position: answer.offset };
-                io.saw(What::Cursor { cursor: self.cursors[cursor].number, what });
+            (Request::Get { cursor, at }, Ok(frame)) => frame.message::<proto::GetCursorOk>().map(|response| {
+                let observation = CursorEvent::Seen { sent_at: at, position: response.offset };
+                io.record(Observation::Cursor { cursor: self.cursors[cursor].number, observation });
             }),
-            (Asked::List { partition, at }, Ok(frame)) => {
-                frame.message().map(|answer| self.listed(io, partition, at, &answer))
+            (Request::List { partition, at }, Ok(frame)) => {
+                frame.message().map(|response| self.listed(io, partition, at, &response))
             }
         };
         if let Err(error) = result {
-            io.unexpected(format!("a look at cursors failed: {error}"));
+            io.unexpected(format!("a cursor read failed: {error}"));
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
-        self.asked = None;
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
+        self.in_flight = None;
     }
 
-    fn waits_for(&self) -> Option<String> {
-        self.asked.as_ref().map(|asked| format!("{asked:?}"))
+    fn pending_work(&self) -> Option<String> {
+        self.in_flight.as_ref().map(|pending| format!("{pending:?}"))
     }
 }

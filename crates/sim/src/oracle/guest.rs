@@ -1,5 +1,5 @@
-//! A client whose permissions change while it works: it publishes and reads, and holds every answer against what it may have
-//! been allowed meanwhile.
+//! A client whose permissions change while it publishes and reads. It checks each response against the permissions that
+//! it may have had during the request.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,19 @@ use lockgate_wire::proto::auth::Credential;
 use lockgate_wire::{Error, ErrorKind, Frame, proto};
 
 use super::client::{Io, Phase};
-use super::founder::passes;
-use super::gate::{GUEST, Rights};
+use super::grants::{GUEST, Permissions};
 use super::plain::Plain;
+use super::topic_creator::is_transient;
 use super::{Board, Role};
 use crate::rng::Rng;
 use crate::time::{SECOND, Time};
 
-/// Longest wait for records that is asked for.
+/// The longest requested wait for records.
 const MAX_WAIT_MS: u64 = 3000;
 
 pub(super) struct Guest {
     publisher: Plain,
-    /// Fetches under way, and when they were asked for.
+    /// Fetches in flight, with their send times.
     fetches: BTreeMap<u64, Time>,
 }
 
@@ -36,18 +36,21 @@ impl Guest {
             max_wait_ms: io.rng.below(MAX_WAIT_MS) as u32,
             ..proto::Fetch::default()
         };
-        let request = io.ask(&fetch);
+        let request = io.request(&fetch);
         self.fetches.insert(request, io.now);
     }
 }
 
-/// Reports an answer that no state of the permissions since then explains. `None`: it says nothing of them.
-fn check(io: &mut Io<'_>, since: Time, was_allowed: Option<bool>, what: &str, may: fn(&Rights) -> bool) {
+/// Reports a response that no permission state from `since` on explains. `was_allowed` is `None` if the response is
+/// inconclusive.
+fn check(io: &mut Io<'_>, since: Time, was_allowed: Option<bool>, operation: &str, may: fn(&Permissions) -> bool) {
     let Some(was_allowed) = was_allowed else { return };
-    let possible = io.board.gate.possible(since);
-    if possible.iter().all(|rights| may(rights) != was_allowed) {
+    let possible = io.board.grants.possible(since);
+    if possible.iter().all(|permissions| may(permissions) != was_allowed) {
         let verdict = if was_allowed { "allowed" } else { "forbidden" };
-        io.unexpected(format!("the guest's {what} of {since} was {verdict}, but its rights were one of {possible:?}"));
+        io.unexpected(format!(
+            "the guest's {operation} of {since} was {verdict}, but its permissions were one of {possible:?}"
+        ));
     }
 }
 
@@ -57,46 +60,46 @@ impl Role for Guest {
     }
 
     fn may_connect(&self, board: &Board) -> bool {
-        board.gate.is_open
+        board.grants.guest_exists
     }
 
     fn act(&mut self, io: &mut Io<'_>) {
         self.publisher.act(io);
-        if self.fetches.is_empty() && !io.board.topics.is_empty() && io.phase == Phase::Stir {
+        if self.fetches.is_empty() && !io.board.topics.is_empty() && io.phase == Phase::Chaos {
             self.fetch(io);
         }
         io.act_in(2 * SECOND);
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, request: u64, answer: Result<Frame, Error>) {
+    fn on_response(&mut self, io: &mut Io<'_>, request: u64, response: Result<Frame, Error>) {
         let is_refused = |error: &Error| error.kind == ErrorKind::Forbidden;
         if let Some(since) = self.fetches.remove(&request) {
-            let was_allowed = match &answer {
+            let was_allowed = match &response {
                 Ok(_) => Some(true),
                 Err(error) if is_refused(error) => Some(false),
-                Err(error) if passes(error) || error.kind == ErrorKind::OffsetOutOfRange => None,
+                Err(error) if is_transient(error) || error.kind == ErrorKind::OffsetOutOfRange => None,
                 Err(error) => return io.unexpected(format!("the guest's fetch was refused: {error}")),
             };
-            return check(io, since, was_allowed, "fetch", |rights| rights.subscribe);
+            return check(io, since, was_allowed, "fetch", |permissions| permissions.subscribe);
         }
-        let Some(since) = self.publisher.asked_at(request) else { return };
-        let was_allowed = match &answer {
+        let Some(since) = self.publisher.sent_at(request) else { return };
+        let was_allowed = match &response {
             Ok(_) => Some(true),
             Err(error) => is_refused(error).then_some(false),
         };
-        check(io, since, was_allowed, "publish", |rights| rights.publish);
-        match answer {
+        check(io, since, was_allowed, "publish", |permissions| permissions.publish);
+        match response {
             Err(error) if is_refused(&error) => self.publisher.was_forbidden(io, request),
-            answer => self.publisher.answered(io, request, answer),
+            response => self.publisher.on_response(io, request, response),
         }
     }
 
-    fn lost(&mut self, io: &mut Io<'_>) {
+    fn on_disconnect(&mut self, io: &mut Io<'_>) {
         self.fetches.clear();
-        self.publisher.lost(io);
+        self.publisher.on_disconnect(io);
     }
 
-    fn waits_for(&self) -> Option<String> {
-        (!self.fetches.is_empty()).then(|| "a fetch".to_owned()).or_else(|| self.publisher.waits_for())
+    fn pending_work(&self) -> Option<String> {
+        (!self.fetches.is_empty()).then(|| "a fetch".to_owned()).or_else(|| self.publisher.pending_work())
     }
 }

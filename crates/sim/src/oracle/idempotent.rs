@@ -1,5 +1,5 @@
-//! An idempotent producer: numbered batches, none more than five after the first unresolved one of its partition, sent again
-//! under the same number after every doubt, and now and then twice for no reason.
+//! An idempotent producer. Its sequenced batches stay within five of the partition's first unresolved one. It resends a
+//! batch with the same sequence after every unknown outcome, and occasionally sends a duplicate on purpose.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,21 +9,21 @@ use lockgate_wire::{Error, ErrorKind, Frame, PartitionId, ProducerId, proto};
 
 use super::Role;
 use super::client::{Io, Phase};
-use super::founder::passes;
 use super::payload::{self, Shape};
-use crate::history::{BatchNo, Placed, What};
+use super::topic_creator::is_transient;
+use crate::history::{BatchNo, Observation, PlacedBatch};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 
-/// Batches of a producer in a partition that the broker remembers: nothing unresolved may be older.
+/// The number of batches that the broker remembers per producer and partition. No unresolved batch may be older.
 const WINDOW: u64 = 5;
 const LANES_MAX: u64 = 3;
-/// How soon it sends again in a rush.
-const RUSH_PACE: Time = 5 * MS;
+/// The send interval during a load spike.
+const SPIKE_PACE: Time = 5 * MS;
 
 struct Numbered {
     batch: BatchNo,
-    /// How many batches its lane had before it.
+    /// The number of earlier batches in its lane.
     place: u64,
     bytes: Bytes,
     records: u32,
@@ -53,25 +53,25 @@ impl Lane {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum Request {
     Id,
     Publish { lane: usize, batch: BatchNo },
 }
 
 pub(super) struct Idempotent {
     id: Option<(i64, i16)>,
-    /// Power losses when the id was given.
-    id_power: u32,
+    /// The number of power losses when the id was issued.
+    id_power_losses: u32,
     chain: u64,
     lanes: Vec<Lane>,
-    asked: BTreeMap<u64, Asked>,
+    in_flight: BTreeMap<u64, Request>,
     pace: Time,
 }
 
 impl Idempotent {
     pub(super) fn new(rng: &mut Rng) -> Self {
         let pace = rng.magnitude(500 * MS..=8 * SECOND);
-        Self { id: None, id_power: 0, chain: 0, lanes: Vec::new(), asked: BTreeMap::new(), pace }
+        Self { id: None, id_power_losses: 0, chain: 0, lanes: Vec::new(), in_flight: BTreeMap::new(), pace }
     }
 
     fn choose_lanes(&mut self, io: &mut Io<'_>) {
@@ -89,7 +89,7 @@ impl Idempotent {
         }
     }
 
-    /// Sends again what is in doubt, in order: what waits holds up what is behind it.
+    /// Resends unresolved batches in order. A batch in backoff holds up those behind it.
     fn resend(&mut self, io: &mut Io<'_>) {
         for at in 0..self.lanes.len() {
             for index in 0..self.lanes[at].unresolved.len() {
@@ -150,40 +150,41 @@ impl Idempotent {
         numbered.in_flight += 1;
         let (batch, bytes) = (numbered.batch, numbered.bytes.clone());
         let body = publish(io, partition, proto::Ack::Quorum);
-        io.saw(What::Sent { batch, partition, chain: self.chain, version: body.partitioning_version });
-        let request = io.ask_with(&body, vec![bytes]);
-        self.asked.insert(request, Asked::Publish { lane: at, batch });
+        io.record(Observation::Sent { batch, partition, chain: self.chain, version: body.partitioning_version });
+        let request = io.request_with(&body, vec![bytes]);
+        self.in_flight.insert(request, Request::Publish { lane: at, batch });
     }
 
-    fn acknowledged(&mut self, io: &mut Io<'_>, at: usize, batch: BatchNo, answer: &proto::PublishOk) {
+    fn acknowledged(&mut self, io: &mut Io<'_>, at: usize, batch: BatchNo, response: &proto::PublishOk) {
         let lane = &mut self.lanes[at];
         let unresolved = lane.unresolved.iter().position(|numbered| numbered.batch == batch);
         let known = unresolved.map(|index| &lane.unresolved[index]).or(lane.resolved.iter().find(|n| n.batch == batch));
         let Some(numbered) = known else { return };
-        let placed = Placed { offset: answer.base_offset, records: numbered.records, batch };
+        let placed = PlacedBatch { offset: response.base_offset, records: numbered.records, batch };
         if let Some(index) = unresolved {
             lane.resolved.extend(lane.unresolved.remove(index));
         }
         let partition = lane.partition;
-        io.board.placed(partition, placed, io.life());
-        io.saw(What::Acknowledged { placed, partition, duplicate: answer.duplicate });
-        let (offset, append_time_ms) = (answer.base_offset, answer.append_time_ms);
-        io.saw(What::Stamped { partition, offset, append_time_ms });
+        io.board.placed(partition, placed, io.incarnation());
+        io.record(Observation::Acknowledged { placed, partition, duplicate: response.duplicate });
+        let (offset, append_time_ms) = (response.base_offset, response.append_time_ms);
+        io.record(Observation::Stamped { partition, offset, append_time_ms });
     }
 
     fn refused(&mut self, io: &mut Io<'_>, at: usize, batch: BatchNo, error: &Error) {
         if error.advice() != proto::Advice::Unknown {
-            io.saw(What::Refused { batch, kind: error.kind });
+            io.record(Observation::Refused { batch, kind: error.kind });
         }
         let lane = &mut self.lanes[at];
-        let may_have_forgotten =
-            io.board.evicts_producers || (io.board.is_weak(lane.partition) && io.life().power > self.id_power);
+        let may_have_forgotten = io.board.evicts_producers
+            || (io.board.has_interval_sync(lane.partition) && io.incarnation().power_losses > self.id_power_losses);
         let is_first = lane.all().any(|numbered| numbered.batch == batch && numbered.base_sequence == 0);
-        // Below it everything was acknowledged.
+        // All sequences below this one were acknowledged.
         let settled = lane.unresolved.front().map_or(lane.next_sequence, |numbered| numbered.base_sequence);
         let has_forgotten = match error.kind {
             ErrorKind::SequenceAhead => error.details.expected_sequence.is_none_or(|expected| expected < settled),
-            // What overtakes a producer's first batch is called so too: that one was refused before the partition was open.
+            // A batch that overtakes the producer's first one gets this error too, if the first was rejected before the
+            // partition opened.
             ErrorKind::ProducerUnknown => settled > 0 || is_first,
             ErrorKind::SequenceInvalid => true,
             _ => false,
@@ -192,7 +193,7 @@ impl Idempotent {
             return self.start_over();
         }
         let is_ahead = matches!(error.kind, ErrorKind::SequenceAhead | ErrorKind::ProducerUnknown);
-        if has_forgotten || !(passes(error) || is_ahead) {
+        if has_forgotten || !(is_transient(error) || is_ahead) {
             return io.unexpected(format!("batch {batch} to partition {} was refused: {error}", lane.partition));
         }
         let pause = io.rng.magnitude(MS..=200 * MS);
@@ -202,20 +203,20 @@ impl Idempotent {
         }
     }
 
-    /// The broker rightly forgot this producer: it gets a new id. What was in doubt stays so.
+    /// Requests a new id after the broker has legitimately forgotten this producer. Unresolved batches stay unknown.
     fn start_over(&mut self) {
         self.id = None;
         self.lanes.clear();
-        self.asked.clear();
+        self.in_flight.clear();
     }
 
-    fn given_id(&mut self, io: &mut Io<'_>, answer: &proto::InitProducerOk) {
-        if !io.board.is_new_producer(answer.producer_id) {
-            io.unexpected(format!("producer id {} was given out before", answer.producer_id));
+    fn given_id(&mut self, io: &mut Io<'_>, response: &proto::InitProducerOk) {
+        if !io.board.is_new_producer(response.producer_id) {
+            io.unexpected(format!("producer id {} was issued before", response.producer_id));
         }
-        self.id = Some((answer.producer_id, answer.producer_epoch as i16));
-        self.id_power = io.life().power;
-        self.chain = answer.producer_id as u64;
+        self.id = Some((response.producer_id, response.producer_epoch as i16));
+        self.id_power_losses = io.incarnation().power_losses;
+        self.chain = response.producer_id as u64;
         self.act(io);
     }
 }
@@ -233,15 +234,15 @@ pub(super) fn publish(io: &Io<'_>, partition: PartitionId, ack: proto::Ack) -> p
 
 impl Role for Idempotent {
     fn act(&mut self, io: &mut Io<'_>) {
-        let pace = if io.is_rush { RUSH_PACE } else { self.pace };
+        let pace = if io.is_spike { SPIKE_PACE } else { self.pace };
         io.act_within(pace / 50..=2 * pace);
         if io.board.topics.is_empty() {
             return;
         }
         if self.id.is_none() {
-            if self.asked.is_empty() && io.phase == Phase::Stir {
-                let request = io.ask(&proto::InitProducer {});
-                self.asked.insert(request, Asked::Id);
+            if self.in_flight.is_empty() && io.phase == Phase::Chaos {
+                let request = io.request(&proto::InitProducer {});
+                self.in_flight.insert(request, Request::Id);
             }
             return;
         }
@@ -249,34 +250,34 @@ impl Role for Idempotent {
             self.choose_lanes(io);
         }
         self.resend(io);
-        if io.phase == Phase::Stir {
+        if io.phase == Phase::Chaos {
             self.send_new(io);
         }
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, request: u64, answer: Result<Frame, Error>) {
-        match (self.asked.remove(&request), answer) {
-            // Of a producer that started over.
+    fn on_response(&mut self, io: &mut Io<'_>, request: u64, response: Result<Frame, Error>) {
+        match (self.in_flight.remove(&request), response) {
+            // A response from before the producer started over.
             (None, _) => {}
-            (Some(Asked::Id), Ok(frame)) => match frame.message() {
-                Ok(answer) => self.given_id(io, &answer),
+            (Some(Request::Id), Ok(frame)) => match frame.message() {
+                Ok(response) => self.given_id(io, &response),
                 Err(error) => io.unexpected(error.to_string()),
             },
-            (Some(Asked::Id), Err(error)) if passes(&error) => {}
-            (Some(Asked::Id), Err(error)) => io.unexpected(format!("no producer id: {error}")),
-            (Some(Asked::Publish { lane, batch }), answer) => {
+            (Some(Request::Id), Err(error)) if is_transient(&error) => {}
+            (Some(Request::Id), Err(error)) => io.unexpected(format!("no producer id: {error}")),
+            (Some(Request::Publish { lane, batch }), response) => {
                 let all = self.lanes[lane].all();
                 all.filter(|numbered| numbered.batch == batch).for_each(|numbered| numbered.in_flight -= 1);
-                match answer.and_then(|frame| frame.message::<proto::PublishOk>()) {
-                    Ok(answer) => self.acknowledged(io, lane, batch, &answer),
+                match response.and_then(|frame| frame.message::<proto::PublishOk>()) {
+                    Ok(response) => self.acknowledged(io, lane, batch, &response),
                     Err(error) => self.refused(io, lane, batch, &error),
                 }
             }
         }
     }
 
-    fn lost(&mut self, io: &mut Io<'_>) {
-        self.asked.clear();
+    fn on_disconnect(&mut self, io: &mut Io<'_>) {
+        self.in_flight.clear();
         for lane in &mut self.lanes {
             for numbered in lane.all() {
                 numbered.in_flight = 0;
@@ -285,10 +286,10 @@ impl Role for Idempotent {
         }
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         let unresolved: Vec<_> =
             self.lanes.iter().flat_map(|lane| lane.unresolved.iter().map(|numbered| numbered.batch)).collect();
-        (!self.asked.is_empty() || !unresolved.is_empty())
-            .then(|| format!("{:?} and batches {unresolved:?}", self.asked))
+        (!self.in_flight.is_empty() || !unresolved.is_empty())
+            .then(|| format!("{:?} and batches {unresolved:?}", self.in_flight))
     }
 }

@@ -1,6 +1,6 @@
-//! An oracle that uses the client library's core: the decisions of the real producer and reader, judged like any other's.
-//! It works on topics that no power loss may touch and no retention cuts, so that nothing may fail for good. In a cluster it has a
-//! connection to each node that it needs.
+//! An oracle around the client library's core, so that the invariants check the real producer and reader. It uses only
+//! topics that neither power loss nor retention can truncate, so no operation may fail permanently. In a cluster it
+//! connects to every node that it needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,80 +14,80 @@ use lockgate_wire::batch::Codec;
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::{Frame, MonoTime, Now, PartitionId, TopicId, WallMs};
 
-use super::client::{Actor, ClientInput, Environment, Line, Phase, Wish, node_at};
+use super::client::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase, node_at};
 use super::{Board, payload};
-use crate::history::{self, BatchNo, ClientNo, Event, KEYED_CHAIN, Life, Placed, ReaderNo, What};
+use crate::history::{self, BatchNo, ClientNo, Event, Incarnation, KEYED_CHAIN, Observation, PlacedBatch, ReaderNo};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 use crate::trace::fingerprint;
 
-/// Longer than any run heals, so that an answer always comes.
+/// Longer than any run takes to heal, so that every request gets a response.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// The pace of one who always has something to send.
-const HURRIED_PACE: Time = SECOND / 2;
-/// Batches that may wait for their answers: on the slowest disk they still have them within the bound for healing.
-const ON_THEIR_WAY_MAX: usize = 100;
-/// Chains of this kind of producer are told apart by this bit.
+/// The send interval of a continuously busy client.
+const BUSY_PACE: Time = SECOND / 2;
+/// The maximum number of batches in flight. Even the slowest disk acknowledges this many within the healing time limit.
+const IN_FLIGHT_MAX: usize = 100;
+/// Marks the chains of library producers.
 const LIBRARY_CHAIN: u64 = 1 << 62;
 
-/// A client of the library.
+/// A client that uses the library.
 pub(super) struct LibraryClient {
     number: ClientNo,
     rng: Rng,
-    /// The addresses that it is configured with.
+    /// Its seed addresses.
     seeds: Vec<String>,
     core: Option<Core>,
-    /// The transports that count, each from when it was asked for.
+    /// The current transports, each registered when it is dialled.
     transports: BTreeMap<LinkId, Transport>,
-    wishes: Vec<(Line, Wish)>,
-    /// The process that was heard last.
-    life: Life,
+    commands: Vec<(ConnectionHandle, ConnectionCommand)>,
+    /// The process that it last heard from.
+    incarnation: Incarnation,
     topic: Option<Topic>,
     producer: Option<ProducerKey>,
     reader: Option<ReaderKey>,
-    /// What it reads, by partition.
+    /// The read state of each partition.
     readings: BTreeMap<u32, Reading>,
-    /// Partitions that the reader said to be lost and not yet to be back.
+    /// Partitions that the reader has reported as lost, and not yet as recovered.
     lost: BTreeSet<u32>,
-    /// Partitions that it has not read up to what is known to be there, once no new work is wanted.
+    /// Partitions that it has not read up to their known end, during settling.
     behind: Vec<PartitionId>,
-    /// Records on their way, by the batch that the library put them into.
-    on_their_way: BTreeMap<BatchId, (PartitionId, Vec<Underway>)>,
+    /// Records in flight, by the library's batch.
+    in_flight: BTreeMap<BatchId, (PartitionId, Vec<InFlightRecord>)>,
     act_at: Time,
     pace: Time,
-    /// How long its records may wait for their answers.
+    /// The producer's delivery timeout.
     timeout: Duration,
 }
 
-/// A connection, as the library asked for it.
+/// A connection that the library has dialled.
 #[derive(Default)]
 struct Transport {
     /// The process on the other side, once it is open.
-    life: Option<Life>,
-    /// What came of a frame that is not whole yet.
+    incarnation: Option<Incarnation>,
+    /// The bytes of an incomplete frame.
     incoming: BytesMut,
 }
 
-/// A partition that is read.
+/// The read state of a partition.
 #[derive(Clone, Copy)]
 struct Reading {
     reader: ReaderNo,
-    /// Where it goes on.
+    /// The next offset to read.
     next: u64,
 }
 
-/// A record on its way.
+/// A record in flight.
 #[derive(Clone, Copy, Debug)]
-struct Underway {
-    /// Its place in the library's batch.
+struct InFlightRecord {
+    /// Its index in the library's batch.
     index: u32,
-    /// Its number; it is a batch of one to whoever judges.
+    /// Its number. The invariants treat it as a batch of one record.
     batch: BatchNo,
     chain: u64,
 }
 
 impl LibraryClient {
-    /// One that begins to look for brokers at these addresses.
+    /// A client with these seed addresses.
     pub(super) fn new(number: ClientNo, seeds: Vec<String>, mut rng: Rng) -> Self {
         let pace = rng.magnitude(800 * MS..=10 * SECOND);
         Self {
@@ -96,37 +96,42 @@ impl LibraryClient {
             seeds,
             core: None,
             transports: BTreeMap::new(),
-            wishes: Vec::new(),
-            life: Life::default(),
+            commands: Vec::new(),
+            incarnation: Incarnation::default(),
             topic: None,
             producer: None,
             reader: None,
             readings: BTreeMap::new(),
             lost: BTreeSet::new(),
             behind: Vec::new(),
-            on_their_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             act_at: 0,
             pace,
             timeout: TIMEOUT,
         }
     }
 
-    /// One that always has something to send, and gives its records no more time than the library does by itself.
-    pub(super) fn hurried(self) -> Self {
-        Self { pace: HURRIED_PACE, timeout: ProducerConfig::default().timeout, ..self }
+    /// Makes the client continuously busy, with the library's default delivery timeout.
+    pub(super) fn busy(self) -> Self {
+        Self { pace: BUSY_PACE, timeout: ProducerConfig::default().timeout, ..self }
     }
 
-    fn saw(&self, environment: &mut Environment<'_>, what: What) {
-        environment.events.push(Event { at: environment.now, client: self.number, life: self.life, what });
+    fn record(&self, environment: &mut Environment<'_>, observation: Observation) {
+        environment.events.push(Event {
+            at: environment.now,
+            client: self.number,
+            incarnation: self.incarnation,
+            observation,
+        });
     }
 
     fn unexpected(&self, environment: &mut Environment<'_>, text: String) {
-        self.saw(environment, What::Unexpected(text));
+        self.record(environment, Observation::Unexpected(text));
     }
 
-    /// Opens the library's client, its producer and its reader, once there is a topic for them.
+    /// Opens the library's client, producer and reader, once a suitable topic exists.
     fn begin(&mut self, environment: &Environment<'_>) -> Result<(), ClientError> {
-        // Where a partition has few replicas, a restart of a node may take it away for longer than one who is in a hurry waits.
+        // With few replicas, a node restart may make a partition unavailable for longer than the default timeout.
         let (board, waits) = (&*environment.board, self.timeout == TIMEOUT);
         let fit = board.topics.iter().filter(|topic| {
             let keeps_all = topic.facts.interval.is_none() && !topic.facts.trims && !topic.append_time;
@@ -174,9 +179,9 @@ impl LibraryClient {
         self.act_at = environment.now + self.rng.magnitude(self.pace / 50..=2 * self.pace);
         if self.core.is_none() {
             if let Err(error) = self.begin(environment) {
-                self.unexpected(environment, format!("the library does not open: {error}"));
+                self.unexpected(environment, format!("the library failed to open: {error}"));
             }
-        } else if environment.phase == Phase::Stir && self.on_their_way.len() < ON_THEIR_WAY_MAX {
+        } else if environment.phase == Phase::Chaos && self.in_flight.len() < IN_FLIGHT_MAX {
             for _ in 0..self.rng.magnitude(1..=20) {
                 self.send_record(environment);
             }
@@ -187,7 +192,7 @@ impl LibraryClient {
         let (Some(core), Some(producer), Some(topic)) = (&mut self.core, self.producer, &self.topic) else { return };
         let (batch, record) =
             payload::make_single(environment.board, self.rng.magnitude(1..=500) as usize, environment.wall_ms);
-        // What has a key goes where that belongs.
+        // A keyed record goes to its key's partition.
         let is_directed = record.key.is_none() && self.rng.coin();
         let partition = is_directed.then(|| self.rng.below(topic.partitions.into()) as u32);
         environment.board.operations += 1;
@@ -196,32 +201,32 @@ impl LibraryClient {
                 let partition = PartitionId { topic: topic.id, partition: ticket.partition };
                 let chain = record.key.map_or(0, |key| KEYED_CHAIN | (fingerprint(&key) & 0xffff) << 32);
                 let chain = u64::from(self.number) | LIBRARY_CHAIN | chain;
-                let records = &mut self.on_their_way.entry(ticket.batch).or_insert((partition, Vec::new())).1;
-                records.push(Underway { index: ticket.index, batch, chain });
-                self.saw(environment, What::Sent { batch, partition, chain, version: 0 });
+                let records = &mut self.in_flight.entry(ticket.batch).or_insert((partition, Vec::new())).1;
+                records.push(InFlightRecord { index: ticket.index, batch, chain });
+                self.record(environment, Observation::Sent { batch, partition, chain, version: 0 });
             }
             Err(ClientError::BufferFull { .. }) => {}
-            Err(error) => self.unexpected(environment, format!("the library does not take a record: {error}")),
+            Err(error) => self.unexpected(environment, format!("the library rejected a record: {error}")),
         }
     }
 
-    /// Carries the core's outputs out.
-    fn carry_out(&mut self, environment: &mut Environment<'_>) {
+    /// Executes the core's outputs.
+    fn execute_outputs(&mut self, environment: &mut Environment<'_>) {
         while let Some(output) = self.core.as_mut().and_then(Core::next_output) {
             match output {
                 Output::Dial { link, address } => {
                     self.transports.insert(link, Transport::default());
-                    self.wishes.push((link.0, Wish::Connect(node_at(&address.to_string()))));
+                    self.commands.push((link.0, ConnectionCommand::Connect(node_at(&address.to_string()))));
                 }
                 Output::Send { link, frame } => {
                     let bytes = frame.to_bytes();
                     let input = Input::Written { link, bytes: bytes.len() };
-                    self.wishes.push((link.0, Wish::Send(bytes)));
-                    self.tell_core(environment, input);
+                    self.commands.push((link.0, ConnectionCommand::Send(bytes)));
+                    self.notify_core(environment, input);
                 }
                 Output::Close { link } => {
                     self.transports.remove(&link);
-                    self.wishes.push((link.0, Wish::Close));
+                    self.commands.push((link.0, ConnectionCommand::Close));
                 }
                 Output::BatchDone { batch, result } => self.batch_done(environment, batch, result),
                 Output::BatchMoved { batch, to } => self.batch_moved(environment, batch, &to),
@@ -238,14 +243,14 @@ impl LibraryClient {
         }
     }
 
-    fn tell_core(&mut self, environment: &Environment<'_>, input: Input) {
+    fn notify_core(&mut self, environment: &Environment<'_>, input: Input) {
         if let Some(core) = &mut self.core {
             core.handle(clock(environment), input);
         }
     }
 
     fn batch_done(&mut self, environment: &mut Environment<'_>, batch: BatchId, result: Result<Receipt, ClientError>) {
-        let Some((partition, records)) = self.on_their_way.remove(&batch) else { return };
+        let Some((partition, records)) = self.in_flight.remove(&batch) else { return };
         let offset = match result {
             Ok(Receipt { offset: Some(offset), .. }) => offset.0,
             // The broker could not tell whether a resent batch was a duplicate.
@@ -259,28 +264,32 @@ impl LibraryClient {
                     .unexpected(environment, format!("records {records:?} of partition {partition} end as {other:?}"));
             }
         };
-        for Underway { index, batch, .. } in records {
-            let placed = Placed { offset: offset + u64::from(index), records: 1, batch };
-            environment.board.placed(partition, placed, self.life);
-            self.saw(environment, What::Acknowledged { placed, partition, duplicate: false });
+        for InFlightRecord { index, batch, .. } in records {
+            let placed = PlacedBatch { offset: offset + u64::from(index), records: 1, batch };
+            environment.board.placed(partition, placed, self.incarnation);
+            self.record(environment, Observation::Acknowledged { placed, partition, duplicate: false });
         }
     }
 
-    /// The topic grew: the records were sent anew, and are answered elsewhere.
+    /// The topic was expanded, and the records were resent in other batches.
     fn batch_moved(&mut self, environment: &mut Environment<'_>, batch: BatchId, to: &[Ticket]) {
-        let Some((PartitionId { topic, .. }, records)) = self.on_their_way.remove(&batch) else { return };
-        for Underway { index, batch, chain } in records {
+        let Some((PartitionId { topic, .. }, records)) = self.in_flight.remove(&batch) else { return };
+        for InFlightRecord { index, batch, chain } in records {
             let Ticket { partition, batch: moved, index } = to[index as usize];
             let partition = PartitionId { topic, partition };
-            self.on_their_way.entry(moved).or_insert((partition, Vec::new())).1.push(Underway { index, batch, chain });
-            self.saw(environment, What::Sent { batch, partition, chain, version: 0 });
+            self.in_flight.entry(moved).or_insert((partition, Vec::new())).1.push(InFlightRecord {
+                index,
+                batch,
+                chain,
+            });
+            self.record(environment, Observation::Sent { batch, partition, chain, version: 0 });
         }
     }
 
     fn reader_opened(&mut self, environment: &mut Environment<'_>, result: Result<(), ClientError>) {
         let (Some(core), Some(reader), Some(topic)) = (&self.core, self.reader, &self.topic) else { return };
         if let Err(error) = result {
-            return self.unexpected(environment, format!("the library's reader does not open: {error}"));
+            return self.unexpected(environment, format!("the library's reader failed to open: {error}"));
         }
         let topic = topic.id;
         for (partition, next) in core.start_positions(reader) {
@@ -289,7 +298,7 @@ impl LibraryClient {
         self.take(environment);
     }
 
-    /// The first that is heard of a partition: when the reader opens, or when the topic was given it later.
+    /// Registers a partition on first sight: when the reader opens, or after an expansion.
     fn begin_reading(&mut self, environment: &mut Environment<'_>, partition: PartitionId, next: u64) -> Reading {
         if let Some(reading) = self.readings.get(&partition.partition) {
             return *reading;
@@ -297,7 +306,10 @@ impl LibraryClient {
         let (reader, start) = (environment.board.new_reader(), history::Start::Offset(next));
         let reading = Reading { reader, next };
         self.readings.insert(partition.partition, reading);
-        self.saw(environment, What::Opened { reader, partition, start, next, earliest: 0, high_watermark: next });
+        self.record(
+            environment,
+            Observation::Opened { reader, partition, start, next, earliest: 0, high_watermark: next },
+        );
         reading
     }
 
@@ -311,7 +323,7 @@ impl LibraryClient {
         }
     }
 
-    /// A partition is lost, then it is back, and in between nothing of it comes.
+    /// Checks that losses and recoveries of a partition alternate, with no data in between.
     fn taken(&mut self, environment: &mut Environment<'_>, topic: TopicId, item: Taken) {
         let partition = PartitionId { topic, partition: item.partition() };
         let was_lost = self.lost.remove(&partition.partition);
@@ -323,10 +335,10 @@ impl LibraryClient {
             Taken::Recovered { .. } if was_lost => {}
             Taken::EndOfPartition { .. } if !was_lost => {}
             Taken::Failed { error, .. } => {
-                self.unexpected(environment, format!("the library reads partition {partition} no further: {error}"));
+                self.unexpected(environment, format!("the library failed to read partition {partition}: {error}"));
             }
             Taken::Chunk(_) | Taken::Lost { .. } | Taken::Recovered { .. } | Taken::EndOfPartition { .. } => {
-                let text = format!("partition {partition} is lost or back out of turn (was lost: {was_lost})");
+                let text = format!("partition {partition} was lost or recovered out of order (was lost: {was_lost})");
                 self.unexpected(environment, text);
             }
         }
@@ -336,16 +348,16 @@ impl LibraryClient {
         let Reading { reader, .. } = self.begin_reading(environment, partition, chunk.from.0);
         match payload::read_batches(environment.board, &chunk.batch, chunk.from.0, false) {
             Ok(batches) => {
-                let next = batches.last().map_or(0, Placed::end);
+                let next = batches.last().map_or(0, PlacedBatch::end);
                 self.readings.insert(partition.partition, Reading { reader, next });
-                self.saw(environment, What::Read { reader, partition, batches, next, high_watermark: next });
+                self.record(environment, Observation::Read { reader, partition, batches, next, high_watermark: next });
             }
             Err(error) => self.unexpected(environment, format!("partition {partition}: {error}")),
         }
     }
 
-    /// A reader of all partitions gets everything that is known to be there, also from partitions that were added.
-    fn look_behind(&mut self, board: &Board) {
+    /// Finds the partitions that are not read up to their known end. A topic reader must also read added partitions.
+    fn check_progress(&mut self, board: &Board) {
         let Some(topic) = self.topic.as_ref().map(|topic| topic.id) else { return };
         let next = |partition: u32| self.readings.get(&partition).map_or(0, |reading| reading.next);
         let is_behind = |partition: &PartitionId| {
@@ -357,15 +369,15 @@ impl LibraryClient {
     fn received(&mut self, environment: &mut Environment<'_>, link: LinkId, bytes: &Bytes) {
         if let Some(transport) = self.transports.get_mut(&link) {
             transport.incoming.extend_from_slice(bytes);
-            self.life = transport.life.unwrap_or(self.life);
+            self.incarnation = transport.incarnation.unwrap_or(self.incarnation);
         }
         while let Some(transport) = self.transports.get_mut(&link) {
             match Frame::decode(&mut transport.incoming, HARD_MAX_FRAME_BYTES) {
-                Ok(Some(frame)) => self.tell_core(environment, Input::Received { link, frame }),
+                Ok(Some(frame)) => self.notify_core(environment, Input::Received { link, frame }),
                 Ok(None) => return,
                 Err(error) => return self.unexpected(environment, error.to_string()),
             }
-            self.carry_out(environment);
+            self.execute_outputs(environment);
         }
     }
 }
@@ -377,38 +389,38 @@ fn clock(environment: &Environment<'_>) -> Now {
 impl Actor for LibraryClient {
     fn handle(&mut self, input: ClientInput, environment: &mut Environment<'_>) {
         match input {
-            ClientInput::Hurry => {}
+            ClientInput::SpikeStarts => {}
             ClientInput::Wake => {
                 if self.act_at <= environment.now {
                     self.act(environment);
                 }
-                self.tell_core(environment, Input::Tick);
+                self.notify_core(environment, Input::Tick);
             }
-            ClientInput::Connected { line, life, .. } => {
-                let link = LinkId(line);
-                self.life = life;
+            ClientInput::Connected { handle, incarnation, .. } => {
+                let link = LinkId(handle);
+                self.incarnation = incarnation;
                 if let Some(transport) = self.transports.get_mut(&link) {
-                    transport.life = Some(life);
+                    transport.incarnation = Some(incarnation);
                 }
-                self.tell_core(environment, Input::Connected { link });
+                self.notify_core(environment, Input::Connected { link });
             }
-            ClientInput::Received { line, bytes } => self.received(environment, LinkId(line), &bytes),
-            ClientInput::Lost { line } => {
-                let (link, reason) = (LinkId(line), "the connection is gone".to_owned());
-                let was_open = self.transports.remove(&link).is_some_and(|transport| transport.life.is_some());
+            ClientInput::Received { handle, bytes } => self.received(environment, LinkId(handle), &bytes),
+            ClientInput::Lost { handle } => {
+                let (link, reason) = (LinkId(handle), "the connection is gone".to_owned());
+                let was_open = self.transports.remove(&link).is_some_and(|transport| transport.incarnation.is_some());
                 let input =
                     if was_open { Input::Disconnected { link, reason } } else { Input::DialFailed { link, reason } };
-                self.tell_core(environment, input);
+                self.notify_core(environment, input);
             }
         }
-        self.carry_out(environment);
+        self.execute_outputs(environment);
         if environment.phase == Phase::Settle {
-            self.look_behind(environment.board);
+            self.check_progress(environment.board);
         }
     }
 
-    fn takes_wishes(&mut self, _now: Time) -> Vec<(Line, Wish)> {
-        std::mem::take(&mut self.wishes)
+    fn take_commands(&mut self, _now: Time) -> Vec<(ConnectionHandle, ConnectionCommand)> {
+        std::mem::take(&mut self.commands)
     }
 
     fn next_wake(&self) -> Time {
@@ -420,11 +432,11 @@ impl Actor for LibraryClient {
         true
     }
 
-    fn waits_for(&self) -> Option<String> {
-        let Self { number, on_their_way, lost, behind, .. } = self;
-        let waits = !on_their_way.is_empty() || !lost.is_empty() || !behind.is_empty();
+    fn pending_work(&self) -> Option<String> {
+        let Self { number, in_flight, lost, behind, .. } = self;
+        let waits = !in_flight.is_empty() || !lost.is_empty() || !behind.is_empty();
         waits.then(|| {
-            format!("client {number} (library) waits for {on_their_way:?}, lost {lost:?}, has yet to read {behind:?}")
+            format!("client {number} (library) waits for {in_flight:?}, lost {lost:?}, has yet to read {behind:?}")
         })
     }
 }

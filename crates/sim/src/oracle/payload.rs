@@ -1,5 +1,5 @@
-//! The batches that oracles send: every value says which record of which batch it is, and every other byte of a record
-//! follows from that, so that a reader knows what it must have got.
+//! The batches that oracles send. Each value names its batch and record number, which determine every other byte of the
+//! record, so that a reader can verify it.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,16 @@ use lockgate_wire::Offset;
 use lockgate_wire::batch::{self, BatchBuilder, BatchHeader, Codec, Producer, Record, RecordHeader};
 
 use super::board::{BatchInfo, Board};
-use crate::history::{BatchNo, Placed};
+use crate::history::{BatchNo, PlacedBatch};
 use crate::rng::Rng;
 use crate::trace::fingerprint;
 
-/// Batch number, record number, bytes that follow.
+/// The batch number, record number and filler length.
 const MARK_BYTES: usize = 12;
-/// Far above what an oracle sends.
+/// Far above the size of any oracle's batch.
 const MAX_DECOMPRESSED_BYTES: usize = 8 << 20;
 
-/// How a batch is to look.
+/// The shape of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
     pub(super) records: u32,
@@ -26,7 +26,7 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// Some batch, of at most about `max_bytes`: mostly small, now and then large or compressed.
+    /// A random batch of at most about `max_bytes`: mostly small, sometimes large or compressed.
     pub(super) fn draw(rng: &mut Rng, max_bytes: u32) -> Self {
         let records = rng.magnitude(1..=40) as u32;
         let room = (max_bytes as usize / 2) / records as usize;
@@ -36,7 +36,7 @@ impl Shape {
     }
 }
 
-/// Makes a batch: what is to be known of it, its number, its bytes.
+/// Creates and registers a batch. Returns its number and bytes.
 pub(super) fn make(board: &mut Board, shape: Shape, first_ms: i64, producer: Option<Producer>) -> (BatchNo, Bytes) {
     let number = board.new_batch(BatchInfo { records: shape.records, first_ms });
     let mut builder = BatchBuilder::new(shape.codec);
@@ -47,7 +47,8 @@ pub(super) fn make(board: &mut Board, shape: Shape, first_ms: i64, producer: Opt
     (number, builder.build(producer))
 }
 
-/// Makes a single record, which is a batch of one to whoever judges: its number, and the record. Every other one has a key.
+/// Creates a single record, which the invariants treat as a batch of one, and returns it with its number. Every second
+/// one has a key.
 pub(super) fn make_single(board: &mut Board, filler_bytes: usize, timestamp_ms: i64) -> (BatchNo, Record) {
     let number = board.new_batch(BatchInfo { records: 1, first_ms: timestamp_ms });
     (number, record(number, 0, filler_bytes, timestamp_ms))
@@ -68,22 +69,28 @@ fn record(batch: BatchNo, index: u32, filler_bytes: usize, timestamp_ms: i64) ->
     Record { key, value: Some(value.freeze()), headers, timestamp_ms }
 }
 
-/// A filter that batches with so many records fit, and no others: it asks for the header that the last of these records has. Only every
-/// fifth record has one.
-pub(super) fn filter_of(least_records: u32) -> BTreeMap<String, String> {
-    assert!(least_records % 5 == 3 && least_records < 128, "that record has a header that is text");
-    BTreeMap::from([("mark".to_owned(), format!("*{}", char::from(least_records as u8 - 1)))])
+/// A filter that matches exactly the batches with at least `min_records` records, by requiring that record's header.
+/// Only every fifth record has a header.
+pub(super) fn filter_of(min_records: u32) -> BTreeMap<String, String> {
+    assert!(min_records % 5 == 3 && min_records < 128, "that record has a header that is text");
+    BTreeMap::from([("mark".to_owned(), format!("*{}", char::from(min_records as u8 - 1)))])
 }
 
 fn filler(batch: BatchNo, index: u32) -> u8 {
     (batch.wrapping_mul(31) ^ index.wrapping_mul(7)) as u8
 }
 
-/// The batches of a payload in their places, or what is wrong with it. Every record is compared with what its oracle made.
+/// Decodes the batches of a payload with their positions, and compares every record with the one that its oracle sent.
 ///
-/// What ends before `from` is left out, as long as it came in one piece with what begins there: that piece is never cut.
-pub fn read_batches(board: &mut Board, payload: &Bytes, from: u64, append_time: bool) -> Result<Vec<Placed>, String> {
-    let mut places: Vec<Placed> = Vec::new();
+/// Batches that end before `from` are skipped if they share a wire batch with later ones, since wire batches are never
+/// split.
+pub fn read_batches(
+    board: &mut Board,
+    payload: &Bytes,
+    from: u64,
+    append_time: bool,
+) -> Result<Vec<PlacedBatch>, String> {
+    let mut places: Vec<PlacedBatch> = Vec::new();
     for bytes in batch::split(payload.clone()) {
         let bytes = bytes.map_err(|error| error.to_string())?;
         let header = BatchHeader::parse(&bytes).map_err(|error| error.to_string())?;
@@ -91,37 +98,37 @@ pub fn read_batches(board: &mut Board, payload: &Bytes, from: u64, append_time: 
             return Err(format!("leader epoch {} in a delivered batch", header.leader_epoch));
         }
         let base = header.base_offset as u64;
-        // Bytes that were looked into once need not be again; the prefix is not among them.
+        // Each wire batch is verified only once. The cache key excludes the prefix.
         let fingerprint = fingerprint(&bytes[batch::PREFIX_BYTES..]);
-        if !board.looked_into.contains_key(&fingerprint) {
-            let found = look_into(board, bytes, append_time)?;
-            board.looked_into.insert(fingerprint, found);
+        if !board.verified_batches.contains_key(&fingerprint) {
+            let found = verify_batch(board, bytes, append_time)?;
+            board.verified_batches.insert(fingerprint, found);
         }
-        let found = board.looked_into[&fingerprint].iter();
-        places.extend(found.map(|placed| Placed { offset: base + placed.offset, ..*placed }));
+        let found = board.verified_batches[&fingerprint].iter();
+        places.extend(found.map(|placed| PlacedBatch { offset: base + placed.offset, ..*placed }));
         places.retain(|placed| placed.end() > from);
         if places.is_empty() {
-            return Err(format!("a batch that ends before offset {from}, where the reader stands"));
+            return Err(format!("a batch that ends before offset {from}, the reader's position"));
         }
     }
     Ok(places)
 }
 
-/// The batches that oracles made in one batch of the wire, by their place in it.
-fn look_into(board: &Board, bytes: Bytes, append_time: bool) -> Result<Vec<Placed>, String> {
+/// Verifies a wire batch and returns the oracle batches in it, with relative offsets.
+fn verify_batch(board: &Board, bytes: Bytes, append_time: bool) -> Result<Vec<PlacedBatch>, String> {
     let decoded = batch::decode(bytes, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())?;
     let mut places = Vec::new();
     let mut records = &decoded.records[..];
     while let Some((offset, first)) = records.first() {
         let mark = first.value.as_ref().and_then(|value| value.first_chunk::<4>());
         let batch = mark.map(|mark| u32::from_be_bytes(*mark)).ok_or("a record without a mark")?;
-        let info = board.batch(batch).ok_or_else(|| format!("a record of batch {batch}, which nobody made"))?;
+        let info = board.batch(batch).ok_or_else(|| format!("a record of batch {batch}, which no oracle created"))?;
         let Some((whole, rest)) = records.split_at_checked(info.records as usize) else {
-            return Err(format!("{} records of batch {batch}, it was made with {}", records.len(), info.records));
+            return Err(format!("{} records of batch {batch}, which was created with {}", records.len(), info.records));
         };
         check_records(batch, info, whole, append_time)?;
         let offset = offset.0 - decoded.header.base_offset as u64;
-        places.push(Placed { offset, records: info.records, batch });
+        places.push(PlacedBatch { offset, records: info.records, batch });
         records = rest;
     }
     Ok(places)
@@ -158,19 +165,19 @@ mod tests {
     }
 
     #[test]
-    fn what_was_made_is_recognised_in_its_place() {
+    fn a_created_batch_is_recognised_at_its_offset() {
         let mut board = Board::default();
         for codec in Codec::ALL {
             let shape = Shape { records: 7, filler_bytes: 300, codec };
             let (number, bytes) = make(&mut board, shape, 1000, None);
             let places = read_batches(&mut board, &stored(&bytes, 40), 43, false);
-            assert_eq!(places, Ok(vec![Placed { offset: 40, records: 7, batch: number }]));
+            assert_eq!(places, Ok(vec![PlacedBatch { offset: 40, records: 7, batch: number }]));
             assert!(read_batches(&mut board, &stored(&bytes, 40), 47, false).is_err());
         }
     }
 
     #[test]
-    fn a_batch_fits_a_filter_when_it_has_so_many_records() {
+    fn a_filter_matches_batches_with_enough_records() {
         let filter = Filter::new(filter_of(8)).unwrap().unwrap();
         for records in 1..=40 {
             let shape = Shape { records, filler_bytes: 10, codec: Codec::None };
@@ -180,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_another_batch_is_not_taken() {
+    fn a_record_of_another_batch_is_rejected() {
         let (mut ours, mut other) = (Board::default(), Board::default());
         let shape = Shape { records: 3, filler_bytes: 10, codec: Codec::None };
         make(&mut ours, shape, 1000, None);

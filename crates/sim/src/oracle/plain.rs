@@ -1,5 +1,5 @@
-//! A producer without numbers, at every level: each batch is sent once, and an answer that never comes leaves it in
-//! doubt for ever. Some of its batches are wrong on purpose.
+//! A non-idempotent producer that uses every acknowledgement level. Each batch is sent once, so a lost response leaves
+//! its outcome unknown. Some batches are invalid on purpose.
 
 use std::collections::BTreeMap;
 
@@ -10,53 +10,53 @@ use lockgate_wire::{Error, ErrorKind, Frame, PartitionId, proto};
 
 use super::Role;
 use super::client::{Io, Phase};
-use super::founder::passes;
 use super::idempotent::publish;
 use super::payload::{self, Shape};
-use crate::history::{BatchNo, Placed, What};
+use super::topic_creator::is_transient;
+use crate::history::{BatchNo, Observation, PlacedBatch};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 
 const IN_FLIGHT_MAX: usize = 16;
-/// In a rush: more than any bound lets through, and how soon it sends again.
-const RUSH_IN_FLIGHT_MAX: usize = 400;
-const RUSH_PACE: Time = 5 * MS;
-/// Batches sent in one go, and in one go of a rush.
+/// The in-flight limit during a load spike, which exceeds every broker limit, and the send interval.
+const SPIKE_IN_FLIGHT_MAX: usize = 400;
+const SPIKE_PACE: Time = 5 * MS;
+/// The maximum number of batches sent at once, normally and during a load spike.
 const BURST_MAX: u64 = 8;
-const RUSH_BURST_MAX: u64 = 40;
-/// Chains of plain connections are told apart from those of producer ids by this bit.
+const SPIKE_BURST_MAX: u64 = 40;
+/// Distinguishes the chains of plain connections from those of producer ids.
 const CONNECTION_CHAIN: u64 = 1 << 63;
 
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct Request {
     partition: PartitionId,
     batch: BatchNo,
     records: u32,
     at: Time,
-    /// The batch is wrong, and this is what the broker has to say.
+    /// The expected error, if the batch is invalid on purpose.
     fault: Option<ErrorKind>,
     ack: Ack,
 }
 
 pub(super) struct Plain {
-    asked: BTreeMap<u64, Asked>,
+    in_flight: BTreeMap<u64, Request>,
     pace: Time,
 }
 
 impl Plain {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Self { asked: BTreeMap::new(), pace: rng.magnitude(500 * MS..=8 * SECOND) }
+        Self { in_flight: BTreeMap::new(), pace: rng.magnitude(500 * MS..=8 * SECOND) }
     }
 
     /// When the batch of this request was sent.
-    pub(super) fn asked_at(&self, request: u64) -> Option<Time> {
-        self.asked.get(&request).map(|asked| asked.at)
+    pub(super) fn sent_at(&self, request: u64) -> Option<Time> {
+        self.in_flight.get(&request).map(|pending| pending.at)
     }
 
-    /// The batch of this request was not allowed, and shall not appear.
+    /// Records that this request's batch was forbidden, and so must never appear.
     pub(super) fn was_forbidden(&mut self, io: &mut Io<'_>, request: u64) {
-        if let Some(Asked { batch, .. }) = self.asked.remove(&request) {
-            io.saw(What::Refused { batch, kind: ErrorKind::Forbidden });
+        if let Some(Request { batch, .. }) = self.in_flight.remove(&request) {
+            io.record(Observation::Refused { batch, kind: ErrorKind::Forbidden });
         }
     }
 
@@ -75,16 +75,16 @@ impl Plain {
         }
         let chain = io.connection() | CONNECTION_CHAIN;
         let body = publish(io, partition, ack);
-        io.saw(What::Sent { batch, partition, chain, version: body.partitioning_version });
+        io.record(Observation::Sent { batch, partition, chain, version: body.partitioning_version });
         if ack == Ack::None {
-            return io.tell(&body, vec![bytes]);
+            return io.send_one_way(&body, vec![bytes]);
         }
-        let request = io.ask_with(&body, vec![bytes]);
-        self.asked.insert(request, Asked { partition, batch, records: shape.records, at: io.now, fault, ack });
+        let request = io.request_with(&body, vec![bytes]);
+        self.in_flight.insert(request, Request { partition, batch, records: shape.records, at: io.now, fault, ack });
     }
 }
 
-/// One bit is turned behind the checksum.
+/// Flips one bit after the checksum.
 fn damage(bytes: &Bytes, rng: &mut Rng) -> Bytes {
     let mut damaged = BytesMut::from(&bytes[..]);
     let at = 21 + rng.below(bytes.len() as u64 - 21) as usize;
@@ -94,8 +94,8 @@ fn damage(bytes: &Bytes, rng: &mut Rng) -> Bytes {
 
 impl Role for Plain {
     fn act(&mut self, io: &mut Io<'_>) {
-        let (pace, burst_max, in_flight_max) = match io.is_rush {
-            true => (RUSH_PACE, RUSH_BURST_MAX, RUSH_IN_FLIGHT_MAX),
+        let (pace, burst_max, in_flight_max) = match io.is_spike {
+            true => (SPIKE_PACE, SPIKE_BURST_MAX, SPIKE_IN_FLIGHT_MAX),
             false => (self.pace, BURST_MAX, IN_FLIGHT_MAX),
         };
         io.act_within(pace / 50..=2 * pace);
@@ -105,48 +105,48 @@ impl Role for Plain {
         let partition = io.pick();
         let ack = *io.rng.pick(&[Ack::Quorum, Ack::Quorum, Ack::Leader, Ack::None]);
         for _ in 0..io.rng.magnitude(1..=burst_max) {
-            if self.asked.len() < in_flight_max {
+            if self.in_flight.len() < in_flight_max {
                 self.send(io, partition, ack);
             }
         }
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, request: u64, answer: Result<Frame, Error>) {
-        let Some(asked) = self.asked.remove(&request) else { return };
-        let Asked { partition, batch, records, fault, ack, .. } = asked;
-        // What one of several has may go with it: the answer is as good as none.
-        if io.board.is_cluster && ack == Ack::Leader && answer.is_ok() && fault.is_none() {
+    fn on_response(&mut self, io: &mut Io<'_>, request: u64, response: Result<Frame, Error>) {
+        let Some(pending) = self.in_flight.remove(&request) else { return };
+        let Request { partition, batch, records, fault, ack, .. } = pending;
+        // A batch that only the leader has may be lost with it, so this acknowledgement guarantees nothing.
+        if io.board.is_cluster && ack == Ack::Leader && response.is_ok() && fault.is_none() {
             return;
         }
-        match answer.and_then(|frame| frame.message::<proto::PublishOk>()) {
-            Ok(answer) => {
+        match response.and_then(|frame| frame.message::<proto::PublishOk>()) {
+            Ok(response) => {
                 if let Some(fault) = fault {
-                    io.unexpected(format!("batch {batch} was taken and should have been refused as {fault:?}"));
+                    io.unexpected(format!("batch {batch} was accepted but should have been refused as {fault:?}"));
                 }
-                let placed = Placed { offset: answer.base_offset, records, batch };
-                io.board.placed(partition, placed, io.life());
-                io.saw(What::Acknowledged { placed, partition, duplicate: answer.duplicate });
-                let (offset, append_time_ms) = (answer.base_offset, answer.append_time_ms);
-                io.saw(What::Stamped { partition, offset, append_time_ms });
+                let placed = PlacedBatch { offset: response.base_offset, records, batch };
+                io.board.placed(partition, placed, io.incarnation());
+                io.record(Observation::Acknowledged { placed, partition, duplicate: response.duplicate });
+                let (offset, append_time_ms) = (response.base_offset, response.append_time_ms);
+                io.record(Observation::Stamped { partition, offset, append_time_ms });
             }
             Err(error) => {
                 if error.advice() != proto::Advice::Unknown {
-                    io.saw(What::Refused { batch, kind: error.kind });
+                    io.record(Observation::Refused { batch, kind: error.kind });
                 }
-                if !passes(&error) && fault != Some(error.kind) {
+                if !is_transient(&error) && fault != Some(error.kind) {
                     io.unexpected(format!(
-                        "batch {batch} to partition {partition} (made wrong: {fault:?}) was refused: {error}"
+                        "batch {batch} to partition {partition} (expected error: {fault:?}) was refused: {error}"
                     ));
                 }
             }
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
-        self.asked.clear();
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
+        self.in_flight.clear();
     }
 
-    fn waits_for(&self) -> Option<String> {
-        (!self.asked.is_empty()).then(|| format!("{:?}", self.asked))
+    fn pending_work(&self) -> Option<String> {
+        (!self.in_flight.is_empty()).then(|| format!("{:?}", self.in_flight))
     }
 }

@@ -1,4 +1,4 @@
-//! Changes a setting of the cluster by compare-and-set, beside others who do the same, and looks at what holds.
+//! Changes a cluster setting by compare-and-set, concurrently with other clients, and reads it back.
 
 use std::collections::BTreeMap;
 
@@ -8,94 +8,94 @@ use lockgate_wire::{Error, ErrorKind, Frame, proto};
 use super::Role;
 use super::board::Part;
 use super::client::{Io, Phase};
-use super::founder::passes;
-use crate::history::{SettingsEvent, What};
+use super::topic_creator::is_transient;
+use crate::history::{Observation, SettingsEvent};
 use crate::rng::Rng;
 use crate::time::{SECOND, Time};
 
-/// The setting that is varied: nobody here comes near it.
+/// The setting under test: a limit that no oracle approaches.
 const NAME: &str = "limits.topics_per_request";
 
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum Request {
     List { at: Time },
     Change { from: u64, value: u64 },
 }
 
 pub(super) struct SettingsKeeper {
-    /// The newest version that it was told.
+    /// The newest version that it has read.
     version: Option<u64>,
-    asked: Option<Asked>,
+    in_flight: Option<Request>,
     pace: Time,
 }
 
 impl SettingsKeeper {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Self { version: None, asked: None, pace: rng.magnitude(SECOND / 2..=8 * SECOND) }
+        Self { version: None, in_flight: None, pace: rng.magnitude(SECOND / 2..=8 * SECOND) }
     }
 
-    fn listed(&mut self, io: &mut Io<'_>, asked: Time, answer: &proto::ListSettingsOk) {
-        let setting = answer.settings.iter().find(|setting| setting.name == NAME);
+    fn listed(&mut self, io: &mut Io<'_>, sent_at: Time, response: &proto::ListSettingsOk) {
+        let setting = response.settings.iter().find(|setting| setting.name == NAME);
         let Some(value) = setting.and_then(|setting| setting.value.parse().ok()) else {
             return io.unexpected(format!("a list of settings without a readable {NAME}: {setting:?}"));
         };
-        self.version = Some(answer.version);
-        io.saw(What::Settings(SettingsEvent::Seen { asked, version: answer.version, value }));
+        self.version = Some(response.version);
+        io.record(Observation::Settings(SettingsEvent::Seen { sent_at, version: response.version, value }));
     }
 }
 
-/// What a catalog says now of the setting that is varied, if it was ever changed.
-pub(super) fn setting_in(view: &ClusterView, now: Time) -> Option<What> {
+/// The value of the setting in this catalog, if it was ever changed.
+pub(super) fn setting_in(view: &ClusterView, now: Time) -> Option<Observation> {
     let value = view.settings.values.get(NAME)?.parse().ok()?;
-    Some(What::Settings(SettingsEvent::Seen { asked: now, version: view.settings.version, value }))
+    Some(Observation::Settings(SettingsEvent::Seen { sent_at: now, version: view.settings.version, value }))
 }
 
 impl Role for SettingsKeeper {
     fn act(&mut self, io: &mut Io<'_>) {
         io.act_within(self.pace / 50..=2 * self.pace);
-        if self.asked.is_some() || io.phase != Phase::Stir {
+        if self.in_flight.is_some() || io.phase != Phase::Chaos {
             return;
         }
-        self.asked = Some(match self.version.take() {
+        self.in_flight = Some(match self.version.take() {
             Some(from) => {
                 let value = io.rng.within(1_000..=100_000);
                 let set = BTreeMap::from([(NAME.to_owned(), value.to_string())]);
-                io.ask(&proto::ChangeSettings { set, if_version: Some(from) });
-                Asked::Change { from, value }
+                io.request(&proto::ChangeSettings { set, if_version: Some(from) });
+                Request::Change { from, value }
             }
             None => {
-                io.ask(&proto::ListSettings {});
-                // A node that is behind shows what there was at some time.
-                Asked::List { at: if io.is_current(Part::Settings) { io.now } else { 0 } }
+                io.request(&proto::ListSettings {});
+                // A lagging node may return any earlier value.
+                Request::List { at: if io.is_current(Part::Settings) { io.now } else { 0 } }
             }
         });
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, answer: Result<Frame, Error>) {
-        match (self.asked.take(), answer) {
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+        match (self.in_flight.take(), response) {
             (None, _) => {}
-            (Some(Asked::List { at }), Ok(frame)) => match frame.message() {
-                Ok(answer) => self.listed(io, at, &answer),
+            (Some(Request::List { at }), Ok(frame)) => match frame.message() {
+                Ok(response) => self.listed(io, at, &response),
                 Err(error) => io.unexpected(error.to_string()),
             },
-            (Some(Asked::Change { from, value }), Ok(frame)) => {
+            (Some(Request::Change { from, value }), Ok(frame)) => {
                 let version = frame.message::<proto::ChangeSettingsOk>().unwrap_or_default().version;
                 io.catalog_changed(Part::Settings);
-                io.saw(What::Settings(SettingsEvent::Changed { from, version, value }));
+                io.record(Observation::Settings(SettingsEvent::Changed { from, version, value }));
             }
-            // Somebody else was faster, or an earlier change of its own was applied and not answered.
-            (Some(Asked::Change { .. }), Err(error)) if error.kind == ErrorKind::VersionMismatch => {}
-            (Some(_), Err(error)) if passes(&error) => {}
-            (Some(asked), Err(error)) => io.unexpected(format!("{asked:?} was refused: {error}")),
+            // Another client won the race, or the response to an earlier change was lost.
+            (Some(Request::Change { .. }), Err(error)) if error.kind == ErrorKind::VersionMismatch => {}
+            (Some(_), Err(error)) if is_transient(&error) => {}
+            (Some(request), Err(error)) => io.unexpected(format!("{request:?} was refused: {error}")),
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
-        self.asked = None;
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
+        self.in_flight = None;
     }
 
-    fn waits_for(&self) -> Option<String> {
-        self.asked.as_ref().map(|asked| format!("{asked:?}"))
+    fn pending_work(&self) -> Option<String> {
+        self.in_flight.as_ref().map(|pending| format!("{pending:?}"))
     }
 }
 
@@ -104,8 +104,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::history::{Event, Life};
-    use crate::invariants::Judge;
+    use crate::history::{Event, Incarnation};
+    use crate::invariants::Checker;
 
     #[test]
     fn a_catalog_that_has_lost_a_change_is_found() {
@@ -113,11 +113,13 @@ mod tests {
         let settings = Arc::make_mut(&mut view.settings);
         (settings.version, settings.values) = (4, [(NAME.to_owned(), "1500".to_owned())].into());
         let run = |version| {
-            let changed = What::Settings(SettingsEvent::Changed { from: 0, version, value: 1_500 });
-            let events = [(1, changed)].into_iter().chain(setting_in(&view, 2).map(|what| (2, what)));
-            let mut judge = Judge::default();
-            events.for_each(|(at, what)| judge.observe(&Event { at, client: 1, life: Life::default(), what }));
-            judge.violation().map(|found| found.invariant)
+            let changed = Observation::Settings(SettingsEvent::Changed { from: 0, version, value: 1_500 });
+            let events = [(1, changed)].into_iter().chain(setting_in(&view, 2).map(|observation| (2, observation)));
+            let mut checker = Checker::default();
+            events.for_each(|(at, observation)| {
+                checker.observe(&Event { at, client: 1, incarnation: Incarnation::default(), observation })
+            });
+            checker.violation().map(|found| found.invariant)
         };
         assert_eq!(run(4), None);
         assert_eq!(run(5), Some("settings_change_one_at_a_time"));

@@ -4,8 +4,8 @@ use lockgate_wire::{Error, ErrorKind, Frame, proto};
 
 use super::Role;
 use super::client::{Io, Phase};
-use super::founder::passes;
-use crate::history::{KeyEvent, What};
+use super::topic_creator::is_transient;
+use crate::history::{KeyEvent, Observation};
 use crate::time::SECOND;
 
 const TENANT: &str = "acme";
@@ -26,44 +26,44 @@ pub(super) struct KeyRotator {
 impl Role for KeyRotator {
     fn act(&mut self, io: &mut Io<'_>) {
         io.act_within(SECOND / 20..=2 * SECOND);
-        if self.in_flight.is_some() || io.phase != Phase::Stir {
+        if self.in_flight.is_some() || io.phase != Phase::Chaos {
             return;
         }
         let tenant = TENANT.to_owned();
         self.in_flight = Some(if !self.is_registered {
-            io.ask(&proto::ChangeTenant { name: tenant, create: true, ..Default::default() });
+            io.request(&proto::ChangeTenant { name: tenant, create: true, ..Default::default() });
             Request::Register
         } else if io.rng.coin() {
             let revokes = io.rng.per_mille(300);
-            io.ask(&proto::RotateSigningKey { tenant, revoke_previous: revokes });
+            io.request(&proto::RotateSigningKey { tenant, revoke_previous: revokes });
             Request::Rotate { revokes }
         } else {
-            io.ask(&proto::ListIdentityProviders { tenant });
+            io.request(&proto::ListIdentityProviders { tenant });
             Request::List
         });
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
         let Some(request) = self.in_flight.take() else { return };
         match (request, response) {
             (Request::Register, Ok(_) | Err(Error { kind: ErrorKind::PrincipalExists, .. })) => {
                 self.is_registered = true
             }
-            (Request::Rotate { revokes }, Ok(_)) => io.saw(What::Keys(KeyEvent::Rotated { revokes })),
+            (Request::Rotate { revokes }, Ok(_)) => io.record(Observation::Keys(KeyEvent::Rotated { revokes })),
             (Request::List, Ok(frame)) => {
                 let keys = frame.message::<proto::ListIdentityProvidersOk>().unwrap_or_default().keys;
-                io.saw(What::Keys(KeyEvent::Listed(keys.iter().map(|key| key.id).collect())));
+                io.record(Observation::Keys(KeyEvent::Listed(keys.iter().map(|key| key.id).collect())));
             }
-            (_, Err(error)) if passes(&error) => {}
+            (_, Err(error)) if is_transient(&error) => {}
             (_, Err(error)) => io.unexpected(format!("{request:?} failed: {error}")),
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
         self.in_flight = None;
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         self.in_flight.map(|request| format!("{request:?}"))
     }
 }

@@ -1,5 +1,5 @@
-//! A reader by subscription: every start position, small and large credit, granted late; it comes back after every loss
-//! where it stood, mostly with its session, and now and then with a lie about where that was.
+//! A subscribing reader that uses every start position, and small, large and late credit. After a disconnect it resumes
+//! at its position, usually with its session, and sometimes claims a wrong position.
 
 use std::collections::BTreeMap;
 
@@ -11,61 +11,62 @@ use lockgate_wire::{Error, ErrorKind, Frame, PartitionId, proto};
 
 use super::Role;
 use super::client::{Io, Phase};
-use super::founder::passes;
 use super::payload::{filter_of, read_batches};
-use crate::history::{ReaderNo, Start, What};
+use super::topic_creator::is_transient;
+use crate::history::{Observation, ReaderNo, Start};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 
-/// What subscriptions ask for in turn: most have no filter.
-const LEAST_RECORDS: [Option<u32>; 8] = [None, None, Some(3), None, Some(8), None, None, Some(18)];
+/// The filters that successive subscriptions use. Most have none.
+const MIN_RECORDS: [Option<u32>; 8] = [None, None, Some(3), None, Some(8), None, None, Some(18)];
 
-/// A subscription that the broker knows or is asked for.
+/// A subscription that is established or requested.
 struct Reading {
     partition: PartitionId,
     reader: ReaderNo,
     subscription: u64,
-    /// With a filter: how many records a batch has at least that fits.
-    least_records: Option<u32>,
+    /// With a filter: the minimum record count of a matching batch.
+    min_records: Option<u32>,
     start: Start,
-    /// Deliveries may come.
+    /// Deliveries may arrive.
     opened: bool,
-    /// The broker has said or shown that it knows the place.
-    is_proven: bool,
-    /// The session has it: it has to be there still when the session goes on.
+    /// The broker has confirmed the position, by a response or a delivery.
+    is_confirmed: bool,
+    /// The session holds the subscription, which must therefore survive a resume.
     is_kept: bool,
-    /// Then in which.
+    /// That session.
     session: Option<(u32, u64)>,
     next: u64,
-    /// Bytes granted and not used; a batch is delivered whole, so the last one may go below.
+    /// Unused credit in bytes. Batches are delivered whole, so the last one may make it negative.
     credit: i64,
-    /// Bytes to be granted when the time has come.
+    /// Credit to grant at the next opportunity.
     owed: u64,
-    power: u32,
-    /// The end of what was known to be there when the subscription was asked for.
+    power_losses: u32,
+    /// The partition's known end when the subscription was requested.
     known_end: u64,
-    /// Where it was at the last look that found more to be there, once no new work was wanted.
-    looked_at: Option<u64>,
-    /// Where it stood then, at the first look or since the one before: it must get further.
-    behind_at: Option<u64>,
+    /// Its position at the last check during settling that found unread records.
+    checked_offset: Option<u64>,
+    /// The position at which it was found at the first check, or stalled since the previous one. It must advance beyond
+    /// it.
+    stalled_offset: Option<u64>,
 }
 
 impl Reading {
-    /// A subscription that nobody ended must go on as long as there is something to be read, which is known up to there.
-    fn look_behind(&mut self, known_end: u64) {
+    /// Checks for progress: an open subscription must advance while it is below `known_end`.
+    fn check_progress(&mut self, known_end: u64) {
         let may_go_on = self.opened && self.credit > 0 && self.next < known_end;
-        if may_go_on && self.looked_at.replace(self.next).is_none_or(|before| before == self.next) {
-            self.behind_at = Some(self.next);
+        if may_go_on && self.checked_offset.replace(self.next).is_none_or(|before| before == self.next) {
+            self.stalled_offset = Some(self.next);
         }
     }
 
-    fn stands_still(&self) -> bool {
-        self.behind_at == Some(self.next)
+    fn is_stalled(&self) -> bool {
+        self.stalled_offset == Some(self.next)
     }
 }
 
 #[derive(Debug)]
-enum Asked {
+enum Request {
     Subscribe { at: Time },
     Reconcile(ReconcilePolicy),
     Unsubscribe,
@@ -73,11 +74,11 @@ enum Asked {
 
 pub(super) struct Subscriber {
     reading: Option<Reading>,
-    /// Where to go on: a partition and the offset, with the power losses known then.
+    /// The partition and offset to resume from, and the number of power losses at that time.
     resume: Option<(PartitionId, u64, u32)>,
-    /// What the connection that is gone was reading.
+    /// The subscription of the lost connection.
     held: Option<Reading>,
-    asked: Option<(u64, Asked)>,
+    in_flight: Option<(u64, Request)>,
     next_subscription: u64,
     window: u64,
     pace: Time,
@@ -87,13 +88,14 @@ impl Subscriber {
     pub(super) fn new(rng: &mut Rng) -> Self {
         let window = rng.magnitude(512..=1 << 20);
         let pace = rng.magnitude(MS..=300 * MS);
-        Self { reading: None, resume: None, held: None, asked: None, next_subscription: 1, window, pace }
+        Self { reading: None, resume: None, held: None, in_flight: None, next_subscription: 1, window, pace }
     }
 
     fn subscribe(&mut self, io: &mut Io<'_>) {
-        let life = io.life();
-        let resume =
-            self.resume.take().filter(|(partition, _, power)| !(io.board.is_weak(*partition) && *power != life.power));
+        let incarnation = io.incarnation();
+        let resume = self.resume.take().filter(|(partition, _, power_losses)| {
+            !(io.board.has_interval_sync(*partition) && *power_losses != incarnation.power_losses)
+        });
         let steady: Vec<_> = io.board.steady_cursors.iter().map(|(name, at)| (name.clone(), *at)).collect();
         let (partition, start, cursor) = match resume {
             Some((partition, next, _)) => (partition, Start::Offset(next), String::new()),
@@ -108,43 +110,44 @@ impl Subscriber {
         };
         let subscription = self.next_subscription;
         self.next_subscription += 1;
-        let least_records = LEAST_RECORDS[subscription as usize % LEAST_RECORDS.len()];
-        let request = io.ask(&proto::Subscribe {
+        let min_records = MIN_RECORDS[subscription as usize % MIN_RECORDS.len()];
+        let request = io.request(&proto::Subscribe {
             subscription_id: subscription,
             topic_id: partition.topic.0,
             partition: partition.partition,
             start: Some(proto::StartPosition { at: Some(wire_start(start, &cursor)) }),
             credit_bytes: self.window,
             partitioning_version: 0,
-            filter: patterns(least_records),
+            filter: patterns(min_records),
             work: None,
         });
-        self.asked = Some((request, Asked::Subscribe { at: io.now }));
+        self.in_flight = Some((request, Request::Subscribe { at: io.now }));
         let known_end = io.board.known_end(partition);
         let (reader, credit) = (io.board.new_reader(), self.window as i64);
         self.reading = Some(Reading {
             partition,
             reader,
             subscription,
-            least_records,
+            min_records,
             start,
             opened: false,
-            is_proven: false,
+            is_confirmed: false,
             is_kept: false,
             session: io.session(),
             next: 0,
             credit,
             owed: 0,
             known_end,
-            power: life.power,
-            looked_at: None,
-            behind_at: None,
+            power_losses: incarnation.power_losses,
+            checked_offset: None,
+            stalled_offset: None,
         });
     }
 
-    /// Tells the broker what the last connection was reading.
+    /// Reports the previous connection's subscription to the broker.
     fn reconcile(&mut self, io: &mut Io<'_>, mut reading: Reading) {
-        let is_lost = io.board.is_weak(reading.partition) && reading.power != io.life().power;
+        let is_lost =
+            io.board.has_interval_sync(reading.partition) && reading.power_losses != io.incarnation().power_losses;
         if is_lost || io.rng.per_mille(200) {
             self.resume = resume_of(&reading);
             return;
@@ -153,11 +156,12 @@ impl Subscriber {
             let known_end = io.board.known_end(reading.partition);
             let next = io.rng.below(known_end + 3);
             let (reader, start) = (io.board.new_reader(), Start::Offset(next));
-            let (is_proven, looked_at, behind_at) = (false, None, None);
-            reading = Reading { reader, start, next, known_end, is_proven, looked_at, behind_at, ..reading };
+            let (is_confirmed, checked_offset, stalled_offset) = (false, None, None);
+            reading =
+                Reading { reader, start, next, known_end, is_confirmed, checked_offset, stalled_offset, ..reading };
         }
         (reading.opened, reading.credit, reading.owed) = (false, self.window as i64, 0);
-        reading.is_kept &= io.goes_on_with(reading.session);
+        reading.is_kept &= io.has_resumed(reading.session);
         reading.session = io.session();
         let policy = *io.rng.pick(&[ReconcilePolicy::Client, ReconcilePolicy::Restore]);
         let listed = proto::ListedSubscription {
@@ -167,44 +171,44 @@ impl Subscriber {
             next_offset: reading.next,
             credit_bytes: self.window,
             partitioning_version: 0,
-            filter: patterns(reading.least_records),
+            filter: patterns(reading.min_records),
             work: None,
         };
-        let request = io.ask(&proto::Reconcile { policy: policy as i32, subscriptions: vec![listed] });
-        self.asked = Some((request, Asked::Reconcile(policy)));
+        let request = io.request(&proto::Reconcile { policy: policy as i32, subscriptions: vec![listed] });
+        self.in_flight = Some((request, Request::Reconcile(policy)));
         self.reading = Some(reading);
     }
 
-    /// It subscribes anew where it was.
-    fn leave_off(&mut self) {
-        let was = self.reading.take().filter(|reading| reading.is_proven);
-        self.resume = was.map(|reading| (reading.partition, reading.next, reading.power));
+    /// Gives up the subscription, to subscribe again at its position.
+    fn resubscribe_later(&mut self) {
+        let was = self.reading.take().filter(|reading| reading.is_confirmed);
+        self.resume = was.map(|reading| (reading.partition, reading.next, reading.power_losses));
     }
 
-    fn reconciled(&mut self, io: &mut Io<'_>, policy: ReconcilePolicy, answer: proto::ReconcileOk) {
+    fn reconciled(&mut self, io: &mut Io<'_>, policy: ReconcilePolicy, response: proto::ReconcileOk) {
         let Some(reading) = &mut self.reading else { return };
-        let Some(answer) = answer.subscriptions.into_iter().find(|one| one.subscription_id == reading.subscription)
+        let Some(response) = response.subscriptions.into_iter().find(|one| one.subscription_id == reading.subscription)
         else {
-            return io.unexpected("a listed subscription has no answer".into());
+            return io.unexpected("a listed subscription is missing from the response".into());
         };
-        // Where records go or leaders change, it may have ended, and the word of it been lost.
+        // Retention or a leader change may have closed it, and the notification may have been lost.
         let may_end =
             io.board.is_cluster || io.board.topic(reading.partition.topic).is_none_or(|topic| topic.facts.trims);
-        if reading.is_kept && !may_end && answer.outcome() != ReconcileOutcome::Kept {
-            return io.unexpected(format!("a session went on without its subscription: {:?}", answer.outcome()));
+        if reading.is_kept && !may_end && response.outcome() != ReconcileOutcome::Kept {
+            return io.unexpected(format!("a session resumed without its subscription: {:?}", response.outcome()));
         }
-        match (answer.outcome(), policy) {
+        match (response.outcome(), policy) {
             (ReconcileOutcome::Kept, _) | (ReconcileOutcome::Recreated, ReconcilePolicy::Restore) => {
                 (reading.opened, reading.is_kept) = (true, true);
             }
-            (ReconcileOutcome::Missing, ReconcilePolicy::Client) => self.leave_off(),
-            // This node of a cluster may not know the partition yet.
+            (ReconcileOutcome::Missing, ReconcilePolicy::Client) => self.resubscribe_later(),
+            // This cluster node may not know the partition yet.
             (ReconcileOutcome::Closed, _)
-                if answer.error.clone().map(Error::from_proto).as_ref().is_some_and(passes) =>
+                if response.error.clone().map(Error::from_proto).as_ref().is_some_and(is_transient) =>
             {
-                self.leave_off();
+                self.resubscribe_later();
             }
-            outcome => io.unexpected(format!("of a listed subscription became {outcome:?}: {:?}", answer.error)),
+            outcome => io.unexpected(format!("a listed subscription ended as {outcome:?}: {:?}", response.error)),
         }
     }
 
@@ -212,17 +216,18 @@ impl Subscriber {
         let Some(reading) = self.reading.as_mut().filter(|reading| reading.opened && reading.owed > 0) else { return };
         let bytes = std::mem::take(&mut reading.owed);
         reading.credit += bytes as i64;
-        io.tell(&proto::Credit { subscription_id: reading.subscription, bytes }, Vec::new());
+        io.send_one_way(&proto::Credit { subscription_id: reading.subscription, bytes }, Vec::new());
     }
 
-    fn opened(&mut self, io: &mut Io<'_>, asked: Time, answer: &proto::SubscribeOk) {
+    fn opened(&mut self, io: &mut Io<'_>, sent_at: Time, response: &proto::SubscribeOk) {
         let Some(reading) = &mut self.reading else { return };
-        let (partition, earliest, high_watermark) = (reading.partition, answer.earliest_offset, answer.high_watermark);
-        (reading.opened, reading.is_proven, reading.is_kept) = (true, true, true);
-        reading.next = answer.next_offset;
-        io.saw(What::Bounds { partition, asked, earliest, high_watermark });
-        let (reader, start, next) = (reading.reader, reading.start, answer.next_offset);
-        io.saw(What::Opened { reader, partition, start, next, earliest, high_watermark });
+        let (partition, earliest, high_watermark) =
+            (reading.partition, response.earliest_offset, response.high_watermark);
+        (reading.opened, reading.is_confirmed, reading.is_kept) = (true, true, true);
+        reading.next = response.next_offset;
+        io.record(Observation::Bounds { partition, sent_at, earliest, high_watermark });
+        let (reader, start, next) = (reading.reader, reading.start, response.next_offset);
+        io.record(Observation::Opened { reader, partition, start, next, earliest, high_watermark });
     }
 
     fn refused(&mut self, io: &mut Io<'_>, error: &Error) {
@@ -231,7 +236,7 @@ impl Subscriber {
         let may_be_out = facts.is_some_and(|facts| facts.trims) || matches!(reading.start, Start::Offset(_));
         match error.kind {
             ErrorKind::OffsetOutOfRange if may_be_out => check_out_of_range(io, &reading, error),
-            _ if passes(error) => self.resume = resume_of(&reading),
+            _ if is_transient(error) => self.resume = resume_of(&reading),
             _ => io.unexpected(format!("{:?} of partition {} was refused: {error}", reading.start, reading.partition)),
         }
     }
@@ -243,7 +248,7 @@ impl Subscriber {
         };
         let Some(reading) = self.reading.as_mut().filter(|reading| reading.subscription == deliver.subscription_id)
         else {
-            // Of a subscription that this side has ended; its last deliveries may still come.
+            // A late delivery for a subscription that this client has ended.
             return;
         };
         if !reading.opened || reading.credit <= 0 {
@@ -255,18 +260,18 @@ impl Subscriber {
             Err(error) => return io.unexpected(format!("partition {}: {error}", reading.partition)),
         };
         let wire_batches = batch::split(frame.payload.clone()).count();
-        let is_news = wire_batches > 0 || (reading.least_records.is_some() && deliver.next_offset > reading.next);
+        let is_news = wire_batches > 0 || (reading.min_records.is_some() && deliver.next_offset > reading.next);
         if !is_news || wire_batches != deliver.append_time_ms.len() {
             io.unexpected(format!("a delivery of {wire_batches} batches with {} times", deliver.append_time_ms.len()));
         }
-        if !std::mem::replace(&mut reading.is_proven, true) {
+        if !std::mem::replace(&mut reading.is_confirmed, true) {
             let (reader, partition, start, next) = (reading.reader, reading.partition, reading.start, reading.next);
-            io.saw(What::Opened {
+            io.record(Observation::Opened {
                 reader,
                 partition,
                 start,
                 next,
-                // Where the partition begins is not told here.
+                // A delivery does not report the log start.
                 earliest: 0,
                 high_watermark: deliver.high_watermark,
             });
@@ -275,10 +280,10 @@ impl Subscriber {
         reading.owed += frame.payload.len() as u64;
         let (from, next) = (std::mem::replace(&mut reading.next, deliver.next_offset), deliver.next_offset);
         let (reader, partition, high_watermark) = (reading.reader, reading.partition, deliver.high_watermark);
-        io.saw(match reading.least_records {
-            None => What::Read { reader, partition, batches, next, high_watermark },
-            Some(least_records) => {
-                What::ReadFiltered { reader, partition, from, next, least_records, batches, high_watermark }
+        io.record(match reading.min_records {
+            None => Observation::Read { reader, partition, batches, next, high_watermark },
+            Some(min_records) => {
+                Observation::ReadFiltered { reader, partition, from, next, min_records, batches, high_watermark }
             }
         });
         io.act_within(self.pace / 10..=2 * self.pace);
@@ -293,7 +298,7 @@ impl Subscriber {
         match closed.reason() {
             proto::CloseReason::Shutdown => {}
             proto::CloseReason::OwnerMoved if io.board.is_cluster => {}
-            proto::CloseReason::Error if error.as_ref().is_some_and(passes) => {}
+            proto::CloseReason::Error if error.as_ref().is_some_and(is_transient) => {}
             proto::CloseReason::Error
                 if error.as_ref().is_some_and(|error| error.kind == ErrorKind::OffsetOutOfRange) =>
             {
@@ -306,22 +311,22 @@ impl Subscriber {
     }
 }
 
-fn patterns(least_records: Option<u32>) -> BTreeMap<String, String> {
-    least_records.map(filter_of).unwrap_or_default()
+fn patterns(min_records: Option<u32>) -> BTreeMap<String, String> {
+    min_records.map(filter_of).unwrap_or_default()
 }
 
-/// Only what retention took, or a power loss, is out of range.
+/// Checks that only retention or a power loss explains an out-of-range offset.
 fn check_out_of_range(io: &mut Io<'_>, reading: &Reading, error: &Error) {
-    let wanted = if reading.is_proven { reading.next } else { wanted(reading.start) };
+    let wanted = if reading.is_confirmed { reading.next } else { wanted(reading.start) };
     let details = &error.details;
     let is_below = details.earliest_offset.is_some_and(|earliest| wanted < earliest);
     let is_above = details.high_watermark.is_some_and(|end| wanted > end);
     let trims = io.board.topic(reading.partition.topic).is_some_and(|topic| topic.facts.trims);
-    let may_be_above = !reading.is_proven && wanted > reading.known_end;
+    let may_be_above = !reading.is_confirmed && wanted > reading.known_end;
     let is_right = (is_below && trims) || (is_above && may_be_above);
     if !is_right {
         io.unexpected(format!(
-            "offset {wanted} of partition {} is said to be out of range: {error}",
+            "offset {wanted} of partition {} is reported as out of range: {error}",
             reading.partition
         ));
     }
@@ -335,8 +340,8 @@ fn wanted(start: Start) -> u64 {
 }
 
 fn resume_of(reading: &Reading) -> Option<(PartitionId, u64, u32)> {
-    let next = if reading.is_proven { reading.next } else { return None };
-    Some((reading.partition, next, reading.power))
+    let next = if reading.is_confirmed { reading.next } else { return None };
+    Some((reading.partition, next, reading.power_losses))
 }
 
 fn draw_start(io: &mut Io<'_>, partition: PartitionId) -> Start {
@@ -368,37 +373,39 @@ impl Role for Subscriber {
         }
         self.grant(io);
         if io.phase == Phase::Settle || io.board.topics.is_empty() {
-            if let Some(reading) = self.reading.as_mut().filter(|reading| !io.board.is_weak(reading.partition)) {
-                reading.look_behind(io.board.known_end(reading.partition));
+            if let Some(reading) =
+                self.reading.as_mut().filter(|reading| !io.board.has_interval_sync(reading.partition))
+            {
+                reading.check_progress(io.board.known_end(reading.partition));
             }
             return io.act_in(SECOND);
         }
         io.act_within(50 * MS..=2 * SECOND);
         match &self.reading {
-            None if self.asked.is_none() => self.subscribe(io),
-            Some(reading) if self.asked.is_none() && reading.opened && io.rng.per_mille(30) => {
-                let request = io.ask(&proto::Unsubscribe { subscription_id: reading.subscription });
-                self.asked = Some((request, Asked::Unsubscribe));
+            None if self.in_flight.is_none() => self.subscribe(io),
+            Some(reading) if self.in_flight.is_none() && reading.opened && io.rng.per_mille(30) => {
+                let request = io.request(&proto::Unsubscribe { subscription_id: reading.subscription });
+                self.in_flight = Some((request, Request::Unsubscribe));
                 self.reading = None;
             }
             _ => {}
         }
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, answer: Result<Frame, Error>) {
-        match (self.asked.take(), answer) {
-            (Some((_, Asked::Subscribe { at })), Ok(frame)) => match frame.message() {
-                Ok(answer) => self.opened(io, at, &answer),
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+        match (self.in_flight.take(), response) {
+            (Some((_, Request::Subscribe { at })), Ok(frame)) => match frame.message() {
+                Ok(response) => self.opened(io, at, &response),
                 Err(error) => io.unexpected(error.to_string()),
             },
-            (Some((_, Asked::Subscribe { .. })), Err(error)) => self.refused(io, &error),
-            (Some((_, Asked::Reconcile(policy))), Ok(frame)) => match frame.message() {
-                Ok(answer) => self.reconciled(io, policy, answer),
+            (Some((_, Request::Subscribe { .. })), Err(error)) => self.refused(io, &error),
+            (Some((_, Request::Reconcile(policy))), Ok(frame)) => match frame.message() {
+                Ok(response) => self.reconciled(io, policy, response),
                 Err(error) => io.unexpected(error.to_string()),
             },
-            (Some((_, Asked::Reconcile(_))), Err(error)) => self.refused(io, &error),
-            (Some((_, Asked::Unsubscribe)), Err(error))
-                if !passes(&error) && error.kind != ErrorKind::SubscriptionNotFound =>
+            (Some((_, Request::Reconcile(_))), Err(error)) => self.refused(io, &error),
+            (Some((_, Request::Unsubscribe)), Err(error))
+                if !is_transient(&error) && error.kind != ErrorKind::SubscriptionNotFound =>
             {
                 io.unexpected(format!("an unsubscribe was refused: {error}"));
             }
@@ -406,24 +413,24 @@ impl Role for Subscriber {
         }
     }
 
-    fn pushed(&mut self, io: &mut Io<'_>, frame: Frame) {
+    fn on_push(&mut self, io: &mut Io<'_>, frame: Frame) {
         match frame.op() {
             Some(Op::Deliver) => self.delivered(io, &frame),
             Some(Op::SubscriptionClosed) => self.closed(io, &frame),
-            op => io.unexpected(format!("a push nobody asked for: {op:?}")),
+            op => io.unexpected(format!("an unexpected push: {op:?}")),
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
-        self.asked = None;
-        self.held = self.reading.take().filter(|reading| reading.is_proven);
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
+        self.in_flight = None;
+        self.held = self.reading.take().filter(|reading| reading.is_confirmed);
     }
 
-    fn waits_for(&self) -> Option<String> {
-        let behind = self.reading.as_ref().filter(|reading| reading.stands_still());
+    fn pending_work(&self) -> Option<String> {
+        let behind = self.reading.as_ref().filter(|reading| reading.is_stalled());
         let behind =
             behind.map(|reading| format!("anything after {} of partition {}", reading.next, reading.partition));
-        self.asked.as_ref().map(|asked| format!("{asked:?}")).or(behind)
+        self.in_flight.as_ref().map(|pending| format!("{pending:?}")).or(behind)
     }
 }
 
@@ -434,33 +441,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_stands_still_again_after_it_went_on_is_waited_for() {
+    fn a_reader_that_stalls_again_after_progress_is_pending() {
         let mut reading = Reading {
             partition: PartitionId { topic: TopicId(1), partition: 0 },
             reader: 1,
             subscription: 1,
-            least_records: None,
+            min_records: None,
             start: Start::Earliest,
             opened: true,
-            is_proven: true,
+            is_confirmed: true,
             is_kept: true,
             session: None,
             next: 3,
             credit: 100,
             owed: 0,
-            power: 0,
+            power_losses: 0,
             known_end: 0,
-            looked_at: None,
-            behind_at: None,
+            checked_offset: None,
+            stalled_offset: None,
         };
         let mut look = |next| {
             reading.next = next;
-            reading.look_behind(9);
-            reading.stands_still()
+            reading.check_progress(9);
+            reading.is_stalled()
         };
         assert!(look(3));
-        assert!(!look(5), "it went on");
-        assert!(look(5), "it does no more");
-        assert!(!look(9), "there is no more");
+        assert!(!look(5), "it advanced");
+        assert!(look(5), "it stalled again");
+        assert!(!look(9), "it reached the end");
     }
 }

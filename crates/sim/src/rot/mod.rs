@@ -1,11 +1,11 @@
-//! Damage at rest. At a moment at which no process runs, a copy of the disk is hurt in one place and started. Whatever the
-//! place: every partition gives what it gives without the damage, or says that it does not; and the same holds at the next
-//! start, after others have been written to.
+//! Corruption at rest (bit rot). While no process runs, a copy of the disk is damaged in one place and a node is
+//! started on it. Every partition must return the same data as without the damage, or report an error. The same holds
+//! at the next start, after writes to the other partitions.
 //!
-//! Spared is what nobody can tell from a tear: a journal's writes of which nothing says that they were synced. (storage.md,
-//! "Recovery decides, loudly".)
+//! Journal writes that nothing proves to be synced are never damaged, because that is indistinguishable from a torn
+//! write. See "Recovery" in `docs/internals/storage.md`.
 //!
-//! A node of a cluster is hurt itself: its replicas have to take in from others what they lost.
+//! In a cluster, the node's own disk is damaged, and its replicas must fetch the lost data from the others.
 
 mod node;
 
@@ -23,34 +23,34 @@ use lockgate_wire::{ErrorKind, Now, PartitionId};
 
 use crate::disk::SimDisk;
 use crate::rng::Rng;
-use node::{Contents, QuietNode, ReadOut};
+use node::{Contents, OfflineNode, ReadOut};
 
-/// The rule, as violations name it.
-pub const NAME: &str = "rot_is_told_or_harmless";
+/// The invariant's name.
+pub const NAME: &str = "corruption_is_reported_or_harmless";
 
 const SECTOR_BYTES: usize = 512;
 const BLOCK_BYTES: usize = 4096;
-/// What the paths of journals begin with.
+/// The path prefix of journals.
 const JOURNALS: &str = "shards";
 
-/// How a disk may hurt what it holds.
+/// A kind of corruption.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    /// A bit is turned.
+    /// A bit is flipped.
     Flip,
-    /// A sector is zero.
+    /// A sector is zeroed.
     Lost,
-    /// A block has what it had before: the device said that it wrote, and did not.
+    /// A lost write: the block has its earlier contents, although the device acknowledged the write.
     Stale,
-    /// A block has what another one of the file should have.
+    /// A misdirected write: the block has the contents of another block of the file.
     Misdirected,
-    /// The file has lost its end.
+    /// The file is truncated.
     Short,
-    /// The file is gone.
-    Gone,
+    /// The file is missing.
+    Missing,
 }
 
-/// All files of a disk, as a process would see them.
+/// Copies all files of a disk, as a process would see them.
 pub fn copy(disk: &dyn Disk) -> DiskResult<MemoryDisk> {
     let copy = MemoryDisk::new();
     let mut directories = vec![String::new()];
@@ -68,8 +68,8 @@ pub fn copy(disk: &dyn Disk) -> DiskResult<MemoryDisk> {
     Ok(copy)
 }
 
-/// Hurts copies of a disk, a few times. Gives what came of it, in words that count. `older`: what the disk had at an earlier
-/// moment.
+/// Damages a few copies of a disk and checks each. `count` receives the name of each outcome. `older` is an earlier
+/// state of the disk.
 pub fn examine(
     (disk, older): (&MemoryDisk, Option<&MemoryDisk>),
     config: &NodeConfig,
@@ -79,33 +79,34 @@ pub fn examine(
 ) -> Result<(), String> {
     let config = Arc::new(config.clone());
     let good = disk.clone();
-    let good = QuietNode::start(&good, &config, now)?.read_out().map_err(|error| error.to_string())?;
+    let good = OfflineNode::start(&good, &config, now)?.read_out().map_err(|error| error.to_string())?;
     for _ in 0..rng.within(1..=3) {
-        let hurt = disk.clone();
-        let Some(Damaged { what, .. }) = damage(&hurt, older, rng) else { continue };
-        let outcome = start_twice(&hurt, &config, now, &good).map_err(|error| format!("{what}: {error}"))?;
+        let corrupted = disk.clone();
+        let Some(Damaged { description, .. }) = damage(&corrupted, older, rng) else { continue };
+        let outcome =
+            start_twice(&corrupted, &config, now, &good).map_err(|error| format!("{description}: {error}"))?;
         count(outcome);
     }
     Ok(())
 }
 
-/// Hurts the disk of a node that does not run, in one place. Gives what was done, if anything was. `copy` is what the disk has, `older`
-/// what it had at an earlier moment.
-pub(crate) fn hurt(
+/// Damages the disk of a stopped node in one place, and describes the damage, if any. `copy` is the disk's current
+/// state, and `older` an earlier one.
+pub(crate) fn corrupt(
     disk: &SimDisk,
     (copy, older): (&MemoryDisk, Option<&MemoryDisk>),
     rng: &mut Rng,
 ) -> DiskResult<Option<Damaged>> {
-    let hurt = copy.clone();
-    let damaged = damage(&hurt, older, rng);
+    let corrupted = copy.clone();
+    let damaged = damage(&corrupted, older, rng);
     if let Some(damaged) = &damaged {
-        put(disk, &hurt, &damaged.path)?;
+        put(disk, &corrupted, &damaged.path)?;
     }
     Ok(damaged)
 }
 
-/// Turns a bit in some frame of a partition's sealed segments, if it has any. Gives the file.
-pub(crate) fn turn_bit(disk: &SimDisk, directory: &str, rng: &mut Rng) -> DiskResult<Option<String>> {
+/// Flips a bit in a random frame of a partition's sealed segments, if it has any. Returns the file.
+pub(crate) fn flip_bit(disk: &SimDisk, directory: &str, rng: &mut Rng) -> DiskResult<Option<String>> {
     let seals = disk.list(directory)?.into_iter().filter_map(|file| segment::inspect::seal_base(&file.name));
     let logs: Vec<String> = seals.map(|base| format!("{directory}/{:020}.log", base.0)).collect();
     if logs.is_empty() {
@@ -125,7 +126,7 @@ pub(crate) fn turn_bit(disk: &SimDisk, directory: &str, rng: &mut Rng) -> DiskRe
     Ok(Some(path))
 }
 
-/// Makes a file what it is in a copy, durably.
+/// Durably replaces a file with its version in `copy`.
 pub(crate) fn put(disk: &SimDisk, copy: &MemoryDisk, path: &str) -> DiskResult<()> {
     match copy.file(path) {
         Some(bytes) => {
@@ -139,22 +140,27 @@ pub(crate) fn put(disk: &SimDisk, copy: &MemoryDisk, path: &str) -> DiskResult<(
     disk.sync_directory(parent(path))
 }
 
-fn start_twice(hurt: &MemoryDisk, config: &Arc<NodeConfig>, now: Now, good: &ReadOut) -> Result<&'static str, String> {
-    let Ok(mut node) = QuietNode::start(hurt, config, now) else { return Ok("rot refused a start") };
+fn start_twice(
+    corrupted: &MemoryDisk,
+    config: &Arc<NodeConfig>,
+    now: Now,
+    good: &ReadOut,
+) -> Result<&'static str, String> {
+    let Ok(mut node) = OfflineNode::start(corrupted, config, now) else { return Ok("rot refused a start") };
     let first = node.read_out().map_err(|error| error.to_string())?;
     compare(&first, good)?;
-    // Others are written to: what that brings must hide nothing.
+    // Writes to the intact partitions must not mask the damage.
     for (id, contents) in &first {
         if let Ok(Contents { batches, ends_with: None, .. }) = contents
             && let Some(batch) = batches.last()
         {
-            // Refused or not: what was there before has to stay.
+            // Whether or not the publish succeeds, the existing data must remain.
             let _ = node.publish(*id, batch.clone());
         }
     }
     drop(node);
     let mut node =
-        QuietNode::start(hurt, config, now).map_err(|error| format!("the next start is refused: {error}"))?;
+        OfflineNode::start(corrupted, config, now).map_err(|error| format!("the next start is refused: {error}"))?;
     let second = node.read_out().map_err(|error| error.to_string())?;
     for (id, before) in &first {
         match (before, second.get(id)) {
@@ -162,7 +168,7 @@ fn start_twice(hurt: &MemoryDisk, config: &Arc<NodeConfig>, now: Now, good: &Rea
                 return Err(format!("partition {id} does not serve: {error}"));
             }
             (Err(_), Some(Err(_))) => {}
-            (Ok(before), Some(Ok(after))) => same_beginning(*id, after, before)?,
+            (Ok(before), Some(Ok(after))) => check_prefix(*id, after, before)?,
             (Ok(_), Some(Err(error))) => {
                 return Err(format!("partition {id} served, and not after the next start: {error}"));
             }
@@ -180,24 +186,24 @@ fn start_twice(hurt: &MemoryDisk, config: &Arc<NodeConfig>, now: Now, good: &Rea
     })
 }
 
-fn compare(hurt: &ReadOut, good: &ReadOut) -> Result<(), String> {
-    if hurt.keys().ne(good.keys()) {
+fn compare(corrupted: &ReadOut, good: &ReadOut) -> Result<(), String> {
+    if corrupted.keys().ne(good.keys()) {
         return Err("there are other topics".into());
     }
-    for (id, contents) in hurt {
+    for (id, contents) in corrupted {
         let (Ok(contents), Some(Ok(good))) = (contents, good.get(id)) else { continue };
         if contents.ends_with.is_some() {
-            same_beginning(*id, good, contents)?;
+            check_prefix(*id, good, contents)?;
         } else {
-            // More is no harm: where a journal's torn end would be cut, damage before it keeps what is behind. And where the
-            // files no longer say what retention has removed, the journal may bring it back.
-            same_beginning(*id, &from(contents, good.earliest), good)?;
+            // Extra data is harmless. Damage before a journal's torn tail keeps that tail from being truncated. If the
+            // files no longer record what retention deleted, the journal may restore it.
+            check_prefix(*id, &from(contents, good.earliest), good)?;
         }
     }
     Ok(())
 }
 
-/// What a partition would give if it began at that offset. One that begins later stays as it is.
+/// A partition's contents from `earliest` on. A partition that starts later is unchanged.
 fn from(contents: &Contents, earliest: u64) -> Contents {
     let mut contents = contents.clone();
     if contents.earliest < earliest {
@@ -209,8 +215,8 @@ fn from(contents: &Contents, earliest: u64) -> Contents {
     contents
 }
 
-/// Everything of `part` is in `whole`, in the same place.
-fn same_beginning(id: PartitionId, whole: &Contents, part: &Contents) -> Result<(), String> {
+/// Checks that `part` is a prefix of `whole`.
+fn check_prefix(id: PartitionId, whole: &Contents, part: &Contents) -> Result<(), String> {
     if part.ends_with.is_some() || whole.ends_with.is_some() {
         let both = whole.batches.iter().zip(&part.batches);
         let same = both.into_iter().all(|(whole, part)| whole == part);
@@ -225,20 +231,20 @@ fn same_beginning(id: PartitionId, whole: &Contents, part: &Contents) -> Result<
     Err(format!("partition {id} has {}, not {}", text(whole), text(part)))
 }
 
-/// What was hurt, and how.
+/// The damaged file, and a description of the damage.
 pub(crate) struct Damaged {
     pub(crate) path: String,
-    pub(crate) what: String,
+    pub(crate) description: String,
 }
 
-/// Hurts one file. Gives nothing if there is nothing that may be hurt.
+/// Damages one file. Returns `None` if the random choice is not eligible.
 fn damage(disk: &MemoryDisk, older: Option<&MemoryDisk>, rng: &mut Rng) -> Option<Damaged> {
     let of_journals = rng.per_mille(700);
-    let is_meant = |path: &String| {
+    let is_selected = |path: &String| {
         let is_data = path.starts_with(JOURNALS) || path.starts_with("partitions/") || path.starts_with("metadata/");
         is_data && path.starts_with(JOURNALS) == of_journals && !is_prepared(path)
     };
-    let paths: Vec<String> = disk.paths().into_iter().filter(is_meant).collect();
+    let paths: Vec<String> = disk.paths().into_iter().filter(is_selected).collect();
     if paths.is_empty() {
         return None;
     }
@@ -259,13 +265,13 @@ fn damage(disk: &MemoryDisk, older: Option<&MemoryDisk>, rng: &mut Rng) -> Optio
         Kind::Stale,
         Kind::Misdirected,
         Kind::Short,
-        Kind::Gone,
+        Kind::Missing,
     ]);
     let before = match kind {
         Kind::Stale => before(older, &path, bytes.len(), rng),
         _ => Vec::new(),
     };
-    // Where it had something else before.
+    // The blocks that differ from their earlier contents.
     let changed: Vec<usize> =
         (0..before.len()).step_by(BLOCK_BYTES).filter(|at| block_of(&before, *at) != block_of(&bytes, *at)).collect();
     let at = match kind {
@@ -279,10 +285,10 @@ fn damage(disk: &MemoryDisk, older: Option<&MemoryDisk>, rng: &mut Rng) -> Optio
         Kind::Lost => sector..(sector + SECTOR_BYTES).min(bytes.len()),
         Kind::Stale | Kind::Misdirected => block..(block + BLOCK_BYTES).min(bytes.len()),
         Kind::Short => at..bytes.len(),
-        Kind::Gone => 0..bytes.len(),
+        Kind::Missing => 0..bytes.len(),
     };
-    // Nothing tells of the newest file of a journal if it is gone, or its header.
-    let is_lost = matches!(kind, Kind::Gone) || (matches!(kind, Kind::Short) && at < SECTOR_BYTES);
+    // The loss of a journal's newest file, or of its header, is undetectable.
+    let is_lost = matches!(kind, Kind::Missing) || (matches!(kind, Kind::Short) && at < SECTOR_BYTES);
     let is_newest = paths.iter().rfind(|other| parent(other) == parent(&path)) == Some(&path);
     if is_spared(&range) || (of_journals && is_lost && is_newest) {
         return None;
@@ -296,17 +302,17 @@ fn damage(disk: &MemoryDisk, older: Option<&MemoryDisk>, rng: &mut Rng) -> Optio
             bytes.copy_within(from..from + range.len(), range.start);
         }
         Kind::Short => bytes.truncate(at),
-        Kind::Gone => {
+        Kind::Missing => {
             disk.remove(&path).ok()?;
-            return Some(Damaged { what: format!("{path} is gone"), path });
+            return Some(Damaged { description: format!("{path} is gone"), path });
         }
     }
     disk.set_file(&path, bytes);
-    Some(Damaged { what: format!("{path}: {kind:?} of the bytes {range:?}"), path })
+    Some(Damaged { description: format!("{path}: {kind:?} of the bytes {range:?}"), path })
 }
 
-/// What a file had before: at the earlier moment, or what a file in that directory had that this one may have been then, or
-/// nothing but zeros, as one that replaced another as a whole.
+/// A file's earlier contents: from the older disk, or from a file in the same directory that may have been recycled
+/// into it. Otherwise zeros, as for a file that was replaced atomically.
 fn before(older: Option<&MemoryDisk>, path: &str, len: usize, rng: &mut Rng) -> Vec<u8> {
     let older = older.filter(|_| path.starts_with(JOURNALS) || path.ends_with(".log"));
     let others: Vec<String> = older.map(MemoryDisk::paths).unwrap_or_default();
@@ -318,25 +324,25 @@ fn before(older: Option<&MemoryDisk>, path: &str, len: usize, rng: &mut Rng) -> 
     bytes
 }
 
-/// The block that begins there, or what the file has of it.
+/// The block at `at`, which may be short at the end of the file.
 fn block_of(bytes: &[u8], at: usize) -> &[u8] {
     &bytes[at..(at + BLOCK_BYTES).min(bytes.len())]
 }
 
-/// Whether a journal's file did not get its name yet, or lost it.
+/// Whether a journal file is free: preallocated or recycled.
 fn is_prepared(path: &str) -> bool {
     path.starts_with(JOURNALS) && path.rsplit('/').next().is_some_and(inspect::is_free_name)
 }
 
-/// The writes of a file's journal of which nothing says that they were synced: where they are.
+/// The files and byte ranges of the writes in this file's journal that nothing proves to be synced.
 fn unproven(disk: &MemoryDisk, path: &str) -> Vec<(String, Range<usize>)> {
     let directory = parent(path);
     let mut stated = 0;
     let mut writes = Vec::new();
-    // What such a file says is not looked at by a start.
+    // Recovery ignores the contents of free files.
     let counts = |other: &String| other.starts_with(directory) && !is_prepared(other);
     for path in disk.paths().into_iter().filter(counts) {
-        // One whose header cannot be read says nothing.
+        // A file with an unreadable header proves nothing.
         let _ = inspect::inspect(disk, &path, &mut |item| match item {
             Item::File(file) => stated = stated.max(file.synced.0),
             Item::Write(write) => {
@@ -358,7 +364,7 @@ mod tests {
 
     use super::*;
 
-    /// A partition that has one record in each of these batches.
+    /// A partition with single-record batches at these offsets.
     fn read_out(earliest: u64, high_watermark: u64) -> ReadOut {
         let batch = |offset: u64| {
             let mut batch = BatchBuilder::new(Codec::None);
@@ -374,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn what_retention_removed_may_come_back_and_nothing_else_may_change() {
+    fn only_expired_records_may_reappear() {
         compare(&read_out(0, 6), &read_out(4, 6)).unwrap();
         compare(&read_out(0, 6), &read_out(6, 6)).unwrap();
         compare(&read_out(0, 5), &read_out(4, 6)).unwrap_err();

@@ -1,5 +1,5 @@
-//! A node on a disk of its own, outside of the world's time: everything it wants done is done at once. It is started, read
-//! out, written to and dropped.
+//! A node on its own disk, outside simulated time: all of its I/O completes immediately. It is started, read
+//! completely, written to and dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,26 +16,26 @@ use crate::oracle::admin_key;
 
 const CLIENT: ConnectionId = ConnectionId(1);
 const READ_BYTES: u32 = 256 << 10;
-/// How often time may have to pass before an answer is there.
+/// The maximum number of clock advances while waiting for a response.
 const TICKS_MAX: u32 = 1_000;
 
-/// What a partition gives to somebody who reads all of it.
+/// The result of reading a partition completely.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Contents {
     pub(super) earliest: u64,
     pub(super) high_watermark: u64,
-    /// Its batches, as they came.
+    /// Its batches, as received.
     pub(super) batches: Vec<Bytes>,
-    /// The error at which reading ended.
+    /// The error that ended the read.
     pub(super) ends_with: Option<Error>,
     pub(super) cursors: Vec<(String, u64)>,
 }
 
-/// All partitions, or the error of those that do not serve.
+/// The contents of each partition, or its error if it does not serve.
 pub(super) type ReadOut = BTreeMap<PartitionId, Result<Contents, Error>>;
 
-/// See the module.
-pub(super) struct QuietNode<'a> {
+/// A standalone node with synchronous I/O.
+pub(super) struct OfflineNode<'a> {
     disk: &'a MemoryDisk,
     shards: Vec<Shard>,
     now: Now,
@@ -44,10 +44,10 @@ pub(super) struct QuietNode<'a> {
     next_request: u64,
 }
 
-impl<'a> QuietNode<'a> {
-    /// Starts on this disk. The error: the start is refused.
+impl<'a> OfflineNode<'a> {
+    /// Starts a node on this disk. Fails if the node refuses to start.
     pub(super) fn start(disk: &'a MemoryDisk, config: &Arc<NodeConfig>, now: Now) -> Result<Self, String> {
-        // Nobody else reaches it, so that a copy from before there was any key can be read out.
+        // An unexposed node needs no credentials, so a copy from before the first key existed can be read.
         let access = AccessSettings { is_exposed: false, ..config.access.clone() };
         let config = &Arc::new(NodeConfig { access, ..NodeConfig::clone(config) });
         let mut recovered = Vec::new();
@@ -72,28 +72,28 @@ impl<'a> QuietNode<'a> {
                 listener: "".into(),
             },
         );
-        node.ask::<_, proto::HelloOk>(&proto::Hello::default(), Bytes::new()).map_err(|error| error.to_string())?;
+        node.request::<_, proto::HelloOk>(&proto::Hello::default(), Bytes::new()).map_err(|error| error.to_string())?;
         node.authenticate().map_err(|error| error.to_string())?;
         Ok(node)
     }
 
-    /// Says who reads, if that is asked.
+    /// Authenticates if the node requires it.
     fn authenticate(&mut self) -> Result<(), Error> {
-        match self.ask::<_, proto::TopologyOk>(&proto::Topology::default(), Bytes::new()) {
+        match self.request::<_, proto::TopologyOk>(&proto::Topology::default(), Bytes::new()) {
             Err(error) if error.kind == ErrorKind::Unauthenticated => {
                 let auth = proto::Auth { credential: Some(Credential::ApiKey(admin_key().reveal().into())) };
-                self.ask::<_, proto::AuthOk>(&auth, Bytes::new()).map(drop)
+                self.request::<_, proto::AuthOk>(&auth, Bytes::new()).map(drop)
             }
             other => other.map(drop),
         }
     }
 
-    /// Reads every partition from its beginning to its end.
+    /// Reads every stream partition completely.
     pub(super) fn read_out(&mut self) -> Result<ReadOut, Error> {
         let mut read = ReadOut::new();
         let mut after = String::new();
         loop {
-            let listed: proto::ListTopicsOk = self.ask(&proto::ListTopics { after, limit: 1_000 }, Bytes::new())?.0;
+            let listed: proto::ListTopicsOk = self.request(&proto::ListTopics { after, limit: 1_000 }, Bytes::new())?.0;
             // A queue changes by itself after a start: it trims its log and receives dead letters.
             for topic in listed.topics.iter().filter(|topic| topic.kind() == proto::TopicKind::Stream) {
                 for partition in 0..topic.partitions {
@@ -112,9 +112,9 @@ impl<'a> QuietNode<'a> {
     fn contents(&mut self, id: PartitionId) -> Result<Contents, Error> {
         let (topic_id, partition) = (id.topic.0, id.partition);
         let list = proto::ListOffsets { topic_id, partition, timestamp_ms: None };
-        let bounds: proto::ListOffsetsOk = self.ask(&list, Bytes::new())?.0;
+        let bounds: proto::ListOffsetsOk = self.request(&list, Bytes::new())?.0;
         let list = proto::ListCursors { topic_id, partition, after: String::new(), limit: 1_000 };
-        let cursors: proto::ListCursorsOk = self.ask(&list, Bytes::new())?.0;
+        let cursors: proto::ListCursorsOk = self.request(&list, Bytes::new())?.0;
         let mut contents = Contents {
             earliest: bounds.earliest_offset,
             high_watermark: bounds.high_watermark,
@@ -125,7 +125,7 @@ impl<'a> QuietNode<'a> {
         let mut offset = contents.earliest;
         while offset < contents.high_watermark {
             let fetch = proto::Fetch { topic_id, partition, offset, max_bytes: READ_BYTES, max_wait_ms: 0 };
-            match self.ask::<_, proto::FetchOk>(&fetch, Bytes::new()) {
+            match self.request::<_, proto::FetchOk>(&fetch, Bytes::new()) {
                 Ok((fetched, payload)) => {
                     contents.batches.extend(batch::split(payload).map_while(Result::ok));
                     offset = fetched.next_offset.max(offset + 1);
@@ -139,28 +139,28 @@ impl<'a> QuietNode<'a> {
         Ok(contents)
     }
 
-    /// Publishes what was read somewhere once more.
+    /// Publishes a batch that was read earlier.
     pub(super) fn publish(&mut self, id: PartitionId, batch: Bytes) -> Result<proto::PublishOk, Error> {
         let ack = proto::Ack::Quorum as i32;
         let (topic_id, partition) = (id.topic.0, id.partition);
         let mut publish = proto::Publish { topic_id, partition, ack, partitioning_version: 1 };
-        let mut answer = self.ask(&publish, batch.clone());
-        if let Err(error) = &answer
+        let mut response = self.request(&publish, batch.clone());
+        if let Err(error) = &response
             && let Some(version) = error.details.version
         {
             publish.partitioning_version = version as u32;
-            answer = self.ask(&publish, batch);
+            response = self.request(&publish, batch);
         }
-        answer.map(|(answer, _)| answer)
+        response.map(|(response, _)| response)
     }
 
-    fn ask<B: Body, A: Body>(&mut self, body: &B, payload: Bytes) -> Result<(A, Bytes), Error> {
+    fn request<B: Body, A: Body>(&mut self, body: &B, payload: Bytes) -> Result<(A, Bytes), Error> {
         self.next_request += 1;
         let id = self.next_request;
         let payload = if payload.is_empty() { Vec::new() } else { vec![payload] };
         let frame = OutFrame::new(FrameKind::Request, id, body, payload);
         let mut bytes = BytesMut::from(&frame.to_bytes()[..]);
-        let frame = Frame::decode(&mut bytes, u32::MAX).ok().flatten().expect("what was encoded is decoded");
+        let frame = Frame::decode(&mut bytes, u32::MAX).ok().flatten().expect("an encoded frame decodes");
         self.input(0, Input::FrameReceived { connection: CLIENT, frame });
         for _ in 0..TICKS_MAX {
             self.work();
@@ -174,10 +174,10 @@ impl<'a> QuietNode<'a> {
             }
             self.pass_time();
         }
-        panic!("no answer to request {id}");
+        panic!("no response to request {id}");
     }
 
-    /// Until the next moment at which a shard wants to be looked at.
+    /// Advances time to the next shard deadline.
     fn pass_time(&mut self) {
         let next = self.shards.iter().filter_map(Shard::next_deadline).min();
         let next = next.unwrap_or(self.now.mono).max(self.now.mono.plus_ms(1));
@@ -202,12 +202,12 @@ impl<'a> QuietNode<'a> {
                 return;
             }
             while let Some((shard, output)) = self.todo.pop_front() {
-                self.carry_out(shard, output);
+                self.execute_output(shard, output);
             }
         }
     }
 
-    fn carry_out(&mut self, shard: usize, output: Output) {
+    fn execute_output(&mut self, shard: usize, output: Output) {
         match output {
             Output::Send { connection, frame } => {
                 let mut bytes = BytesMut::from(&frame.to_bytes()[..]);

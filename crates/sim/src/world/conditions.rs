@@ -1,45 +1,45 @@
-//! What begins, lasts for a while and ends by itself. The end of the faults ends all of it.
+//! Fault conditions that last for a while and end by themselves, at the latest with the chaos stage.
 
 use super::World;
-use super::healing::Stage;
-use super::queue::Happening;
-use crate::history::What;
+use super::events::SimEvent;
+use super::stages::Stage;
+use crate::history::Observation;
 use crate::oracle::ClientInput;
 use crate::reduction::Source;
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
-use crate::trace::Who;
+use crate::trace::Origin;
 
-/// How long a condition lasts at most.
-const LASTS_MAX: Time = 30 * SECOND;
-/// How long producers are in a hurry at most.
-const RUSH_MAX: Time = SECOND;
-/// Bytes that a full disk has left at most.
+/// The longest duration of a condition.
+const DURATION_MAX: Time = 30 * SECOND;
+/// The longest load spike.
+const SPIKE_MAX: Time = SECOND;
+/// The maximum free space of a full disk, in bytes.
 const LEFT_MAX: u64 = 4 << 20;
-/// How often a process dies at most while the disk is full.
+/// The maximum number of crashes while the disk is full.
 const CRASHES_MAX: u64 = 2;
-/// How far a wall clock jumps at most.
+/// The largest wall-clock jump.
 const JUMP_MAX_MS: u64 = 6 * 3_600_000;
-/// How many times as long a slow disk takes.
+/// The slowdown factor of a slow disk.
 const SLOWER_BY: u64 = 100;
 
-/// A disk that is slow at the moment.
+/// A temporary slowdown of a disk.
 #[derive(Clone, Copy)]
 pub(crate) struct Slow {
-    /// It is as fast as ever from then on.
+    /// The end of the slowdown.
     until: Time,
-    /// Of a thousand operations, how many are done only then.
+    /// The share of operations that hang until then.
     hangs_per_mille: u64,
 }
 
 impl Slow {
-    /// A disk that is slow until then.
+    /// Draws a slowdown that ends at `until`.
     pub(crate) fn draw(until: Time, rng: &mut Rng) -> Self {
         Self { until, hangs_per_mille: *rng.pick(&[0, 20, 200]) }
     }
 
-    /// How long an operation takes that begins at this time and usually takes so long. What is slow then is done when that is
-    /// over, at the latest, and takes its usual time from then on.
+    /// The duration of an operation that starts at `begins` and normally takes `usual`. The extra delay ends with the
+    /// slowdown at the latest, and the usual duration follows it.
     pub(crate) fn slowed(self, usual: Time, begins: Time, rng: &mut Rng) -> Time {
         let left = self.until.saturating_sub(begins);
         let hangs = rng.per_mille(self.hangs_per_mille);
@@ -53,34 +53,34 @@ pub(crate) fn draw_clock_jump(rng: &mut Rng) -> i64 {
     if rng.coin() { jump } else { -jump }
 }
 
-/// A condition of the world.
+/// A lasting fault condition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Condition {
-    /// Other people's files fill the disk.
+    /// Foreign files fill the disk.
     FullDisk,
-    /// The disk takes a hundred times as long as else, and some operations for as long as that lasts.
+    /// Disk operations take a hundred times as long, and some hang until the condition ends.
     SlowDisk,
     /// The machine's wall clock is hours ahead or behind.
     WrongClock,
-    /// No segment and no checkpoint can be written, journals can. Ends with the process.
+    /// Segment and checkpoint writes fail, but journal writes succeed. Ends with the process.
     RefusedFiles,
-    /// Producers send as fast as they can, without waiting for answers.
-    Rush,
+    /// Producers send at their maximum rate, without waiting for responses.
+    LoadSpike,
 }
 
-/// All of them.
+/// All conditions.
 pub(super) const CONDITIONS: [Condition; 5] =
-    [Condition::FullDisk, Condition::SlowDisk, Condition::WrongClock, Condition::RefusedFiles, Condition::Rush];
+    [Condition::FullDisk, Condition::SlowDisk, Condition::WrongClock, Condition::RefusedFiles, Condition::LoadSpike];
 
 impl Condition {
-    /// What a reduction calls it.
+    /// Its source in a reduction.
     fn source(self) -> Source {
         match self {
             Self::FullDisk => Source::FullDisk,
             Self::SlowDisk => Source::SlowDisk,
             Self::WrongClock => Source::WrongClock,
             Self::RefusedFiles => Source::RefusedFiles,
-            Self::Rush => Source::Rush,
+            Self::LoadSpike => Source::LoadSpike,
         }
     }
 
@@ -90,42 +90,42 @@ impl Condition {
             Self::SlowDisk => "slow disks",
             Self::WrongClock => "clock jumps",
             Self::RefusedFiles => "refused files",
-            Self::Rush => "rushes",
+            Self::LoadSpike => "load spikes",
         }
     }
 }
 
 impl World {
-    pub(super) fn plan_condition(&mut self, condition: Condition) {
+    pub(super) fn schedule_condition(&mut self, condition: Condition) {
         if let Some(mean) = self.plan.faults.conditions_every.get(&condition).copied() {
             let at = self.now + self.fault_rng.within(1..=2 * mean);
-            self.queue.push(at, Happening::ConditionBegins { condition });
+            self.queue.push(at, SimEvent::ConditionStarts { condition });
         }
     }
 
-    pub(super) fn condition_begins(&mut self, condition: Condition) {
-        if self.stage != Stage::Stirring {
+    pub(super) fn condition_starts(&mut self, condition: Condition) {
+        if self.stage != Stage::Chaos {
             return;
         }
-        self.plan_condition(condition);
-        let Some(mut rng) = self.strikes(condition.source()) else { return };
+        self.schedule_condition(condition);
+        let Some(mut rng) = self.should_inject(condition.source()) else { return };
         if self.conditions.contains(&condition) {
             return;
         }
         self.conditions.insert(condition);
-        self.strike(condition.name());
-        let lasts_max = if condition == Condition::Rush { RUSH_MAX } else { LASTS_MAX };
+        self.record_fault(condition.name());
+        let lasts_max = if condition == Condition::LoadSpike { SPIKE_MAX } else { DURATION_MAX };
         let lasts = rng.magnitude(200 * MS..=lasts_max);
-        self.queue.push(self.now + lasts, Happening::ConditionEnds { condition });
+        self.queue.push(self.now + lasts, SimEvent::ConditionEnds { condition });
         match condition {
             Condition::FullDisk => self.fill_disk(lasts, &mut rng),
             Condition::SlowDisk => self.slow_disk_down(lasts, &mut rng),
             Condition::RefusedFiles => self.disk.refuse_files(self.node.is_running()),
-            Condition::Rush => {
-                // Whoever stays away is not called.
-                let there = (0..self.cast).filter(|client| self.reduction.has(Source::Client(*client)));
+            Condition::LoadSpike => {
+                // Skips the clients that the reduction omits.
+                let there = (0..self.workload_clients).filter(|client| self.reduction.has(Source::Client(*client)));
                 let there: Vec<u32> = there.collect();
-                there.into_iter().for_each(|client| self.tell_client(client as usize, ClientInput::Hurry));
+                there.into_iter().for_each(|client| self.notify_client(client as usize, ClientInput::SpikeStarts));
             }
             Condition::WrongClock => self.set_clock(self.board.clock_jump(draw_clock_jump(&mut rng))),
         }
@@ -135,17 +135,17 @@ impl World {
         self.disk.fill(if rng.coin() { 0 } else { rng.magnitude(1..=LEFT_MAX) });
         for _ in 0..rng.within(0..=CRASHES_MAX) {
             let with_power = rng.per_mille(self.plan.faults.power_per_mille);
-            self.queue.push(self.now + rng.within(1..=lasts), Happening::Crash { with_power });
+            self.queue.push(self.now + rng.within(1..=lasts), SimEvent::Crash { with_power });
         }
     }
 
     fn slow_disk_down(&mut self, lasts: Time, rng: &mut Rng) {
         let until = self.now + lasts;
         self.slow = Some(Slow::draw(until, rng));
-        self.saw(What::DiskIsSlow { until });
+        self.record(Observation::DiskIsSlow { until });
     }
 
-    /// How long an operation of the disk takes that begins now and usually takes so long.
+    /// The duration of a disk operation that starts now and normally takes `usual`.
     pub(super) fn slowed(&mut self, usual: Time) -> Time {
         self.slow.map_or(usual, |slow| slow.slowed(usual, self.now, &mut self.rng))
     }
@@ -154,27 +154,27 @@ impl World {
         if !self.conditions.remove(&condition) {
             return;
         }
-        self.trace.step(self.now, Who::World, "ENDS", &[], format_args!("{}", condition.name()));
+        self.trace.step(self.now, Origin::World, "ENDS", &[], format_args!("{}", condition.name()));
         match condition {
-            Condition::FullDisk => self.disk.make_room(),
+            Condition::FullDisk => self.disk.free_space(),
             Condition::SlowDisk => self.slow = None,
             Condition::WrongClock => self.set_clock(0),
             Condition::RefusedFiles => self.disk.refuse_files(false),
-            Condition::Rush => {}
+            Condition::LoadSpike => {}
         }
     }
 
-    /// Whether producers are to send as much as they can.
-    pub(super) fn is_rush(&self) -> bool {
-        self.conditions.contains(&Condition::Rush)
+    /// Whether producers must send at their maximum rate.
+    pub(super) fn is_spike(&self) -> bool {
+        self.conditions.contains(&Condition::LoadSpike)
     }
 
-    /// Whether nothing but journals can be written at the moment.
+    /// Whether writes outside the journals currently fail.
     pub(super) fn refuses_files(&self) -> bool {
         self.conditions.contains(&Condition::RefusedFiles)
     }
 
-    /// The faults are over.
+    /// Ends all conditions.
     pub(super) fn end_conditions(&mut self) {
         CONDITIONS.into_iter().for_each(|condition| self.condition_ends(condition));
     }

@@ -1,46 +1,47 @@
-//! When and how the world is hostile.
+//! Schedules and injects node and network faults.
 
 use super::World;
-use super::healing::Stage;
-use super::queue::{Happening, Toward};
+use super::events::{SimEvent, Toward};
+use super::stages::Stage;
 use crate::reduction::Source;
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
-use crate::trace::Who;
+use crate::trace::Origin;
 
-/// How soon after its storage failed somebody ends the process.
+/// The longest time until the operator kills a process whose storage has failed.
 const OPERATOR_DELAY: Time = 3 * SECOND;
-/// Syncs that succeed before the one that fails, at most.
+/// The maximum number of syncs that succeed before the injected failure.
 const SYNCS_MAX: u64 = 30;
 
 impl World {
-    /// The next occasion for a fault of this kind. Gives the fault its own chance, if it is to strike.
-    pub(super) fn strikes(&mut self, source: Source) -> Option<Rng> {
+    /// Counts an opportunity for a fault from this source. Returns the fault's own random stream if it must be
+    /// injected.
+    pub(super) fn should_inject(&mut self, source: Source) -> Option<Rng> {
         let chance = self.fault_rng.fork();
-        self.reduction.strikes(source, &mut self.struck).then_some(chance)
+        self.reduction.should_inject(source, &mut self.opportunities).then_some(chance)
     }
 
-    pub(super) fn plan_network_fault(&mut self) {
+    pub(super) fn schedule_network_fault(&mut self) {
         if let Some(mean) = self.plan.faults.network_every {
             let at = self.now + self.fault_rng.within(1..=2 * mean);
-            self.queue.push(at, Happening::NetworkFault);
+            self.queue.push(at, SimEvent::NetworkFault);
         }
     }
 
-    pub(super) fn plan_node_fault(&mut self) {
+    pub(super) fn schedule_node_fault(&mut self) {
         if let Some(mean) = self.plan.faults.node_every {
             let at = self.now + self.fault_rng.within(1..=2 * mean);
-            self.queue.push(at, Happening::NodeFault);
+            self.queue.push(at, SimEvent::NodeFault);
         }
     }
 
-    /// A connection is cut, deaf or slow, or a client stops reading for a while.
+    /// Resets, silences or stalls a connection, or pauses a client's reading.
     pub(super) fn network_fault(&mut self) {
-        if self.stage != Stage::Stirring {
+        if self.stage != Stage::Chaos {
             return;
         }
-        self.plan_network_fault();
-        let Some(mut rng) = self.strikes(Source::Link) else { return };
+        self.schedule_network_fault();
+        let Some(mut rng) = self.should_inject(Source::Link) else { return };
         let links: Vec<_> = self.links.keys().copied().collect();
         if links.is_empty() {
             return;
@@ -48,20 +49,20 @@ impl World {
         let number = *rng.pick(&links);
         let kind = rng.below(6);
         let name = ["cuts", "cuts", "dead links", "deaf links", "link stalls", "client pauses"][kind as usize];
-        self.trace.step(self.now, Who::World, "FAULT", &[number, kind], format_args!("{name}: c{number}"));
+        self.trace.step(self.now, Origin::World, "FAULT", &[number, kind], format_args!("{name}: c{number}"));
         self.faults.count(name);
         let (first, second) = (rng.magnitude(MS..=SECOND), rng.magnitude(MS..=SECOND));
         let stall_until = self.now + rng.magnitude(MS..=10 * SECOND);
         let Some(link) = self.links.get_mut(&number) else { return };
         match kind {
-            // Cut: both sides learn of it, each in its time.
+            // A reset: each side detects it after its own delay.
             0 | 1 => {
                 link.to_node.die();
                 link.to_client.die();
-                self.queue.push(self.now + first, Happening::Notices { link: number, side: Toward::Node });
-                self.queue.push(self.now + second, Happening::Notices { link: number, side: Toward::Client });
+                self.queue.push(self.now + first, SimEvent::DetectsLoss { link: number, side: Toward::Node });
+                self.queue.push(self.now + second, SimEvent::DetectsLoss { link: number, side: Toward::Client });
             }
-            // Open and dead: only silence tells, in one direction or in both.
+            // Open but dead, in one or both directions. Only a timeout detects it.
             2 => {
                 link.to_node.die();
                 link.to_client.die();
@@ -76,8 +77,8 @@ impl World {
             4 => {
                 link.to_node.stall_until(stall_until);
                 link.to_client.stall_until(stall_until);
-                self.queue.push(stall_until, Happening::Arrives { link: number, toward: Toward::Node });
-                self.queue.push(stall_until, Happening::Arrives { link: number, toward: Toward::Client });
+                self.queue.push(stall_until, SimEvent::Arrives { link: number, toward: Toward::Node });
+                self.queue.push(stall_until, SimEvent::Arrives { link: number, toward: Toward::Client });
             }
             _ => {
                 let client = link.client;
@@ -87,11 +88,11 @@ impl World {
     }
 
     pub(super) fn node_fault(&mut self) {
-        if self.stage != Stage::Stirring {
+        if self.stage != Stage::Chaos {
             return;
         }
-        self.plan_node_fault();
-        let Some(mut rng) = self.strikes(Source::Node) else { return };
+        self.schedule_node_fault();
+        let Some(mut rng) = self.should_inject(Source::Node) else { return };
         if !self.node.is_running() {
             return;
         }
@@ -109,18 +110,18 @@ impl World {
                 self.stop();
             }
             Some(1) => {
-                self.strike("write errors");
+                self.record_fault("write errors");
                 self.disk.fail_next_write();
-                self.plan_operator(&mut rng);
+                self.schedule_operator_kill(&mut rng);
             }
             Some(_) => {
-                self.strike("sync errors");
+                self.record_fault("sync errors");
                 self.disk.fail_sync_after(rng.magnitude(0..=SYNCS_MAX));
-                self.plan_operator(&mut rng);
-                // What a failed sync left in memory is gone for good with the machine that has it.
+                self.schedule_operator_kill(&mut rng);
+                // A power loss discards the pages that the failed sync left in the cache.
                 if rng.coin() {
                     let at = self.now + OPERATOR_DELAY + rng.magnitude(MS..=OPERATOR_DELAY);
-                    self.queue.push(at, Happening::Crash { with_power: true });
+                    self.queue.push(at, SimEvent::Crash { with_power: true });
                 }
             }
             None => {
@@ -130,21 +131,21 @@ impl World {
         }
     }
 
-    /// A fault is counted and told.
-    pub(super) fn strike(&mut self, name: &'static str) {
+    /// Counts and traces a fault.
+    pub(super) fn record_fault(&mut self, name: &'static str) {
         self.faults.count(name);
-        self.trace.step(self.now, Who::World, "FAULT", &[], format_args!("{name}"));
+        self.trace.step(self.now, Origin::World, "FAULT", &[], format_args!("{name}"));
     }
 
-    /// Somebody sees that the storage failed and ends the process.
-    pub(super) fn plan_operator(&mut self, rng: &mut Rng) {
+    /// Schedules the operator to kill a process whose storage has failed.
+    pub(super) fn schedule_operator_kill(&mut self, rng: &mut Rng) {
         let at = self.now + rng.magnitude(MS..=OPERATOR_DELAY);
-        self.queue.push(at, Happening::NodeIsKilled { process: self.node.life.process });
+        self.queue.push(at, SimEvent::NodeIsKilled { process: self.node.incarnation.process });
     }
 
-    /// The process dies, or the machine loses its power with whatever runs on it.
+    /// Kills the process, or cuts the machine's power whether or not a process is running.
     pub(super) fn machine_fails(&mut self, with_power: bool) {
-        if self.stage != Stage::Stirring {
+        if self.stage != Stage::Chaos {
             return;
         }
         match (self.node.is_running(), with_power) {
@@ -158,12 +159,13 @@ impl World {
         self.fault_rng.per_mille(self.plan.faults.power_per_mille)
     }
 
-    /// The process that starts now may be one that dies a counted number of steps later: at every step, in the long run.
-    pub(super) fn plan_fault_by_steps(&mut self) {
+    /// May schedule the starting process to crash after a random number of steps. Over many seeds, this covers every
+    /// step.
+    pub(super) fn schedule_crash_by_steps(&mut self) {
         self.steps_to_fault = None;
-        if self.stage == Stage::Stirring
+        if self.stage == Stage::Chaos
             && self.plan.faults.node_every.is_some()
-            && let Some(mut rng) = self.strikes(Source::Steps)
+            && let Some(mut rng) = self.should_inject(Source::Steps)
             && rng.per_mille(self.plan.faults.by_steps_per_mille)
         {
             self.steps_to_fault = Some(rng.magnitude(1..=20_000));
@@ -175,7 +177,7 @@ impl World {
             None => {}
             Some(0) => {
                 self.steps_to_fault = None;
-                if self.stage == Stage::Stirring && self.node.is_running() {
+                if self.stage == Stage::Chaos && self.node.is_running() {
                     let with_power = self.next_crash_is_power_loss();
                     self.crash(with_power);
                 }

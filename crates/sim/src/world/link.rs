@@ -1,22 +1,23 @@
-//! One connection: an ordered stream of bytes each way, with delay, odd chunks and a bounded pipe; cut, deaf or slow.
+//! A connection: an ordered byte stream in each direction, with latency, random chunking and a bounded pipe. It can be
+//! reset, silenced or throttled.
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::oracle::Line;
+use crate::oracle::ConnectionHandle;
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time, US};
 
-/// How much arrives at a time where the way is slow.
+/// The chunk size on a slow path.
 const PART_BYTES: usize = 16 << 10;
 
-/// How a link moves bytes.
+/// The latency, chunking and buffer size of a link.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LinkSpeed {
     delay: Time,
     jitter: Time,
-    /// Chunks are cut at random below this many bytes now and then.
+    /// Chunks are occasionally split at a random length up to this.
     chunk_bytes: u64,
     chunk_per_mille: u64,
     pipe_bytes: usize,
@@ -45,7 +46,7 @@ enum Chunk {
     End,
 }
 
-/// What a stream gave.
+/// An item received from a stream.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Arrival {
     Bytes(Bytes),
@@ -56,16 +57,16 @@ pub(crate) enum Arrival {
 #[derive(Debug)]
 pub(crate) struct Stream {
     speed: LinkSpeed,
-    /// How many bytes the way takes in a second, if it is slow.
+    /// The bandwidth, if the path is slow.
     bytes_per_second: Option<u64>,
-    /// At the sender, for want of room in the pipe.
+    /// Bytes queued at the sender because the pipe is full.
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
     in_flight: VecDeque<(Time, Chunk)>,
-    /// Taken by the pipe and not by the receiver's program.
+    /// Bytes in the pipe that the receiving program has not consumed.
     pipe_bytes: usize,
     last_arrival: Time,
-    /// Nothing arrives any more.
+    /// The stream delivers nothing any more.
     is_dead: bool,
 }
 
@@ -83,23 +84,23 @@ impl Stream {
         }
     }
 
-    /// From now on the way takes so many bytes in a second; none: whatever the pipe has room for.
-    pub(crate) fn set_pace(&mut self, bytes_per_second: Option<u64>) {
+    /// Sets the bandwidth. With `None`, only the pipe's size limits it.
+    pub(crate) fn set_bandwidth(&mut self, bytes_per_second: Option<u64>) {
         self.bytes_per_second = bytes_per_second;
     }
 
-    /// The sender wants these bytes sent.
+    /// Queues bytes for sending.
     pub(crate) fn send(&mut self, bytes: Bytes) {
         self.waiting_bytes += bytes.len();
         self.waiting.push_back(bytes);
     }
 
-    /// Bytes that the pipe has not taken.
+    /// The number of bytes that the pipe has not accepted.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }
 
-    /// The pipe takes what it has room for. Gives the bytes taken, and when the new chunks arrive.
+    /// Moves as many bytes as fit into the pipe. Returns their number, and the arrival times of the new chunks.
     pub(crate) fn pump(&mut self, now: Time, rng: &mut Rng) -> (usize, Vec<Time>) {
         let (mut taken, mut arrivals) = (0, Vec::new());
         while let Some(bytes) = self.waiting.front_mut() {
@@ -126,7 +127,7 @@ impl Stream {
         (taken, arrivals)
     }
 
-    /// The sender closes; what waits is dropped. Gives when the receiver will see the end.
+    /// Closes the sending side and drops queued bytes. Returns when the receiver will see the end of the stream.
     pub(crate) fn end(&mut self, now: Time, rng: &mut Rng) -> Time {
         self.waiting.clear();
         self.waiting_bytes = 0;
@@ -143,7 +144,7 @@ impl Stream {
         self.last_arrival
     }
 
-    /// The next of what has arrived by now.
+    /// The next item that has arrived by `now`.
     pub(crate) fn arrive(&mut self, now: Time) -> Option<Arrival> {
         if self.is_dead || self.in_flight.front().is_none_or(|(at, _)| *at > now) {
             return None;
@@ -154,18 +155,18 @@ impl Stream {
         })
     }
 
-    /// The receiver's program has taken these bytes: there is room for more.
+    /// Frees space in the pipe after the receiver has consumed bytes.
     pub(crate) fn free(&mut self, bytes: usize) {
         self.pipe_bytes -= bytes;
     }
 
-    /// Nothing arrives before then, neither what is under way nor what follows.
+    /// Delays all chunks, in flight and future, until at least `time`.
     pub(crate) fn stall_until(&mut self, time: Time) {
         self.last_arrival = self.last_arrival.max(time);
         self.in_flight.iter_mut().for_each(|(at, _)| *at = (*at).max(time));
     }
 
-    /// Nothing arrives ever again.
+    /// Stops delivery permanently.
     pub(crate) fn die(&mut self) {
         self.is_dead = true;
     }
@@ -179,35 +180,35 @@ impl Stream {
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) client: usize,
-    /// What the client calls it.
-    pub(super) line: Line,
+    /// The client's handle for it.
+    pub(super) handle: ConnectionHandle,
     pub(super) shard: usize,
     pub(super) process: u32,
     pub(super) to_node: Stream,
     pub(super) to_client: Stream,
-    /// Arrived at the node and not read by the shard.
+    /// Bytes that have arrived at the node, but that the shard has not read.
     pub(super) unread: BytesMut,
-    /// Of these, how many still take room in the pipe.
+    /// How many of the unread bytes still occupy the pipe.
     pub(super) in_pipe: usize,
-    /// Taken by the pipe toward the client and not told to the shard.
+    /// Bytes that the pipe to the client has accepted, not yet reported to the shard.
     pub(super) written: usize,
-    /// The client's end was seen; the node learns of it once everything before is read.
+    /// The client has closed its stream. The shard is notified after it has read all earlier bytes.
     pub(super) ended: bool,
-    /// The shard does not want to read it for now.
+    /// The shard has paused reading.
     pub(super) paused: bool,
-    /// What came is no frame: it is read no further.
+    /// The stream contained an invalid frame, and is no longer read.
     pub(super) unreadable: bool,
-    /// The shard wants it closed when everything is flushed.
+    /// The shard has asked to close it once its output is flushed.
     pub(super) closing: bool,
     pub(super) client_is_gone: bool,
     pub(super) node_is_gone: bool,
 }
 
 impl Link {
-    pub(super) fn new((client, line): (usize, Line), speed: LinkSpeed) -> Self {
+    pub(super) fn new((client, handle): (usize, ConnectionHandle), speed: LinkSpeed) -> Self {
         Self {
             client,
-            line,
+            handle,
             shard: 0,
             process: 0,
             to_node: Stream::new(speed),
@@ -230,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_arrive_in_order_whatever_the_chunks_and_never_more_than_the_pipe_holds() {
+    fn bytes_arrive_in_order_with_any_chunking() {
         for seed in 0..50 {
             let mut rng = Rng::new(seed);
             let mut stream = Stream::new(LinkSpeed::draw(&mut rng));
@@ -250,11 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_large_arrives_in_parts_where_the_way_is_slow() {
+    fn a_slow_path_delivers_large_writes_in_chunks() {
         for seed in 0..50 {
             let mut rng = Rng::new(seed);
             let mut stream = Stream::new(LinkSpeed::draw(&mut rng));
-            stream.set_pace(Some(1_000_000));
+            stream.set_bandwidth(Some(1_000_000));
             stream.send(Bytes::from(vec![0; 500_000]));
             let (mut now, mut got) = (0, 0);
             while got < 500_000 {

@@ -1,4 +1,4 @@
-//! Bytes on their way: what arrives where, what a side learns and when, how a connection ends.
+//! The network between clients and the node: delivery, failure detection and closing.
 
 use std::sync::Arc;
 
@@ -6,31 +6,31 @@ use lockgate_engine::Input;
 use lockgate_wire::ConnectionId;
 
 use super::World;
+use super::events::{LinkNo, SimEvent, Toward};
 use super::link::Arrival;
-use super::queue::{Happening, LinkNo, Toward};
 use crate::oracle::ClientInput;
 use crate::time::{MS, Time};
 
-/// How long an attempt to reach a node that is down takes at most.
+/// The longest time that a connection attempt to a stopped node takes.
 const REFUSAL_MAX: Time = 300 * MS;
 
 impl World {
     /// A connection attempt reaches the node.
     pub(super) fn connects(&mut self, number: LinkNo) {
         let accepts = self.node.is_ready();
-        // One that was cut on its way never reaches the node.
+        // An attempt that was cut in flight never reaches the node.
         let Some(link) = self.links.get_mut(&number).filter(|link| !link.node_is_gone) else { return };
         let delay = link.to_client.delay(&mut self.rng);
         if !accepts {
             link.node_is_gone = true;
             let pause = self.rng.below(REFUSAL_MAX);
-            return self.queue.push(self.now + delay + pause, Happening::Connected { link: number });
+            return self.queue.push(self.now + delay + pause, SimEvent::Connected { link: number });
         }
-        link.process = self.node.life.process;
+        link.process = self.node.incarnation.process;
         link.shard = self.rng.below(self.node.shards.len() as u64) as usize;
         let shard = link.shard;
         let peer = format!("client-{}:{number}", link.client).into();
-        self.give(
+        self.deliver(
             shard,
             Input::ConnectionOpened {
                 connection: ConnectionId(number),
@@ -39,25 +39,25 @@ impl World {
                 listener: "".into(),
             },
         );
-        self.queue.push(self.now + delay, Happening::Connected { link: number });
+        self.queue.push(self.now + delay, SimEvent::Connected { link: number });
     }
 
-    /// The pipe takes what it has room for.
+    /// Moves as many bytes as fit into the pipe.
     pub(super) fn pump(&mut self, number: LinkNo, toward: Toward) {
         let Some(link) = self.links.get_mut(&number) else { return };
         let stream = if toward == Toward::Node { &mut link.to_node } else { &mut link.to_client };
         let (taken, arrivals) = stream.pump(self.now, &mut self.rng);
         let (shard, is_flushed) = (link.shard, stream.waiting_bytes() == 0);
         for at in arrivals {
-            self.queue.push(at, Happening::Arrives { link: number, toward });
+            self.queue.push(at, SimEvent::Arrives { link: number, toward });
         }
-        let is_current = self.node.is_running() && link.process == self.node.life.process;
+        let is_current = self.node.is_running() && link.process == self.node.incarnation.process;
         if toward == Toward::Client && !link.node_is_gone && is_current {
             let is_closing = link.closing;
             if taken > 0 {
                 link.written += taken;
                 self.node.shards[shard].written.insert(number);
-                self.plan_round(shard);
+                self.schedule_round(shard);
             }
             if is_closing && is_flushed {
                 self.node_closes(number);
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// Bytes, or an end, may have arrived.
+    /// Handles bytes or an end of stream that may have arrived.
     pub(super) fn arrives(&mut self, number: LinkNo, toward: Toward) {
         match toward {
             Toward::Node => self.arrives_at_node(number),
@@ -93,12 +93,12 @@ impl World {
         let shard = link.shard;
         if !link.paused {
             self.node.shards[shard].readable.insert(number);
-            self.plan_round(shard);
+            self.schedule_round(shard);
         }
         self.drain_pipe(number);
     }
 
-    /// A connection that is read is emptied into the node's own buffer; one that is not keeps its pipe full.
+    /// Moves the pipe's bytes into the node's buffer. A paused connection keeps its pipe full, as backpressure.
     pub(super) fn drain_pipe(&mut self, number: LinkNo) {
         let Some(link) = self.links.get_mut(&number).filter(|link| !link.paused && link.in_pipe > 0) else { return };
         let bytes = std::mem::take(&mut link.in_pipe);
@@ -108,13 +108,13 @@ impl World {
 
     fn arrives_at_client(&mut self, number: LinkNo) {
         let Some(link) = self.links.get_mut(&number) else { return };
-        let (client, line) = (link.client, link.line);
+        let (client, handle) = (link.client, link.handle);
         if link.client_is_gone {
             return;
         }
         let resumes_at = self.client_pauses[client];
         if resumes_at > self.now {
-            return self.queue.push(resumes_at, Happening::Arrives { link: number, toward: Toward::Client });
+            return self.queue.push(resumes_at, SimEvent::Arrives { link: number, toward: Toward::Client });
         }
         while let Some(link) = self.links.get_mut(&number).filter(|link| !link.client_is_gone) {
             match link.to_client.arrive(self.now) {
@@ -123,21 +123,21 @@ impl World {
                 Some(Arrival::Bytes(bytes)) => {
                     link.to_client.free(bytes.len());
                     self.pump(number, Toward::Client);
-                    self.tell_client(client, ClientInput::Received { line, bytes });
+                    self.notify_client(client, ClientInput::Received { handle, bytes });
                 }
             }
         }
     }
 
     /// A side learns that the connection was cut.
-    pub(super) fn notices(&mut self, number: LinkNo, side: Toward) {
+    pub(super) fn detect_loss(&mut self, number: LinkNo, side: Toward) {
         match side {
             Toward::Client => self.client_loses(number),
             Toward::Node => self.node_loses(number),
         }
     }
 
-    /// The shard is told that its connection is gone.
+    /// Notifies the shard that its connection is gone.
     pub(super) fn node_loses(&mut self, number: LinkNo) {
         let is_current = self.is_of_this_process(number);
         let Some(link) = self.links.get_mut(&number) else { return };
@@ -148,24 +148,24 @@ impl World {
         link.to_node.die();
         if is_current {
             self.node.shards[shard].readable.remove(&number);
-            self.give(shard, Input::ConnectionClosed { connection: ConnectionId(number) });
+            self.deliver(shard, Input::ConnectionClosed { connection: ConnectionId(number) });
         }
         self.forget_if_gone(number);
     }
 
-    /// The node's side has flushed what it had and closes, or closes without.
+    /// Closes the node's side, after the flush or its timeout.
     fn node_closes(&mut self, number: LinkNo) {
         let Some(link) = self.links.get_mut(&number) else { return };
         let ends_at = link.to_client.end(self.now, &mut self.rng);
-        self.queue.push(ends_at, Happening::Arrives { link: number, toward: Toward::Client });
+        self.queue.push(ends_at, SimEvent::Arrives { link: number, toward: Toward::Client });
         self.node_loses(number);
     }
 
-    /// The shard wants a connection closed.
+    /// Starts closing a connection at the shard's request.
     pub(super) fn close(&mut self, number: LinkNo, flush_ms: u32) {
         let Some(link) = self.links.get_mut(&number).filter(|link| !link.node_is_gone && !link.closing) else { return };
         link.closing = true;
-        self.queue.push(self.now + Time::from(flush_ms) * MS, Happening::FlushEnds { link: number });
+        self.queue.push(self.now + Time::from(flush_ms) * MS, SimEvent::FlushEnds { link: number });
         self.pump(number, Toward::Client);
     }
 
@@ -175,9 +175,10 @@ impl World {
         }
     }
 
-    /// Whether the link was made to the process that runs now.
+    /// Whether the link belongs to the running process.
     pub(super) fn is_of_this_process(&self, number: LinkNo) -> bool {
-        self.node.is_running() && self.links.get(&number).is_some_and(|link| link.process == self.node.life.process)
+        self.node.is_running()
+            && self.links.get(&number).is_some_and(|link| link.process == self.node.incarnation.process)
     }
 
     pub(super) fn forget_if_gone(&mut self, number: LinkNo) {

@@ -1,21 +1,20 @@
-//! What shards want done, done: frames to clients, journal writes and file operations to the disk, frames and views to
-//! other shards.
+//! Executes shard outputs: frames to clients, journal writes and file operations, and frames and views to other shards.
 
 use lockgate_engine::{Lane, MeshFrame, Output};
 
 use super::World;
-use super::queue::{Happening, Toward};
+use super::events::{SimEvent, Toward};
 use super::storage::FileTask;
-use crate::steps::trace_output;
 use crate::time::Time;
-use crate::trace::Who;
+use crate::trace::Origin;
+use crate::trace::steps::trace_output;
 
 impl World {
-    /// Carries the outputs of one shard out, in order.
-    pub(super) fn carry_out(&mut self, shard: usize, outputs: Vec<Output>) {
-        let process = self.node.life.process;
+    /// Executes the outputs of one shard, in order.
+    pub(super) fn execute_outputs(&mut self, shard: usize, outputs: Vec<Output>) {
+        let process = self.node.incarnation.process;
         for output in outputs {
-            trace_output(&mut self.trace, self.now, Who::Shard(shard), &output);
+            trace_output(&mut self.trace, self.now, Origin::Shard(shard), &output);
             match output {
                 Output::Send { connection, frame } => {
                     if let Some(link) =
@@ -29,7 +28,7 @@ impl World {
                     if let Some(link) = self.links.get_mut(&connection.0).filter(|link| !link.node_is_gone) {
                         link.paused = false;
                         self.node.shards[shard].readable.insert(connection.0);
-                        self.plan_round(shard);
+                        self.schedule_round(shard);
                         self.drain_pipe(connection.0);
                     }
                 }
@@ -53,7 +52,7 @@ impl World {
                         let views = &mut self.node.shards[to].views;
                         views.0 = at;
                         views.1.push_back(view.clone());
-                        self.queue.push(at, Happening::View { process, to });
+                        self.queue.push(at, SimEvent::View { process, to });
                     }
                 }
                 Output::Ready => self.shard_is_ready(shard),
@@ -65,13 +64,13 @@ impl World {
 
     fn send_mesh(&mut self, from: usize, to: usize, frame: MeshFrame) {
         if from == to || to >= self.node.shards.len() {
-            return self.report("the_mesh_knows_its_targets", format!("shard {from} sends to shard {to}: {frame:?}"));
+            return self.report("mesh_targets_exist", format!("shard {from} sends to shard {to}: {frame:?}"));
         }
         let last = self.node.shards[to].mesh.get(&from).map_or(0, |(last, _)| *last);
         let at: Time = self.mesh_delay(last);
         let entry = self.node.shards[to].mesh.entry(from).or_default();
         entry.0 = at;
         entry.1.push_back(frame);
-        self.queue.push(at, Happening::Mesh { process: self.node.life.process, from, to });
+        self.queue.push(at, SimEvent::Mesh { process: self.node.incarnation.process, from, to });
     }
 }

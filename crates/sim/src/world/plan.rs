@@ -1,4 +1,4 @@
-//! What a seed chooses before anything happens: the node, its limits, the topics, how fast and how hostile the world is.
+//! The choices that a seed makes before the run: the node, its limits, the topics, latencies and fault rates.
 
 use std::collections::BTreeMap;
 
@@ -15,59 +15,60 @@ use crate::oracle::{TopicPlan, admin_key};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 
-/// How long oracles work while faults strike.
-pub(super) const STIR: Time = 60 * SECOND;
-/// Shards of a node at most.
+/// The duration of the chaos stage.
+pub(super) const CHAOS_DURATION: Time = 60 * SECOND;
+/// The maximum number of shards.
 pub(super) const SHARDS_MAX: u64 = 4;
-/// What a frame limit leaves beside a delivery.
+/// The frame limit's headroom above a delivery.
 const FRAME_HEADROOM_BYTES: u32 = 128 << 10;
-/// What a topic with a retention by age keeps: longer than any run, shorter than the jumps of a wall clock.
-const KEEPS_MS: i64 = 3_600_000;
-/// What the journal and frame limits must leave beside a batch.
+/// A retention time that is longer than any run, but shorter than a wall-clock jump.
+const RETENTION_MS: i64 = 3_600_000;
+/// The headroom that the journal and frame limits need above a batch.
 const BATCH_HEADROOM_BYTES: u32 = 64 << 10;
 
-/// Everything that a seed fixes.
+/// The parameters that a seed fixes.
 pub(super) struct Plan {
     pub(super) node: NodeConfig,
     pub(super) topics: Vec<TopicPlan>,
     pub(super) disk: DiskSpeed,
-    /// Drawn for each connection anew, or one for all.
+    /// One speed for all connections; `None` draws one per connection.
     pub(super) link: Option<LinkSpeed>,
     pub(super) faults: Faults,
-    /// How long a round of a shard takes, besides what it waits for.
+    /// The mean processing time of a shard's round.
     pub(super) round: Time,
-    /// How long a frame of the mesh takes.
+    /// The usual maximum latency of a mesh frame.
     pub(super) mesh: Time,
 }
 
-/// How hostile the world is.
+/// Fault rates.
 #[derive(Clone, Debug)]
 pub(super) struct Faults {
-    /// Mean time between faults of the node; none: it lives undisturbed.
+    /// Mean time between node faults; `None` disables them.
     pub(super) node_every: Option<Time>,
-    /// Of a thousand faults of the node, how many are power losses…
+    /// The share of crashes that are power losses.
     pub(super) power_per_mille: u64,
-    /// …and how many are orderly stops…
+    /// The share of node faults that are graceful shutdowns.
     pub(super) stop_per_mille: u64,
-    /// …and how many are failing writes…
+    /// The share that fail one write.
     pub(super) write_error_per_mille: u64,
-    /// …and how many are syncs that fail once, of the running process or of the next start.
+    /// The share that fail one sync, in the running process or in the next start.
     pub(super) sync_error_per_mille: u64,
-    /// Mean time between beginnings of what lasts; without one it never begins.
+    /// Mean time between the starts of each condition. A condition without an entry never occurs.
     pub(super) conditions_every: BTreeMap<Condition, Time>,
-    /// Of a thousand starts, how many are cut off while the disk is read.
+    /// The share of starts that crash during recovery.
     pub(super) cut_recovery_per_mille: u64,
-    /// Of a thousand starts, how many are with another number of shards, perhaps.
-    pub(super) move_per_mille: u64,
-    /// Of a thousand starts, before how many copies of the disk are hurt.
+    /// The share of starts that draw a new shard count.
+    pub(super) reshard_per_mille: u64,
+    /// The share of starts before which copies of the disk are corrupted.
     pub(super) rot_per_mille: u64,
-    /// Mean time between faults of connections.
+    /// Mean time between connection faults.
     pub(super) network_every: Option<Time>,
-    /// Now and then the node fails a counted number of steps after its start instead of after a time.
+    /// The share of processes that crash after a number of steps instead of at a time.
     pub(super) by_steps_per_mille: u64,
 }
 
-/// Without it a journal is in its steady state from the start, which a short run would otherwise reach less often.
+/// Whether journal files are allocated on demand. Otherwise a journal starts in its steady state, which short runs
+/// would reach less often.
 pub(crate) fn allocates_on_demand(seed: u64) -> bool {
     Rng::new(seed ^ 0x6465_6d61_6e64).per_mille(700)
 }
@@ -133,23 +134,23 @@ impl Faults {
             cut_recovery_per_mille: *rng.pick(&[0, 100, 400]),
             network_every: *rng.pick(&[None, Some(10 * SECOND), Some(2 * SECOND), Some(SECOND / 2)]),
             by_steps_per_mille: *rng.pick(&[0, 200, 600]),
-            move_per_mille: *rng.pick(&[0, 0, 100, 500]),
+            reshard_per_mille: *rng.pick(&[0, 0, 100, 500]),
             rot_per_mille: *rng.pick(&[0, 0, 100, 300]),
         }
     }
 }
 
-/// Mostly so small that the journals are at their bound all the time.
+/// Usually so small that the journals are constantly at their limit.
 fn draw_max_bytes(file_bytes: u64, rng: &mut Rng) -> u64 {
     if rng.per_mille(200) { JournalSettings::default().max_bytes } else { file_bytes * *rng.pick(&[4, 4, 4, 5, 6, 8]) }
 }
 
-/// Mostly so small that a good part of the writes goes ahead of the journal.
+/// Usually so small that a good part of the writes is staged ahead of the journal.
 fn draw_external_min_bytes(rng: &mut Rng) -> u64 {
     if rng.per_mille(250) { JournalSettings::default().external_min_bytes } else { rng.magnitude(200..=40_000) }
 }
 
-/// Mostly so fast that there are several passes in a run, and slower than that too.
+/// Usually fast enough for several passes per run, and sometimes slower.
 fn draw_scrub(rng: &mut Rng) -> ScrubSettings {
     if rng.per_mille(200) {
         return ScrubSettings::default();
@@ -162,7 +163,7 @@ fn draw_limits(rng: &mut Rng) -> Limits {
     if rng.coin() { Limits::default() } else { draw_small_limits(rng) }
 }
 
-/// So small that the bounds are met all the time.
+/// Limits so small that they are reached constantly.
 pub(crate) fn draw_small_limits(rng: &mut Rng) -> Limits {
     let mut limits = Limits {
         unanswered_requests: rng.magnitude(2..=50) as u32,
@@ -176,7 +177,7 @@ pub(crate) fn draw_small_limits(rng: &mut Rng) -> Limits {
         delivery_bytes: rng.magnitude(1_000..=1 << 20) as u32,
         ..Limits::default()
     };
-    // Small enough for its part in the other bounds to hide nothing, and large enough for every batch and delivery.
+    // Small enough not to mask violations of the bounds that include it, and large enough for every batch and delivery.
     limits.max_frame_bytes =
         (rng.magnitude(192 << 10..=1 << 20) as u32).max(limits.delivery_bytes + FRAME_HEADROOM_BYTES);
     limits
@@ -190,9 +191,9 @@ fn draw_topic(number: u64, max_batch_bytes: u32, rng: &mut Rng) -> TopicPlan {
     }
     let trims = rng.per_mille(200);
     let purged = trims && rng.coin();
-    let keeps_ms = (!trims && rng.per_mille(200)).then_some(KEEPS_MS);
-    if keeps_ms.is_some() {
-        settings.insert("retention_ms".to_owned(), format!("{KEEPS_MS}ms"));
+    let retention_ms = (!trims && rng.per_mille(200)).then_some(RETENTION_MS);
+    if retention_ms.is_some() {
+        settings.insert("retention_ms".to_owned(), format!("{RETENTION_MS}ms"));
     }
     if trims && !purged {
         settings.insert("retention_bytes".to_owned(), "1MiB".to_owned());
@@ -204,10 +205,10 @@ fn draw_topic(number: u64, max_batch_bytes: u32, rng: &mut Rng) -> TopicPlan {
     if append_time {
         settings.insert("timestamps".to_owned(), "append".to_owned());
     }
-    let (partitions, trims) = (rng.within(1..=4) as u32, trims || keeps_ms.is_some());
+    let (partitions, trims) = (rng.within(1..=4) as u32, trims || retention_ms.is_some());
     TopicPlan {
         name: format!("steady-{number}"),
-        facts: TopicFacts { partitions, interval, trims, keeps_ms, purged, expires_apart: false },
+        facts: TopicFacts { partitions, interval, trims, retention_ms, purged, expires_per_replica: false },
         settings,
         max_batch_bytes,
         append_time,

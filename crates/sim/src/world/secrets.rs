@@ -1,33 +1,33 @@
-//! Work on secrets: what takes milliseconds in the world takes a drawn time here, and hashes hide nothing.
+//! Secret jobs, such as password hashing. They take a random simulated time, and hashes are plaintext.
 
 use lockgate_engine::access::{PasswordHash, ScramVerifier, Verifiers};
 use lockgate_engine::{Input, SecretJob, SecretResult, SecretToken};
 
 use super::World;
-use super::queue::Happening;
+use super::events::SimEvent;
 use crate::rng::Rng;
 use crate::time::MS;
 
 impl World {
-    /// Takes a job: one after another, as the real thread does them.
+    /// Queues a job. Jobs run one at a time, as on the real thread.
     pub(super) fn start_secret(&mut self, shard: usize, token: SecretToken, job: SecretJob) {
         let took = self.rng.magnitude(1..=100) * MS;
         let secrets = &mut self.node.shards[shard].secrets;
         let at = secrets.0.max(self.now) + took;
         secrets.0 = at;
         secrets.1.push_back((token, job));
-        self.queue.push(at, Happening::SecretEnds { process: self.node.life.process, shard });
+        self.queue.push(at, SimEvent::SecretEnds { process: self.node.incarnation.process, shard });
     }
 
     pub(super) fn secret_ends(&mut self, shard: usize) {
         let Some((token, job)) = self.node.shards[shard].secrets.1.pop_front() else { return };
-        let result = work_on_secret(job, &mut self.rng);
-        self.give(shard, Input::SecretDone { token, result });
+        let result = run_secret_job(job, &mut self.rng);
+        self.deliver(shard, Input::SecretDone { token, result });
     }
 }
 
-/// Does such a job.
-pub(crate) fn work_on_secret(job: SecretJob, rng: &mut Rng) -> SecretResult {
+/// Executes a job.
+pub(crate) fn run_secret_job(job: SecretJob, rng: &mut Rng) -> SecretResult {
     match job {
         SecretJob::VerifyToken { .. } => SecretResult::Token(None),
         SecretJob::Draw => {

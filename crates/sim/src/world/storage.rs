@@ -1,5 +1,5 @@
-//! The threads that carry out what storage plans: a journal thread per journal, one operation at a time in each lane, free
-//! reads. An operation takes effect when it ends; a process that dies before leaves any part of it behind.
+//! Simulated storage threads: one write at a time per journal, one operation at a time per lane, and concurrent reads.
+//! An operation takes effect when it completes. A crash before that may leave any part of it behind.
 
 use std::collections::VecDeque;
 
@@ -9,31 +9,31 @@ use lockgate_storage::journal::{JournalKind, JournalWrite};
 use lockgate_wire::ShardId;
 
 use super::World;
-use super::queue::Happening;
+use super::events::SimEvent;
 use crate::disk::SimDisk;
-use crate::history::What;
-use crate::invariants::journals_keep_their_bound;
+use crate::history::Observation;
+use crate::invariants::journals_stay_bounded;
 use crate::rng::Rng;
 
-/// Calls of a journal write into an open file: where a dying process may be in it, or behind it.
+/// The disk calls of a journal write to an open file. A crash may occur during any of them, or afterwards.
 const WRITE_CALLS: u64 = 2;
-/// Calls of what a journal write has for another file.
+/// The disk calls for each other file that a journal write includes.
 const DATA_CALLS: u64 = 3;
-/// Calls of any other operation, about.
+/// The approximate disk calls of any other operation.
 const CALLS_MAX: u64 = 7;
 
-/// A file operation under way.
+/// A file operation in flight.
 #[derive(Clone, Debug)]
 pub(super) struct FileTask {
     pub(super) token: FileToken,
     pub(super) op: FileOp,
 }
 
-/// What a dying process leaves unfinished.
-pub(crate) enum UnderWay {
-    /// A write of a journal.
+/// An operation that a crash interrupts.
+pub(crate) enum InFlight {
+    /// A journal write.
     Journal(JournalWrite),
-    /// Anything else.
+    /// Any other operation.
     File(FileOp),
 }
 
@@ -48,7 +48,7 @@ impl World {
                 format!("shard {shard} starts a second write of its {journal:?} journal"),
             );
         }
-        self.queue.push(at, Happening::JournalEnds { process: self.node.life.process, shard, journal });
+        self.queue.push(at, SimEvent::JournalEnds { process: self.node.incarnation.process, shard, journal });
     }
 
     pub(super) fn journal_ends(&mut self, shard: usize, journal: JournalKind) {
@@ -56,12 +56,12 @@ impl World {
             let result = write.execute(&self.disk);
             self.note_failure(shard, &result);
             if result.as_ref().is_err_and(|error| !error.is_full()) && self.refuses_files() {
-                // The journal had something for a segment: a refusal stops it, and only another start brings it back.
+                // The journal write included segment data. That failure stops the journal until the next start.
                 let mut rng = self.rng.fork();
-                self.plan_operator(&mut rng);
+                self.schedule_operator_kill(&mut rng);
             }
-            self.give(shard, Input::JournalWritten { journal, result });
-            self.look_at_journals(shard);
+            self.deliver(shard, Input::JournalWritten { journal, result });
+            self.check_journals(shard);
         }
     }
 
@@ -69,15 +69,15 @@ impl World {
         let queue = self.node.shards[shard].lanes.entry(lane).or_default();
         queue.push_back(task);
         if queue.len() == 1 {
-            self.plan_file(shard, lane);
+            self.schedule_file(shard, lane);
         }
     }
 
-    fn plan_file(&mut self, shard: usize, lane: Lane) {
+    fn schedule_file(&mut self, shard: usize, lane: Lane) {
         if let Some(task) = self.node.shards[shard].lanes.get(&lane).and_then(VecDeque::front) {
             let usual = self.plan.disk.file(&task.op, &mut self.rng);
             let at = self.now + self.slowed(usual);
-            self.queue.push(at, Happening::FileEnds { process: self.node.life.process, shard, lane });
+            self.queue.push(at, SimEvent::FileEnds { process: self.node.incarnation.process, shard, lane });
         }
     }
 
@@ -89,41 +89,41 @@ impl World {
             if matches!(op, FileOp::Reread { .. }) && result.is_ok() {
                 self.faults.count("scrub reads");
             }
-            self.give(shard, Input::FileDone { token, result });
-            self.plan_file(shard, lane);
+            self.deliver(shard, Input::FileDone { token, result });
+            self.schedule_file(shard, lane);
             if lane == Lane::Journal {
-                self.look_at_journals(shard);
+                self.check_journals(shard);
             }
         }
     }
 
-    /// What was just done may have made a file.
-    fn look_at_journals(&mut self, shard: usize) {
+    /// Checks the journals' file counts after an operation that may have created a file.
+    fn check_journals(&mut self, shard: usize) {
         let node = self.node.config.clone();
         let (max, file_bytes) = (node.journal.max_bytes, node.journal.file_bytes);
         for kind in [JournalKind::Synced, JournalKind::Buffered] {
             let directory = node.journal(ShardId(shard as u16), kind).directory;
             let files = self.disk.count_files(&directory);
             let mut max = max;
-            if let Some(moved) = self.moved_files.get_mut(&directory) {
+            if let Some(moved) = self.resharded_files.get_mut(&directory) {
                 max = max.max(*moved * file_bytes);
                 *moved = files.min(*moved);
             }
-            if let Err(text) = journals_keep_their_bound::check(&directory, files, max, file_bytes) {
-                self.report(journals_keep_their_bound::NAME, text);
+            if let Err(text) = journals_stay_bounded::check(&directory, files, max, file_bytes) {
+                self.report(journals_stay_bounded::NAME, text);
             }
         }
     }
 
-    /// A failure that stops the buffered journal is told to the invariants. A full disk stops none.
+    /// Reports a failure that stops the buffered journal to the invariants. A full disk does not stop it.
     fn note_failure<T>(&mut self, shard: usize, result: &DiskResult<T>) {
         let Err(error) = result else { return };
         let (shard, shards) = (ShardId(shard as u16), self.node.config.shards);
         let buffered = self.node.config.journal(shard, JournalKind::Buffered).directory;
-        // A file of it, or its names.
+        // The failure concerns one of its files, or its directory.
         let is_of_it = [&*error.path, parent(&error.path)].contains(&&*buffered);
         if is_of_it && !error.is_full() {
-            self.saw(What::JournalStopped { shard, shards });
+            self.record(Observation::JournalStopped { shard, shards });
         }
     }
 
@@ -131,43 +131,43 @@ impl World {
         let (usual, token) = (self.plan.disk.file(&task.op, &mut self.rng), task.token.0);
         let at = self.now + self.slowed(usual);
         self.node.shards[shard].reads.insert(token, task);
-        self.queue.push(at, Happening::ReadEnds { process: self.node.life.process, shard, token });
+        self.queue.push(at, SimEvent::ReadEnds { process: self.node.incarnation.process, shard, token });
     }
 
     pub(super) fn read_ends(&mut self, shard: usize, token: u64) {
         if let Some(FileTask { token, op }) = self.node.shards[shard].reads.remove(&token) {
             let result = op.execute(&self.disk);
-            self.give(shard, Input::FileDone { token, result });
+            self.deliver(shard, Input::FileDone { token, result });
         }
     }
 
-    /// The process dies now: what was under way is done up to some call, and that call in part.
-    pub(super) fn tear_what_is_under_way(&mut self) {
+    /// Tears the operations in flight when the process dies.
+    pub(super) fn tear_in_flight_io(&mut self) {
         let mut torn = Vec::new();
         for slot in &mut self.node.shards {
-            torn.extend(std::mem::take(&mut slot.journal_writes).into_values().map(UnderWay::Journal));
+            torn.extend(std::mem::take(&mut slot.journal_writes).into_values().map(InFlight::Journal));
             let lanes = std::mem::take(&mut slot.lanes).into_values();
-            torn.extend(lanes.filter_map(|mut lane| lane.pop_front()).map(|task| UnderWay::File(task.op)));
+            torn.extend(lanes.filter_map(|mut lane| lane.pop_front()).map(|task| InFlight::File(task.op)));
         }
         tear(&self.disk, torn, &mut self.rng);
     }
 }
 
-/// A process dies over these: each is done up to some call, and that call in part.
-pub(crate) fn tear(disk: &SimDisk, mut torn: Vec<UnderWay>, rng: &mut Rng) {
+/// Executes each operation up to a random call, and part of that call, as a crash would.
+pub(crate) fn tear(disk: &SimDisk, mut torn: Vec<InFlight>, rng: &mut Rng) {
     while !torn.is_empty() {
         let operation = torn.swap_remove(rng.below(torn.len() as u64) as usize);
         let calls = match &operation {
-            UnderWay::Journal(write) => {
+            InFlight::Journal(write) => {
                 let own = if write.open.is_none() { WRITE_CALLS } else { CALLS_MAX };
                 own + DATA_CALLS * write.data.len() as u64
             }
-            UnderWay::File(_) => CALLS_MAX,
+            InFlight::File(_) => CALLS_MAX,
         };
         disk.cut_after(rng.within(0..=calls));
         match operation {
-            UnderWay::Journal(write) => drop(write.execute(disk)),
-            UnderWay::File(op) => drop(op.execute(disk)),
+            InFlight::Journal(write) => drop(write.execute(disk)),
+            InFlight::File(op) => drop(op.execute(disk)),
         }
         disk.crash();
     }

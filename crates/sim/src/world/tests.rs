@@ -1,23 +1,23 @@
-//! Runs on a device that breaks a rule, so that there is a failure to be made smaller.
+//! Runs on a disk that ignores syncs, to produce a failure to shrink.
 
-use super::{Outcome, World, to_the_end};
+use super::{Outcome, World, run_to_end};
 use crate::reduction::Reduction;
 use crate::shrink::{RUNS_MAX, replay_as_printed, shrink};
 
-/// A run on a disk that confirms syncs and forgets them.
-fn run_forgetful(seed: u64, reduction: &Reduction) -> Outcome {
+/// A run on a disk that acknowledges syncs without performing them.
+fn run_ignoring_syncs(seed: u64, reduction: &Reduction) -> Outcome {
     let world = World::new(seed, reduction.clone(), false);
-    world.disk.forget_syncs();
-    to_the_end(world)
+    world.disk.ignore_syncs();
+    run_to_end(world)
 }
 
 #[test]
-fn the_command_that_is_printed_for_a_smaller_run_replays_it() {
-    let runs = (1..100).map(|seed| (seed, run_forgetful(seed, &Reduction::default())));
-    let failed: Vec<_> = runs.filter(|(_, run)| run.violation.is_some() && run.time < run.stir).take(2).collect();
-    assert_eq!(failed.len(), 2, "two fail while they stir");
+fn the_printed_command_replays_a_shrunk_run() {
+    let runs = (1..100).map(|seed| (seed, run_ignoring_syncs(seed, &Reduction::default())));
+    let failed: Vec<_> = runs.filter(|(_, run)| run.violation.is_some() && run.time < run.chaos).take(2).collect();
+    assert_eq!(failed.len(), 2, "two seeds fail in the chaos stage");
     for (seed, failed) in failed {
-        let mut run = |reduction: &Reduction| run_forgetful(seed, reduction);
+        let mut run = |reduction: &Reduction| run_ignoring_syncs(seed, reduction);
         let shrunk = shrink(&failed, RUNS_MAX, &mut run).expect("it fails again");
         replay_as_printed(&shrunk, &mut run);
     }

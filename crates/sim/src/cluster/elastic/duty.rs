@@ -6,14 +6,14 @@ use lockgate_engine::NodeConfig;
 use lockgate_wire::{HostPort, NodeId, Uid};
 
 use super::Scenario;
-use crate::cluster::{Cluster, Happening};
+use crate::cluster::{Cluster, SimEvent};
 use crate::invariants::the_cluster_converges;
 use crate::time::{MS, SECOND};
 
 /// The cluster id of a standalone node, which the cluster that it founds does not share.
 const STANDALONE_ID: Uid = Uid([5; 16]);
 
-/// What a machine is used for.
+/// The use of a machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::cluster) enum Duty {
     /// Its process is restarted whenever it ends.
@@ -50,7 +50,7 @@ impl Cluster {
         (0..self.machines.len()).filter(|node| self.machines[*node].duty == duty).collect()
     }
 
-    /// Changes the configuration of a node whose process begins.
+    /// Adjusts the configuration of a starting node.
     pub(in crate::cluster) fn configure(&mut self, node: usize, config: &mut NodeConfig) {
         let Some(elastic) = &mut self.plan.elastic else { return };
         let (machine, planned, rng) = (&self.machines[node], &self.plan.nodes[node], &mut elastic.rng);
@@ -74,30 +74,30 @@ impl Cluster {
 
     /// Restarts the standalone node as the founder of a cluster.
     pub(super) fn found_cluster(&mut self) {
-        self.tell(0, "FOUNDS", "");
+        self.trace_node(0, "FOUNDS", "");
         self.machines[0].duty = Duty::Member;
-        if self.occasion_rng.coin() { self.stop(0) } else { self.crash(0, false, MS) }
+        if self.trigger_rng.coin() { self.stop(0) } else { self.crash(0, false, MS) }
     }
 
     pub(super) fn join(&mut self, node: usize) {
-        self.tell(node, "JOINS", "");
+        self.trace_node(node, "JOINS", "");
         self.machines[node].duty = Duty::Member;
-        self.queue.push(self.now, Happening::Begins { node });
+        self.queue.push(self.now, SimEvent::StartProcess { node });
     }
 
     /// Wipes a machine whose node is no longer in the cluster, so that its id can be used again.
     pub(in crate::cluster) fn recycle(&mut self, node: usize) {
-        self.tell(node, "SPARE", "");
+        self.trace_node(node, "SPARE", "");
         self.views.last.forget(NodeId(node as u32 + 1));
         let machine = &mut self.machines[node];
-        machine.take_empty_disk(&mut self.occasion_rng);
-        (machine.duty, machine.is_hurt) = (Duty::Spare, false);
+        machine.take_empty_disk(&mut self.trigger_rng);
+        (machine.duty, machine.is_damaged) = (Duty::Spare, false);
         machine.replacer.take().into_iter().for_each(|client| self.retire(client));
     }
 
     pub(super) fn lose(&mut self, node: usize) {
         self.crash(node, true, MS);
-        self.tell(node, "LOST", "");
+        self.trace_node(node, "LOST", "");
         self.machines[node].duty = Duty::Lost;
     }
 
@@ -118,10 +118,10 @@ impl Cluster {
     pub(in crate::cluster) fn node_is_rejected(&mut self, node: usize, reason: String) {
         let machine = &self.machines[node];
         if self.plan.elastic.is_none() || machine.wipes == 0 || (machine.was_ready && self.catalog.epoch == 0) {
-            return self.report("a_sound_node_has_no_complaints", reason);
+            return self.report("healthy_nodes_log_no_errors", reason);
         }
-        self.tell(node, "REJECTED", &format!(": {reason}"));
+        self.trace_node(node, "REJECTED", &format!(": {reason}"));
         let process = self.machines[node].process;
-        self.queue.push(self.now + SECOND / 2, Happening::OperatorCalls { node, process });
+        self.queue.push(self.now + SECOND / 2, SimEvent::OperatorKills { node, process });
     }
 }

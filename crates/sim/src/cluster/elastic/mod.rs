@@ -2,8 +2,8 @@
 //! cluster. A third of the seeds are elastic.
 
 mod duty;
-mod errands;
 mod operator;
+mod operator_requests;
 mod recovery;
 
 use lockgate_engine::NodeConfig;
@@ -12,7 +12,7 @@ use lockgate_engine::node::NodeProfile;
 use crate::rng::Rng;
 use crate::time::{SECOND, Time};
 pub(super) use duty::Duty;
-pub(super) use errands::Errands;
+pub(super) use operator_requests::OperatorRequests;
 pub(super) use recovery::Incident;
 
 /// Selects the random stream. The value keeps the regression seeds that predate elastic clusters fixed.
@@ -20,7 +20,7 @@ const STREAM: u64 = 0x656c_6100_2234_6000;
 /// The fewest nodes with both roles and no cap: three replicas fit after one of them is gone.
 const FULL_NODES_MIN: usize = 4;
 
-/// What an elastic cluster has to survive besides the usual faults.
+/// The scenario that an elastic cluster must survive besides the usual faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scenario {
     /// It starts with a sole founder.
@@ -31,7 +31,7 @@ pub(super) enum Scenario {
     Reshaping,
     /// One disk may be damaged or lost, as in a fixed cluster.
     Damage,
-    /// One node dies for good, and the cluster replaces it.
+    /// One node fails permanently, and the cluster replaces it.
     Death,
     /// Two nodes are lost at once, and the operator recovers the rest.
     Disaster,
@@ -60,7 +60,7 @@ impl Scenario {
         }
     }
 
-    /// Whether no disk loses anything, so that a single replica is safe.
+    /// Whether no disk loses data, so that a single replica is safe.
     pub(super) fn keeps_every_disk(self) -> bool {
         matches!(self, Self::SoleFounder | Self::Standalone | Self::Reshaping)
     }

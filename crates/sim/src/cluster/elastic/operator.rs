@@ -1,13 +1,14 @@
-//! The operator of an elastic cluster: random changes while faults strike, and afterwards those that let it converge.
+//! The operator of an elastic cluster: random changes during the chaos stage, and afterwards those that let it
+//! converge.
 
 use lockgate_catalog::NodeView;
 use lockgate_wire::proto::{self, NodeIntent};
 use lockgate_wire::{NodeId, Uid};
 
 use super::{Duty, Scenario};
-use crate::cluster::finale::Stage;
-use crate::cluster::{Cluster, Happening};
-use crate::invariants::every_replica_is_back::REPLICAS;
+use crate::cluster::stages::Stage;
+use crate::cluster::{Cluster, SimEvent};
+use crate::invariants::all_replicas_recover::REPLICAS;
 use crate::reduction::Source;
 use crate::rng::Rng;
 
@@ -15,25 +16,25 @@ const MOVES: &str = "placement.moves";
 
 impl Cluster {
     /// Plans all changes, and the loss of nodes.
-    pub(in crate::cluster) fn plan_changes(&mut self) {
+    pub(in crate::cluster) fn schedule_changes(&mut self) {
         let Some(elastic) = &mut self.plan.elastic else { return };
         self.faults.count(elastic.scenario.name());
-        let (rng, ends) = (&mut elastic.rng, self.now + self.plan.stir);
+        let (rng, ends) = (&mut elastic.rng, self.now + self.plan.chaos);
         let mut at = self.now + rng.below(2 * elastic.change_every);
         while at < ends {
-            self.queue.push(at, Happening::OperatorChanges { rng: rng.fork() });
+            self.queue.push(at, SimEvent::OperatorChanges { rng: rng.fork() });
             at += rng.below(2 * elastic.change_every);
         }
         let earliest = match elastic.scenario {
             Scenario::Death => self.now,
-            Scenario::Disaster => ends - self.plan.stir / 3,
+            Scenario::Disaster => ends - self.plan.chaos / 3,
             _ => return,
         };
-        self.queue.push(rng.within(earliest..=ends - 1), Happening::NodesAreLost { rng: rng.fork() });
+        self.queue.push(rng.within(earliest..=ends - 1), SimEvent::NodesAreLost { rng: rng.fork() });
     }
 
     pub(in crate::cluster) fn operator_changes(&mut self, rng: &mut Rng) {
-        if self.stage != Stage::Stirring || !self.strikes(Source::Operator) {
+        if self.stage != Stage::Chaos || !self.should_inject(Source::Operator) {
             return;
         }
         if self.machines[0].duty == Duty::Standalone {
@@ -58,8 +59,8 @@ impl Cluster {
                 self.change_node(drained.map_or(member, |(id, _)| *id), NodeIntent::Serve);
             }
             10..=12 => {
-                // With two replicas every record has to cross one way, and a slow way stays slow.
-                let fewest = if self.plan.slow_ways.is_some() { 1 } else { rng.within(1..=2) as u32 };
+                // With two replicas every record has to cross one path, and a slow path stays slow.
+                let fewest = if self.plan.slow_paths.is_some() { 1 } else { rng.within(1..=2) as u32 };
                 let most = if self.scenario() == Some(Scenario::Death) { REPLICAS } else { REPLICAS + 1 };
                 // After a disaster, the operator recovers a partition with few replicas or gives it up.
                 let may_be_few = keeps_every_disk || self.scenario() == Some(Scenario::Disaster);
@@ -98,14 +99,14 @@ impl Cluster {
     }
 
     /// Takes the next step towards a state in which the cluster can converge.
-    pub(in crate::cluster) fn tidy_up(&mut self) {
-        if !self.errands.is_empty() {
+    pub(in crate::cluster) fn reconcile(&mut self) {
+        if !self.operator_requests.is_empty() {
             return;
         }
         if self.plan.elastic.is_none() {
             // A recovery ends all clients, including the one that replaces a lost disk.
             let nodes = if self.incident.is_declared { self.machines.len() } else { 0 };
-            return (0..nodes).for_each(|node| self.tidy_up_node(node));
+            return (0..nodes).for_each(|node| self.reconcile_node(node));
         }
         if self.machines[0].duty == Duty::Standalone {
             return self.found_cluster();
@@ -113,7 +114,7 @@ impl Cluster {
         if self.moves_are_paused() {
             self.set(MOVES, "running");
         }
-        (0..self.machines.len()).for_each(|node| self.tidy_up_node(node));
+        (0..self.machines.len()).for_each(|node| self.reconcile_node(node));
         let needed = self.catalog.topics().map(|topic| topic.replication_factor).fold(REPLICAS, u32::max);
         if self.full_members().len() < needed as usize {
             let full_nodes = self.plan.elastic.as_ref().map_or(0, |elastic| elastic.full_nodes);
@@ -130,7 +131,7 @@ impl Cluster {
         }
     }
 
-    fn tidy_up_node(&mut self, node: usize) {
+    fn reconcile_node(&mut self, node: usize) {
         let (id, duty) = (NodeId(node as u32 + 1), self.machines[node].duty);
         let Some(known) = self.known(node) else {
             if duty == Duty::Lost && !self.incident.will_return(node) {

@@ -1,21 +1,21 @@
-//! The loss of nodes, and disaster recovery. The load ends before the operator recovers anything. Afterwards the history
-//! is judged again, without what the cluster reports as possibly lost.
+//! The loss of nodes, and disaster recovery. The load ends before the operator recovers anything. Afterwards the
+//! history is checked again, without the data that the cluster reports as possibly lost.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::{Frame, NodeId, Op, PartitionId, TopicId, proto};
 
 use super::{Duty, Scenario};
-use crate::cluster::finale::Stage;
-use crate::cluster::{Cluster, Happening};
+use crate::cluster::stages::Stage;
+use crate::cluster::{Cluster, SimEvent};
 use crate::history::Losses;
-use crate::invariants::Judge;
+use crate::invariants::Checker;
 use crate::reduction::Source;
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time};
 
 /// How long the operator gives the remaining nodes to restart and to elect leaders.
-const PATIENCE: Time = 8 * SECOND;
+const ELECTION_WAIT: Time = 8 * SECOND;
 /// The longest time for which a survivor is cut off before the others are lost, so that it lags.
 const LAG_MAX: Time = 2 * SECOND;
 /// The longest time between the catalog having a leader and the return of the lost nodes.
@@ -45,7 +45,7 @@ impl Incident {
 impl Cluster {
     /// Chooses one node to die, or two for a disaster.
     pub(in crate::cluster) fn nodes_are_lost(&mut self, rng: &mut Rng) {
-        if self.stage != Stage::Stirring || !self.strikes(Source::Operator) {
+        if self.stage != Stage::Chaos || !self.should_inject(Source::Operator) {
             return;
         }
         let mut members = self.machines_with(Duty::Member);
@@ -61,11 +61,11 @@ impl Cluster {
         members.retain(|node| !victims.contains(node));
         let until = self.now + rng.below(LAG_MAX);
         self.isolate(*rng.pick(&members), until);
-        self.queue.push(until, Happening::Disaster { victims, rng: rng.fork() });
+        self.queue.push(until, SimEvent::Disaster { victims, rng: rng.fork() });
     }
 
     pub(in crate::cluster) fn disaster(&mut self, victims: &[usize], rng: &mut Rng) {
-        if self.stage != Stage::Stirring {
+        if self.stage != Stage::Chaos {
             return;
         }
         self.faults.count("disasters");
@@ -83,12 +83,12 @@ impl Cluster {
 
     /// Whether a stall can be the known one: a second disk failed while the replicas of the first were being rebuilt.
     pub(in crate::cluster) fn may_have_lost_majority(&self) -> bool {
-        let failed = self.machines.iter().filter(|machine| machine.is_hurt || machine.disk_ever_failed);
-        !self.incident.is_declared && self.is_hurt() && failed.count() > 1
+        let failed = self.machines.iter().filter(|machine| machine.is_damaged || machine.disk_ever_failed);
+        !self.incident.is_declared && self.is_damaged() && failed.count() > 1
     }
 
     /// Takes the next step of the recovery. Returns whether it is complete.
-    pub(in crate::cluster) fn recover(&mut self, lasts: Time, responses: &[Frame]) -> bool {
+    pub(in crate::cluster) fn recover(&mut self, elapsed: Time, responses: &[Frame]) -> bool {
         responses.iter().for_each(|response| self.act_on(response));
         if self.incident.returns_at.is_some_and(|at| at <= self.now) {
             for (node, keeps_disk) in std::mem::take(&mut self.incident.returning) {
@@ -98,13 +98,13 @@ impl Cluster {
                 self.join(node);
             }
         }
-        if lasts < PATIENCE || !self.errands.is_empty() {
+        if elapsed < ELECTION_WAIT || !self.operator_requests.is_empty() {
             return false;
         }
         if self.incident.returns_at.is_some() {
-            self.tidy_up();
+            self.reconcile();
         }
-        if self.look_for_replicas().is_err() {
+        if self.check_replicas().is_err() {
             self.request(proto::DescribeCluster {});
             return false;
         }
@@ -141,7 +141,7 @@ impl Cluster {
             return;
         }
         if self.incident.returns_at.is_none() {
-            self.incident.returns_at = Some(self.now + self.occasion_rng.below(RETURN_MAX));
+            self.incident.returns_at = Some(self.now + self.trigger_rng.below(RETURN_MAX));
         }
         for proto::StalledPartition { topic, partition, generation, survivors, .. } in cluster.stalled_partitions {
             let (node_id, give_up) = (survivors.first().map_or(0, |best| best.node_id), survivors.is_empty());
@@ -150,24 +150,24 @@ impl Cluster {
     }
 
     /// A survivor may crash while it takes over.
-    pub(in crate::cluster) fn plan_survivor_crash(&mut self, node: NodeId) {
+    pub(in crate::cluster) fn schedule_survivor_crash(&mut self, node: NodeId) {
         let node = node.0 as usize - 1;
-        if self.occasion_rng.per_mille(CRASH_PER_MILLE) {
-            let (at, process) = (self.now + self.occasion_rng.magnitude(1..=200 * MS), self.machines[node].process);
-            self.queue.push(at, Happening::OperatorCalls { node, process });
+        if self.trigger_rng.per_mille(CRASH_PER_MILLE) {
+            let (at, process) = (self.now + self.trigger_rng.magnitude(1..=200 * MS), self.machines[node].process);
+            self.queue.push(at, SimEvent::OperatorKills { node, process });
         }
     }
 
-    /// Judges the history again without the reported losses, and continues with that judge.
+    /// Checks the history again without the reported losses, and continues with that checker.
     pub(in crate::cluster) fn accept_losses(&mut self) {
         let losses = &self.incident.losses;
         if let Some((invariant, text)) = self.incident.stall.take().filter(|_| losses.is_empty()) {
             return self.report(invariant, text);
         }
-        self.judge = Judge::default();
+        self.checker = Checker::default();
         for event in self.history.iter().flat_map(|event| losses.surviving(event)) {
-            self.judge.observe(&event);
+            self.checker.observe(&event);
         }
-        self.board.start_anew();
+        self.board.reset_after_recovery();
     }
 }

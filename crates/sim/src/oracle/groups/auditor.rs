@@ -4,7 +4,7 @@ use lockgate_wire::batch::Record;
 use lockgate_wire::queue::header;
 use lockgate_wire::{Error, Frame, proto};
 
-use super::{Queue, body, messages, saw};
+use super::{Queue, body, messages, record_event};
 use crate::history::{DeadLetter, MessageNo, WorkEvent, WorkGroup};
 use crate::oracle::client::{Io, Phase};
 use crate::oracle::{Board, Role};
@@ -20,7 +20,7 @@ pub(super) struct Auditor {
     last: Option<proto::DescribeWorkOk>,
     dead_letters: Vec<DeadLetter>,
     next_offset: u64,
-    is_asking: bool,
+    is_in_flight: bool,
     is_done: bool,
 }
 
@@ -49,7 +49,7 @@ impl Auditor {
         self.next_offset = fetched.next_offset;
         if fetched.next_offset == fetched.high_watermark && self.covers == io.board.groups.messages {
             (self.is_done, io.board.groups.audited) = (true, self.covers);
-            saw(io, WorkEvent::Drained(std::mem::take(&mut self.dead_letters)));
+            record_event(io, WorkEvent::Drained(std::mem::take(&mut self.dead_letters)));
         }
         io.act_in(MS);
     }
@@ -63,27 +63,27 @@ impl Role for Auditor {
     fn act(&mut self, io: &mut Io<'_>) {
         io.act_in(SECOND / 4);
         let shared = &io.board.groups;
-        let Some(queue) = shared.queue.filter(|_| !self.is_asking) else { return };
+        let Some(queue) = shared.queue.filter(|_| !self.is_in_flight) else { return };
         if self.covers != shared.messages {
             self.restart(shared.messages, queue);
         }
-        if io.phase == Phase::Stir || shared.publishes_in_flight > 0 || shared.is_drained() {
+        if io.phase == Phase::Chaos || shared.publishes_in_flight > 0 || shared.is_drained() {
             return;
         }
-        self.is_asking = true;
+        self.is_in_flight = true;
         match self.pending.last() {
             Some(&(group, partition)) => {
-                io.ask(&proto::DescribeWork { topic_id: queue.topic_id, partition, group: group.name().into() })
+                io.request(&proto::DescribeWork { topic_id: queue.topic_id, partition, group: group.name().into() })
             }
             None => {
                 let (topic_id, offset) = (queue.dead_letter_topic_id, self.next_offset);
-                io.ask(&proto::Fetch { topic_id, offset, ..Default::default() })
+                io.request(&proto::Fetch { topic_id, offset, ..Default::default() })
             }
         };
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
-        self.is_asking = false;
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+        self.is_in_flight = false;
         if self.pending.is_empty() {
             if let (Some(fetched), Ok(frame)) = (body(io, &response), &response) {
                 self.fetched(io, frame, &fetched);
@@ -101,11 +101,11 @@ impl Role for Auditor {
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
-        self.is_asking = false;
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
+        self.is_in_flight = false;
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         let is_waiting = self.covers > 0 && !self.is_done;
         is_waiting.then(|| format!("the queue to drain: {:?} has {:?}", self.pending.last(), self.last))
     }

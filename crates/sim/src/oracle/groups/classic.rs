@@ -1,4 +1,4 @@
-//! A member of a group with Kafka's classic protocol. While faults strike it also falls silent, leaves, restarts and commits
+//! A member of a group with Kafka's classic protocol. During faults it also falls silent, leaves, restarts and commits
 //! in earlier generations. Afterwards it waits for an assignment, and leaves.
 
 use lockgate_wire::group::coordinator_of;
@@ -8,7 +8,7 @@ use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::{Error, ErrorKind, Frame, proto};
 
 use super::body;
-use crate::history::{ClassicEvent, What};
+use crate::history::{ClassicEvent, Observation};
 use crate::oracle::client::{Io, Phase};
 use crate::oracle::{Board, Role};
 use crate::time::{MS, SECOND, Time};
@@ -60,7 +60,7 @@ impl ClassicMember {
     fn step(&mut self, io: &mut Io<'_>, request: Request, step: Step) {
         let ((topic_id, partition), group, generation) = (coordinator(io), GROUP.into(), self.generation);
         let (member, instance_id, step) = (self.id.clone(), self.instance_id.clone(), Some(step));
-        io.ask(&proto::ClassicGroup { topic_id, partition, group, member, instance_id, generation, step });
+        io.request(&proto::ClassicGroup { topic_id, partition, group, member, instance_id, generation, step });
         self.in_flight = Some((request, io.now));
     }
 
@@ -87,11 +87,19 @@ impl ClassicMember {
         let offsets =
             vec![proto::GroupOffset { topic_id: io.board.topics[0].id.0, offset: generation, ..Default::default() }];
         let ((topic_id, partition), group, member) = (coordinator(io), GROUP.into(), self.id.clone());
-        io.ask(&proto::CommitOffsets { topic_id, partition, group, member, instance: 0, epoch: generation, offsets });
+        io.request(&proto::CommitOffsets {
+            topic_id,
+            partition,
+            group,
+            member,
+            instance: 0,
+            epoch: generation,
+            offsets,
+        });
         self.in_flight = Some((Request::Commit { generation }, io.now));
     }
 
-    fn stir(&mut self, io: &mut Io<'_>) {
+    fn misbehave(&mut self, io: &mut Io<'_>) {
         match io.rng.below(100) {
             0..2 => self.silent_until = io.now + io.rng.within(TIMEOUT / 2..=2 * TIMEOUT),
             2..4 => self.restart(),
@@ -118,7 +126,11 @@ impl ClassicMember {
             (ClassicOutcome::Done, Request::Sync) => {
                 self.sync = None;
                 let assignment = response.assignment.first_chunk().copied().map(u64::from_be_bytes);
-                io.saw(What::Classic(ClassicEvent::Assigned { generation: self.generation, assignment, sent_at }));
+                io.record(Observation::Classic(ClassicEvent::Assigned {
+                    generation: self.generation,
+                    assignment,
+                    sent_at,
+                }));
             }
             (ClassicOutcome::Done, _) => self.restart(),
             (ClassicOutcome::Rebalancing | ClassicOutcome::StaleGeneration, _) => {
@@ -150,29 +162,29 @@ impl Role for ClassicMember {
             (Some(attempt), _) => self.join(io, attempt),
             (None, Some(sync)) => self.step(io, Request::Sync, Step::Sync(sync)),
             (None, None) if is_settling => self.step(io, Request::Leave, Step::Leave(true)),
-            (None, None) => self.stir(io),
+            (None, None) => self.misbehave(io),
         }
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
         let Some((request, sent_at)) = self.in_flight.take() else { return };
         match (request, response.as_ref().err().map(|error| error.kind)) {
             (_, Some(ErrorKind::MemberUnknown | ErrorKind::MemberFenced)) => self.restart(),
             (Request::Commit { .. }, Some(ErrorKind::PartitionNotOwned | ErrorKind::VersionMismatch)) => {}
             (Request::Commit { generation }, _) => {
                 if body::<proto::CommitOffsetsOk>(io, &response).is_some() {
-                    io.saw(What::Classic(ClassicEvent::Committed { generation, sent_at }));
+                    io.record(Observation::Classic(ClassicEvent::Committed { generation, sent_at }));
                 }
             }
             _ => body(io, &response).into_iter().for_each(|ok| self.stepped(io, (request, sent_at), ok)),
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
         self.in_flight = None;
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         (!self.id.is_empty()).then(|| format!("an assignment for {} after {:?}", self.id, self.in_flight))
     }
 }

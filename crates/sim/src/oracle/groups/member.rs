@@ -1,5 +1,5 @@
-//! A member of the consumer group. While faults strike it also falls silent, releases slowly, leaves, restarts as a static
-//! member, and commits what it does not own. Afterwards it waits until the group is stable, and leaves.
+//! A member of the consumer group. During faults it also falls silent, releases slowly, leaves, restarts as a static
+//! member, and commits partitions that it does not own. Afterwards it waits until the group is stable, and leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,14 @@ use lockgate_wire::name::TopicName;
 use lockgate_wire::{Error, ErrorKind, Frame, proto};
 
 use super::{body, is_unknown};
-use crate::history::{GroupEvent, Instance, What};
+use crate::history::{GroupEvent, Instance, Observation};
 use crate::oracle::client::{Io, Phase};
 use crate::oracle::{Board, Role};
 use crate::time::{MS, SECOND, Time, at_least};
 
 const GROUP: &str = "default/default/readers";
-/// The session and release timeouts. They are equal, so that the last heartbeat that assigned a partition bounds its ownership.
+/// The session and release timeouts. They are equal, so that the last heartbeat that assigned a partition bounds its
+/// ownership.
 const TIMEOUT: Time = 3 * SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,8 +52,8 @@ fn coordinator(io: &Io<'_>) -> (u64, u32) {
     (io.board.groups.coordinators.unwrap_or_default(), coordinator_of(&name))
 }
 
-fn saw(io: &mut Io<'_>, event: GroupEvent) {
-    io.saw(What::Group(event));
+fn record_event(io: &mut Io<'_>, event: GroupEvent) {
+    io.record(Observation::Group(event));
 }
 
 fn is_fenced(response: &Result<Frame, Error>) -> bool {
@@ -65,8 +66,8 @@ impl Member {
         Self { name, ..Self::default() }
     }
 
-    fn is_asking(&self, is_meant: fn(&Request) -> bool) -> bool {
-        self.in_flight.values().any(|(request, _)| is_meant(request))
+    fn has_in_flight(&self, is_selected: fn(&Request) -> bool) -> bool {
+        self.in_flight.values().any(|(request, _)| is_selected(request))
     }
 
     fn heartbeat(&mut self, io: &mut Io<'_>) {
@@ -87,18 +88,21 @@ impl Member {
             release_timeout_ms: (TIMEOUT / MS) as u32,
             max_wait_ms: *io.rng.pick(&[0, 500, 5_000]),
         };
-        self.in_flight.insert(io.ask(&request), (Request::Heartbeat { instance: self.instance }, io.now));
+        self.in_flight.insert(io.request(&request), (Request::Heartbeat { instance: self.instance }, io.now));
     }
 
     fn assign(&mut self, io: &mut Io<'_>, response: &proto::GroupHeartbeatOk, sent_at: Time) {
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         for assigned in partitions.clone() {
-            saw(io, GroupEvent::OffsetSeen { partition: assigned.partition, offset: assigned.committed, sent_at });
+            record_event(
+                io,
+                GroupEvent::OffsetSeen { partition: assigned.partition, offset: assigned.committed, sent_at },
+            );
         }
         self.assigned = partitions.map(|assigned| assigned.partition).collect();
         self.owned.extend(&self.assigned);
         let (partitions, until) = (self.assigned.iter().copied().collect(), sent_at + at_least(TIMEOUT));
-        saw(io, GroupEvent::Assigned { instance: self.instance, partitions, sent_at, until });
+        record_event(io, GroupEvent::Assigned { instance: self.instance, partitions, sent_at, until });
         if response.epoch != self.epoch.0 {
             self.remember();
             self.epoch = Epoch(response.epoch, io.now);
@@ -116,7 +120,7 @@ impl Member {
         let partitions: Vec<u32> = self.owned.difference(&self.assigned).copied().collect();
         if !partitions.is_empty() {
             self.owned.clone_from(&self.assigned);
-            saw(io, GroupEvent::Released { instance: self.instance, partitions });
+            record_event(io, GroupEvent::Released { instance: self.instance, partitions });
         }
     }
 
@@ -133,7 +137,7 @@ impl Member {
         self.drop_instance(io);
         let request =
             proto::LeaveGroup { topic_id, partition, group: GROUP.into(), member: self.name.clone(), instance };
-        self.in_flight.insert(io.ask(&request), (Request::Leave, io.now));
+        self.in_flight.insert(io.request(&request), (Request::Leave, io.now));
     }
 
     fn commit(&mut self, io: &mut Io<'_>) {
@@ -145,23 +149,23 @@ impl Member {
         io.board.groups.commits += 1;
         let offset = io.board.groups.commits;
         let offsets = vec![proto::GroupOffset { topic_id: topic.id.0, partition, offset, ..Default::default() }];
-        saw(io, GroupEvent::CommitSent { instance, partition, offset, epoch_seen_at });
+        record_event(io, GroupEvent::CommitSent { instance, partition, offset, epoch_seen_at });
         let ((topic_id, partition), group, member) = (coordinator(io), GROUP.into(), self.name.clone());
         let request = proto::CommitOffsets { topic_id, partition, group, member, instance, epoch, offsets };
-        self.in_flight.insert(io.ask(&request), (Request::Commit { offset }, io.now));
+        self.in_flight.insert(io.request(&request), (Request::Commit { offset }, io.now));
     }
 
     fn describe(&mut self, io: &mut Io<'_>) {
         let (topic_id, partition) = coordinator(io);
         let request = proto::DescribeGroup { topic_id, partition, group: GROUP.into() };
-        self.in_flight.insert(io.ask(&request), (Request::Describe, io.now));
+        self.in_flight.insert(io.request(&request), (Request::Describe, io.now));
     }
 
     fn described(&mut self, io: &mut Io<'_>, group: &proto::DescribeGroupOk, sent_at: Time) {
         let partitions = io.board.topics[0].facts.partitions;
         for partition in 0..partitions {
             let offset = group.offsets.iter().find(|one| one.partition == partition).map(|one| one.offset);
-            saw(io, GroupEvent::OffsetSeen { partition, offset, sent_at });
+            record_event(io, GroupEvent::OffsetSeen { partition, offset, sent_at });
         }
         let assigned = group.members.iter().flat_map(|member| &member.assigned).flat_map(|topic| &topic.partitions);
         let is_stable = group.summary.as_ref().is_some_and(|summary| summary.state() == proto::GroupState::Stable);
@@ -170,7 +174,7 @@ impl Member {
         }
     }
 
-    fn stir(&mut self, io: &mut Io<'_>) {
+    fn misbehave(&mut self, io: &mut Io<'_>) {
         match io.rng.below(200) {
             0..2 => self.silent_until = io.now + io.rng.within(TIMEOUT / 2..=2 * TIMEOUT),
             2..4 => self.drop_instance(io),
@@ -200,16 +204,16 @@ impl Role for Member {
             self.release_revoked(io);
         }
         if (is_settling || io.now >= self.silent_until)
-            && !self.is_asking(|one| matches!(one, Request::Heartbeat { .. }))
+            && !self.has_in_flight(|one| matches!(one, Request::Heartbeat { .. }))
         {
             self.heartbeat(io);
         }
-        if self.epoch.0 != 0 && !self.is_asking(|one| !matches!(one, Request::Heartbeat { .. })) {
-            if is_settling { self.describe(io) } else { self.stir(io) }
+        if self.epoch.0 != 0 && !self.has_in_flight(|one| !matches!(one, Request::Heartbeat { .. })) {
+            if is_settling { self.describe(io) } else { self.misbehave(io) }
         }
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, request: u64, response: Result<Frame, Error>) {
+    fn on_response(&mut self, io: &mut Io<'_>, request: u64, response: Result<Frame, Error>) {
         let Some((request, sent_at)) = self.in_flight.remove(&request) else { return };
         match request {
             Request::Heartbeat { instance } if instance != self.instance => {}
@@ -218,10 +222,10 @@ impl Role for Member {
             Request::Commit { offset } => {
                 let applied = !is_fenced(&response) && body::<proto::CommitOffsetsOk>(io, &response).is_some();
                 if !is_unknown(&response) {
-                    saw(io, GroupEvent::CommitEnded { offset, applied });
+                    record_event(io, GroupEvent::CommitEnded { offset, applied });
                 }
             }
-            // A group without offsets ends with its last member. The invariants judge whether it should have had any.
+            // A group without offsets ends with its last member. The invariants check whether it should have had any.
             Request::Describe if response.as_ref().is_err_and(|error| error.kind == ErrorKind::GroupNotFound) => {
                 self.described(io, &proto::DescribeGroupOk::default(), sent_at);
             }
@@ -231,11 +235,11 @@ impl Role for Member {
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
         self.in_flight.clear();
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         let request = self.in_flight.values().next().map(|(request, _)| format!("{request:?}"));
         (self.instance != 0).then(|| format!("the group of {} to become stable", self.name)).or(request)
     }

@@ -12,9 +12,9 @@ use lockgate_wire::op::Body;
 use lockgate_wire::{Error, Frame, PartitionId, TopicId, proto};
 
 use super::client::{Client, Io};
-use super::founder::passes;
+use super::topic_creator::is_transient;
 use super::{Actor, Role};
-use crate::history::{ClientNo, MessageNo, What, WorkEvent, WorkGroup};
+use crate::history::{ClientNo, MessageNo, Observation, WorkEvent, WorkGroup};
 use crate::rng::Rng;
 use crate::time::{SECOND, Time};
 
@@ -23,7 +23,7 @@ pub const GROUPS_WORKLOAD: &str = "group workloads";
 /// The queue's `lease_ms`.
 const LEASE: Time = 3 * SECOND;
 
-/// What the oracles of this workload share.
+/// The state that the oracles of this workload share.
 #[derive(Default, Debug)]
 pub(super) struct Shared {
     /// Set once the queue, its groups and its dead-letter topic exist.
@@ -94,15 +94,15 @@ pub fn group_oracles(rng: &mut Rng, first: ClientNo, now: Time) -> Vec<Box<dyn A
     (first..).zip(roles).map(client).collect()
 }
 
-fn saw(io: &mut Io<'_>, event: WorkEvent) {
-    io.saw(What::Work(event));
+fn record_event(io: &mut Io<'_>, event: WorkEvent) {
+    io.record(Observation::Work(event));
 }
 
 /// The body of a successful response. Reports any error that faults do not explain.
 pub(super) fn body<B: Body>(io: &mut Io<'_>, response: &Result<Frame, Error>) -> Option<B> {
     match response.as_ref().map_err(Error::clone).and_then(Frame::message) {
         Ok(body) => return Some(body),
-        Err(error) if passes(&error) => {}
+        Err(error) if is_transient(&error) => {}
         Err(error) => io.unexpected(format!("{:?} failed: {error}", B::OP)),
     }
     None

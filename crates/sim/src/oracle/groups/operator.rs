@@ -9,7 +9,7 @@ use super::{LEASE, Queue, body};
 use crate::history::{MAX_ATTEMPTS, WorkGroup};
 use crate::oracle::Role;
 use crate::oracle::client::{Io, Phase};
-use crate::oracle::founder::passes;
+use crate::oracle::topic_creator::is_transient;
 use crate::rng::Rng;
 use crate::time::{MS, SECOND};
 
@@ -56,32 +56,32 @@ impl Operator {
 
     fn send(&self, io: &mut Io<'_>, step: Step) {
         match step {
-            Step::CreateDeadLetters => io.ask(&proto::CreateTopic {
+            Step::CreateDeadLetters => io.request(&proto::CreateTopic {
                 name: DEAD_LETTERS.into(),
                 // Retention must not follow a clock jump.
                 kind: proto::TopicKind::Queue as i32,
                 settings: settings([("max_batch_bytes", "8KiB".into())]),
                 ..Default::default()
             }),
-            Step::CreateQueue => io.ask(&proto::CreateTopic {
+            Step::CreateQueue => io.request(&proto::CreateTopic {
                 name: QUEUE.into(),
                 kind: proto::TopicKind::Queue as i32,
                 partitions: self.partitions,
                 replication_factor: 0,
                 settings: self.settings.clone(),
             }),
-            Step::CreateGroup => io.ask(&proto::ChangeWorkGroup {
+            Step::CreateGroup => io.request(&proto::ChangeWorkGroup {
                 topic: QUEUE.into(),
                 group: WorkGroup::Ordered.name().into(),
                 create: true,
                 set: settings([("ordering", "key".into()), ("max_attempts", "0".into())]),
                 ..Default::default()
             }),
-            Step::OpenGroups => io.ask(&proto::OpenGroups {}),
+            Step::OpenGroups => io.request(&proto::OpenGroups {}),
             Step::Topology => {
-                io.ask(&proto::Topology { topics: [QUEUE, DEAD_LETTERS, GROUPS_TOPIC].map(String::from).into() })
+                io.request(&proto::Topology { topics: [QUEUE, DEAD_LETTERS, GROUPS_TOPIC].map(String::from).into() })
             }
-            Step::Expand => io.ask(&proto::AddPartitions { name: QUEUE.into(), partitions: self.partitions + 1 }),
+            Step::Expand => io.request(&proto::AddPartitions { name: QUEUE.into(), partitions: self.partitions + 1 }),
         };
     }
 }
@@ -117,7 +117,7 @@ impl Role for Operator {
         self.in_flight = Some(step);
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
         let Some(step) = self.in_flight.take() else { return };
         match (step, response.as_ref().map_err(|error| (error.kind, error))) {
             (Step::Topology, _) => body(io, &response).into_iter().for_each(|topology| share(io, &topology)),
@@ -128,17 +128,17 @@ impl Role for Operator {
                 io.act_in(MS);
             }
             // Faults can postpone the finalization of the feature.
-            (_, Err((kind, error))) if passes(error) || kind == ErrorKind::NotSupported || io.lacks_capacity(error) => {
-            }
+            (_, Err((kind, error)))
+                if is_transient(error) || kind == ErrorKind::NotSupported || io.lacks_capacity(error) => {}
             (_, Err((_, error))) => io.unexpected(format!("{step:?} failed: {error}")),
         }
     }
 
-    fn lost(&mut self, _io: &mut Io<'_>) {
+    fn on_disconnect(&mut self, _io: &mut Io<'_>) {
         self.in_flight = None;
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         self.in_flight.map(|step| format!("{step:?}"))
     }
 }

@@ -7,13 +7,12 @@ use lockgate_wire::batch::{BatchBuilder, Codec, Record, RecordHeader};
 use lockgate_wire::queue::header;
 use lockgate_wire::{Error, Frame, proto};
 
-use super::{Queue, body, saw};
+use super::{Queue, body, record_event};
 use crate::history::{Job, MessageNo, WorkEvent};
 use crate::oracle::client::{Io, Phase};
 use crate::oracle::{Board, Role};
 use crate::rng::Rng;
-use crate::time::{MS, SECOND, Time};
-use crate::world::WALL_START_MS;
+use crate::time::{MS, SECOND, Time, WALL_START_MS};
 
 /// Divisible by every partition count of the queue.
 const KEYS: u32 = 18;
@@ -41,7 +40,7 @@ impl Producer {
         let job = Job { partition: self.partition, version: queue.version, key, delay, is_absolute, expires };
         let not_before = (header::NOT_BEFORE, delay_ms.map(|ms| WALL_START_MS as u64 + io.now / MS + ms));
         let delayed = if is_absolute { not_before } else { (header::DELAY, delay_ms) };
-        saw(io, WorkEvent::Sent { message, job });
+        record_event(io, WorkEvent::Sent { message, job });
         let header = |(name, ms): (&'static str, Option<u64>)| {
             ms.map(|ms| RecordHeader { name: name.into(), value: Some(ms.to_string().into()) })
         };
@@ -65,7 +64,7 @@ impl Role for Producer {
 
     fn act(&mut self, io: &mut Io<'_>) {
         io.act_within(self.pace / 20..=self.pace);
-        let Some(queue) = io.board.groups.queue.filter(|_| self.in_flight.is_none() && io.phase == Phase::Stir) else {
+        let Some(queue) = io.board.groups.queue.filter(|_| self.in_flight.is_none() && io.phase == Phase::Chaos) else {
             return;
         };
         let codec = if io.rng.per_mille(800) { Codec::None } else { *io.rng.pick(&Codec::ALL) };
@@ -76,26 +75,26 @@ impl Role for Producer {
         let (topic_id, partitioning_version) = (queue.topic_id, queue.version);
         let request =
             proto::Publish { topic_id, partition: self.partition, partitioning_version, ..Default::default() };
-        io.ask_with(&request, vec![batch.build(None)]);
+        io.request_with(&request, vec![batch.build(None)]);
         io.board.groups.publishes_in_flight += 1;
         self.in_flight = Some(first..io.board.groups.messages);
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
+    fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
         let Some((messages, published)) = self.finish(io).zip(body::<proto::PublishOk>(io, &response)) else { return };
         for (message, offset) in messages.zip(published.base_offset..) {
-            saw(io, WorkEvent::Acknowledged { message, offset, term: published.leader_epoch.into() });
+            record_event(io, WorkEvent::Acknowledged { message, offset, term: published.leader_epoch.into() });
         }
         if let Some(queue) = io.board.groups.queue.filter(|_| io.rng.per_mille(300)) {
             self.partition = io.rng.below(queue.partitions.into()) as u32;
         }
     }
 
-    fn lost(&mut self, io: &mut Io<'_>) {
+    fn on_disconnect(&mut self, io: &mut Io<'_>) {
         self.finish(io);
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         self.in_flight.as_ref().map(|messages| format!("the publish of messages {messages:?}"))
     }
 }

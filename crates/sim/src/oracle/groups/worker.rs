@@ -1,15 +1,15 @@
-//! Works on one partition of the queue, by subscription or by Lease requests. While faults strike it also hangs, settles
-//! late or twice, disconnects and dies. Afterwards it acknowledges everything.
+//! Works on one partition of the queue, by subscription or by Lease requests. During faults it also hangs, settles late
+//! or twice, disconnects and dies. Afterwards it acknowledges everything.
 
 use std::collections::BTreeMap;
 
 use lockgate_wire::proto::{self, ReconcileOutcome, SettleAction};
 use lockgate_wire::{Error, Frame, Op};
 
-use super::{LEASE, body, is_unknown, messages, saw};
+use super::{LEASE, body, is_unknown, messages, record_event};
 use crate::history::{Action, Lease, WorkEvent, WorkGroup};
 use crate::oracle::client::{Io, Phase};
-use crate::oracle::founder::passes;
+use crate::oracle::topic_creator::is_transient;
 use crate::oracle::{Board, Role};
 use crate::rng::Rng;
 use crate::time::{MS, SECOND, Time, at_least};
@@ -84,13 +84,13 @@ impl Worker {
                 ..Default::default()
             };
             let request = proto::Reconcile { policy: io.rng.below(2) as i32, subscriptions: vec![listed] };
-            self.in_flight.insert(io.ask(&request), Request::Reconcile);
+            self.in_flight.insert(io.request(&request), Request::Reconcile);
         } else {
             self.subscription_id += 1;
             let subscription_id = self.subscription_id;
             let start = next_tag.map(|tag| proto::StartPosition { at: Some(proto::start_position::At::Offset(tag)) });
             let request = proto::Subscribe { subscription_id, topic_id, partition, start, work, ..Default::default() };
-            self.in_flight.insert(io.ask(&request), Request::Subscribe);
+            self.in_flight.insert(io.request(&request), Request::Subscribe);
         }
     }
 
@@ -104,7 +104,7 @@ impl Worker {
             max_bytes: 0,
             max_wait_ms: *io.rng.pick(&[0, 300, 1_000]),
         };
-        self.in_flight.insert(io.ask(&request), Request::Lease { sent_at: io.now });
+        self.in_flight.insert(io.request(&request), Request::Lease { sent_at: io.now });
     }
 
     fn receive(&mut self, io: &mut Io<'_>, frame: &Frame, leases: &proto::Leases, held_until: Time) {
@@ -115,13 +115,13 @@ impl Worker {
         for (at, (message, _)) in messages.into_iter().enumerate() {
             let lease = Lease { group: self.group, message, tag: leases.first_tag + at as u64 };
             let (offset, attempt, redelivered) = (leases.offsets[at], leases.attempts[at], leases.redelivered[at]);
-            saw(io, WorkEvent::Delivered { lease, offset, attempt, redelivered, held_until });
+            record_event(io, WorkEvent::Delivered { lease, offset, attempt, redelivered, held_until });
             self.hold(io, lease);
         }
     }
 
     fn hold(&mut self, io: &mut Io<'_>, lease: Lease) {
-        let hangs = io.phase == Phase::Stir && io.rng.per_mille(40);
+        let hangs = io.phase == Phase::Chaos && io.rng.per_mille(40);
         let takes = if hangs { io.rng.within(LEASE / 2..=2 * LEASE) } else { io.rng.magnitude(MS..=50 * MS) };
         self.held.push((io.now + takes, lease));
         io.act_in(takes.max(20 * MS));
@@ -147,7 +147,7 @@ impl Worker {
             by_action.entry(Self::choose(io, lease)).or_default().push(lease);
         }
         for (action, leases) in by_action {
-            leases.iter().for_each(|&lease| saw(io, WorkEvent::Requested { lease, action }));
+            leases.iter().for_each(|&lease| record_event(io, WorkEvent::Requested { lease, action }));
             let request = self.send(io, topic_id, action, leases.iter().map(|lease| lease.tag).collect());
             self.in_flight.insert(request, Request::Act { action, leases, sent_at: now });
         }
@@ -156,13 +156,15 @@ impl Worker {
     fn send(&self, io: &mut Io<'_>, topic_id: u64, action: Action, tags: Vec<u64>) -> u64 {
         let (partition, group, member) = (self.partition, self.group.name().into(), self.member);
         let (action, delay_ms) = match action {
-            Action::Extend => return io.ask(&proto::Extend { topic_id, partition, group, member, tags, lease_ms: 0 }),
+            Action::Extend => {
+                return io.request(&proto::Extend { topic_id, partition, group, member, tags, lease_ms: 0 });
+            }
             Action::Ack => (SettleAction::Ack, None),
             Action::Fail => (SettleAction::Fail, None),
             Action::Requeue => (SettleAction::Requeue, None),
             Action::Retry(delay) => (SettleAction::Retry, delay.map(|delay| delay / MS)),
         };
-        io.ask(&proto::Settle { topic_id, partition, group, member, action: action as i32, tags, delay_ms })
+        io.request(&proto::Settle { topic_id, partition, group, member, action: action as i32, tags, delay_ms })
     }
 
     fn acted(
@@ -180,9 +182,9 @@ impl Worker {
         for &lease in leases {
             let applied = stale.as_ref().is_some_and(|stale| !stale.contains(&lease.tag));
             if !is_unknown(response) {
-                saw(io, WorkEvent::Responded { lease, action, sent_at, applied });
+                record_event(io, WorkEvent::Responded { lease, action, sent_at, applied });
             }
-            let repeats = io.phase == Phase::Stir && io.rng.per_mille(if stale.is_none() { 700 } else { 30 });
+            let repeats = io.phase == Phase::Chaos && io.rng.per_mille(if stale.is_none() { 700 } else { 30 });
             if repeats || (applied && action == Action::Extend) {
                 self.hold(io, lease);
             }
@@ -199,7 +201,7 @@ impl Worker {
                 io.disconnect();
             }
             4 if self.subscription == Subscription::Open && self.in_flight.is_empty() => {
-                let request = io.ask(&proto::Unsubscribe { subscription_id: self.subscription_id });
+                let request = io.request(&proto::Unsubscribe { subscription_id: self.subscription_id });
                 self.in_flight.insert(request, Request::Unsubscribe);
             }
             _ => {}
@@ -226,12 +228,12 @@ impl Role for Worker {
         if let Some(due) = self.held.iter().map(|(due, _)| *due).min() {
             io.act_in((due - io.now).max(20 * MS));
         }
-        if io.phase == Phase::Stir {
+        if io.phase == Phase::Chaos {
             self.misbehave(io);
         }
     }
 
-    fn answered(&mut self, io: &mut Io<'_>, request: u64, response: Result<Frame, Error>) {
+    fn on_response(&mut self, io: &mut Io<'_>, request: u64, response: Result<Frame, Error>) {
         match self.in_flight.remove(&request) {
             None => {}
             Some(Request::Act { action, leases, sent_at }) => self.acted(io, action, &leases, sent_at, &response),
@@ -256,7 +258,7 @@ impl Role for Worker {
         }
     }
 
-    fn pushed(&mut self, io: &mut Io<'_>, frame: Frame) {
+    fn on_push(&mut self, io: &mut Io<'_>, frame: Frame) {
         if frame.op() == Some(Op::Deliver) {
             let deliver: proto::Deliver = frame.message().unwrap_or_default();
             self.next_tag = self.next_tag.max(Some(deliver.next_offset));
@@ -264,7 +266,7 @@ impl Role for Worker {
         }
         let closed: proto::SubscriptionClosed = frame.message().unwrap_or_default();
         let (reason, error) = (closed.reason(), Error::from_proto(closed.error.unwrap_or_default()));
-        if !matches!(reason, proto::CloseReason::Superseded | proto::CloseReason::OwnerMoved) && !passes(&error) {
+        if !matches!(reason, proto::CloseReason::Superseded | proto::CloseReason::OwnerMoved) && !is_transient(&error) {
             io.unexpected(format!("a work subscription was closed as {reason:?}: {error}"));
         }
         if closed.subscription_id == self.subscription_id {
@@ -272,7 +274,7 @@ impl Role for Worker {
         }
     }
 
-    fn lost(&mut self, io: &mut Io<'_>) {
+    fn on_disconnect(&mut self, io: &mut Io<'_>) {
         for request in std::mem::take(&mut self.in_flight).into_values() {
             if let Request::Act { leases, .. } = request {
                 leases.into_iter().for_each(|lease| self.hold(io, lease));
@@ -283,7 +285,7 @@ impl Role for Worker {
         }
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         self.in_flight.values().next().map(|request| format!("{request:?}"))
     }
 }

@@ -1,0 +1,471 @@
+//! The stages of a run: create the topics, work under faults, heal within a time limit, read everything back, shut down
+//! gracefully, and compare the disks. Some clusters do a rolling restart and a second audit before the shutdown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_engine::{METADATA_DIRECTORY, catalog_view};
+use lockgate_storage::checkpoint;
+use lockgate_storage::disk::{Disk, DiskResult};
+use lockgate_storage::segment::inspect;
+use lockgate_wire::{NodeId, PartitionId};
+
+use super::elastic::Duty;
+use super::machine::Machine;
+use super::outputs::viewed;
+use super::{Cluster, SimEvent};
+use crate::disk::SimDisk;
+use crate::history::{ClientNo, Observation, StoredBatch};
+use crate::invariants::{Verdict, all_replicas_recover, bounds_hold, the_cluster_converges};
+use crate::oracle::{
+    CACHE_WORKLOAD, GROUPS_WORKLOAD, audit_of, cache_oracles, canary, changed_in, cluster_oracles, group_oracles, user,
+};
+use crate::reduction::Source;
+use crate::rng::Rng;
+use crate::time::{MS, SECOND, Time};
+use crate::trace::{Origin, fingerprint};
+
+/// The time limit from the first start until all topics exist. The topic creator may pause for seconds between topics
+/// and after a rejection.
+const SETUP_BOUND: Time = 60 * SECOND;
+/// How long the operator may take to recover a cluster and to restore its replicas.
+const RECOVERY_BOUND: Time = 120 * SECOND;
+/// The time limit from the end of the faults until every partition accepts a publish.
+const SERVING_BOUND: Time = 20 * SECOND;
+/// The time limit for clients to get all their responses. A client may be waiting on a dead connection.
+const SETTLING_BOUND: Time = 90 * SECOND;
+/// Publishing counts as finished after this long without a publish.
+const LAST_PUBLISH: Time = SECOND;
+/// The time limit for reading everything back.
+const AUDIT_BOUND: Time = 20 * SECOND;
+/// The time that followers get to catch up.
+const CATCH_UP: Time = 3 * SECOND;
+/// The time allowed for detecting damage and replicating the lost data again.
+const REPAIR_TIME: Time = 15 * SECOND;
+/// The time limit for shards to release all client state. Some connections died silently.
+const DRAINING_BOUND: Time = 90 * SECOND;
+/// The time limit for the rolling restart. Each of five nodes may be slow to shut down.
+const ROLLING_BOUND: Time = 120 * SECOND;
+/// The minimum interval between the restarts of two nodes.
+const ROLL_EVERY: Time = 2 * SECOND;
+/// The number of library clients that write and read during the rolling restart.
+const USERS: usize = 2;
+/// The time limit for all nodes to shut down.
+const STOPPING_BOUND: Time = 40 * SECOND;
+/// Extends a time limit if a node has to restart first, or after a load spike.
+const EXTENSION: Time = 40 * SECOND;
+/// The interval between checks for the end of a stage.
+const CHECK_INTERVAL: Time = SECOND / 4;
+
+/// Selects the random stream of the group workload. The value leaves the workload out of the regression seeds that
+/// predate it.
+const GROUPS_STREAM: u64 = 0x6772_6f75_064c_9600;
+
+/// The length of a frame's prefix: its checksum and how it was written, which may differ between nodes.
+const VARIES_BYTES: usize = 8;
+
+/// The stage of a run.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Stage {
+    /// The topics are created, without faults.
+    Setup,
+    /// Oracles work under faults.
+    Chaos,
+    /// No faults and no load: the operator recovers groups that have lost their majority.
+    Recovering,
+    /// No faults: every partition must accept a publish.
+    Healing,
+    /// Requests in flight complete.
+    Settling,
+    /// Everything is read back.
+    Auditing,
+    /// No clients are active.
+    Idle,
+    /// A rolling restart under load. The run then returns to `Settling`.
+    Rolling,
+    /// All nodes shut down gracefully.
+    Stopping,
+    /// Done.
+    Over,
+}
+
+impl Stage {
+    /// `rolls`: the rolling restart is still to come.
+    fn next(self, rolls: bool) -> Self {
+        match self {
+            Self::Setup => Self::Chaos,
+            Self::Chaos | Self::Recovering => Self::Healing,
+            Self::Healing | Self::Rolling => Self::Settling,
+            Self::Settling => Self::Auditing,
+            Self::Auditing => Self::Idle,
+            Self::Idle if rolls => Self::Rolling,
+            Self::Idle => Self::Stopping,
+            Self::Stopping | Self::Over => Self::Over,
+        }
+    }
+
+    /// The stage's time limit.
+    fn bound(self) -> Time {
+        match self {
+            Self::Setup => SETUP_BOUND,
+            Self::Chaos | Self::Over => Time::MAX,
+            Self::Recovering => RECOVERY_BOUND,
+            Self::Healing => SERVING_BOUND,
+            Self::Settling => SETTLING_BOUND,
+            Self::Auditing => AUDIT_BOUND,
+            Self::Idle => DRAINING_BOUND,
+            Self::Rolling => ROLLING_BOUND,
+            Self::Stopping => STOPPING_BOUND,
+        }
+    }
+}
+
+impl Cluster {
+    /// Checks whether the current stage is complete or overdue.
+    pub(super) fn check_stage(&mut self) {
+        let elapsed = self.now - self.stage_started_at;
+        if self.stage == Stage::Setup && self.all_are_ready() {
+            // Waits for all nodes, so that every topic gets its full replication factor.
+            self.schedule_wake(0);
+        }
+        let responses = self.collect_responses();
+        if (Stage::Healing..Stage::Stopping).contains(&self.stage) {
+            self.reconcile();
+        }
+        let waits = self.clients.iter().any(|client| client.pending_work().is_some());
+        let is_done = match self.stage {
+            Stage::Setup => !self.board.topics.is_empty(),
+            Stage::Chaos => self.now >= self.chaos_end(),
+            Stage::Recovering => self.recover(elapsed, &responses),
+            Stage::Healing => !self.has_pending_canaries(),
+            Stage::Settling | Stage::Auditing => !waits && !self.is_publishing() && self.all_are_ready(),
+            Stage::Idle => self.is_stable_and_idle(elapsed),
+            Stage::Rolling => self.advance_rolling_restart(elapsed),
+            Stage::Stopping => self.machines.iter().all(|node| node.is_down()),
+            Stage::Over => return,
+        };
+        if is_done {
+            if self.stage == Stage::Recovering {
+                self.accept_losses();
+            }
+            let recovers = self.stage == Stage::Chaos && self.incident.is_declared;
+            self.enter(if recovers { Stage::Recovering } else { self.stage.next(self.plan.rolling.is_some()) });
+        } else if elapsed > self.bound() {
+            let (invariant, text) = self.find_obstacle();
+            if !(Stage::Healing..=Stage::Idle).contains(&self.stage) || !self.may_have_lost_majority() {
+                return self.report(invariant, text);
+            }
+            (self.incident.is_declared, self.incident.stall) = (true, Some((invariant, text)));
+            self.enter(Stage::Recovering);
+        }
+        self.queue.push(self.now + CHECK_INTERVAL, SimEvent::CheckStage);
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        (self.stage, self.stage_started_at, self.views.settled) = (stage, self.now, None);
+        self.trace.step(self.now, Origin::World, "STAGE", &[stage as u64], format_args!("{stage:?}"));
+        self.start_stage();
+    }
+
+    fn all_are_ready(&self) -> bool {
+        self.machines.iter().all(|machine| machine.is_ready() || !machine.duty.runs_node())
+    }
+
+    /// Whether the cluster is fully replicated and idle, and has kept its placement for a while.
+    fn is_stable_and_idle(&mut self, elapsed: Time) -> bool {
+        let had_repair_time = elapsed >= if self.is_damaged() { REPAIR_TIME } else { 0 };
+        if !had_repair_time || !self.operator_requests.is_empty() || self.check_replicas().is_err() {
+            return false;
+        }
+        let since = self.views.settled.get_or_insert_with(|| (self.catalog.clone(), self.now)).1;
+        self.now >= since + CATCH_UP && self.find_leftover().is_none()
+    }
+
+    /// The time limit of the current stage. It is longer if a partition may depend on a node that was just told to shut
+    /// down and has to restart first. It is also longer after a load spike, whose data must cross the slowest
+    /// connections to followers and readers.
+    fn bound(&self) -> Time {
+        let had_spike = self.spike.is_some();
+        let takes_longer = match self.stage {
+            Stage::Healing => had_spike || !self.plan.replicas.is_empty() || self.plan.elastic.is_some(),
+            Stage::Settling | Stage::Auditing => had_spike,
+            _ => false,
+        };
+        self.stage.bound() + if takes_longer { EXTENSION } else { 0 }
+    }
+
+    /// The end of the chaos stage, valid during that stage: as planned, or earlier under a reduction.
+    pub(super) fn chaos_end(&self) -> Time {
+        let planned = self.stage_started_at + self.plan.chaos;
+        self.reduction.chaos_ms.map_or(planned, |chaos| chaos.saturating_mul(MS).clamp(self.stage_started_at, planned))
+    }
+
+    fn start_stage(&mut self) {
+        match self.stage {
+            Stage::Chaos => {
+                self.retire(0);
+                if !self.plan.replicas.is_empty() {
+                    self.faults.count("topics with few replicas");
+                }
+                if self.plan.evicts_producers {
+                    self.faults.count("evicting clusters");
+                }
+                self.plan.layout.name.into_iter().for_each(|layout| self.faults.count(layout));
+                let first = self.clients.len() as ClientNo;
+                let nodes = self.machines.len() as u32;
+                let workload_clients = cluster_oracles(&mut self.board, nodes, first, self.now, &mut self.rng);
+                workload_clients.into_iter().for_each(|actor| self.add_client(actor));
+                self.add_group_oracles();
+                self.workload_clients = first as usize..self.clients.len();
+                for client in self.workload_clients.clone() {
+                    // A client that the reduction omits entirely never connects.
+                    if !self.reduction.has(Source::Client(client as ClientNo)) {
+                        self.retire(client);
+                    }
+                }
+                self.schedule_node_fault();
+                self.schedule_network_fault();
+                self.schedule_site_fault();
+                self.schedule_bit_flip();
+                self.schedule_path_faults();
+                self.schedule_spikes();
+                self.schedule_changes();
+                if let Some((node, after)) = self.plan.faults.loses_disk {
+                    self.queue.push(self.now + after, SimEvent::DiskIsLost { node });
+                }
+            }
+            Stage::Recovering => {
+                self.chaos_ended_at.get_or_insert(self.now);
+                (0..self.clients.len()).for_each(|client| self.retire(client));
+                self.end_faults();
+            }
+            Stage::Healing => {
+                self.chaos_ended_at.get_or_insert(self.now);
+                self.end_faults();
+                self.first_canary = self.clients.len();
+                for partition in self.board.partitions() {
+                    let (number, rng) = (self.clients.len() as ClientNo, self.rng.fork());
+                    let canary = canary(number, partition, &mut self.board, rng, self.now);
+                    self.add_client(canary);
+                }
+            }
+            Stage::Auditing => {
+                for partition in self.board.partitions() {
+                    let (number, rng) = (self.clients.len() as ClientNo, self.rng.fork());
+                    let auditor = audit_of(number, partition, &mut self.board, rng, self.now);
+                    self.add_client(auditor);
+                }
+            }
+            Stage::Idle => {
+                (0..self.clients.len()).for_each(|client| self.retire(client));
+                if self.plan.rolling.is_some() && !self.should_inject(Source::Rolling) {
+                    self.plan.rolling = None;
+                }
+            }
+            Stage::Rolling => {
+                self.faults.count("rolling restarts");
+                let few =
+                    self.catalog.topics().filter(|topic| topic.replication_factor < all_replicas_recover::REPLICAS);
+                self.board.replicas.extend(few.map(|topic| (topic.name.clone(), topic.replication_factor)));
+                if let Some(mut rng) = self.plan.rolling.take() {
+                    for _ in 0..USERS {
+                        let (number, nodes) = (self.clients.len() as ClientNo, self.machines.len() as u32);
+                        self.add_client(user(number, nodes, rng.fork()));
+                    }
+                }
+            }
+            Stage::Stopping => {
+                self.views.last_settled = self.catalog.clone();
+                (0..self.machines.len()).for_each(|node| self.stop(node));
+            }
+            Stage::Over => {
+                self.compare_disks();
+                self.compare_group_states();
+            }
+            Stage::Setup | Stage::Settling => {}
+        }
+    }
+
+    fn add_group_oracles(&mut self) {
+        let oracles = group_oracles(&mut Rng::new(self.seed ^ GROUPS_STREAM), self.clients.len() as ClientNo, self.now);
+        if !oracles.is_empty() {
+            self.faults.count(GROUPS_WORKLOAD);
+        }
+        oracles.into_iter().for_each(|actor| self.add_client(actor));
+        let oracles = cache_oracles(self.seed, self.clients.len() as ClientNo, self.now);
+        if !oracles.is_empty() {
+            self.faults.count(CACHE_WORKLOAD);
+        }
+        oracles.into_iter().for_each(|actor| self.add_client(actor));
+    }
+
+    /// Restarts the next node once all are ready and no replica lags, as an operator would. Returns whether the rolling
+    /// restart is complete.
+    fn advance_rolling_restart(&mut self, elapsed: Time) -> bool {
+        let is_due = elapsed >= ROLL_EVERY * (self.rolled as Time + 1);
+        if !is_due || !self.all_are_ready() || self.check_replicas().is_err() {
+            return false;
+        }
+        if self.rolled < self.machines.len() {
+            self.stop(self.rolled);
+            self.rolled += 1;
+            return false;
+        }
+        true
+    }
+
+    /// Whether publishes are still in flight. No client waits for those at level `none`.
+    fn is_publishing(&mut self) -> bool {
+        let mut shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
+        self.now < self.published_at + LAST_PUBLISH
+            || shards.any(|slot| slot.shard.metrics().publish_in_flight_bytes > 0)
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        self.machines.iter().any(|machine| machine.is_damaged)
+    }
+
+    fn has_pending_canaries(&self) -> bool {
+        self.clients[self.first_canary..].iter().any(|client| client.pending_work().is_some())
+    }
+
+    /// Describes a resource that an idle shard still holds.
+    fn find_leftover(&mut self) -> Option<String> {
+        let mut shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
+        shards.find_map(|slot| bounds_hold::check_drained(&slot.shard.metrics()).err())
+    }
+
+    /// Checks that all lost replicas have been rebuilt and that every node knows all leaders.
+    pub(super) fn check_replicas(&mut self) -> Verdict {
+        self.check_convergence()?;
+        let shards = self.machines.iter_mut().flat_map(|machine| &mut machine.shards);
+        let shards: Vec<_> = shards.map(|slot| slot.shard.metrics()).collect();
+        let topics = self.catalog.topics().map(|topic| match self.board.replicas_of(&topic.name) {
+            _ if self.plan.elastic.is_some() => (topic.partitions.len(), topic.replication_factor),
+            0 => (topic.partitions.len(), all_replicas_recover::REPLICAS),
+            few => (topic.partitions.len(), few),
+        });
+        all_replicas_recover::check(&shards, self.catalog.voters().count() as u64, &topics.collect::<Vec<_>>())
+    }
+
+    /// The invariant that keeps the stage from ending, with a description.
+    fn find_obstacle(&mut self) -> (&'static str, String) {
+        if self.stage == Stage::Idle
+            && let Some(text) = self.find_leftover()
+        {
+            return (bounds_hold::NAME, format!("while idle: {text}"));
+        }
+        if matches!(self.stage, Stage::Recovering | Stage::Idle | Stage::Rolling) {
+            if let Err(text) = self.check_convergence() {
+                return (the_cluster_converges::NAME, text);
+            }
+            if let Err(text) = self.check_replicas() {
+                return (all_replicas_recover::NAME, text);
+            }
+        }
+        let waiting: Vec<_> = self.clients.iter().filter_map(|client| client.pending_work()).collect();
+        let ready: Vec<_> = self.machines.iter().map(|machine| machine.is_ready()).collect();
+        let (stage, since) = (self.stage, self.stage_started_at as f64 / 1e9);
+        let text = format!("{stage:?} since {since:.1} s, nodes ready: {ready:?}, {waiting:?}");
+        ("everything_heals_in_time", text)
+    }
+
+    /// Compares each node's stored partitions and catalog.
+    fn compare_disks(&mut self) {
+        let (mut catalogs, settled) = (BTreeMap::new(), self.views.last_settled.clone());
+        for node in self.machines_with(Duty::Member) {
+            let id = NodeId(node as u32 + 1);
+            let machine = &self.machines[node];
+            match catalog_view(&machine.disk, &machine.config) {
+                Ok(view) => {
+                    self.record(viewed(view.clone()));
+                    changed_in(&view, self.now).into_iter().for_each(|observation| self.record(observation));
+                    // The catalog records the shutdowns, and a node that has stopped misses the later ones.
+                    let state = read_state(&self.machines[node].disk, METADATA_DIRECTORY).ok();
+                    let differs = settled.is_voter(id)
+                        && (state.is_none() || *catalogs.entry(view.version).or_insert(state) != state);
+                    if view.version < settled.version || differs {
+                        let text = format!(
+                            "node {id} ends with version {} of the catalog and the snapshot {state:?}; it had {}, and \
+                             others have {catalogs:?}",
+                            view.version, settled.version
+                        );
+                        return self.report("replicas_are_identical", text);
+                    }
+                }
+                Err(error) => {
+                    return self.report("replicas_are_identical", format!("the catalog of node {id}: {error}"));
+                }
+            }
+            let is_here = |partition: &PartitionId| {
+                settled.assignment(*partition).is_some_and(|placed| placed.replica_on(id).is_some())
+            };
+            for partition in self.board.partitions().into_iter().filter(is_here) {
+                let disk = &self.machines[node].disk;
+                let state = read_state(disk, &directory_of(partition));
+                match read_log(disk, partition).and_then(|batches| Ok((batches, state?))) {
+                    Ok((batches, state)) => self.record(Observation::Stored { node: id, partition, batches, state }),
+                    Err(error) => self.report("replicas_are_identical", format!("node {id}: {error}")),
+                }
+            }
+        }
+    }
+
+    /// Compares checkpoints at equal log indexes only, because timers of queues and groups write entries until the
+    /// shutdown.
+    fn compare_group_states(&mut self) {
+        for partition in self.board.group_partitions() {
+            let newest =
+                |machine: &Machine| checkpoint::load_newest(&machine.disk, &directory_of(partition)).ok()?.checkpoint;
+            let states: BTreeSet<_> = self
+                .machines
+                .iter()
+                .filter_map(newest)
+                .map(|(header, chunks)| (header.index, chunks.concat::<u8>()))
+                .collect();
+            if !states.iter().is_sorted_by(|one, other| one.0 < other.0) {
+                self.report(
+                    "replicas_are_identical",
+                    format!("replicas of partition {partition} differ at the same index"),
+                );
+            }
+        }
+    }
+}
+
+/// Hashes a replica's state machine, which a graceful shutdown writes to a checkpoint.
+fn read_state(disk: &SimDisk, directory: &str) -> DiskResult<u64> {
+    let newest = checkpoint::load_newest(disk, directory)?.checkpoint;
+    Ok(fingerprint(&newest.map(|(_, chunks)| chunks.concat::<u8>()).unwrap_or_default()))
+}
+
+pub(super) fn directory_of(partition: PartitionId) -> String {
+    format!("partitions/{partition}")
+}
+
+/// The batches in a partition's segments, in log order.
+fn read_log(disk: &SimDisk, partition: PartitionId) -> DiskResult<Vec<StoredBatch>> {
+    let directory = directory_of(partition);
+    let mut logs: Vec<_> = match disk.list(&directory) {
+        Ok(entries) => entries.into_iter().filter(|entry| inspect::log_base(&entry.name).is_some()).collect(),
+        Err(error) if error.is_missing() => return Ok(Vec::new()),
+        Err(error) => return Err(error),
+    };
+    logs.sort_unstable_by_key(|entry| inspect::log_base(&entry.name));
+    let mut batches = Vec::new();
+    for log in logs {
+        let path = format!("{directory}/{}", log.name);
+        let mut frames = Vec::new();
+        inspect::frames(disk, &path, &mut |frame| frames.push(frame))?;
+        for frame in frames {
+            let bytes = disk.read(&path, frame.position, frame.bytes as usize)?;
+            batches.push(StoredBatch {
+                offset: frame.base_offset.0,
+                records: frame.count,
+                index: frame.index,
+                term: frame.term,
+                digest: fingerprint(&bytes[VARIES_BYTES..]),
+            });
+        }
+    }
+    Ok(batches)
+}

@@ -1,0 +1,4 @@
+//! Runs the simulator on fixed seeds.
+
+mod clusters;
+mod single_node;
