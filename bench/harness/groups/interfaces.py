@@ -67,7 +67,7 @@ GROUPS = (
     ),
     Group(
         "redis",
-        lambda context: context.script("compat/redis/run", "--bench", "--rounds", 3),
+        lambda context: context.script("tests/redis/run", "--bench", "--rounds", 3),
         (
             Row("Durable SET against Redis", redis("SET", 1), at_least(1.5)),
             Row("… SET in pipelines of 16", redis("SET", 16), at_least(1.5)),
@@ -78,7 +78,7 @@ GROUPS = (
     ),
     Group(
         "kafka",
-        lambda context: context.script("compat/kafka/run", "--bench"),
+        lambda context: context.script("tests/kafka/run", "--bench"),
         (
             Row(
                 "Broker CPU per MB, librdkafka against native: fetch",

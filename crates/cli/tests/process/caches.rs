@@ -1,4 +1,4 @@
-//! Caches through the Rust client and the CLI. `compat/redis` covers the Redis protocol.
+//! Caches through the Rust client and the CLI. `tests/redis` covers the Redis protocol.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
