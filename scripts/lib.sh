@@ -6,6 +6,14 @@ target_directory() {
     cargo metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'
 }
 
+# Runs a command under a lock. Suites run concurrently, and apt fails instead of waiting for another apt process.
+with_apt_lock() {
+    local directory=${XDG_CACHE_HOME:-$HOME/.cache}/lockgate
+    mkdir -p "$directory"
+    # --close keeps the lock from a service that a package starts.
+    flock --close --wait 1800 "$directory/apt.lock" "$@"
+}
+
 # Installs the Debian packages of missing programs. Each argument is PROGRAM:PACKAGE[,PACKAGE...].
 require_programs() {
     local entry packages missing=() as_root=()
@@ -19,8 +27,9 @@ require_programs() {
         echo "warning: cannot install ${missing[*]} without apt-get and root; tests that need them will fail" >&2
         return 0
     fi
-    "${as_root[@]}" apt-get update -q
-    "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends "${missing[@]}"
+    with_apt_lock "${as_root[@]}" apt-get update -q
+    with_apt_lock "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
+        apt-get install -qy --no-install-recommends "${missing[@]}"
 }
 
 # Makes `cargo NAME` available: from conda-forge if micromamba is installed, otherwise built from source.

@@ -1,0 +1,64 @@
+# shellcheck shell=bash
+# The environment of the black-box suites and of bench/. Source this file from the repository root.
+
+source scripts/lib.sh
+
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/lockgate
+export PYTHONDONTWRITEBYTECODE=1 PATH=$PATH:/usr/sbin:/sbin
+
+# Exports the absolute path of the binary under test. A relative LOCKGATE_BINARY is resolved against the argument.
+require_binary() {
+    local default=$PWD/target/debug/lockgate
+    LOCKGATE_BINARY=$(cd "$1" && realpath -e "${LOCKGATE_BINARY:-$default}")
+    export LOCKGATE_BINARY
+}
+
+# Installs pinned requirements into a cached virtual environment, and sets `venv` to its directory.
+# Usage: require_venv NAME REQUIREMENTS_FILE
+require_venv() {
+    require_programs python3:python3 flock:util-linux
+    venv=$cache/$1-$({ python3 -VV; cat "$2"; } | sha256sum | cut -c1-16)
+    mkdir -p "$cache"
+    (
+        flock --wait 600 9
+        [[ -e $venv/complete ]] && exit
+        # Debian packages ensurepip separately, and it has no program of its own.
+        python3 -c 'import ensurepip' 2>/dev/null || require_programs ensurepip:python3-venv
+        python3 -m venv --clear "$venv"
+        "$venv/bin/pip" install --quiet --disable-pip-version-check --no-deps --requirement "$2"
+        touch "$venv/complete"
+    ) 9>"$venv.lock"
+}
+
+# Installs the packages of a directory's package-lock.json.
+require_node_modules() {
+    require_programs node:nodejs npm:npm flock:util-linux
+    (
+        cd "$1" || exit
+        exec 9<.
+        flock --wait 600 9
+        cmp -s package-lock.json node_modules/installed-lock.json && exit
+        npm ci --ignore-scripts --no-audit --no-fund >&2
+        cp package-lock.json node_modules/installed-lock.json
+    )
+}
+
+# Installs the PostgreSQL server and puts its programs on PATH, where Debian does not.
+require_postgres() {
+    local programs
+    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || require_programs initdb:postgresql
+    for programs in /usr/lib/postgresql/*/bin; do
+        [[ ! -x $programs/initdb ]] || PATH=$programs:$PATH
+    done
+}
+
+# Checks lints and formatting with the ruff of `venv`. Arguments go to ruff.
+lint_python() {
+    "$venv/bin/ruff" check --quiet --no-cache "$@"
+    "$venv/bin/ruff" format --quiet --no-cache --diff "$@"
+}
+
+# Checks types with the mypy of `venv`. Arguments go to mypy.
+check_python_types() {
+    "$venv/bin/mypy" --no-error-summary --cache-dir "$venv/mypy-cache" "$@"
+}
