@@ -11,11 +11,11 @@ use lockgate_catalog::work_group::WorkGroupChange;
 use lockgate_consensus::Base;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::filter::Filter;
-use lockgate_wire::proto::{self, Ack};
+use lockgate_wire::proto::{self, Ack, CacheAction};
 use lockgate_wire::{LogIndex, NodeId, Offset, PartitionId, ProducerId, ReplicaId, SubscriptionId, WallMs};
 
-use super::{GroupRequest, WorkRequest};
-use crate::secrets::Password;
+use super::groups::{GroupRequest, WorkRequest};
+use super::secrets::Password;
 
 /// Where a reader starts.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +31,15 @@ pub(crate) enum Start {
 /// A request for a partition's leader.
 #[derive(Debug)]
 pub(crate) enum PartitionRequest {
+    Stream(StreamRequest),
+    Service(ServiceRequest),
+    /// A replica on another node requests a chunk of a snapshot transfer.
+    Copy(CopyRequest),
+}
+
+/// A request about a partition's records, cursors or producers.
+#[derive(Debug)]
+pub(crate) enum StreamRequest {
     /// A validated batch.
     Publish {
         ack: Ack,
@@ -78,16 +87,103 @@ pub(crate) enum PartitionRequest {
         producer: ProducerId,
         sequence: i32,
     },
-    /// A replica on another node requests a chunk of a snapshot transfer.
-    Copy(CopyRequest),
     /// Without an offset: everything.
     Purge {
         before: Option<Offset>,
     },
+}
+
+/// A request for the service of a partition's kind.
+#[derive(Debug)]
+pub(crate) enum ServiceRequest {
     /// For the work group with this name.
     Work(String, WorkRequest),
     Group(Box<GroupRequest>),
     Cache(CacheRequest),
+}
+
+/// The state that a replica must be in to handle a request.
+#[derive(Clone, Copy)]
+pub(crate) enum Precondition {
+    None,
+    /// It leads and has applied its first entry. The commit proves the leadership.
+    Serving,
+    /// Its reads are linearizable.
+    Readable,
+    /// Both, and it knows its topic.
+    ServingAndReadable,
+    /// It is the Raft leader. All that it has applied is committed, and it may need the requester to commit more.
+    Elected,
+}
+
+/// What a partition request needs.
+pub(crate) struct Needs {
+    pub(crate) precondition: Precondition,
+    /// A draining broker rejects it. Other requests are still served, so that a reader can save its position.
+    pub(crate) is_new_work: bool,
+    /// It stores data through a service, and so needs the same journal space as a publish.
+    pub(crate) stores_data: bool,
+    /// The memory to reserve for its response.
+    pub(crate) response_bytes: usize,
+}
+
+/// Reserved for a response with values or keys. Most are far smaller, and this bounds how many are in flight.
+const KEYS_RESPONSE_BYTES: usize = 256 << 10;
+/// A watcher of a large topic has a poll waiting in every partition.
+const WATCH_RESPONSE_BYTES: usize = 32 << 10;
+
+impl PartitionRequest {
+    /// The table has no default, so a new request does not compile without its row.
+    pub(crate) fn needs(&self) -> Needs {
+        use Precondition::{Elected, Readable, Serving, ServingAndReadable};
+        use {StreamRequest as Stream, WorkRequest as Work};
+        let needs = |precondition| Needs { precondition, is_new_work: false, stores_data: false, response_bytes: 0 };
+        let new_work =
+            |precondition, response_bytes| Needs { is_new_work: true, response_bytes, ..needs(precondition) };
+        match self {
+            Self::Copy(_) => needs(Elected),
+            Self::Stream(request) => match request {
+                Stream::Publish { .. } => new_work(Serving, 0),
+                Stream::Subscribe { .. } => new_work(Readable, 0),
+                Stream::Fetch { max_bytes, .. } => new_work(Readable, *max_bytes),
+                Stream::Credit { .. } | Stream::Unsubscribe { .. } => needs(Precondition::None),
+                Stream::CommitCursor { .. } | Stream::DeleteCursor { .. } | Stream::Purge { .. } => needs(Serving),
+                Stream::ListOffsets { .. }
+                | Stream::GetCursor { .. }
+                | Stream::ListCursors { .. }
+                | Stream::AdoptProducer { .. } => needs(Readable),
+            },
+            Self::Service(ServiceRequest::Work(_, request)) => match request {
+                Work::Subscribe(_) => new_work(ServingAndReadable, 0),
+                Work::Lease { max_bytes, .. } => new_work(ServingAndReadable, *max_bytes),
+                Work::Settle { .. } | Work::Extend { .. } | Work::Describe | Work::List { .. } | Work::Discard(_) => {
+                    needs(ServingAndReadable)
+                }
+            },
+            Self::Service(ServiceRequest::Group(_)) => needs(ServingAndReadable),
+            Self::Service(ServiceRequest::Cache(request)) => match request {
+                CacheRequest::Execute(ops, _) => {
+                    // Reads and deletes may use the journal's reserve.
+                    let stores_data =
+                        ops.iter().any(|op| !matches!(op.action(), CacheAction::Get | CacheAction::Delete));
+                    let bytes = if ops.iter().any(|op| op.return_value) { KEYS_RESPONSE_BYTES } else { 0 };
+                    Needs { stores_data, ..new_work(ServingAndReadable, bytes) }
+                }
+                CacheRequest::Scan(scan) if scan.limit > 0 => new_work(ServingAndReadable, KEYS_RESPONSE_BYTES),
+                CacheRequest::Scan(_) => new_work(ServingAndReadable, 0),
+                CacheRequest::Watch(_) => new_work(ServingAndReadable, WATCH_RESPONSE_BYTES),
+            },
+        }
+    }
+
+    /// The subscription that it starts, and whether that leases messages.
+    pub(crate) fn subscribes(&self) -> Option<(SubscriptionId, bool)> {
+        match self {
+            Self::Stream(StreamRequest::Subscribe { subscription, .. }) => Some((*subscription, false)),
+            Self::Service(ServiceRequest::Work(_, WorkRequest::Subscribe(work))) => Some((work.subscription, true)),
+            _ => None,
+        }
+    }
 }
 
 /// A request for a cache partition.
@@ -96,17 +192,6 @@ pub(crate) enum CacheRequest {
     Execute(Vec<proto::CacheOp>, Option<proto::CacheWriter>),
     Scan(proto::ScanCache),
     Watch(proto::WatchCache),
-}
-
-impl PartitionRequest {
-    /// The subscription that it starts, and whether that leases messages.
-    pub(crate) fn subscribes(&self) -> Option<(SubscriptionId, bool)> {
-        match self {
-            Self::Subscribe { subscription, .. } => Some((*subscription, false)),
-            Self::Work(_, WorkRequest::Subscribe(work)) => Some((work.subscription, true)),
-            _ => None,
-        }
-    }
 }
 
 /// A subscription of a resumed session, which continues without a Subscribe.

@@ -10,10 +10,9 @@ use lockgate_catalog::Command;
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{NodeId, PartitionId, ReplicaId, SubscriptionId, Term, proto};
 
-use super::{
-    ControllerRequest, Departure, Fence, Origin, PartitionRequest, Reply, Resubscribe, Serial, SessionKey,
-    Subscriptions,
-};
+use super::admitted::{ControllerRequest, Fence, PartitionRequest, Resubscribe};
+use super::origin::{Departure, Origin, Serial, SessionKey, Subscriptions};
+use super::response::Reply;
 
 /// Sessions whose permissions changed, each with the subscriptions that it lost. Their fetches stop waiting.
 pub(crate) type AccessChanges = BTreeMap<SessionKey, Vec<(PartitionId, SubscriptionId)>>;

@@ -1,28 +1,34 @@
-//! The types that a shard's components exchange. None of them is an encoded frame: only a frontend encodes.
+//! The types that a shard exchanges with the server, and that its components exchange with each other.
 //!
-//! A [`Request`] enters through a frontend. Admission turns it into a [`PartitionRequest`] or a [`ClusterRequest, ControllerRequest`],
+//! A [`Request`] enters through a frontend. Admission turns it into a [`PartitionRequest`] or a [`ControllerRequest`],
 //! which travels with its [`Origin`]. The result comes back as a [`Reply`].
 
 mod admitted;
+pub mod database;
 mod groups;
+pub(crate) mod input;
 pub(crate) mod mesh;
+pub(crate) mod metrics;
+pub(crate) mod native;
+mod operations;
 mod origin;
+pub(crate) mod output;
 mod push;
 mod relayed;
 mod request;
 mod response;
+pub(crate) mod secrets;
+mod snapshot_request;
 
-pub(crate) use self::admitted::{
-    CacheRequest, ClusterRequest, ControllerRequest, CopyRequest, Fence, PartitionRequest, Resubscribe, SecretRequest,
-    Start,
-};
+pub(crate) use self::admitted::*;
 pub(crate) use self::groups::{GroupOp, GroupRequest, Heartbeat, WorkRequest, WorkSubscription};
 pub(crate) use self::origin::{
     Departure, Departures, Origin, ReaderId, ReplyTo, Serial, SessionKey, SessionRef, Subscriptions,
 };
 pub(crate) use self::push::{Closed, Delivery, Push, close_reason};
-pub(crate) use self::request::{Incoming, Request, with_requests};
-pub(crate) use self::response::{Outcome, Reply, Response, with_responses};
+pub(crate) use self::request::{Incoming, Request};
+pub(crate) use self::response::{Outcome, Reply, Response};
+pub(crate) use self::snapshot_request::{chunk_request, chunk_request_id, partition_of_chunk_request};
 
 /// The error for a request that needs a cluster feature before that is finalized.
 pub(crate) fn not_enabled(feature: u64, kind: lockgate_wire::ErrorKind) -> lockgate_wire::Error {

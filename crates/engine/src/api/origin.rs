@@ -106,8 +106,8 @@ pub(crate) enum ReplyTo {
     Session(SessionKey),
     /// Another node, on its replication link. Peers are not charged.
     Peer(ConnectionId),
-    /// The shard's [courier](crate::courier), whose ticket is the request id. It is not charged either.
-    Courier,
+    /// The shard's leader RPC, whose ticket is the request id. It is not charged either.
+    LeaderRpc,
 }
 
 /// A request's return address and its charge. It stays with the request wherever the request waits.
@@ -163,7 +163,7 @@ impl Origin {
     pub(crate) fn key(&self) -> SessionKey {
         match self.reply_to {
             ReplyTo::Session(key) => key,
-            ReplyTo::Peer(_) | ReplyTo::Courier => SessionKey::NONE,
+            ReplyTo::Peer(_) | ReplyTo::LeaderRpc => SessionKey::NONE,
         }
     }
 
@@ -186,7 +186,7 @@ impl fmt::Display for Origin {
         match self.reply_to {
             ReplyTo::Session(key) => write!(f, "{key}")?,
             ReplyTo::Peer(connection) => write!(f, "peer c{connection}")?,
-            ReplyTo::Courier => f.write_str("courier")?,
+            ReplyTo::LeaderRpc => f.write_str("leader RPC")?,
         }
         write!(f, " #{} {}", self.request_id, Op::from_number(self.op).map_or("unknown", Op::name))
     }

@@ -6,7 +6,7 @@ use lockgate_catalog::change::{ClusterChange, Step};
 use lockgate_wire::{Error, ErrorKind, NodeId, Op, proto};
 use prost::Message;
 
-use super::{ClusterRequest, ControllerRequest};
+use super::admitted::{ClusterRequest, ControllerRequest};
 
 /// The operation number that marks a catalog command instead of a client operation.
 const COMMAND: u16 = 0;

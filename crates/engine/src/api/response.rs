@@ -3,43 +3,9 @@
 use bytes::Bytes;
 use lockgate_wire::{Error, ShardId, proto};
 
-use super::{Closed, Delivery, Origin, SessionRef};
-
-/// Calls a macro with every response as `Operation(Message)`: first those without a payload, then those with one.
-macro_rules! with_responses {
-    ($callback:ident) => {
-        $callback! {
-            Hello(HelloOk), Auth(AuthOk), Ping(PingOk), Reconcile(ReconcileOk), Close(CloseOk), Topology(TopologyOk),
-            Publish(PublishOk), InitProducer(InitProducerOk), Subscribe(SubscribeOk), Credit(Credit),
-            Unsubscribe(UnsubscribeOk), CommitCursor(CommitCursorOk), GetCursor(GetCursorOk),
-            ListOffsets(ListOffsetsOk), ListCursors(ListCursorsOk), DeleteCursor(DeleteCursorOk),
-            CreateTopic(CreateTopicOk), DeleteTopic(DeleteTopicOk), DescribeTopic(DescribeTopicOk),
-            ListTopics(ListTopicsOk), AlterTopic(AlterTopicOk), AddPartitions(AddPartitionsOk), Purge(PurgeOk),
-            CreateUser(CreateUserOk), SetPassword(SetPasswordOk), CreateApiKey(CreateApiKeyOk),
-            DeletePrincipal(DeletePrincipalOk), ListPrincipals(ListPrincipalsOk), ChangeGrants(ChangeGrantsOk),
-            ListSettings(ListSettingsOk), ChangeSettings(ChangeSettingsOk), ListNodes(ListNodesOk),
-            ListReplicas(ListReplicasOk), ReplaceNode(ReplaceNodeOk), AskController(AskControllerOk),
-            DescribePartition(DescribePartitionOk), ForwardedSession(ForwardedSessionOk),
-            Settle(SettleOk), Extend(ExtendOk), DescribeWork(DescribeWorkOk), ListMessages(ListMessagesOk),
-            Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk), ListWorkGroups(ListWorkGroupsOk),
-            OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk), LeaveGroup(LeaveGroupOk),
-            CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
-            DeleteGroup(DeleteGroupOk),
-            DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk), ChangeReplication(ChangeReplicationOk),
-            CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk), RecoverCatalog(RecoverCatalogOk),
-            ImportCatalog(ImportCatalogOk),
-            WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk), ChangeNamespace(ChangeNamespaceOk),
-            ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
-            ChangeCertificateRule(ChangeCertificateRuleOk),
-            ListCertificateRules(ListCertificateRulesOk), ChangeIdentityProvider(ChangeIdentityProviderOk),
-            ListIdentityProviders(ListIdentityProvidersOk), RotateSigningKey(RotateSigningKeyOk),
-            InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk), ClassicGroup(ClassicGroupOk),
-            DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk), WatchCache(WatchCacheOk);
-            Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk)
-        }
-    };
-}
-pub(crate) use with_responses;
+use super::operations::with_responses;
+use super::origin::{Origin, SessionRef};
+use super::push::{Closed, Delivery};
 
 macro_rules! response {
     ($($op:ident($body:ident)),+; $($bulk_op:ident($bulk_body:ident)),+) => {

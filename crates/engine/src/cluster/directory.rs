@@ -9,7 +9,7 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{HostPort, MonoTime, NodeId};
 
 use crate::config::PeerSettings;
-use crate::limits::GUEST_MS;
+use crate::config::limits::GUEST_MS;
 
 /// The members come from the view, and from the configuration until there is one. Guests are nodes that only a peer has
 /// named so far: this node's view is older than their registration, or it has none.

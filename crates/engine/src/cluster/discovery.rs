@@ -6,51 +6,52 @@ use lockgate_wire::{Error, ErrorKind, HostPort, NodeId, proto};
 
 use super::directory::is_seed;
 use super::duplicates::DUPLICATE;
+use super::event::PeerEvent;
 use super::link::Link;
-use super::{PeerEvent, Peers, replication};
-use crate::controller::METADATA_SHARD;
-use crate::core::Core;
-use crate::limits::GUEST_MS;
-use crate::output::Output;
+use super::{Peers, replication};
+use crate::api::output::Output;
+use crate::config::limits::GUEST_MS;
+use crate::config::placement::METADATA_SHARD;
+use crate::runtime::{Env, Outbox};
 
 impl Peers {
     /// Opens and closes links to match a view. Returns the links that went down.
-    pub(crate) fn follow_view(&mut self, core: &mut Core, view: &ClusterView) -> Vec<PeerEvent> {
+    pub(crate) fn follow_view(&mut self, env: &Env, outbox: &mut Outbox, view: &ClusterView) -> Vec<PeerEvent> {
         self.directory.follow(view);
-        self.sync_links(core)
+        self.sync_links(env, outbox)
     }
 
     /// Connects to a node that a peer has named.
-    pub(crate) fn learn(&mut self, core: &mut Core, node: NodeId, address: &str) {
-        if HostPort::parse(address).is_ok_and(|address| self.directory.learn(node, address, core.now.mono)) {
+    pub(crate) fn learn(&mut self, env: &Env, outbox: &mut Outbox, node: NodeId, address: &str) {
+        if HostPort::parse(address).is_ok_and(|address| self.directory.learn(node, address, env.now.mono)) {
             // Learning only adds, so no link goes down.
-            self.sync_links(core);
+            self.sync_links(env, outbox);
         }
     }
 
-    pub(super) fn expire_guests(&mut self, core: &mut Core) -> Vec<PeerEvent> {
+    pub(super) fn expire_guests(&mut self, env: &Env, outbox: &mut Outbox) -> Vec<PeerEvent> {
         let is_reachable = |node| self.links.get(&replication(node)).is_some_and(|link| link.shards().is_some());
-        if self.directory.expire_guests(core.now.mono, is_reachable) { self.sync_links(core) } else { Vec::new() }
+        if self.directory.expire_guests(env.now.mono, is_reachable) { self.sync_links(env, outbox) } else { Vec::new() }
     }
 
-    fn sync_links(&mut self, core: &mut Core) -> Vec<PeerEvent> {
+    fn sync_links(&mut self, env: &Env, outbox: &mut Outbox) -> Vec<PeerEvent> {
         let nodes = self.directory.nodes();
         let obsolete = self.links.extract_if(.., |id, _| !is_seed(id.node) && !nodes.contains(&id.node));
-        let lost = obsolete.filter_map(|(_, link)| link.close(core)).collect();
+        let lost = obsolete.filter_map(|(_, link)| link.close(outbox)).collect();
         for (id, link) in self.links.iter_mut().filter(|(id, _)| !is_seed(id.node)) {
             link.set_addresses(self.directory.addresses(id.node));
         }
         for id in nodes.into_iter().map(replication) {
-            self.links.entry(id).or_insert_with(|| Link::new(id, self.directory.addresses(id.node), core.now.mono));
+            self.links.entry(id).or_insert_with(|| Link::new(id, self.directory.addresses(id.node), env.now.mono));
         }
         lost
     }
 
     /// Dials the seeds now and then while `is_wanted`, and otherwise closes their links.
-    pub(crate) fn seek(&mut self, core: &mut Core, is_wanted: bool) {
-        let now = core.now.mono;
+    pub(crate) fn seek(&mut self, env: &Env, outbox: &mut Outbox, is_wanted: bool) {
+        let now = env.now.mono;
         if !is_wanted {
-            self.links.extract_if(.., |id, _| is_seed(id.node)).for_each(|(_, link)| drop(link.close(core)));
+            self.links.extract_if(.., |id, _| is_seed(id.node)).for_each(|(_, link)| drop(link.close(outbox)));
         } else if self.next_seeding <= now {
             self.next_seeding = now.plus_ms(GUEST_MS / 2);
             for (id, address) in self.directory.seeds().map(|(seed, address)| (replication(seed), address)) {
@@ -60,12 +61,12 @@ impl Peers {
     }
 
     /// A seed has identified itself, and gets a link under its real id.
-    pub(super) fn seed_found(&mut self, core: &mut Core, seed: NodeId) {
+    pub(super) fn seed_found(&mut self, env: &Env, outbox: &mut Outbox, seed: NodeId) {
         let Some(link) = self.links.remove(&replication(seed)) else { return };
         let (identity, dialled) = (link.identity().cloned(), link.address().to_string());
-        link.close(core);
+        link.close(outbox);
         if let Some(proto::PeerIdentity { node_id, peer_address, .. }) = identity {
-            self.learn(core, NodeId(node_id), if peer_address.is_empty() { &dialled } else { &peer_address });
+            self.learn(env, outbox, NodeId(node_id), if peer_address.is_empty() { &dialled } else { &peer_address });
         }
     }
 
@@ -91,17 +92,17 @@ impl Peers {
 
 /// Stops this node if a peer's rejection is final: an authenticated peer knows that it was removed or is running already,
 /// or a seed refuses a node that was never a member.
-pub(super) fn stop_if_final(core: &mut Core, link: &Link, error: &Error, is_new: bool) {
-    if core.shard != METADATA_SHARD {
+pub(super) fn stop_if_final(env: &Env, outbox: &mut Outbox, link: &Link, error: &Error, is_new: bool) {
+    if env.shard != METADATA_SHARD {
         return;
     }
     let is_refused = matches!(error.kind, ErrorKind::Forbidden | ErrorKind::Unauthenticated);
     if error.kind == ErrorKind::MemberFenced && link.has_identified() {
-        core.removed(error.message.clone());
+        outbox.removed(error.message.clone());
     } else if error.kind == DUPLICATE && link.has_identified() {
-        core.out.push(Output::StartRefused(error.message.clone()));
+        outbox.outputs.push(Output::StartRefused(error.message.clone()));
     } else if is_new && is_seed(link.node) && is_refused && error.details.retry_after_ms.is_none() {
         let reason = format!("cannot join the cluster through {}: {}", link.address(), error.message);
-        core.out.push(Output::StartRefused(reason));
+        outbox.outputs.push(Output::StartRefused(reason));
     }
 }

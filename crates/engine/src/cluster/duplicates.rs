@@ -9,7 +9,7 @@ use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, proto};
 
 use super::link::Link;
-use crate::limits::PEER_PAUSE_MS_MAX;
+use crate::config::limits::PEER_PAUSE_MS_MAX;
 
 /// The kind of the final rejection, on which the duplicate exits. Released versions keep dialling.
 pub(super) const DUPLICATE: ErrorKind = ErrorKind::PrincipalExists;

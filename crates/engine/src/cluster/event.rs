@@ -34,10 +34,10 @@ pub(crate) enum PeerEvent {
     Asked { from: Caller, ask: proto::AskController },
     /// The response to a controller request relayed by this shard: the catalog version and the client's outcome.
     Answered { request_id: u64, answer: Result<(u64, Outcome), Error> },
-    /// A request of the peer's [courier](crate::courier).
-    Errand { by: ConnectionId, request_id: u64, frame: Frame },
-    /// The outcome of a request of this shard's courier.
-    ErrandDone { request_id: u64, outcome: Outcome },
+    /// A request from a partition's leader on the peer.
+    Rpc { by: ConnectionId, request_id: u64, frame: Frame },
+    /// The outcome of such a request from this shard.
+    RpcDone { request_id: u64, outcome: Outcome },
     /// The peer's heartbeat.
     Heartbeat { from: Caller, heartbeat: proto::NodeHeartbeat },
     /// The response to this node's heartbeat.

@@ -10,10 +10,10 @@ use prost::Message;
 
 use super::directory::is_seed;
 use super::proof::{Prover, Role, Transcript, check_revoked};
+use crate::api::output::PeerLink;
 use crate::config::PeerSettings;
-use crate::controller::{METADATA_GROUP, METADATA_SHARD};
-use crate::core::Core;
-use crate::output::PeerLink;
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
+use crate::runtime::{Env, Raft};
 
 /// A shard's own identity, and the state to authenticate and validate peers.
 pub(super) struct Handshake {
@@ -29,14 +29,14 @@ pub(super) struct Handshake {
 }
 
 impl Handshake {
-    pub(super) fn new(core: &Core, settings: Arc<PeerSettings>, seed: u64) -> Self {
+    pub(super) fn new(env: &Env, settings: Arc<PeerSettings>, seed: u64) -> Self {
         let own = proto::PeerIdentity {
-            cluster_id: core.node.cluster.0.to_vec().into(),
-            node_id: core.node.node.0,
+            cluster_id: env.node.cluster.0.to_vec().into(),
+            node_id: env.node.node.0,
             disk_id: settings.disk.0.to_vec().into(),
-            incarnation: core.node.incarnation,
-            shards: core.node.shards.into(),
-            version: core.node.version.clone(),
+            incarnation: env.node.incarnation,
+            shards: env.node.shards.into(),
+            version: env.node.version.clone(),
             starts: settings.starts.clone(),
             has_promised_nothing: false,
             known_at: 0,
@@ -44,12 +44,12 @@ impl Handshake {
             features: settings.features.used,
             wall_ms: 0,
             supported_features: settings.features.known,
-            peer_address: settings.own_address(core.node.node),
+            peer_address: settings.own_address(env.node.node),
             credential_issued_ms: settings.secret.credential().map(|credential| credential.issued().0),
         };
         let is_member = !settings.may_bootstrap();
-        let prover = Prover::new(&settings.secret, core.node.cluster, core.node.node);
-        Self { settings, own, prover, seed, nonces: 0, hosts_catalog: core.shard == METADATA_SHARD, is_member }
+        let prover = Prover::new(&settings.secret, env.node.cluster, env.node.node);
+        Self { settings, own, prover, seed, nonces: 0, hosts_catalog: env.shard == METADATA_SHARD, is_member }
     }
 
     /// Applies a committed view. Peers may still use an older one that lists a different disk for this node.
@@ -62,25 +62,26 @@ impl Handshake {
     }
 
     /// The first message to a peer.
-    pub(super) fn hello(&mut self, core: &Core, to: PeerLink) -> proto::PeerHello {
-        let (from, nonce) = (Some(self.own_identity(core)), self.nonce().into());
+    pub(super) fn hello(&mut self, env: &Env, raft: &Raft, to: PeerLink) -> proto::PeerHello {
+        let (from, nonce) = (Some(self.own_identity(env, raft)), self.nonce().into());
         proto::PeerHello { from, to_node: if is_seed(to.node) { 0 } else { to.node.0 }, nonce, class: to.class as i32 }
     }
 
     /// This node's identity, including its current catalog state.
-    fn own_identity(&self, core: &Core) -> proto::PeerIdentity {
-        let has_promised_nothing = self.hosts_catalog && !self.is_member && core.host.is_pristine(METADATA_GROUP);
-        proto::PeerIdentity { has_promised_nothing, wall_ms: core.now.wall.0, ..self.own.clone() }
+    fn own_identity(&self, env: &Env, raft: &Raft) -> proto::PeerIdentity {
+        let has_promised_nothing = self.hosts_catalog && !self.is_member && raft.host.is_pristine(METADATA_GROUP);
+        proto::PeerIdentity { has_promised_nothing, wall_ms: env.now.wall.0, ..self.own.clone() }
     }
 
     /// The response to a [checked](Self::check) hello from `peer`, and what the dialler's proof must cover.
     pub(super) fn respond(
         &mut self,
-        core: &Core,
+        env: &Env,
+        raft: &Raft,
         peer: &proto::PeerIdentity,
         hello: &[u8],
     ) -> (proto::PeerHelloOk, Transcript) {
-        let (from, nonce) = (self.own_identity(core).encode_to_vec(), self.nonce());
+        let (from, nonce) = (self.own_identity(env, raft).encode_to_vec(), self.nonce());
         let proof = self.prover.prove(peer, &Transcript::new(Role::Listener, hello, &from, &nonce));
         let expected = Transcript::new(Role::Dialler, hello, &from, &nonce);
         (proto::PeerHelloOk { from: from.into(), nonce: nonce.into(), proof: proof.into() }, expected)

@@ -3,21 +3,20 @@
 use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::proto::LinkClass;
+use lockgate_wire::proto::{self, LinkClass};
 use lockgate_wire::{
     ConnectionId, Error, ErrorKind, Frame, MonoTime, NodeId, Offset, Op, OutFrame, PartitionId, ReplicaId, ShardId,
-    Term, TopicId, proto, replication,
+    Term, TopicId, replication,
 };
 
+use super::event::{Caller, PeerEvent};
 use super::handshake::{Handshake, check_removed};
 use super::proof::Transcript;
-use super::{Caller, PeerEvent};
-use crate::api::Fence;
-use crate::core::Core;
-use crate::frontend::native::open_envelope;
-use crate::limits::{DIAL_MS, PEER_SILENCE_MS, PEER_UNASKED_MS};
-use crate::output::Output;
-use crate::partition::copy::request_of;
+use crate::api::native::open_envelope;
+use crate::api::output::Output;
+use crate::api::{Fence, chunk_request};
+use crate::config::limits::{DIAL_MS, PEER_SILENCE_MS, PEER_UNASKED_MS};
+use crate::runtime::{Env, Outbox, Raft};
 
 /// The state of one inbound peer connection.
 pub(super) struct Inbound {
@@ -78,28 +77,30 @@ impl Inbound {
         self.unwritten_bytes = self.unwritten_bytes.saturating_sub(bytes);
     }
 
-    pub(super) fn send(&mut self, core: &mut Core, connection: ConnectionId, frame: OutFrame) {
+    pub(super) fn send(&mut self, env: &Env, outbox: &mut Outbox, connection: ConnectionId, frame: OutFrame) {
         self.unwritten_bytes += frame.size();
-        self.last_sent = core.now.mono;
-        core.out.push(Output::Send { connection, frame });
+        self.last_sent = env.now.mono;
+        outbox.outputs.push(Output::Send { connection, frame });
     }
 
     /// Records that an authenticated peer sent data, even a partial frame. Its ping may be queued behind that data, so
     /// it periodically gets an unsolicited one.
-    pub(super) fn received(&mut self, core: &mut Core, connection: ConnectionId) {
+    pub(super) fn received(&mut self, env: &Env, outbox: &mut Outbox, connection: ConnectionId) {
         if self.node().is_none() {
             return;
         }
-        self.last_received = core.now.mono;
+        self.last_received = env.now.mono;
         if self.last_sent.plus_ms(PEER_UNASKED_MS) <= self.last_received {
-            self.send(core, connection, OutFrame::push(&proto::Ping {}));
+            self.send(env, outbox, connection, OutFrame::push(&proto::Ping {}));
         }
     }
 
     /// Handles a frame. An error closes the connection.
     pub(super) fn frame(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
         (view, handshake): (&ClusterView, &mut Handshake),
         connection: ConnectionId,
         frame: Frame,
@@ -110,8 +111,8 @@ impl Inbound {
                 let hello: proto::PeerHello = frame.message()?;
                 let (node, _) = handshake.check(view, hello.from.as_ref(), None)?;
                 handshake.check_recipient(&hello)?;
-                let (ok, expected) = handshake.respond(core, &hello.from.clone().unwrap_or_default(), &frame.body);
-                self.send(core, connection, OutFrame::response(id, &ok));
+                let (ok, expected) = handshake.respond(env, raft, &hello.from.clone().unwrap_or_default(), &frame.body);
+                self.send(env, outbox, connection, OutFrame::response(id, &ok));
                 self.class = hello.class();
                 (self.state, self.identity) = (State::AwaitingProof(node, expected), hello.from);
                 Ok(None)
@@ -121,19 +122,19 @@ impl Inbound {
                 handshake.prover.verify(&self.identity.clone().unwrap_or_default(), expected, &proof)?;
                 let node = *node;
                 // Only now: the peer stops for good, so it must know that this node is genuine.
-                check_removed(&core.view, self.identity.as_ref())?;
-                self.send(core, connection, OutFrame::response(id, &proto::PeerProofOk {}));
-                (self.state, self.last_received) = (State::Authenticated(node), core.now.mono);
+                check_removed(&env.view, self.identity.as_ref())?;
+                self.send(env, outbox, connection, OutFrame::response(id, &proto::PeerProofOk {}));
+                (self.state, self.last_received) = (State::Authenticated(node), env.now.mono);
                 Ok(None)
             }
             (State::Authenticated(_), Some(Op::Ping)) => {
-                self.send(core, connection, OutFrame::response(id, &proto::PingOk {}));
-                self.last_received = core.now.mono;
+                self.send(env, outbox, connection, OutFrame::response(id, &proto::PingOk {}));
+                self.last_received = env.now.mono;
                 Ok(None)
             }
             (State::Authenticated(node), _) => {
                 let node = *node;
-                self.received(core, connection);
+                self.received(env, outbox, connection);
                 match (self.class, frame.op()) {
                     (LinkClass::Replication, _) => decode_request(node, connection, frame).map(Some),
                     (LinkClass::Forward, Some(Op::Forward)) => Ok(Some(PeerEvent::FromGateway {
@@ -175,7 +176,7 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
         Some(Op::InspectNode) => PeerEvent::Inspect { from, request: frame.message()? },
         Some(Op::WatchCatalog) => PeerEvent::Watch { from, watch: frame.message()? },
         Some(Op::AskLeader) => {
-            PeerEvent::Errand { by, request_id, frame: Frame::nested(frame.payload).map_err(|error| error.to_error())? }
+            PeerEvent::Rpc { by, request_id, frame: Frame::nested(frame.payload).map_err(|error| error.to_error())? }
         }
         Some(Op::Led) => {
             let proto::Led { partitions } = frame.message()?;
@@ -193,7 +194,7 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
         Some(Op::CopyLog) => {
             let copy: proto::CopyLog = frame.message()?;
             let partition = partition(copy.topic_id, copy.partition);
-            PeerEvent::Copy { by, request_id, partition, request: request_of(&copy) }
+            PeerEvent::Copy { by, request_id, partition, request: chunk_request(&copy) }
         }
         Some(Op::Fenced) => {
             let proto::Fenced { topic_id, partition: number, version, offset } = frame.message()?;

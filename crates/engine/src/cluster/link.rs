@@ -1,25 +1,24 @@
 //! An outbound connection to a peer: dialling, handshake, heartbeats and reconnection with backoff.
 
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::proto::LinkClass;
-use lockgate_wire::{
-    ConnectionId, Error, ErrorKind, Frame, FrameKind, HostPort, MonoTime, NodeId, Op, OutFrame, proto,
-};
+use lockgate_wire::proto::{self, LinkClass};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, FrameKind, HostPort, MonoTime, NodeId, Op, OutFrame};
 use prost::Message;
 
+use super::PeerStatus;
 use super::directory::is_seed;
+use super::event::PeerEvent;
 use super::handshake::Handshake;
 use super::link_log::LinkLog;
 use super::proof::check_revoked;
-use super::{PeerEvent, PeerStatus};
-use crate::controller::METADATA_SHARD;
-use crate::core::Core;
-use crate::frontend::native::{decode_response, open_envelope};
-use crate::limits::{
+use crate::api::native::{decode_response, open_envelope};
+use crate::api::output::{About, Level, Output, PeerLink, Standing};
+use crate::api::partition_of_chunk_request;
+use crate::config::limits::{
     CLOCKS_APART_MS, DIAL_MS, PEER_PAUSE_MS, PEER_PAUSE_MS_MAX, PEER_PING_MS, PEER_SILENCE_MS, PEER_UNWRITTEN_BYTES,
 };
-use crate::output::{About, Level, Output, PeerLink, Standing};
-use crate::partition::copy::partition_of;
+use crate::config::placement::METADATA_SHARD;
+use crate::runtime::{Env, Outbox, Raft};
 
 /// The state of one outbound link.
 pub(super) struct Link {
@@ -117,8 +116,8 @@ impl Link {
     }
 
     /// Gives up the link for good. Returns the event if it was up.
-    pub(super) fn close(self, core: &mut Core) -> Option<PeerEvent> {
-        core.out.extend(self.connection().map(|connection| Output::Close { connection, flush_ms: 0 }));
+    pub(super) fn close(self, outbox: &mut Outbox) -> Option<PeerEvent> {
+        outbox.outputs.extend(self.connection().map(|connection| Output::Close { connection, flush_ms: 0 }));
         self.shards().map(|_| self.event(false))
     }
 
@@ -127,8 +126,8 @@ impl Link {
     }
 
     /// Only one link per node is logged: the replication link of shard 0.
-    fn is_logged(&self, core: &Core) -> bool {
-        core.shard == METADATA_SHARD && self.class == LinkClass::Replication
+    fn is_logged(&self, env: &Env) -> bool {
+        env.shard == METADATA_SHARD && self.class == LinkClass::Replication
     }
 
     /// The event for the link's coming up or going down.
@@ -176,44 +175,51 @@ impl Link {
         self.identity.as_ref()
     }
 
-    pub(super) fn opened(&mut self, core: &mut Core, connection: ConnectionId, handshake: &mut Handshake) {
+    pub(super) fn opened(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
+        connection: ConnectionId,
+        handshake: &mut Handshake,
+    ) {
         if !matches!(self.state, State::Dialling { .. }) {
             // This dial was abandoned, and another connection may exist by now.
-            return core.out.push(Output::Close { connection, flush_ms: 0 });
+            return outbox.outputs.push(Output::Close { connection, flush_ms: 0 });
         }
-        let hello = handshake.hello(core, self.id());
-        let deadline = core.now.mono.plus_ms(DIAL_MS);
-        core.out.push(Output::Send { connection, frame: OutFrame::request(1, &hello) });
+        let hello = handshake.hello(env, raft, self.id());
+        let deadline = env.now.mono.plus_ms(DIAL_MS);
+        outbox.outputs.push(Output::Send { connection, frame: OutFrame::request(1, &hello) });
         self.state = State::Hello { connection, hello: hello.encode_to_vec(), deadline };
     }
 
     /// Handles a failed dial. The result of an abandoned dial may arrive after another connection exists.
-    pub(super) fn dial_failed(&mut self, core: &mut Core, why: String) {
+    pub(super) fn dial_failed(&mut self, env: &Env, outbox: &mut Outbox, why: String) {
         if matches!(self.state, State::Dialling { .. }) {
-            self.failed(core, why);
+            self.failed(env, outbox, why);
         }
     }
 
     /// Records that the connection was lost or never established, and schedules a redial after a backoff.
-    pub(super) fn failed(&mut self, core: &mut Core, why: String) {
-        self.lost(core, Standing::Away, why);
+    pub(super) fn failed(&mut self, env: &Env, outbox: &mut Outbox, why: String) {
+        self.lost(env, outbox, Standing::Away, why);
     }
 
-    fn lost(&mut self, core: &mut Core, standing: Standing, why: String) {
-        let now = core.now.mono;
+    fn lost(&mut self, env: &Env, outbox: &mut Outbox, standing: Standing, why: String) {
+        let now = env.now.mono;
         if self.unreachable.is_none() {
             self.log.disconnected();
         }
         let since = self.unreachable.as_ref().map_or(now, |before| before.since);
         let is_new_reason = self.unreachable.as_ref().is_none_or(|before| before.why != why);
         let (level, suffix) = self.log.unreachable(now, standing, &why);
-        if self.is_logged(core) && !core.is_removed && (is_new_reason || level != Level::Debug) {
+        if self.is_logged(env) && !outbox.is_removed && (is_new_reason || level != Level::Debug) {
             let (node, address) = (self.node, self.address());
             // Promise no retry if the secret differs, because that may abort startup.
             let retrying = if standing == Standing::Foreign { "" } else { "; retrying" };
             let name = if is_seed(node) { "the member".to_owned() } else { format!("node {node}") };
             let message = format!("no connection to {name} at {address}: {why}{retrying}{suffix}");
-            core.tell(level, About::peer(node, standing), message);
+            outbox.log_about(level, About::peer(node, standing), message);
         }
         if self.unreachable.is_some() {
             self.attempt = (self.attempt + 1) % self.addresses.len();
@@ -224,25 +230,25 @@ impl Link {
     }
 
     /// Like [`Self::failed`], but also closes the connection.
-    fn abort(&mut self, core: &mut Core, why: String) {
-        self.end(core, Standing::Away, why);
+    fn abort(&mut self, env: &Env, outbox: &mut Outbox, why: String) {
+        self.end(env, outbox, Standing::Away, why);
     }
 
     /// Closes the connection because either side rejected the other or reported an error.
-    pub(super) fn refused(&mut self, core: &mut Core, error: Error) {
+    pub(super) fn refused(&mut self, env: &Env, outbox: &mut Outbox, error: Error) {
         let standing = match error.kind {
             ErrorKind::Unauthenticated => Standing::Foreign,
             ErrorKind::Forbidden => Standing::Refused,
             _ => Standing::Away,
         };
-        self.end(core, standing, error.message);
+        self.end(env, outbox, standing, error.message);
     }
 
-    fn end(&mut self, core: &mut Core, standing: Standing, why: String) {
+    fn end(&mut self, env: &Env, outbox: &mut Outbox, standing: Standing, why: String) {
         if let Some(connection) = self.connection() {
-            core.out.push(Output::Close { connection, flush_ms: 0 });
+            outbox.outputs.push(Output::Close { connection, flush_ms: 0 });
         }
-        self.lost(core, standing, why);
+        self.lost(env, outbox, standing, why);
     }
 
     /// Whether the link is up and below its limit of unwritten bytes.
@@ -251,10 +257,10 @@ impl Link {
     }
 
     /// Sends a frame if the link is up, however much is unwritten.
-    pub(super) fn send(&mut self, core: &mut Core, frame: OutFrame) {
+    pub(super) fn send(&mut self, outbox: &mut Outbox, frame: OutFrame) {
         if let State::Up(up) = &mut self.state {
             up.unwritten_bytes += frame.size();
-            core.out.push(Output::Send { connection: up.connection, frame });
+            outbox.outputs.push(Output::Send { connection: up.connection, frame });
         }
     }
 
@@ -280,11 +286,12 @@ impl Link {
     /// Handles a frame. An error means that the connection must be closed.
     pub(super) fn frame(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         (view, handshake): (&ClusterView, &mut Handshake),
         frame: Frame,
     ) -> Result<FrameOutcome, Error> {
-        let now = core.now.mono;
+        let now = env.now.mono;
         match &mut self.state {
             State::Waiting { .. } | State::Dialling { .. } => Ok(FrameOutcome::Nothing),
             State::Hello { connection, hello, deadline } => {
@@ -296,7 +303,7 @@ impl Link {
                     handshake.check(view, identity.as_ref(), Some(self.node).filter(|node| !is_seed(*node)))?;
                 let (connection, deadline) = (*connection, *deadline);
                 self.identity = identity;
-                core.out.push(Output::Send { connection, frame: OutFrame::request(2, &proof) });
+                outbox.outputs.push(Output::Send { connection, frame: OutFrame::request(2, &proof) });
                 self.state = State::Proving { connection, shards, deadline };
                 Ok(FrameOutcome::Nothing)
             }
@@ -313,11 +320,11 @@ impl Link {
                     is_draining: false,
                 });
                 (self.backoff_ms, self.unreachable) = (PEER_PAUSE_MS, None);
-                if self.is_logged(core) {
+                if self.is_logged(env) {
                     let node = self.identity.as_ref().map_or(self.node.0, |identity| identity.node_id);
                     let message = format!("connected to node {node} at {}", self.address());
-                    core.tell(self.log.connected(), About::peer(self.node, Standing::Connected), message);
-                    self.compare_clocks(core);
+                    outbox.log_about(self.log.connected(), About::peer(self.node, Standing::Connected), message);
+                    self.compare_clocks(env, outbox);
                 }
                 Ok(FrameOutcome::Up)
             }
@@ -333,8 +340,8 @@ impl Link {
     }
 
     /// Warns about large clock skew, which otherwise shows only when retention deletes records too early or too late.
-    fn compare_clocks(&self, core: &mut Core) {
-        let (own, theirs) = (core.now.wall.0, self.identity.as_ref().map_or(0, |identity| identity.wall_ms));
+    fn compare_clocks(&self, env: &Env, outbox: &mut Outbox) {
+        let (own, theirs) = (env.now.wall.0, self.identity.as_ref().map_or(0, |identity| identity.wall_ms));
         let skew_ms = theirs.abs_diff(own);
         if theirs == 0 || skew_ms <= CLOCKS_APART_MS {
             return;
@@ -345,32 +352,38 @@ impl Link {
             "the clock of node {node} is {skew_s} s {side} this node's: correct the wrong clock and synchronise all \
              nodes; append times and retention depend on them"
         );
-        core.log(Level::Warn, message);
+        outbox.log(Level::Warn, message);
     }
 
-    pub(super) fn tick(&mut self, core: &mut Core, may_dial: bool) {
-        let now = core.now.mono;
+    pub(super) fn tick(&mut self, env: &Env, outbox: &mut Outbox, may_dial: bool) {
+        let now = env.now.mono;
         match &mut self.state {
             State::Waiting { until } if *until <= now && !may_dial => *until = now.plus_ms(PEER_PAUSE_MS),
             State::Waiting { until } if *until <= now => {
-                core.out.push(Output::Dial { link: self.id(), address: self.address().clone(), shard: core.shard });
+                outbox.outputs.push(Output::Dial {
+                    link: self.id(),
+                    address: self.address().clone(),
+                    shard: env.shard,
+                });
                 // Longer than the dial timeout, so that the dialler normally reports its own error first.
                 self.state = State::Dialling { deadline: now.plus_ms(2 * DIAL_MS) };
             }
             State::Dialling { deadline } if *deadline <= now => {
-                self.failed(core, "the connection attempt did not complete".into())
+                self.failed(env, outbox, "the connection attempt did not complete".into())
             }
             State::Hello { deadline, .. } | State::Proving { deadline, .. } if *deadline <= now => {
-                self.abort(core, "it accepted the connection but did not respond in time".into());
+                self.abort(env, outbox, "it accepted the connection but did not respond in time".into());
             }
             State::Up(up) if up.last_received.plus_ms(PEER_SILENCE_MS) <= now => {
-                self.abort(core, format!("it was silent for {PEER_SILENCE_MS} ms"));
+                self.abort(env, outbox, format!("it was silent for {PEER_SILENCE_MS} ms"));
             }
             State::Up(up) if up.last_ping.plus_ms(PEER_PING_MS) <= now => {
                 up.last_ping = now;
                 let connection = up.connection;
                 // The response returns the id, and so the time of sending.
-                core.out.push(Output::Send { connection, frame: OutFrame::request(now.0.max(1), &proto::Ping {}) });
+                outbox
+                    .outputs
+                    .push(Output::Send { connection, frame: OutFrame::request(now.0.max(1), &proto::Ping {}) });
             }
             _ => {}
         }
@@ -419,14 +432,16 @@ fn decode_event(from: NodeId, frame: Frame) -> Result<FrameOutcome, Error> {
         }
         Some(Op::AskLeader) => {
             let outcome = decode_response(Frame::nested(frame.payload).map_err(|error| error.to_error())?)?;
-            PeerEvent::ErrandDone { request_id, outcome }
+            PeerEvent::RpcDone { request_id, outcome }
         }
         Some(Op::DescribePartition) if is_error => PeerEvent::Described { request_id, answer: Err(error_of(&frame)) },
         Some(Op::DescribePartition) => {
             let proto::DescribePartitionOk { description } = frame.message()?;
             PeerEvent::Described { request_id, answer: Ok(description.unwrap_or_default()) }
         }
-        Some(Op::CopyLog) if is_error => PeerEvent::NotCopied { from, partition: partition_of(request_id) },
+        Some(Op::CopyLog) if is_error => {
+            PeerEvent::NotCopied { from, partition: partition_of_chunk_request(request_id) }
+        }
         Some(Op::CopyLog) => PeerEvent::Copied { from, piece: frame.message()?, payload: frame.payload },
         Some(Op::InspectNode) => PeerEvent::Inspected { request_id, outcome: decode_response(frame)? },
         Some(Op::NodeHeartbeat) if !is_error => PeerEvent::HeartbeatDone { from, response: frame.message()? },

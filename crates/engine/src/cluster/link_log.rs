@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use lockgate_wire::MonoTime;
 
-use crate::limits::BOUND_TOLD_EVERY_MS;
-use crate::output::{Level, Standing};
+use crate::api::output::{Level, Standing};
+use crate::config::limits::BOUND_TOLD_EVERY_MS;
 
 /// Maximum remembered reasons. When it is exceeded, all are forgotten and logged again.
 const REASONS_KEPT: usize = 16;

@@ -21,9 +21,9 @@ use std::sync::Arc;
 
 use lockgate_catalog::Catalog;
 use lockgate_catalog::view::{ClusterView, catalog_replica_parts};
-use lockgate_wire::proto::LinkClass;
+use lockgate_wire::proto::{self, LinkClass};
 use lockgate_wire::replication::{Envelope, Message};
-use lockgate_wire::{ConnectionId, Error, Frame, LogIndex, MonoTime, NodeId, Op, OutFrame, ReplicaId, Term, proto};
+use lockgate_wire::{ConnectionId, Error, Frame, LogIndex, MonoTime, NodeId, Op, OutFrame, ReplicaId, Term};
 
 use self::directory::{Directory, is_seed};
 use self::discovery::stop_if_final;
@@ -35,13 +35,14 @@ use self::inbound::Inbound;
 use self::link::{FrameOutcome, Link, Unreachable};
 pub(crate) use self::outbound::replicate;
 use self::proof::check_revoked;
+use crate::api::input::Input;
+use crate::api::metrics::ShardMetrics;
+use crate::api::output::{About, Level, Output, PeerLink, Standing};
 use crate::config::PeerSettings;
-use crate::controller::{METADATA_GROUP, METADATA_SHARD};
-use crate::core::Core;
-use crate::input::Input;
-use crate::limits::{PEER_CALLERS_UNPROVEN, PEER_PING_MS};
-use crate::metrics::ShardMetrics;
-use crate::output::{About, Level, Output, PeerLink, Standing};
+use crate::config::limits::{PEER_CALLERS_UNPROVEN, PEER_PING_MS};
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
+use crate::recovery::Presumed;
+use crate::runtime::{Env, Outbox, Raft};
 
 /// A shard's outbound links and inbound peer connections.
 pub(crate) struct Peers {
@@ -55,14 +56,6 @@ pub(crate) struct Peers {
     presumed: Option<Presumed>,
     /// This node has announced its shutdown.
     is_draining: bool,
-}
-
-/// The catalog state at startup, assuming that its whole log is committed. Peers are checked against it until the log's
-/// fate is known, because a node may have been replaced since the last committed view.
-pub(crate) struct Presumed {
-    pub(crate) view: Arc<ClusterView>,
-    pub(crate) catalog: Catalog,
-    pub(crate) end: (LogIndex, Term),
 }
 
 /// A peer's status as seen from this shard.
@@ -83,15 +76,15 @@ fn forward(node: NodeId) -> PeerLink {
 
 impl Peers {
     /// The first tick dials the replication links.
-    pub(crate) fn new(core: &Core, settings: &Arc<PeerSettings>, seed: u64) -> Self {
-        let directory = Directory::new(core.node.node, settings.clone());
-        let link = |node| (replication(node), Link::new(replication(node), directory.addresses(node), core.now.mono));
+    pub(crate) fn new(env: &Env, settings: &Arc<PeerSettings>, seed: u64) -> Self {
+        let directory = Directory::new(env.node.node, settings.clone());
+        let link = |node| (replication(node), Link::new(replication(node), directory.addresses(node), env.now.mono));
         Self {
-            handshake: Handshake::new(core, settings.clone(), seed),
+            handshake: Handshake::new(env, settings.clone(), seed),
             links: directory.nodes().into_iter().map(link).collect(),
             directory,
             duplicates: Duplicates::default(),
-            next_seeding: core.now.mono,
+            next_seeding: env.now.mono,
             inbound: BTreeMap::new(),
             presumed: None,
             is_draining: false,
@@ -145,16 +138,16 @@ impl Peers {
     }
 
     /// Closes the connections of nodes that a new view no longer accepts.
-    pub(crate) fn recheck(&mut self, core: &mut Core, view: &ClusterView) -> Vec<PeerEvent> {
+    pub(crate) fn recheck(&mut self, env: &Env, outbox: &mut Outbox, view: &ClusterView) -> Vec<PeerEvent> {
         self.handshake.apply_view(view);
         let check = |identity: Option<&proto::PeerIdentity>| self.handshake.check(view, Some(identity?), None).err();
         self.inbound.retain(|connection, inbound| {
             let removed = inbound.node().and_then(|_| check_removed(view, inbound.identity()).err());
-            removed.or_else(|| check(inbound.identity())).inspect(|error| reject(core, *connection, error)).is_none()
+            removed.or_else(|| check(inbound.identity())).inspect(|error| reject(outbox, *connection, error)).is_none()
         });
         let links = self.links.values_mut().filter(|link| link.has_identified());
         let refusal = |link: &Link| check(link.identity()).or_else(|| check_revoked(view, link.identity()).err());
-        links.filter_map(|link| refusal(link).and_then(|error| abort(core, link, error))).collect()
+        links.filter_map(|link| refusal(link).and_then(|error| abort(env, outbox, link, error))).collect()
     }
 
     /// Whether a connection is a peer connection.
@@ -237,39 +230,48 @@ impl Peers {
     }
 
     /// Handles an input about a connection between nodes.
-    pub(crate) fn input(&mut self, core: &mut Core, view: &ClusterView, input: Input) -> Option<PeerEvent> {
+    pub(crate) fn input(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        view: &ClusterView,
+        input: Input,
+    ) -> Option<PeerEvent> {
         match input {
-            Input::PeerOpened { connection, peer, dialled: None } => self.accepted(core, connection, peer),
+            Input::PeerOpened { connection, peer, dialled: None } => self.accepted(env, outbox, connection, peer),
             Input::PeerOpened { connection, dialled: Some(id), .. } => match self.links.get_mut(&id) {
-                Some(link) => link.opened(core, connection, &mut self.handshake),
+                Some(link) => link.opened(env, outbox, raft, connection, &mut self.handshake),
                 // A forward link that was closed during the dial.
-                None => core.out.push(Output::Close { connection, flush_ms: 0 }),
+                None => outbox.outputs.push(Output::Close { connection, flush_ms: 0 }),
             },
-            Input::DialFailed { link, why } => self.links.get_mut(&link)?.dial_failed(core, why),
-            Input::FrameReceived { connection, frame } => return self.frame(core, view, connection, frame),
+            Input::DialFailed { link, why } => self.links.get_mut(&link)?.dial_failed(env, outbox, why),
+            Input::FrameReceived { connection, frame } => {
+                return self.frame(env, outbox, raft, view, connection, frame);
+            }
             // Part of a frame is a sign of life, however long the rest takes.
             Input::BytesReceived { connection } => match self.inbound.get_mut(&connection) {
                 Some(inbound) => {
-                    inbound.received(core, connection);
+                    inbound.received(env, outbox, connection);
                     if let Some(node) = inbound.node().filter(|_| inbound.class == LinkClass::Replication) {
-                        core.host.received_partial_frame(node);
+                        raft.host.received_partial_frame(node);
                     }
                 }
-                None => link_on(&mut self.links, connection)?.received(core.now.mono),
+                None => link_on(&mut self.links, connection)?.received(env.now.mono),
             },
             Input::Written { connection, bytes } => match self.inbound.get_mut(&connection) {
                 Some(inbound) => inbound.written(bytes),
                 None => link_on(&mut self.links, connection)?.written(bytes),
             },
             Input::BadBytes { connection, error } => match link_on(&mut self.links, connection) {
-                Some(link) => return abort(core, link, error.to_error()),
-                None => reject(core, connection, &error.to_error()),
+                Some(link) => return abort(env, outbox, link, error.to_error()),
+                None => reject(outbox, connection, &error.to_error()),
             },
             Input::ConnectionClosed { connection } => {
                 self.inbound.remove(&connection);
                 let link = link_on(&mut self.links, connection)?;
                 let lost = link.shards().map(|_| link.event(false));
-                link.failed(core, "the connection was lost".into());
+                link.failed(env, outbox, "the connection was lost".into());
                 return lost;
             }
             _ => {}
@@ -278,19 +280,21 @@ impl Peers {
     }
 
     /// The oldest unauthenticated connection makes way. A node authenticates at once, so strangers cannot lock it out.
-    fn accepted(&mut self, core: &mut Core, connection: ConnectionId, peer: Arc<str>) {
+    fn accepted(&mut self, env: &Env, outbox: &mut Outbox, connection: ConnectionId, peer: Arc<str>) {
         let unproven = self.inbound.iter().filter(|(_, inbound)| inbound.node().is_none());
         let unproven: Vec<ConnectionId> = unproven.map(|(connection, _)| *connection).collect();
         if unproven.len() >= PEER_CALLERS_UNPROVEN {
             self.inbound.remove(&unproven[0]);
-            core.out.push(Output::Close { connection: unproven[0], flush_ms: 0 });
+            outbox.outputs.push(Output::Close { connection: unproven[0], flush_ms: 0 });
         }
-        self.inbound.insert(connection, Inbound::new(peer, core.now.mono));
+        self.inbound.insert(connection, Inbound::new(peer, env.now.mono));
     }
 
     fn frame(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
         view: &ClusterView,
         connection: ConnectionId,
         frame: Frame,
@@ -300,15 +304,15 @@ impl Peers {
         let presumed = presumed.as_deref().or(view.presumed.as_deref());
         let view = presumed.unwrap_or(view);
         let is_new = !view.is_initialised();
-        if let Err(error) = self.check_duplicate(core.now.mono, view, connection) {
+        if let Err(error) = self.check_duplicate(env.now.mono, view, connection) {
             self.inbound.remove(&connection);
-            reject(core, connection, &error);
+            reject(outbox, connection, &error);
             return None;
         }
         if let Some(inbound) = self.inbound.get_mut(&connection) {
             let was_authenticated = inbound.node().is_some();
             let hello = (frame.op() == Some(Op::PeerHello)).then(|| frame.message::<proto::PeerHello>().ok()?.from);
-            let mut event = inbound.frame(core, (view, &mut self.handshake), connection, frame);
+            let mut event = inbound.frame(env, outbox, raft, (view, &mut self.handshake), connection, frame);
             if let (Err(error), Some(new)) = (&mut event, hello.flatten()) {
                 allow_replacement(view, &new, self.links.get(&replication(NodeId(new.node_id))), error);
             }
@@ -317,32 +321,32 @@ impl Peers {
                 // A member may be newer than this view, or have a new address. One that is still joining is not dialled.
                 let address = inbound.identity().filter(|one| one.known_at > 0).map(|one| one.peer_address.clone());
                 if self.is_draining {
-                    inbound.send(core, connection, OutFrame::push(&proto::GoingAway::default()));
+                    inbound.send(env, outbox, connection, OutFrame::push(&proto::GoingAway::default()));
                 }
-                address.into_iter().for_each(|address| self.learn(core, node, &address));
-                self.log_reverse_link(core, node);
+                address.into_iter().for_each(|address| self.learn(env, outbox, node, &address));
+                self.log_reverse_link(env, outbox, node);
             }
-            return event.inspect_err(|error| reject(core, connection, error)).ok()?;
+            return event.inspect_err(|error| reject(outbox, connection, error)).ok()?;
         }
         let link = link_on(&mut self.links, connection)?;
-        match link.frame(core, (view, &mut self.handshake), frame) {
+        match link.frame(env, outbox, (view, &mut self.handshake), frame) {
             Ok(FrameOutcome::Nothing) => None,
             Ok(FrameOutcome::Up) if is_seed(link.node) => {
                 let seed = link.node;
-                self.seed_found(core, seed);
+                self.seed_found(env, outbox, seed);
                 None
             }
             Ok(FrameOutcome::Up) => {
                 let event = link.event(true);
                 if let PeerEvent::Up(node) = event {
-                    self.log_reverse_link(core, node);
+                    self.log_reverse_link(env, outbox, node);
                 }
                 Some(event)
             }
             Ok(FrameOutcome::Event(event)) => Some(*event),
             Err(error) => {
-                stop_if_final(core, link, &error, is_new);
-                abort(core, link, error)
+                stop_if_final(env, outbox, link, &error, is_new);
+                abort(env, outbox, link, error)
             }
         }
     }
@@ -358,14 +362,14 @@ impl Peers {
 
     /// Reports whether a reachable peer has also connected to this node. If not, messages from its replicas do not
     /// arrive, and startup waits for it although it responds.
-    fn log_reverse_link(&self, core: &mut Core, node: NodeId) {
-        if core.shard != METADATA_SHARD || self.shards_of(node).is_none() {
+    fn log_reverse_link(&self, env: &Env, outbox: &mut Outbox, node: NodeId) {
+        if env.shard != METADATA_SHARD || self.shards_of(node).is_none() {
             return;
         }
         let (standing, message) = if self.has_inbound(node) {
             (Standing::Connected, format!("node {node} has also connected to this node"))
         } else {
-            let own = core.node.peers.as_ref().map(|peers| peers.own_address(core.node.node)).unwrap_or_default();
+            let own = env.node.peers.as_ref().map(|peers| peers.own_address(env.node.node)).unwrap_or_default();
             let message = format!(
                 "node {node} responds but has not connected back: it must be able to reach this node at {own} \
                  (cluster.nodes or broker.peer_advertise); see its log for the cause"
@@ -373,26 +377,26 @@ impl Peers {
             (Standing::Away, message)
         };
         // Debug only: the peer may be about to connect, and startup reports it if it has to wait.
-        core.tell(Level::Debug, About::peer(node, standing), message);
+        outbox.log_about(Level::Debug, About::peer(node, standing), message);
     }
 
     /// Dials missing links and gives up silent connections. Returns the links that went down.
-    pub(crate) fn tick(&mut self, core: &mut Core, may_dial: bool) -> Vec<PeerEvent> {
-        let (now, mut lost) = (core.now.mono, Vec::new());
+    pub(crate) fn tick(&mut self, env: &Env, outbox: &mut Outbox, may_dial: bool) -> Vec<PeerEvent> {
+        let (now, mut lost) = (env.now.mono, Vec::new());
         if self.deadline().is_none_or(|deadline| now < deadline) {
             return lost;
         }
         for link in self.links.values_mut() {
             let was_up = link.shards().is_some();
-            link.tick(core, may_dial);
+            link.tick(env, outbox, may_dial);
             if was_up && link.shards().is_none() {
                 lost.push(link.event(false));
             }
         }
         for (connection, _) in self.inbound.extract_if(.., |_, inbound| inbound.expires_at() <= now) {
-            core.out.push(Output::Close { connection, flush_ms: 0 });
+            outbox.outputs.push(Output::Close { connection, flush_ms: 0 });
         }
-        lost.extend(self.expire_guests(core));
+        lost.extend(self.expire_guests(env, outbox));
         lost
     }
 
@@ -411,14 +415,14 @@ fn link_on(links: &mut BTreeMap<PeerLink, Link>, connection: ConnectionId) -> Op
 }
 
 /// Closes an inbound connection, and tells the other side why.
-fn reject(core: &mut Core, connection: ConnectionId, error: &Error) {
-    core.out.push(Output::Send { connection, frame: OutFrame::error(0, 0, error) });
-    core.out.push(Output::Close { connection, flush_ms: PEER_PING_MS as u32 });
+fn reject(outbox: &mut Outbox, connection: ConnectionId, error: &Error) {
+    outbox.outputs.push(Output::Send { connection, frame: OutFrame::error(0, 0, error) });
+    outbox.outputs.push(Output::Close { connection, flush_ms: PEER_PING_MS as u32 });
 }
 
 /// Closes a link that this shard has dialled.
-fn abort(core: &mut Core, link: &mut Link, error: Error) -> Option<PeerEvent> {
+fn abort(env: &Env, outbox: &mut Outbox, link: &mut Link, error: Error) -> Option<PeerEvent> {
     let lost = link.shards().map(|_| link.event(false));
-    link.refused(core, error);
+    link.refused(env, outbox, error);
     lost
 }

@@ -3,27 +3,24 @@
 use std::collections::BTreeMap;
 
 use lockgate_catalog::view::ClusterView;
-use lockgate_wire::proto::LinkClass;
+use lockgate_wire::proto::{self, LinkClass};
 use lockgate_wire::replication::{Envelope, encode};
-use lockgate_wire::{
-    ConnectionId, Error, ErrorKind, FrameKind, GroupId, NodeId, Op, OutFrame, PartitionId, ShardId, proto,
-};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, FrameKind, GroupId, NodeId, Op, OutFrame, PartitionId, ShardId};
 
 use super::link::Link;
 use super::{Peers, forward, replication};
+use crate::api::native::encode_response;
+use crate::api::output::Output;
 use crate::api::{Origin, Outcome};
-use crate::controller::{METADATA_GROUP, METADATA_SHARD};
-use crate::core::Core;
-use crate::frontend::native::encode_response;
-use crate::limits::{COPIES_UNWRITTEN_BYTES, REPLICATE_BYTES};
-use crate::output::Output;
-use crate::routing::shard_of;
+use crate::config::limits::{COPIES_UNWRITTEN_BYTES, REPLICATE_BYTES};
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
+use crate::runtime::{Env, Outbox, Raft};
 
 impl Peers {
     /// Sends a frame on the replication link. Returns false if that is down or congested.
-    pub(crate) fn send(&mut self, core: &mut Core, node: NodeId, frame: OutFrame) -> bool {
+    pub(crate) fn send(&mut self, outbox: &mut Outbox, node: NodeId, frame: OutFrame) -> bool {
         let link = self.links.get_mut(&replication(node)).filter(|link| link.has_capacity());
-        link.map(|link| link.send(core, frame)).is_some()
+        link.map(|link| link.send(outbox, frame)).is_some()
     }
 
     /// Whether [`Self::send`] would succeed.
@@ -34,16 +31,17 @@ impl Peers {
     /// Sends what the replicas have for other nodes. Whatever is lost is repeated by the replica that waits for it.
     pub(crate) fn post(
         &mut self,
-        core: &mut Core,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
         view: &ClusterView,
         partition_of: impl Fn(GroupId) -> Option<PartitionId>,
     ) {
-        for (node, frame) in std::mem::take(&mut core.to_nodes) {
-            self.send(core, node, frame);
+        for (node, frame) in std::mem::take(&mut outbox.to_nodes) {
+            self.send(outbox, node, frame);
         }
-        for (node, envelopes) in core.host.take_messages() {
+        for (node, envelopes) in raft.host.take_messages() {
             let Some(shards) = self.shards_of(node) else {
-                core.undelivered(&envelopes);
+                raft.undelivered(outbox, &envelopes);
                 continue;
             };
             let mut by_shard: BTreeMap<ShardId, Vec<Envelope>> = BTreeMap::new();
@@ -59,8 +57,8 @@ impl Peers {
             }
             for (shard, envelopes) in by_shard {
                 for envelopes in in_frames(envelopes) {
-                    if !self.send(core, node, replicate(shard, &envelopes)) {
-                        core.undelivered(&envelopes);
+                    if !self.send(outbox, node, replicate(shard, &envelopes)) {
+                        raft.undelivered(outbox, &envelopes);
                     }
                 }
             }
@@ -70,7 +68,8 @@ impl Peers {
     /// Responds to a peer, unless its connection is gone. `version` is that of this shard's view.
     pub(crate) fn respond(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         version: u64,
         link: ConnectionId,
         origin: Origin,
@@ -84,14 +83,15 @@ impl Peers {
                 OutFrame::new(FrameKind::Response, origin.request_id, &proto::AskLeaderOk {}, frame.into_pieces())
             }
             Some(Op::CopyLog) if inbound.unwritten_bytes() < COPIES_UNWRITTEN_BYTES => {
-                core.metrics.replicas_copied_bytes += frame.payload.iter().map(|piece| piece.len() as u64).sum::<u64>();
+                outbox.metrics.replicas_copied_bytes +=
+                    frame.payload.iter().map(|piece| piece.len() as u64).sum::<u64>();
                 frame
             }
             Some(Op::CopyLog) => {
                 let message =
                     format!("the limit of {COPIES_UNWRITTEN_BYTES} bytes in flight to that node is reached; retry");
                 let error = Error::new(ErrorKind::Overloaded, message).with_limit(COPIES_UNWRITTEN_BYTES as u64);
-                core.count_refusal(origin, &error);
+                outbox.count_refusal(origin, &error);
                 OutFrame::error(origin.op, origin.request_id, &error)
             }
             // A request for the controller. The peer waits for this version before it responds to its client.
@@ -100,40 +100,40 @@ impl Peers {
                 OutFrame::new(FrameKind::Response, origin.request_id, &body, frame.into_pieces())
             }
         };
-        inbound.send(core, link, frame);
+        inbound.send(env, outbox, link, frame);
     }
 
     /// Sends a peer a response that is already encoded, unless its connection is gone.
-    pub(crate) fn respond_with(&mut self, core: &mut Core, link: ConnectionId, frame: OutFrame) {
+    pub(crate) fn respond_with(&mut self, env: &Env, outbox: &mut Outbox, link: ConnectionId, frame: OutFrame) {
         if let Some(inbound) = self.inbound.get_mut(&link) {
-            inbound.send(core, link, frame);
+            inbound.send(env, outbox, link, frame);
         }
     }
 
     /// Tells the other nodes to stop naming this one as a gateway. A build without forwarding ignores the frame.
-    pub(crate) fn announce_shutdown(&mut self, core: &mut Core) {
+    pub(crate) fn announce_shutdown(&mut self, env: &Env, outbox: &mut Outbox) {
         self.is_draining = true;
         for (connection, inbound) in &mut self.inbound {
             if inbound.node().is_some() && inbound.class == LinkClass::Replication {
-                inbound.send(core, *connection, OutFrame::push(&proto::GoingAway::default()));
+                inbound.send(env, outbox, *connection, OutFrame::push(&proto::GoingAway::default()));
             }
         }
     }
 
     /// Keeps a forward link to a node up, until it is closed.
-    pub(crate) fn open_forward_link(&mut self, core: &mut Core, node: NodeId) {
+    pub(crate) fn open_forward_link(&mut self, env: &Env, outbox: &mut Outbox, node: NodeId) {
         let id = forward(node);
         if let Some(address) = self.address_of(node).filter(|_| !self.links.contains_key(&id)) {
-            let mut link = Link::new(id, vec![address.clone()], core.now.mono);
+            let mut link = Link::new(id, vec![address.clone()], env.now.mono);
             link.set_addresses(self.directory.addresses(node));
-            link.tick(core, true);
+            link.tick(env, outbox, true);
             self.links.insert(id, link);
         }
     }
 
-    pub(crate) fn close_forward_link(&mut self, core: &mut Core, node: NodeId) {
+    pub(crate) fn close_forward_link(&mut self, outbox: &mut Outbox, node: NodeId) {
         if let Some(connection) = self.links.remove(&forward(node)).and_then(|link| link.connection()) {
-            core.out.push(Output::Close { connection, flush_ms: 0 });
+            outbox.outputs.push(Output::Close { connection, flush_ms: 0 });
         }
     }
 
@@ -146,15 +146,15 @@ impl Peers {
     }
 
     /// Closes the gateways' links once their last responses are written.
-    pub(crate) fn close_inbound_forward_links(&mut self, core: &mut Core, flush_ms: u32) {
+    pub(crate) fn close_inbound_forward_links(&mut self, outbox: &mut Outbox, flush_ms: u32) {
         let closed = self.inbound.extract_if(.., |_, inbound| inbound.class == proto::LinkClass::Forward);
-        closed.for_each(|(connection, _)| core.out.push(Output::Close { connection, flush_ms }));
+        closed.for_each(|(connection, _)| outbox.outputs.push(Output::Close { connection, flush_ms }));
     }
 
     /// Never drops a frame while the link is up. The gateway checks the capacity before it sends a request.
-    pub(crate) fn send_forward(&mut self, core: &mut Core, node: NodeId, frame: OutFrame) {
+    pub(crate) fn send_forward(&mut self, outbox: &mut Outbox, node: NodeId, frame: OutFrame) {
         if let Some(link) = self.links.get_mut(&forward(node)) {
-            link.send(core, frame);
+            link.send(outbox, frame);
         }
     }
 }

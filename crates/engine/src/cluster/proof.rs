@@ -1,7 +1,7 @@
 //! The proofs of the peer handshake.
 //!
 //! Two holders of the cluster secret exchange HMACs, as every version does. If either node has a
-//! [credential](crate::credential), both sign.
+//! [credential](crate::config::credential), both sign.
 
 use hmac::{Hmac, KeyInit, Mac};
 use lockgate_catalog::view::ClusterView;
@@ -10,7 +10,7 @@ use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
 use crate::config::ClusterSecret;
-use crate::credential::{PeerSecret, Signer, Subject};
+use crate::config::credential::{PeerSecret, Signer, Subject};
 
 const NONCE_BYTES: usize = 16;
 const HMAC_BYTES: usize = 32;

@@ -7,12 +7,12 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, OutFrame, proto};
 
 use super::rejections::Rejections;
 use crate::api::SessionKey;
-use crate::core::Core;
-use crate::limits::{
+use crate::api::metrics::ShardMetrics;
+use crate::api::output::{Level, Output};
+use crate::config::limits::{
     AWAY_MS, BOUND_TOLD_EVERY_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, Limits, SWEEP_EVERY_MS, WAIT_TOLD_AFTER_MS,
 };
-use crate::metrics::ShardMetrics;
-use crate::output::{Level, Output};
+use crate::runtime::{Env, Outbox};
 use crate::session::{Bound, Client, Listener, Phase, Session, Sessions};
 
 /// The client connections of a shard. Each carries one session.
@@ -74,53 +74,54 @@ impl Connection {
         is_idle && now.ms_since(self.last_sent) >= u64::from(session.heartbeat_ms)
     }
 
-    fn send(&mut self, core: &mut Core, id: ConnectionId, session: &mut Session, frame: OutFrame) {
+    fn send(&mut self, env: &Env, outbox: &mut Outbox, id: ConnectionId, session: &mut Session, frame: OutFrame) {
         if session.credit.unsent_bytes == 0 {
-            self.last_written = core.now.mono;
+            self.last_written = env.now.mono;
         }
         session.credit.unsent_bytes += frame.size();
-        self.last_sent = core.now.mono;
-        core.out.push(Output::Send { connection: id, frame });
+        self.last_sent = env.now.mono;
+        outbox.outputs.push(Output::Send { connection: id, frame });
     }
 }
 
 impl Connections {
     pub(crate) fn opened(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         sessions: &mut Sessions,
         id: ConnectionId,
         (address, listener): (Arc<str>, Listener),
     ) {
-        let now = core.now.mono;
-        core.metrics.connections_opened += 1;
+        let now = env.now.mono;
+        outbox.metrics.connections_opened += 1;
         let connection =
             Connection { last_received: now, last_sent: now, last_written: now, is_paused: false, blocked_since: None };
         self.open.insert(id, connection);
-        sessions.attach(SessionKey::direct(id), Session::new(core, address, listener));
-        let max = core.node.limits.connections_per_shard;
+        sessions.attach(SessionKey::direct(id), Session::new(env, address, listener));
+        let max = env.node.limits.connections_per_shard;
         if self.open.len() > max as usize {
             let why = format!("the shard is at its limit of {max} connections (limits.connections_per_shard)");
             let error = Error::new(ErrorKind::LimitReached, format!("{why}; retry later")).with_limit(max.into());
-            sessions.abort(core, SessionKey::direct(id), &error);
+            sessions.abort(outbox, SessionKey::direct(id), &error);
             self.rejections.record(now, why);
         }
     }
 
     /// The server has rejected a connection before it reached a shard.
-    pub(crate) fn rejected(&mut self, core: &Core, why: String) {
-        self.rejections.record(core.now.mono, why);
+    pub(crate) fn rejected(&mut self, env: &Env, why: String) {
+        self.rejections.record(env.now.mono, why);
     }
 
-    pub(crate) fn recent_rejection(&self, core: &Core) -> Option<String> {
-        self.rejections.impairment(core)
+    pub(crate) fn recent_rejection(&self, env: &Env) -> Option<String> {
+        self.rejections.impairment(env)
     }
 
     /// The connection is gone. Returns whether it was a client's.
-    pub(crate) fn closed(&mut self, core: &mut Core, sessions: &Sessions, id: ConnectionId) -> bool {
+    pub(crate) fn closed(&mut self, outbox: &mut Outbox, sessions: &Sessions, id: ConnectionId) -> bool {
         self.paused.remove(&id);
         let session = sessions.get(SessionKey::direct(id));
-        core.metrics.connections_lost += u64::from(session.is_some_and(|session| session.phase != Phase::Closed));
+        outbox.metrics.connections_lost += u64::from(session.is_some_and(|session| session.phase != Phase::Closed));
         self.open.remove(&id).is_some()
     }
 
@@ -138,48 +139,55 @@ impl Connections {
         }
     }
 
-    pub(super) fn send(&mut self, core: &mut Core, id: ConnectionId, session: &mut Session, frame: OutFrame) {
+    pub(super) fn send(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        id: ConnectionId,
+        session: &mut Session,
+        frame: OutFrame,
+    ) {
         if let Some(connection) = self.open.get_mut(&id) {
-            connection.send(core, id, session, frame);
+            connection.send(env, outbox, id, session, frame);
         }
     }
 
-    pub(super) fn close(&self, core: &mut Core, id: ConnectionId, flush_ms: u32) {
+    pub(super) fn close(&self, outbox: &mut Outbox, id: ConnectionId, flush_ms: u32) {
         if self.open.contains_key(&id) {
-            core.out.push(Output::Close { connection: id, flush_ms });
+            outbox.outputs.push(Output::Close { connection: id, flush_ms });
         }
     }
 
     /// See [`crate::Shard::may_read`].
-    pub(crate) fn may_read(&mut self, core: &Core, sessions: &Sessions, id: ConnectionId) -> bool {
+    pub(crate) fn may_read(&mut self, env: &Env, sessions: &Sessions, id: ConnectionId) -> bool {
         let Some(connection) = self.open.get_mut(&id) else { return false };
-        if sessions.admits(core, SessionKey::direct(id)) {
+        if sessions.admits(env, SessionKey::direct(id)) {
             connection.blocked_since = None;
             return true;
         }
         connection.is_paused = true;
-        connection.blocked_since.get_or_insert(core.now.mono);
+        connection.blocked_since.get_or_insert(env.now.mono);
         self.paused.insert(id);
         false
     }
 
     /// Resumes the paused connections whose sessions admit requests again.
-    pub(crate) fn resume(&mut self, core: &mut Core, sessions: &Sessions) {
+    pub(crate) fn resume(&mut self, env: &Env, outbox: &mut Outbox, sessions: &Sessions) {
         if self.paused.is_empty() {
             return;
         }
-        let ready = self.paused.extract_if(.., |id| sessions.admits(core, SessionKey::direct(*id)));
+        let ready = self.paused.extract_if(.., |id| sessions.admits(env, SessionKey::direct(*id)));
         for id in ready.collect::<Vec<_>>() {
             if let Some(connection) = self.open.get_mut(&id) {
-                (connection.is_paused, connection.last_received) = (false, core.now.mono);
-                core.out.push(Output::ResumeReading { connection: id });
+                (connection.is_paused, connection.last_received) = (false, env.now.mono);
+                outbox.outputs.push(Output::ResumeReading { connection: id });
             }
         }
     }
 
     /// Sends heartbeats, closes connections that timed out and reports blocked publishers, when that is due.
-    pub(crate) fn sweep(&mut self, core: &mut Core, sessions: &mut Sessions) {
-        let now = core.now.mono;
+    pub(crate) fn sweep(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
+        let now = env.now.mono;
         if self.next_sweep > now {
             return;
         }
@@ -193,61 +201,61 @@ impl Connections {
             if was_suspended {
                 (connection.last_received, connection.last_written) = (now, now);
             }
-            match connection.timeout(session, now, &core.node.limits) {
+            match connection.timeout(session, now, &env.node.limits) {
                 Some(timeout) => expired.push((key, timeout)),
                 None if connection.needs_heartbeat(session, now) => {
-                    connection.send(core, *id, session, OutFrame::push(&proto::Ping {}));
+                    connection.send(env, outbox, *id, session, OutFrame::push(&proto::Ping {}));
                 }
                 None => {}
             }
         }
         for (key, timeout) in expired {
-            time_out(core, sessions, key, timeout);
+            time_out(env, outbox, sessions, key, timeout);
         }
         if now >= self.next_warning && !self.paused.is_empty() {
-            for warning in self.impairments(core, sessions) {
+            for warning in self.impairments(env, sessions) {
                 self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
-                core.log(Level::Warn, warning);
+                outbox.log(Level::Warn, warning);
             }
         }
     }
 
     /// Closes a connection that has timed out, before it is read again.
-    pub(crate) fn check_timeouts(&mut self, core: &mut Core, sessions: &mut Sessions, key: SessionKey) {
+    pub(crate) fn check_timeouts(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey) {
         let Some((connection, session)) = self.open.get_mut(&key.connection()).zip(sessions.get(key)) else { return };
-        if let Some(timeout) = connection.timeout(session, core.now.mono, &core.node.limits) {
-            time_out(core, sessions, key, timeout);
+        if let Some(timeout) = connection.timeout(session, env.now.mono, &env.node.limits) {
+            time_out(env, outbox, sessions, key, timeout);
         }
     }
 
-    pub(crate) fn frame_stalled(&self, core: &mut Core, sessions: &mut Sessions, id: ConnectionId) {
+    pub(crate) fn frame_stalled(&self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, id: ConnectionId) {
         let key = SessionKey::direct(id);
         if sessions.get(key).is_some_and(|session| session.phase != Phase::Closed) {
-            time_out(core, sessions, key, Timeout::Frame);
+            time_out(env, outbox, sessions, key, Timeout::Frame);
         }
     }
 
     /// The bytes are not a frame. That is logged, since the broker's log may be all that the operator can see.
-    pub(crate) fn bad_bytes(&self, core: &mut Core, sessions: &mut Sessions, id: ConnectionId, error: &Error) {
-        log_and_abort(core, sessions, SessionKey::direct(id), error);
+    pub(crate) fn bad_bytes(&self, outbox: &mut Outbox, sessions: &mut Sessions, id: ConnectionId, error: &Error) {
+        log_and_abort(outbox, sessions, SessionKey::direct(id), error);
     }
 
     /// The bounds at which publishers have been blocked for long. They get no error, so this is the only sign.
-    pub(crate) fn impairments(&self, core: &Core, sessions: &Sessions) -> Vec<String> {
+    pub(crate) fn impairments(&self, env: &Env, sessions: &Sessions) -> Vec<String> {
         let mut blocked: BTreeMap<Bound, usize> = BTreeMap::new();
         for id in &self.paused {
             let key = SessionKey::direct(*id);
             let Some((connection, session)) = self.open.get(id).zip(sessions.get(key)) else { continue };
-            let is_long = connection.blocked_since.is_some_and(|at| core.now.mono.ms_since(at) >= WAIT_TOLD_AFTER_MS);
+            let is_long = connection.blocked_since.is_some_and(|at| env.now.mono.ms_since(at) >= WAIT_TOLD_AFTER_MS);
             if is_long
                 && session.credit.publishes
                 && session.phase == Phase::Open
-                && let Some(bound) = sessions.bound(core, key, session)
+                && let Some(bound) = sessions.bound(env, key, session)
             {
                 *blocked.entry(bound).or_default() += 1;
             }
         }
-        let shard = core.shard;
+        let shard = env.shard;
         let describe = |(bound, connections)| {
             format!(
                 "shard {shard} is applying backpressure to publishers (connections: {connections}): {bound}; reading \
@@ -267,34 +275,34 @@ impl Connections {
     }
 }
 
-fn time_out(core: &mut Core, sessions: &mut Sessions, key: SessionKey, timeout: Timeout) {
+fn time_out(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey, timeout: Timeout) {
     let Some(session) = sessions.get(key) else { return };
-    let limits = &core.node.limits;
+    let limits = &env.node.limits;
     let (counter, message) = match timeout {
         Timeout::Authentication => {
             let what = if session.phase == Phase::Handshake { "Hello" } else { "authentication" };
-            (&mut core.metrics.connections_no_hello, format!("no {what} within {} ms", limits.hello_timeout_ms))
+            (&mut outbox.metrics.connections_no_hello, format!("no {what} within {} ms", limits.hello_timeout_ms))
         }
         Timeout::Heartbeat => {
             let ms = session.heartbeat_ms;
-            (&mut core.metrics.connections_dead, format!("nothing received for three heartbeats of {ms} ms"))
+            (&mut outbox.metrics.connections_dead, format!("nothing received for three heartbeats of {ms} ms"))
         }
         Timeout::Send => {
             let (bytes, ms) = (session.credit.unsent_bytes, limits.send_stall_ms);
-            (&mut core.metrics.connections_stalled, format!("it read none of {bytes} pending bytes for {ms} ms"))
+            (&mut outbox.metrics.connections_stalled, format!("it read none of {bytes} pending bytes for {ms} ms"))
         }
         Timeout::Frame => {
             let message = format!("a partially received frame stalled for {FRAME_STALL_MS} ms");
-            (&mut core.metrics.connections_half_frame, message)
+            (&mut outbox.metrics.connections_half_frame, message)
         }
     };
     *counter += 1;
-    log_and_abort(core, sessions, key, &Error::new(ErrorKind::ConnectionLost, message));
+    log_and_abort(outbox, sessions, key, &Error::new(ErrorKind::ConnectionLost, message));
 }
 
-fn log_and_abort(core: &mut Core, sessions: &mut Sessions, key: SessionKey, error: &Error) {
+fn log_and_abort(outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey, error: &Error) {
     if let Some(Client { address, id, .. }) = sessions.get(key).map(|session| &session.client) {
-        core.log(Level::Info, format!("connection from {address} (client '{id}') closed: {}", error.message));
+        outbox.log(Level::Info, format!("connection from {address} (client '{id}') closed: {}", error.message));
     }
-    sessions.abort(core, key, error);
+    sessions.abort(outbox, key, error);
 }

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use lockgate_wire::{ConnectionId, OutFrame};
 
-use crate::core::Core;
-use crate::limits::FORWARD_UNWRITTEN_BYTES;
-use crate::output::Output;
+use crate::api::output::Output;
+use crate::config::limits::FORWARD_UNWRITTEN_BYTES;
+use crate::runtime::Outbox;
 
 /// A forward link and the gateway's id for a session on it.
 pub(super) type Address = (ConnectionId, u64);
@@ -30,9 +30,9 @@ struct Link {
 }
 
 impl Link {
-    fn transmit(&mut self, core: &mut Core, connection: ConnectionId, frame: OutFrame) {
+    fn transmit(&mut self, outbox: &mut Outbox, connection: ConnectionId, frame: OutFrame) {
         self.unwritten_bytes += frame.size();
-        core.out.push(Output::Send { connection, frame });
+        outbox.outputs.push(Output::Send { connection, frame });
     }
 
     fn next(&mut self) -> Option<OutFrame> {
@@ -53,10 +53,10 @@ impl Link {
 
 impl Egress {
     /// Sends an envelope, or queues it. Returns whether it was queued.
-    pub(super) fn send(&mut self, core: &mut Core, (connection, session): Address, envelope: OutFrame) -> bool {
+    pub(super) fn send(&mut self, outbox: &mut Outbox, (connection, session): Address, envelope: OutFrame) -> bool {
         let link = self.links.entry(connection).or_default();
         if link.schedule.is_empty() && link.unwritten_bytes < FORWARD_UNWRITTEN_BYTES {
-            link.transmit(core, connection, envelope);
+            link.transmit(outbox, connection, envelope);
             return false;
         }
         let queue = link.queues.entry(session).or_default();
@@ -79,12 +79,12 @@ impl Egress {
     }
 
     /// Sends queued envelopes until each link has this many bytes unwritten.
-    pub(super) fn fill(&mut self, core: &mut Core, max_bytes: usize) {
+    pub(super) fn fill(&mut self, outbox: &mut Outbox, max_bytes: usize) {
         for (connection, link) in &mut self.links {
             while link.unwritten_bytes < max_bytes
                 && let Some(envelope) = link.next()
             {
-                link.transmit(core, *connection, envelope);
+                link.transmit(outbox, *connection, envelope);
             }
         }
     }

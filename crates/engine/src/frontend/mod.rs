@@ -5,17 +5,16 @@
 
 mod connections;
 mod egress;
-pub(crate) mod native;
 mod rejections;
 mod tunnels;
 
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op};
 
-pub(crate) use self::connections::Connections;
-pub(crate) use self::tunnels::Tunnels;
-use crate::api::{Incoming, SessionKey};
-use crate::core::Core;
-use crate::metrics::ShardMetrics;
+use self::connections::Connections;
+use self::tunnels::Tunnels;
+use crate::api::metrics::ShardMetrics;
+use crate::api::{Incoming, SessionKey, native};
+use crate::runtime::{Env, Outbox};
 use crate::session::{Outgoing, Phase, Sessions};
 
 /// See the module.
@@ -27,31 +26,31 @@ pub(crate) struct Frontend {
 
 impl Frontend {
     /// Encodes and sends everything in the sessions' outbox.
-    pub(crate) fn flush(&mut self, core: &mut Core, sessions: &mut Sessions) {
+    pub(crate) fn flush(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
         while let Some((key, message)) = sessions.next_outgoing() {
             let frame = match message {
                 Outgoing::Response { op, request_id, outcome } => native::encode_response(op, request_id, outcome),
                 Outgoing::Push(push) => native::encode_push(push),
                 Outgoing::Close { .. } if key.is_forwarded() => {
-                    self.tunnels.close(core, key);
+                    self.tunnels.close(outbox, key);
                     continue;
                 }
                 Outgoing::Close { flush_ms } => {
-                    self.connections.close(core, key.connection(), flush_ms);
+                    self.connections.close(outbox, key.connection(), flush_ms);
                     continue;
                 }
             };
             let Some(session) = sessions.get_mut(key) else { continue };
             if key.is_forwarded() {
-                self.tunnels.send(core, key, session, frame);
+                self.tunnels.send(outbox, key, session, frame);
             } else {
-                self.connections.send(core, key.connection(), session, frame);
+                self.connections.send(env, outbox, key.connection(), session, frame);
             }
         }
     }
 
-    pub(crate) fn deadline(&self, core: &Core, sessions: &Sessions) -> Option<MonoTime> {
-        self.tunnels.has_work(core, sessions).then_some(core.now.mono).or(self.connections.deadline())
+    pub(crate) fn deadline(&self, env: &Env, sessions: &Sessions) -> Option<MonoTime> {
+        self.tunnels.has_work(env, sessions).then_some(env.now.mono).or(self.connections.deadline())
     }
 
     pub(crate) fn gauge(&self, metrics: &mut ShardMetrics) {
@@ -61,7 +60,7 @@ impl Frontend {
 }
 
 /// Decodes a session's next frame. A frame that violates the protocol closes the transport.
-pub(crate) fn accept(core: &mut Core, sessions: &mut Sessions, key: SessionKey, frame: Frame) -> Option<Incoming> {
+pub(crate) fn accept(outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey, frame: Frame) -> Option<Incoming> {
     let is_first = match sessions.get(key)?.phase {
         Phase::Handshake => true,
         Phase::Open => false,
@@ -79,6 +78,6 @@ pub(crate) fn accept(core: &mut Core, sessions: &mut Sessions, key: SessionKey, 
     } else {
         return Some(native::decode_request(frame));
     };
-    sessions.abort(core, key, &violation);
+    sessions.abort(outbox, key, &violation);
     None
 }

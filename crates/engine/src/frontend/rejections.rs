@@ -3,8 +3,8 @@
 
 use lockgate_wire::MonoTime;
 
-use crate::core::Core;
-use crate::limits::REJECTION_REPORTED_MS;
+use crate::config::limits::REJECTION_REPORTED_MS;
+use crate::runtime::Env;
 
 /// When a connection was last rejected, and why.
 #[derive(Default)]
@@ -23,8 +23,8 @@ impl Rejections {
         self.0.is_some()
     }
 
-    pub(super) fn impairment(&self, core: &Core) -> Option<String> {
+    pub(super) fn impairment(&self, env: &Env) -> Option<String> {
         let (_, why) = self.0.as_ref()?;
-        Some(format!("shard {}: client connections were rejected recently: {why}", core.shard))
+        Some(format!("shard {}: client connections were rejected recently: {why}", env.shard))
     }
 }

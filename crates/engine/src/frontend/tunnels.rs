@@ -12,12 +12,11 @@ use lockgate_wire::proto::{self, ForwardEnd};
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Frame, NodeId, Op, OutFrame};
 
 use super::egress::{Address, Egress};
-use super::native;
-use crate::api::{Origin, ReplyTo, SessionKey};
-use crate::core::Core;
-use crate::limits::{FORWARD_SEND_WINDOW_BYTES, FORWARD_UNWRITTEN_BYTES, TUNNELS_MAX};
-use crate::metrics::ShardMetrics;
-use crate::output::Level;
+use crate::api::metrics::ShardMetrics;
+use crate::api::output::Level;
+use crate::api::{Origin, ReplyTo, SessionKey, native};
+use crate::config::limits::{FORWARD_SEND_WINDOW_BYTES, FORWARD_UNWRITTEN_BYTES, TUNNELS_MAX};
+use crate::runtime::{Env, Outbox};
 use crate::session::{Listener, Session, Sessions, VIA_NODE};
 
 /// A full send window, the frame that may exceed it, and as much again for credit and reconcile frames. A gateway that
@@ -48,7 +47,8 @@ impl Tunnels {
     /// Handles an envelope from a gateway. Returns the session, and its frame if that can be accepted right away.
     pub(crate) fn receive(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         (sessions, view): (&mut Sessions, &ClusterView),
         (gateway, link): (NodeId, ConnectionId),
         (header, frame): (proto::Forward, Option<Frame>),
@@ -57,20 +57,20 @@ impl Tunnels {
         let Some(&key) = self.by_address.get(&address) else {
             // Any other frame crossed with the end of its session.
             let frame = frame.filter(|frame| frame.op() == Some(Op::ForwardedSession))?;
-            self.create(core, (sessions, view), gateway, address, &frame);
+            self.create(env, outbox, (sessions, view), gateway, address, &frame);
             return None;
         };
         let tunnel = self.open.get_mut(&key)?;
         if header.end() != ForwardEnd::None {
             if header.end() == ForwardEnd::Closed && tunnel.release_on_close {
-                sessions.terminate(core, key);
+                sessions.terminate(env, outbox, key);
             }
             self.remove(key);
             self.egress.discard_session(address);
             return None;
         }
         let Some(frame) = frame else { return Some((key, None)) };
-        if tunnel.queue.is_empty() && sessions.admits(core, key) {
+        if tunnel.queue.is_empty() && sessions.admits(env, key) {
             return Some((key, Some(frame)));
         }
         tunnel.queued_bytes += frame.size();
@@ -78,14 +78,15 @@ impl Tunnels {
         self.backlog.insert(key);
         if tunnel.queued_bytes > QUEUE_BYTES_MAX {
             let message = format!("the gateway queued more than {QUEUE_BYTES_MAX} bytes for one session");
-            sessions.abort(core, key, &Error::new(ErrorKind::BadFrame, message));
+            sessions.abort(outbox, key, &Error::new(ErrorKind::BadFrame, message));
         }
         Some((key, None))
     }
 
     fn create(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         (sessions, view): (&mut Sessions, &ClusterView),
         gateway: NodeId,
         address: Address,
@@ -100,7 +101,7 @@ impl Tunnels {
             Ok(request) => request,
             Err(error) => {
                 let rejection = OutFrame::error(frame.op, frame.request_id, &error);
-                self.transmit(core, address, ForwardEnd::Closed, Some(rejection));
+                self.transmit(outbox, address, ForwardEnd::Closed, Some(rejection));
                 return;
             }
         };
@@ -112,10 +113,10 @@ impl Tunnels {
         self.by_address.insert(address, key);
         let client = format!("{}{VIA_NODE}{gateway}", shown(&request.remote_address));
         let principal = request.principal.as_ref().map_or("anonymous".into(), |principal| shown(&principal.name));
-        core.log(Level::Debug, format!("forwarded session of {client} opened for {principal}"));
-        sessions.attach(key, Session::new(core, client.into(), Listener::default()));
-        let origin = Origin::new(core.shard, ReplyTo::Session(key), frame.request_id, frame.op);
-        sessions.open_forwarded(core, view, origin, &request);
+        outbox.log(Level::Debug, format!("forwarded session of {client} opened for {principal}"));
+        sessions.attach(key, Session::new(env, client.into(), Listener::default()));
+        let origin = Origin::new(env.shard, ReplyTo::Session(key), frame.request_id, frame.op);
+        sessions.open_forwarded(env, outbox, view, origin, &request);
     }
 
     /// The tunnels with queued frames.
@@ -124,8 +125,8 @@ impl Tunnels {
     }
 
     /// A tunnel's next queued frame, if its session admits it.
-    pub(crate) fn next_frame(&mut self, core: &Core, sessions: &Sessions, key: SessionKey) -> Option<Frame> {
-        let tunnel = self.open.get_mut(&key).filter(|_| sessions.admits(core, key))?;
+    pub(crate) fn next_frame(&mut self, env: &Env, sessions: &Sessions, key: SessionKey) -> Option<Frame> {
+        let tunnel = self.open.get_mut(&key).filter(|_| sessions.admits(env, key))?;
         let frame = tunnel.queue.pop_front()?;
         tunnel.queued_bytes -= frame.size();
         if tunnel.queue.is_empty() {
@@ -135,8 +136,8 @@ impl Tunnels {
         Some(frame)
     }
 
-    pub(super) fn has_work(&self, core: &Core, sessions: &Sessions) -> bool {
-        self.egress.has_work() || self.backlog.iter().any(|key| sessions.admits(core, *key))
+    pub(super) fn has_work(&self, env: &Env, sessions: &Sessions) -> bool {
+        self.egress.has_work() || self.backlog.iter().any(|key| sessions.admits(env, *key))
     }
 
     /// A connection between nodes has written bytes.
@@ -145,31 +146,31 @@ impl Tunnels {
     }
 
     /// Sends queued frames as far as their links have capacity.
-    pub(crate) fn fill_links(&mut self, core: &mut Core) {
-        self.egress.fill(core, FORWARD_UNWRITTEN_BYTES);
+    pub(crate) fn fill_links(&mut self, outbox: &mut Outbox) {
+        self.egress.fill(outbox, FORWARD_UNWRITTEN_BYTES);
     }
 
     /// Sends all queued frames, before the links are closed.
-    pub(crate) fn flush_links(&mut self, core: &mut Core) {
-        self.egress.fill(core, usize::MAX);
+    pub(crate) fn flush_links(&mut self, outbox: &mut Outbox) {
+        self.egress.fill(outbox, usize::MAX);
     }
 
-    fn transmit(&mut self, core: &mut Core, address: Address, end: ForwardEnd, frame: Option<OutFrame>) -> bool {
+    fn transmit(&mut self, outbox: &mut Outbox, address: Address, end: ForwardEnd, frame: Option<OutFrame>) -> bool {
         let header = proto::Forward { session: address.1, credit_bytes: 0, end: end as i32 };
-        self.egress.send(core, address, native::envelope(&header, frame))
+        self.egress.send(outbox, address, native::envelope(&header, frame))
     }
 
-    pub(super) fn send(&mut self, core: &mut Core, key: SessionKey, session: &mut Session, frame: OutFrame) {
+    pub(super) fn send(&mut self, outbox: &mut Outbox, key: SessionKey, session: &mut Session, frame: OutFrame) {
         if let Some(tunnel) = self.open.get(&key) {
             session.credit.unsent_bytes += frame.size();
-            session.credit.is_congested = self.transmit(core, tunnel.address, ForwardEnd::None, Some(frame));
+            session.credit.is_congested = self.transmit(outbox, tunnel.address, ForwardEnd::None, Some(frame));
         }
     }
 
     /// Ends a tunnel from this side.
-    pub(super) fn close(&mut self, core: &mut Core, key: SessionKey) {
+    pub(super) fn close(&mut self, outbox: &mut Outbox, key: SessionKey) {
         if let Some(tunnel) = self.open.get(&key) {
-            self.transmit(core, tunnel.address, ForwardEnd::Closed, None);
+            self.transmit(outbox, tunnel.address, ForwardEnd::Closed, None);
             self.remove(key);
         }
     }

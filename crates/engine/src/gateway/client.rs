@@ -11,12 +11,11 @@ use super::pool::{Pool, share};
 use super::relay::Relay;
 use super::upstream::{OPEN, RECONCILE, Sent, State, Upstream};
 use super::{Context, Released};
-use crate::api::{Origin, Outcome, Request, Response, SessionKey};
-use crate::core::Core;
-use crate::frontend::native;
-use crate::limits::FIRST_FORWARDED_SUBSCRIPTION;
-use crate::metrics::ForwardLimit;
+use crate::api::metrics::ForwardLimit;
+use crate::api::{Origin, Outcome, Request, Response, SessionKey, native};
+use crate::config::limits::FIRST_FORWARDED_SUBSCRIPTION;
 use crate::routing::Route;
+use crate::runtime::{Env, Outbox};
 use crate::session::Session;
 
 #[derive(Default)]
@@ -60,9 +59,9 @@ impl Client {
             || self.lanes.get(&partition).is_some_and(is_waiting)
     }
 
-    pub(super) fn submit(&mut self, core: &Core, origin: Origin, partition: PartitionId, request: Request) {
+    pub(super) fn submit(&mut self, env: &Env, origin: Origin, partition: PartitionId, request: Request) {
         self.last_sequence += 1;
-        let (sequence, since) = (self.last_sequence, core.now.mono);
+        let (sequence, since) = (self.last_sequence, env.now.mono);
         let pending = Pending { sequence, origin, partition, request, since, moved_from: None };
         self.lanes.entry(partition).or_default().waiting.push_back(pending);
     }
@@ -87,7 +86,7 @@ impl Client {
             && let Some(pending) = lane.waiting.remove(at)
         {
             let message = format!("subscription {subscription} ended before it started");
-            complete(cx.core, pending.origin, Err(Error::new(ErrorKind::SubscriptionNotFound, message)));
+            complete(cx.env, cx.outbox, pending.origin, Err(Error::new(ErrorKind::SubscriptionNotFound, message)));
         }
     }
 
@@ -122,12 +121,12 @@ impl Client {
                 };
                 match step {
                     Step::Send(at) => {
-                        cx.core.metrics.forward.second_attempts += u64::from(pending.moved_from.is_some());
+                        cx.outbox.metrics.forward.second_attempts += u64::from(pending.moved_from.is_some());
                         (lane.owner, lane.in_flight, progress.has_sent) =
                             (upstreams[at].owner, lane.in_flight + 1, true);
                         upstreams[at].send(cx, pool, pending);
                     }
-                    Step::Reject(error) => complete(cx.core, pending.origin, Err(error)),
+                    Step::Reject(error) => complete(cx.env, cx.outbox, pending.origin, Err(error)),
                     _ => released.push((pending.origin, pending.request)),
                 }
             }
@@ -150,7 +149,7 @@ impl Client {
         if let Some(frame) = frame
             && let Err(error) = self.frame(cx, pool, at, frame)
         {
-            pool.warn(cx.core, owner, &error.message);
+            pool.warn(cx.env, cx.outbox, owner, &error.message);
             return self.abandon(cx, pool, at, "sent an invalid frame");
         }
         if let Some(at) = self.position(owner).filter(|_| header.end() != ForwardEnd::None) {
@@ -161,10 +160,10 @@ impl Client {
     fn frame(&mut self, cx: &mut Context<'_>, pool: &mut Pool, at: usize, frame: Frame) -> Result<(), Error> {
         let (upstream, request_id) = (&mut self.upstreams[at], frame.request_id);
         upstream.unreturned_bytes += frame.size();
-        upstream.last_used = cx.core.now.mono;
-        cx.core.metrics.forward.bytes_received += frame.size() as u64;
+        upstream.last_used = cx.env.now.mono;
+        cx.outbox.metrics.forward.bytes_received += frame.size() as u64;
         if frame.kind == FrameKind::Push {
-            native::decode_push(frame)?.into_iter().for_each(|push| upstream.push(cx.core, push));
+            native::decode_push(frame)?.into_iter().for_each(|push| upstream.push(cx.outbox, push));
             return Ok(());
         }
         match (request_id, native::decode_response(frame)?) {
@@ -178,14 +177,21 @@ impl Client {
             (_, outcome) => {
                 // A cancelled read is no longer in flight.
                 if let Some(sent) = upstream.take(pool, request_id) {
-                    self.responded(cx.core, at, sent, outcome);
+                    self.responded(cx.env, cx.outbox, at, sent, outcome);
                 }
             }
         }
         Ok(())
     }
 
-    fn responded(&mut self, core: &mut Core, at: usize, Sent { relay, mut pending, .. }: Sent, outcome: Outcome) {
+    fn responded(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        at: usize,
+        Sent { relay, mut pending, .. }: Sent,
+        outcome: Outcome,
+    ) {
         let relays = &mut self.upstreams[at].relays;
         let mut may_retry = true;
         match (relay, &outcome, &mut pending.request) {
@@ -199,10 +205,10 @@ impl Client {
         }
         let Some(lane) = self.lanes.get_mut(&pending.partition) else { return };
         if outcome.as_ref().is_err_and(has_moved) {
-            return lane.moved(core, pending, may_retry);
+            return lane.moved(env, outbox, pending, may_retry);
         }
-        lane.completed(core, pending.sequence);
-        complete(core, pending.origin, outcome);
+        lane.completed(env, outbox, pending.sequence);
+        complete(env, outbox, pending.origin, outcome);
     }
 
     /// The owner has rejected the session, so nothing was sent on it.
@@ -210,7 +216,7 @@ impl Client {
         let owner = self.upstreams[at].owner;
         let error = match (error.kind, error.advice()) {
             (ErrorKind::UnknownOp, _) => {
-                pool.warn(cx.core, owner, "the node does not support forwarded sessions; upgrade it");
+                pool.warn(cx.env, cx.outbox, owner, "the node does not support forwarded sessions; upgrade it");
                 unavailable(owner, "does not support forwarding")
             }
             (_, Advice::Terminal | Advice::Retry) if !has_moved(&error) => error,
@@ -236,9 +242,9 @@ impl Client {
                 upstream.unsubscribe(cx, id);
             }
             if let Some(lane) = self.lanes.get_mut(&pending.partition) {
-                lane.completed(cx.core, pending.sequence);
+                lane.completed(cx.env, cx.outbox, pending.sequence);
             }
-            complete(cx.core, pending.origin, Err(error));
+            complete(cx.env, cx.outbox, pending.origin, Err(error));
         }
     }
 
@@ -248,35 +254,39 @@ impl Client {
         self.fail_in_flight(cx, pool, at, |pending| Some(lost(pending, owner, why)));
         let mut upstream = self.upstreams.swap_remove(at);
         upstream.close_relays(cx, |_| true, why);
-        cx.core.metrics.forward.sessions_lost += u64::from(upstream.state == State::Open);
+        cx.outbox.metrics.forward.sessions_lost += u64::from(upstream.state == State::Open);
         upstream.end(cx, pool, ForwardEnd::Closed);
     }
 
     /// Unsent requests and relays stay, for the resumed session.
     pub(super) fn link_lost(&mut self, cx: &mut Context<'_>, pool: &mut Pool, owner: NodeId) {
         let Some(at) = self.position(owner) else { return };
-        self.upstreams[at].disconnected(cx.core.now.mono);
+        self.upstreams[at].disconnected(cx.env.now.mono);
         self.fail_in_flight(cx, pool, at, |pending| Some(lost(pending, owner, "lost its connection to this broker")));
-        if cx.core.node.limits.reconnect_grace_ms == 0 {
+        if cx.env.node.limits.reconnect_grace_ms == 0 {
             self.upstreams[at].give_up_resume(cx);
         }
     }
 
     pub(super) fn cancel_reads(&mut self, cx: &mut Context<'_>, pool: &mut Pool, error: &Error) {
         for at in 0..self.upstreams.len() {
-            self.fail_in_flight(cx, pool, at, |pending| pending.request.is_read_only().then(|| error.clone()));
+            self.fail_in_flight(cx, pool, at, |pending| {
+                pending.request.properties().is_retriable.then(|| error.clone())
+            });
         }
     }
 
-    pub(super) fn reject_waiting(&mut self, core: &mut Core, error: &Error) {
+    pub(super) fn reject_waiting(&mut self, env: &Env, outbox: &mut Outbox, error: &Error) {
         let waiting = self.lanes.values_mut().flat_map(|lane| lane.waiting.drain(..));
-        waiting.for_each(|pending| complete(core, pending.origin, Err(error.clone())));
+        waiting.for_each(|pending| complete(env, outbox, pending.origin, Err(error.clone())));
     }
 
     fn reject_waiting_for(&mut self, cx: &mut Context<'_>, owner: NodeId, error: &Error) {
         for (partition, lane) in &mut self.lanes {
             if leader(cx, *partition) == Some(owner) {
-                lane.waiting.drain(..).for_each(|pending| complete(cx.core, pending.origin, Err(error.clone())));
+                lane.waiting
+                    .drain(..)
+                    .for_each(|pending| complete(cx.env, cx.outbox, pending.origin, Err(error.clone())));
             }
         }
     }
@@ -298,9 +308,10 @@ impl Client {
     /// Enforces the timeouts, and closes idle upstream sessions.
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, pool: &mut Pool) {
         let (now, limits, grace_ms) =
-            (cx.core.now.mono, cx.core.node.limits.routing, cx.core.node.limits.reconnect_grace_ms);
+            (cx.env.now.mono, cx.env.node.limits.routing, cx.env.node.limits.reconnect_grace_ms);
         let is_late = |pending: &Pending| {
-            now.ms_since(pending.since) >= limits.forward_timeout_ms + u64::from(pending.request.long_poll_ms())
+            now.ms_since(pending.since)
+                >= limits.forward_timeout_ms + u64::from(pending.request.properties().long_poll_ms)
         };
         for at in (0..self.upstreams.len()).rev() {
             let upstream = &mut self.upstreams[at];
@@ -308,7 +319,7 @@ impl Client {
             if upstream.in_flight.iter().any(|sent| is_late(&sent.pending)) {
                 let why =
                     format!("did not respond within {} ms (routing.forward_timeout_ms)", limits.forward_timeout_ms);
-                pool.warn(cx.core, owner, &why);
+                pool.warn(cx.env, cx.outbox, owner, &why);
                 self.abandon(cx, pool, at, &why);
             } else if upstream.state != State::Open {
                 if waited_ms >= grace_ms && upstream.state == State::Connecting {
@@ -316,7 +327,7 @@ impl Client {
                 }
                 if waited_ms >= limits.upstream_connect_timeout_ms {
                     let may_resume = waited_ms < grace_ms && !upstream.relays.is_empty();
-                    pool.connect_timed_out(cx.core, owner);
+                    pool.connect_timed_out(cx.env, cx.outbox, owner);
                     self.reject_waiting_for(cx, owner, &unavailable(owner, "is unreachable from this broker"));
                     if !may_resume {
                         self.abandon(cx, pool, at, "is unreachable from this broker");
@@ -332,7 +343,7 @@ impl Client {
         for lane in self.lanes.values_mut() {
             while let Some(pending) = lane.waiting.pop_front_if(|pending| is_late(pending)) {
                 let message = "the request was not forwarded within routing.forward_timeout_ms; retry";
-                complete(cx.core, pending.origin, Err(Error::new(ErrorKind::Overloaded, message)));
+                complete(cx.env, cx.outbox, pending.origin, Err(Error::new(ErrorKind::Overloaded, message)));
             }
         }
     }
@@ -343,13 +354,13 @@ impl Client {
             while let Some(sent) =
                 upstream.in_flight.front().map(|sent| sent.request_id).and_then(|id| upstream.take(pool, id))
             {
-                cx.core.done(sent.pending.origin);
+                cx.outbox.done(sent.pending.origin);
             }
             upstream.end(cx, pool, if is_final { ForwardEnd::Closed } else { ForwardEnd::Detached });
         }
         for Pending { origin, .. } in self.lanes.into_values().flat_map(|lane| lane.waiting) {
-            cx.core.metrics.publish_lost += u64::from(origin.publish && origin.request_id == 0);
-            cx.core.done(origin);
+            cx.outbox.metrics.publish_lost += u64::from(origin.publish && origin.request_id == 0);
+            cx.outbox.done(origin);
         }
     }
 }
@@ -391,7 +402,7 @@ fn next_step(
         return match pool.reserve(cx, key, owner) {
             Ok(id) => {
                 upstreams.reserve_exact(1);
-                upstreams.push(Upstream::new(cx.core, id, owner, (key, session)));
+                upstreams.push(Upstream::new(cx.env, id, owner, (key, session)));
                 Step::Wait
             }
             Err(error) => Step::Reject(error),
@@ -401,11 +412,15 @@ fn next_step(
         return Step::Wait;
     }
     // Only publishes are large. Other requests are not held back, so that readers keep going.
-    let max = cx.core.node.limits.routing.max_inflight_forward_bytes;
+    let max = cx.env.node.limits.routing.max_inflight_forward_bytes;
     let after = pool.in_flight_bytes + u64::from(first.origin.charge);
-    if first.origin.publish && pool.in_flight_bytes > 0 && after > share(cx.core, max) {
-        let is_late = cx.core.now.mono.ms_since(first.since) >= u64::from(session.heartbeat_ms);
-        return if is_late { Step::Reject(at_limit(cx.core, ForwardLimit::InFlightBytes, max)) } else { Step::Starve };
+    if first.origin.publish && pool.in_flight_bytes > 0 && after > share(cx.env, max) {
+        let is_late = cx.env.now.mono.ms_since(first.since) >= u64::from(session.heartbeat_ms);
+        return if is_late {
+            Step::Reject(at_limit(cx.outbox, ForwardLimit::InFlightBytes, max))
+        } else {
+            Step::Starve
+        };
     }
     if cx.peers.forward_link_has_capacity(owner) { Step::Send(at) } else { Step::Starve }
 }

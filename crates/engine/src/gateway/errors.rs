@@ -4,9 +4,9 @@ use lockgate_wire::proto::{Advice, CloseReason};
 use lockgate_wire::{Error, ErrorKind, NodeId, SubscriptionId};
 
 use super::lane::Pending;
+use crate::api::metrics::{ForwardLimit, ForwardOutcome};
 use crate::api::{Closed, Origin, Outcome};
-use crate::core::Core;
-use crate::metrics::{ForwardLimit, ForwardOutcome};
+use crate::runtime::{Env, Outbox};
 
 /// 503: the request was not applied. This kind makes clients retry soon and refresh their topology.
 pub(super) fn unavailable(owner: NodeId, why: &str) -> Error {
@@ -15,8 +15,8 @@ pub(super) fn unavailable(owner: NodeId, why: &str) -> Error {
 }
 
 /// 503 at one of the `routing.*` limits.
-pub(super) fn at_limit(core: &mut Core, limit: ForwardLimit, value: u64) -> Error {
-    core.metrics.forward.rejections[limit as usize] += 1;
+pub(super) fn at_limit(outbox: &mut Outbox, limit: ForwardLimit, value: u64) -> Error {
+    outbox.metrics.forward.rejections[limit as usize] += 1;
     let message = format!(
         "the request was not forwarded: this broker has reached routing.{} = {value}; retry, raise the limit, or add a \
          public broker",
@@ -27,7 +27,7 @@ pub(super) fn at_limit(core: &mut Core, limit: ForwardLimit, value: u64) -> Erro
 
 /// The error for a request that was sent and has no response: 504, or 503 if it cannot have had an effect.
 pub(super) fn lost(pending: &Pending, owner: NodeId, why: &str) -> Error {
-    if pending.request.is_read_only() {
+    if pending.request.properties().is_retriable {
         return unavailable(owner, why);
     }
     let message = format!("the request was forwarded and may have been applied: node {owner} {why}");
@@ -45,7 +45,7 @@ pub(super) fn owner_moved(subscription: SubscriptionId, owner: NodeId, why: &str
 }
 
 /// Completes a forwarded request. The owner counts it as a publish or a refusal; the gateway only as forwarded.
-pub(super) fn complete(core: &mut Core, origin: Origin, outcome: Outcome) {
+pub(super) fn complete(env: &Env, outbox: &mut Outbox, origin: Origin, outcome: Outcome) {
     let class = match outcome.as_ref().map_err(Error::advice) {
         Ok(_) => ForwardOutcome::Ok,
         Err(Advice::Terminal) => ForwardOutcome::Rejected,
@@ -53,10 +53,10 @@ pub(super) fn complete(core: &mut Core, origin: Origin, outcome: Outcome) {
         Err(Advice::Retry) => ForwardOutcome::Unavailable,
         Err(Advice::Unknown) => ForwardOutcome::Unknown,
     };
-    core.metrics.forward.count(origin.op, class);
+    outbox.metrics.forward.count(origin.op, class);
     if let (Ok(_), Some((_, since))) = (&outcome, origin.timed) {
-        core.metrics.forward.confirm_latency.record_us(core.now.mono.us_since(since));
+        outbox.metrics.forward.confirm_latency.record_us(env.now.mono.us_since(since));
     }
-    core.metrics.publish_lost += u64::from(outcome.is_err() && origin.publish && origin.request_id == 0);
-    core.reply(Origin { timed: None, ..origin }, outcome);
+    outbox.metrics.publish_lost += u64::from(outcome.is_err() && origin.publish && origin.request_id == 0);
+    outbox.reply(Origin { timed: None, ..origin }, outcome);
 }

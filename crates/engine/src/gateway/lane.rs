@@ -10,7 +10,7 @@ use lockgate_wire::{MonoTime, NodeId, PartitionId, SubscriptionId};
 
 use super::errors::{complete, unavailable};
 use crate::api::{Origin, Request};
-use crate::core::Core;
+use crate::runtime::{Env, Outbox};
 
 /// A request that the gateway has accepted.
 pub(super) struct Pending {
@@ -48,21 +48,21 @@ impl Lane {
     }
 
     /// A request in flight has a final outcome. Earlier ones can no longer be retried in order.
-    pub(super) fn completed(&mut self, core: &mut Core, sequence: u64) {
+    pub(super) fn completed(&mut self, env: &Env, outbox: &mut Outbox, sequence: u64) {
         self.in_flight -= 1;
         self.applied = self.applied.max(sequence);
         while let Some(overtaken) = self.waiting.pop_front_if(|pending| pending.sequence < sequence) {
-            complete(core, overtaken.origin, Err(unavailable(self.owner, "was not serving it")));
+            complete(env, outbox, overtaken.origin, Err(unavailable(self.owner, "was not serving it")));
         }
     }
 
     /// The owner has rejected a request in flight because it does not serve the partition.
-    pub(super) fn moved(&mut self, core: &mut Core, mut pending: Pending, may_retry: bool) {
+    pub(super) fn moved(&mut self, env: &Env, outbox: &mut Outbox, mut pending: Pending, may_retry: bool) {
         self.in_flight -= 1;
         if !may_retry || pending.moved_from.is_some() || pending.sequence < self.applied {
-            return complete(core, pending.origin, Err(unavailable(self.owner, "no longer serves it")));
+            return complete(env, outbox, pending.origin, Err(unavailable(self.owner, "no longer serves it")));
         }
-        (pending.moved_from, pending.since) = (Some(self.owner), core.now.mono);
+        (pending.moved_from, pending.since) = (Some(self.owner), env.now.mono);
         let at = self.waiting.partition_point(|waiting| waiting.sequence < pending.sequence);
         self.waiting.insert(at, pending);
     }

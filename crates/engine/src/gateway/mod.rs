@@ -19,12 +19,12 @@ use lockgate_wire::{Error, Frame, MonoTime, NodeId, PartitionId, SubscriptionId,
 
 use self::client::Client;
 use self::pool::Pool;
+use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, Request, SessionKey};
 use crate::cluster::Peers;
-use crate::core::Core;
-use crate::limits::SWEEP_EVERY_MS;
-use crate::metrics::ShardMetrics;
+use crate::config::limits::SWEEP_EVERY_MS;
 use crate::routing::Router;
+use crate::runtime::{Env, Outbox};
 use crate::session::Sessions;
 
 /// See the module.
@@ -42,7 +42,8 @@ pub(crate) struct Gateway {
 
 /// What the gateway borrows from its shard.
 pub(crate) struct Context<'a> {
-    pub(crate) core: &'a mut Core,
+    pub(crate) env: &'a Env,
+    pub(crate) outbox: &'a mut Outbox,
     pub(crate) view: &'a ClusterView,
     pub(crate) router: &'a Router,
     pub(crate) sessions: &'a Sessions,
@@ -65,8 +66,8 @@ impl Gateway {
     }
 
     /// Queues an admitted request. It is sent in this round if possible.
-    pub(crate) fn submit(&mut self, core: &Core, origin: Origin, partition: PartitionId, request: Request) {
-        self.clients.entry(origin.key()).or_default().submit(core, origin, partition, request);
+    pub(crate) fn submit(&mut self, env: &Env, origin: Origin, partition: PartitionId, request: Request) {
+        self.clients.entry(origin.key()).or_default().submit(env, origin, partition, request);
         self.runnable.insert(origin.key());
     }
 
@@ -102,7 +103,7 @@ impl Gateway {
     /// Rejects a client's unsent requests and its reads in flight. None of them has had an effect.
     pub(crate) fn cancel(&mut self, cx: &mut Context<'_>, key: SessionKey, error: &Error) {
         if let Some(client) = self.clients.get_mut(&key) {
-            client.reject_waiting(cx.core, error);
+            client.reject_waiting(cx.env, cx.outbox, error);
             client.cancel_reads(cx, &mut self.pool, error);
         }
     }
@@ -155,7 +156,7 @@ impl Gateway {
         if self.clients.is_empty() && self.pool.is_empty() {
             return released;
         }
-        let now = cx.core.now.mono;
+        let now = cx.env.now.mono;
         let (is_sweep, recheck) = (self.next_sweep <= now, std::mem::take(&mut self.have_routes_changed));
         if is_sweep || recheck {
             self.runnable.extend(self.clients.keys());

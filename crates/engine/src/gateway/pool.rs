@@ -8,10 +8,10 @@ use rustc_hash::FxHashMap;
 use super::Context;
 use super::errors::{at_limit, unavailable};
 use crate::api::SessionKey;
-use crate::core::Core;
-use crate::limits::{BOUND_TOLD_EVERY_MS, FORWARD_FAIL_FAST_MS};
-use crate::metrics::{ForwardLimit, ShardMetrics};
-use crate::output::Level;
+use crate::api::metrics::{ForwardLimit, ShardMetrics};
+use crate::api::output::Level;
+use crate::config::limits::{BOUND_TOLD_EVERY_MS, FORWARD_FAIL_FAST_MS};
+use crate::runtime::{Env, Outbox};
 
 #[derive(Default)]
 pub(super) struct Pool {
@@ -35,8 +35,8 @@ struct Owner {
 }
 
 /// A shard's share of a broker-wide limit. Shards share no memory, and clients are spread evenly over them.
-pub(super) fn share(core: &Core, limit: u64) -> u64 {
-    limit.div_ceil(core.node.shards.into())
+pub(super) fn share(env: &Env, limit: u64) -> u64 {
+    limit.div_ceil(env.node.shards.into())
 }
 
 impl Pool {
@@ -50,7 +50,7 @@ impl Pool {
 
     /// An error if waiting for a link to this owner is pointless.
     pub(super) fn check_reachable(&self, cx: &Context<'_>, owner: NodeId) -> Result<(), Error> {
-        let fails_fast = self.owners.get(&owner).is_some_and(|known| cx.core.now.mono < known.fail_fast_until);
+        let fails_fast = self.owners.get(&owner).is_some_and(|known| cx.env.now.mono < known.fail_fast_until);
         if !cx.peers.is_forward_link_up(owner) && (fails_fast || cx.peers.shards_of(owner).is_none()) {
             return Err(unavailable(owner, "is unreachable from this broker"));
         }
@@ -59,17 +59,17 @@ impl Pool {
 
     /// Reserves an upstream session within the limits, and returns its id.
     pub(super) fn reserve(&mut self, cx: &mut Context<'_>, key: SessionKey, owner: NodeId) -> Result<u64, Error> {
-        let limits = cx.core.node.limits.routing;
+        let limits = cx.env.node.limits.routing;
         let of_owner = self.owners.get(&owner).map_or(0, |known| known.sessions);
         for (limit, used, max) in [
             (ForwardLimit::Sessions, self.sessions.len() as u64, limits.max_upstream_sessions),
             (ForwardLimit::SessionsPerOwner, of_owner.into(), limits.max_upstream_sessions_per_owner),
         ] {
-            if used >= share(cx.core, max.into()) {
-                return Err(at_limit(cx.core, limit, max.into()));
+            if used >= share(cx.env, max.into()) {
+                return Err(at_limit(cx.outbox, limit, max.into()));
             }
         }
-        cx.peers.open_forward_link(cx.core, owner);
+        cx.peers.open_forward_link(cx.env, cx.outbox, owner);
         self.owners.entry(owner).or_default().sessions += 1;
         self.last_id += 1;
         self.sessions.insert(self.last_id, (key, owner));
@@ -83,27 +83,32 @@ impl Pool {
         }
     }
 
-    pub(super) fn connect_timed_out(&mut self, core: &mut Core, node: NodeId) {
+    pub(super) fn connect_timed_out(&mut self, env: &Env, outbox: &mut Outbox, node: NodeId) {
         let Some(owner) = self.owners.get_mut(&node) else { return };
-        owner.fail_fast_until = core.now.mono.plus_ms(FORWARD_FAIL_FAST_MS);
-        let ms = core.node.limits.routing.upstream_connect_timeout_ms;
-        self.warn(core, node, &format!("no upstream session within {ms} ms (routing.upstream_connect_timeout_ms)"));
+        owner.fail_fast_until = env.now.mono.plus_ms(FORWARD_FAIL_FAST_MS);
+        let ms = env.node.limits.routing.upstream_connect_timeout_ms;
+        self.warn(
+            env,
+            outbox,
+            node,
+            &format!("no upstream session within {ms} ms (routing.upstream_connect_timeout_ms)"),
+        );
     }
 
     /// Logs a problem with an owner, at a bounded rate.
-    pub(super) fn warn(&mut self, core: &mut Core, node: NodeId, problem: &str) {
-        if let Some(owner) = self.owners.get_mut(&node).filter(|owner| owner.next_warning <= core.now.mono) {
-            owner.next_warning = core.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
-            core.log(Level::Warn, format!("forwarding to node {node}: {problem}"));
+    pub(super) fn warn(&mut self, env: &Env, outbox: &mut Outbox, node: NodeId, problem: &str) {
+        if let Some(owner) = self.owners.get_mut(&node).filter(|owner| owner.next_warning <= env.now.mono) {
+            owner.next_warning = env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+            outbox.log(Level::Warn, format!("forwarding to node {node}: {problem}"));
         }
     }
 
     pub(super) fn close_idle_links(&mut self, cx: &mut Context<'_>) {
-        let (now, idle_ms) = (cx.core.now.mono, cx.core.node.limits.routing.upstream_idle_close_ms);
+        let (now, idle_ms) = (cx.env.now.mono, cx.env.node.limits.routing.upstream_idle_close_ms);
         let is_idle = |_: &NodeId, owner: &mut Owner| {
             owner.sessions == 0 && now.ms_since(owner.last_used) >= idle_ms && now >= owner.fail_fast_until
         };
-        self.owners.extract_if(.., is_idle).for_each(|(node, _)| cx.peers.close_forward_link(cx.core, node));
+        self.owners.extract_if(.., is_idle).for_each(|(node, _)| cx.peers.close_forward_link(cx.outbox, node));
     }
 
     pub(super) fn gauge(&self, metrics: &mut ShardMetrics) {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_wire::{PartitionId, SubscriptionId, proto};
 
 use crate::api::Delivery;
-use crate::limits::FIRST_FORWARDED_SUBSCRIPTION;
+use crate::config::limits::FIRST_FORWARDED_SUBSCRIPTION;
 
 /// The relays of one upstream session, by the id under which the owner knows them.
 #[derive(Default)]

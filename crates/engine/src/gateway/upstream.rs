@@ -12,11 +12,10 @@ use super::errors::{has_moved, owner_moved};
 use super::lane::Pending;
 use super::pool::Pool;
 use super::relay::{Relay, Relays};
-use crate::api::{Closed, Outcome, Push, Reply, Request, Response, SessionKey, SessionRef};
-use crate::core::Core;
-use crate::frontend::native;
-use crate::limits::{DELIVER_BELOW_BYTES, FORWARD_CREDIT_BATCH_BYTES, FORWARD_SEND_WINDOW_BYTES};
-use crate::output::Level;
+use crate::api::output::Level;
+use crate::api::{Closed, Outcome, Push, Reply, Request, Response, SessionKey, SessionRef, native};
+use crate::config::limits::{DELIVER_BELOW_BYTES, FORWARD_CREDIT_BATCH_BYTES, FORWARD_SEND_WINDOW_BYTES};
+use crate::runtime::{Env, Outbox};
 use crate::session::Session;
 
 /// Request ids of the session's own requests. A Credit has its subscription's id, which is above all others.
@@ -63,15 +62,15 @@ pub(super) struct Sent {
 }
 
 impl Upstream {
-    pub(super) fn new(core: &Core, id: u64, owner: NodeId, (key, session): (SessionKey, &Session)) -> Self {
+    pub(super) fn new(env: &Env, id: u64, owner: NodeId, (key, session): (SessionKey, &Session)) -> Self {
         Self {
             id,
             owner,
-            client: SessionRef { shard: core.shard, key },
+            client: SessionRef { shard: env.shard, key },
             principal: session.identity.principal().cloned(),
             state: State::Connecting,
-            since: core.now.mono,
-            last_used: core.now.mono,
+            since: env.now.mono,
+            last_used: env.now.mono,
             identity: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
@@ -105,7 +104,7 @@ impl Upstream {
             token: principal.token().cloned(),
         });
         let open = proto::ForwardedSession {
-            origin_node: cx.core.node.node.0,
+            origin_node: cx.env.node.node.0,
             hop: 1,
             principal,
             access_version: cx.view.access.version,
@@ -124,11 +123,11 @@ impl Upstream {
         let is_resumed = response.outcome() == HelloOutcome::Resumed;
         (self.state, self.identity) = (State::Open, response.identity);
         let (counter, what) = match is_resumed {
-            true => (&mut cx.core.metrics.forward.sessions_resumed, "resumed"),
-            false => (&mut cx.core.metrics.forward.sessions_opened, "opened"),
+            true => (&mut cx.outbox.metrics.forward.sessions_resumed, "resumed"),
+            false => (&mut cx.outbox.metrics.forward.sessions_opened, "opened"),
         };
         *counter += 1;
-        cx.core.log(Level::Debug, format!("upstream session of {} on node {} {what}", self.client.key, self.owner));
+        cx.outbox.log(Level::Debug, format!("upstream session of {} on node {} {what}", self.client.key, self.owner));
         if is_resumed {
             let reconcile = self.relays.reconcile();
             self.transmit(cx, OutFrame::request(RECONCILE, &reconcile));
@@ -148,7 +147,7 @@ impl Upstream {
                 Some(error) => Closed::by(subscription, &error),
                 None => owner_moved(subscription, self.owner, "no longer has it"),
             };
-            self.relay_closed(cx.core, closed);
+            self.relay_closed(cx.outbox, closed);
         }
     }
 
@@ -163,7 +162,7 @@ impl Upstream {
     /// The reconnect grace is over, so the owner has dropped the session.
     pub(super) fn give_up_resume(&mut self, cx: &mut Context<'_>) {
         if self.identity.take().is_some() {
-            cx.core.metrics.forward.sessions_lost += 1;
+            cx.outbox.metrics.forward.sessions_lost += 1;
             self.close_relays(cx, |_| true, "is unreachable from this broker");
         }
     }
@@ -186,7 +185,7 @@ impl Upstream {
         let bytes = frame.size();
         self.in_flight_bytes += bytes;
         pool.in_flight_bytes += bytes as u64;
-        (pending.since, self.last_used) = (cx.core.now.mono, cx.core.now.mono);
+        (pending.since, self.last_used) = (cx.env.now.mono, cx.env.now.mono);
         self.in_flight.push_back(Sent { request_id, bytes, relay, pending });
         self.transmit(cx, frame);
     }
@@ -201,15 +200,15 @@ impl Upstream {
     }
 
     /// Passes a delivery or a subscription's end on to the client.
-    pub(super) fn push(&mut self, core: &mut Core, push: Push) {
+    pub(super) fn push(&mut self, outbox: &mut Outbox, push: Push) {
         match push {
             Push::Deliver(delivery) => {
                 let delivery = self.relays.deliver(delivery);
-                core.replies.extend(delivery.map(|delivery| Reply::Deliver { session: self.client, delivery }));
+                outbox.replies.extend(delivery.map(|delivery| Reply::Deliver { session: self.client, delivery }));
             }
             Push::Closed(closed) => {
                 if let Some(Relay { subscription, .. }) = self.relays.remove(closed.subscription.0) {
-                    self.relay_closed(core, Closed { subscription, ..closed });
+                    self.relay_closed(outbox, Closed { subscription, ..closed });
                 }
             }
             Push::TopologyUpdate(_) | Push::PartitionsAdded(_) | Push::GoingAway(_) => {}
@@ -217,11 +216,11 @@ impl Upstream {
     }
 
     /// An owner's shutdown or redirect means nothing to the client, which only has to subscribe again.
-    fn relay_closed(&self, core: &mut Core, mut closed: Closed) {
+    fn relay_closed(&self, outbox: &mut Outbox, mut closed: Closed) {
         if has_moved(&closed.error) || closed.error.kind == ErrorKind::ConnectionLost {
             closed = owner_moved(closed.subscription, self.owner, "no longer serves it");
         }
-        core.replies.push_back(Reply::Closed { session: self.client, closed });
+        outbox.replies.push_back(Reply::Closed { session: self.client, closed });
     }
 
     /// Ends a relay here and on the owner, without telling the client.
@@ -239,7 +238,7 @@ impl Upstream {
         for id in self.relays.select(matches) {
             if let Some(relay) = self.unsubscribe(cx, id) {
                 let closed = owner_moved(relay.subscription, self.owner, why);
-                cx.core.replies.push_back(Reply::Closed { session: self.client, closed });
+                cx.outbox.replies.push_back(Reply::Closed { session: self.client, closed });
             }
         }
     }
@@ -265,17 +264,17 @@ impl Upstream {
         if self.state != State::Connecting {
             self.envelope(cx, proto::Forward { end: end as i32, ..Default::default() }, None);
         }
-        pool.release(cx.core.now.mono, self.id);
+        pool.release(cx.env.now.mono, self.id);
     }
 
     fn transmit(&self, cx: &mut Context<'_>, frame: OutFrame) {
-        cx.core.metrics.forward.bytes_sent += frame.size() as u64;
+        cx.outbox.metrics.forward.bytes_sent += frame.size() as u64;
         self.envelope(cx, proto::Forward::default(), Some(frame));
     }
 
     fn envelope(&self, cx: &mut Context<'_>, header: proto::Forward, frame: Option<OutFrame>) {
         cx.peers.send_forward(
-            cx.core,
+            cx.outbox,
             self.owner,
             native::envelope(&proto::Forward { session: self.id, ..header }, frame),
         );

@@ -4,7 +4,9 @@
 //! for readers at the end. Everything below the flushed end can be read from segments, so the two overlap and a reader
 //! that crosses from one to the other misses nothing.
 
-pub(crate) mod scan;
+mod damage;
+pub(crate) mod readers;
+mod scan;
 
 use std::collections::VecDeque;
 
@@ -13,7 +15,9 @@ use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::{LogPoint, Segments, StoredBatch, ToStage, WriteAhead};
 use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
 
-use crate::limits::{
+pub(crate) use self::damage::Damaged;
+pub(crate) use self::scan::{Found, Scan};
+use crate::config::limits::{
     FLUSH_AFTER_MS, FLUSH_APART_MS, FLUSH_BYTES, RETENTION_LATE_MS, RETENTION_LATE_PART, SEGMENTS_APART_MS,
 };
 
@@ -187,13 +191,13 @@ impl Log {
     /// When the next flush is due by time, if something waits for one. The first after a pause is early, and none follows another
     /// one sooner than it has to.
     pub(crate) fn flush_deadline(&self) -> Option<MonoTime> {
-        let since = self.unflushed_since.filter(|_| !self.is_under_way())?;
+        let since = self.unflushed_since.filter(|_| !self.is_in_flight())?;
         let early = since.plus_ms(FLUSH_AFTER_MS - self.early_ms);
         Some(self.flushed_at.map_or(early, |at| early.max(at.plus_ms(FLUSH_AFTER_MS))))
     }
 
     /// Whether anything is on its way to the segments.
-    pub(crate) fn is_under_way(&self) -> bool {
+    pub(crate) fn is_in_flight(&self) -> bool {
         self.flush.is_some() || self.ahead.is_some() || self.segments.is_stage_busy()
     }
 
@@ -227,7 +231,7 @@ impl Log {
             Flush::Late => false,
         };
         let due = is_enough || self.flush_deadline().is_some_and(|at| at <= now);
-        if self.is_under_way() || self.unflushed_bytes == 0 || !due {
+        if self.is_in_flight() || self.unflushed_bytes == 0 || !due {
             return Vec::new();
         }
         let appends = self.segments.append(behind(&self.tail, self.segments.end_offset()));

@@ -8,8 +8,8 @@ use lockgate_storage::segment::{Position, SegmentError, StoredBatch};
 use lockgate_wire::Offset;
 
 use super::Log;
-use crate::limits::READ_AHEAD_BYTES;
-use crate::output::FileToken;
+use crate::api::output::FileToken;
+use crate::config::limits::READ_AHEAD_BYTES;
 
 /// A place in a log that moves forward. At most one read of it is under way.
 #[derive(Debug)]

@@ -5,8 +5,9 @@ use lockgate_storage::disk::memory::MemoryDisk;
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::{LogIndex, PartitionId, Term, TopicId};
 
-use super::*;
 use crate::recovery::segment_config;
+
+use super::*;
 
 fn log() -> (Log, MemoryDisk) {
     log_of(0)

@@ -13,42 +13,44 @@ use lockgate_consensus::{Configuration, ConsensusError, Nodes};
 use lockgate_storage::journal::JournalKind;
 use lockgate_wire::{LogIndex, NodeId, ReplicaId};
 
+use super::controller::Controller;
 use super::database::Database;
 use super::follower::Follower;
-use super::follower::store::Recovered;
 use super::producer_ids::LocalProducerIds;
 use super::{Context, Metadata, clone};
-use crate::cluster::{Peers, Presumed};
-use crate::controller::{Controller, METADATA_GROUP, metadata_replica};
-use crate::core::Core;
-use crate::output::Level;
-use crate::recovery::{LostCatalog, RecoveredMetadata};
+use crate::api::output::Level;
+use crate::cluster::Peers;
+use crate::config::placement::{METADATA_GROUP, metadata_replica};
+use crate::recovery::{LostCatalog, Presumed, Recovered, RecoveredMetadata};
+use crate::runtime::{Env, Outbox, Raft};
 
 impl Metadata {
     pub(crate) fn open(
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
         mut peers: Option<&mut Peers>,
         (recovered, lost, followed): (Option<RecoveredMetadata>, Option<LostCatalog>, Option<Recovered>),
     ) -> Self {
         let is_member = followed.is_some();
         let followed = followed.unwrap_or_default();
-        let is_usable = followed.is_newest(core.node.node, recovered.as_ref(), lost.is_some());
+        let is_usable = followed.is_newest(env.node.node, recovered.as_ref(), lost.is_some());
         let follower = Follower::open(followed, is_usable);
         let (controller, result) = match (lost, recovered) {
-            (Some(lost), _) => (open_lost(core, &lost), Ok(())),
-            (None, Some(recovered)) => reopen(core, peers.as_deref_mut(), recovered),
-            (None, None) => create(core, is_member),
+            (Some(lost), _) => (open_lost(env, outbox, raft, &lost), Ok(())),
+            (None, Some(recovered)) => reopen(env, outbox, raft, peers.as_deref_mut(), recovered),
+            (None, None) => create(env, outbox, raft, is_member),
         };
         if let Err(error) = result {
-            core.log(Level::Error, format!("the catalog cannot be opened: {error}"));
+            outbox.log(Level::Error, format!("the catalog cannot be opened: {error}"));
         }
         if let Some(peers) = peers {
             if is_member {
                 peers.mark_as_member();
             }
             // The first view may need an election, and that needs links.
-            if let Some(view) = peers.presumed_view().map(|view| clone::isolate(&core.node, view)) {
-                peers.follow_view(core, &view);
+            if let Some(view) = peers.presumed_view().map(|view| clone::isolate(&env.node, view)) {
+                peers.follow_view(env, outbox, &view);
             }
         }
         Self {
@@ -58,28 +60,28 @@ impl Metadata {
             follower,
             is_outside_quorum: false,
             feed: Default::default(),
-            producer_ids: LocalProducerIds::new(core),
+            producer_ids: LocalProducerIds::new(env),
             planner: None,
             recovering: None,
-            database: Database::open(core),
+            database: Database::open(env),
         }
     }
 
     /// Starts the catalog together with the other nodes, once none of them has any of it.
     pub(super) fn bootstrap(&mut self, cx: &mut Context<'_>) {
         if !cx.view.is_initialised()
-            && !cx.core.node.uses_database()
-            && has_no_replica(cx.core)
+            && !cx.env.node.uses_database()
+            && has_no_replica(cx.raft)
             && cx.peers.as_ref().is_some_and(|peers| peers.have_promised_nothing())
-            && let Err(error) = join(cx.core, cx.view, self.controller.replica())
+            && let Err(error) = join(cx.env, cx.raft, cx.view, self.controller.replica())
         {
-            cx.core.log(Level::Error, format!("cannot bootstrap the catalog on this node: {error}"));
+            cx.outbox.log(Level::Error, format!("cannot bootstrap the catalog on this node: {error}"));
         }
     }
 
     /// The catalog's leader addressed a replica that is not running here: this node's first, or its replacement.
     pub(crate) fn addressed_as(&mut self, cx: &mut Context<'_>, replica: ReplicaId) {
-        let (own, (node, since)) = (cx.core.node.node, catalog_replica_parts(replica));
+        let (own, (node, since)) = (cx.env.node.node, catalog_replica_parts(replica));
         let has_membership = cx.view.has_features(MEMBERSHIP);
         let is_wanted = cx.view.is_voter(own) && cx.view.catalog_replica(own) == replica;
         // The view decides if it is new enough, since this node may have had that replica and deleted it. A follower
@@ -92,119 +94,130 @@ impl Metadata {
             self.is_outside_quorum |= !has_membership && self.controller.replica() < replica;
             return;
         }
-        let (core, controller) = (&mut *cx.core, &mut self.controller);
-        if has_no_replica(core) && controller.replica() == replica {
+        let (outbox, raft, controller) = (&mut *cx.outbox, &mut *cx.raft, &mut self.controller);
+        if has_no_replica(raft) && controller.replica() == replica {
             // With an earlier disk, this node may have voted and acknowledged entries under that id.
-            controller.lose(core);
-            core.host.suspect(METADATA_GROUP, replica);
+            controller.lose(outbox, raft);
+            raft.host.suspect(METADATA_GROUP, replica);
             let message = "the cluster was bootstrapped without this node, which receives the catalog from its peers; no action \
                            is needed";
-            return core.log(Level::Info, message);
+            return outbox.log(Level::Info, message);
         }
-        let had_replica = !has_no_replica(core);
+        let had_replica = !has_no_replica(raft);
         // If it cannot start now, the leader will try again.
         if node == own && controller.replica() < replica && self.start_replica(cx, replica) && had_replica {
-            cx.core.log(Level::Warn, "the catalog is being rebuilt here: removing local data and copying from peers");
+            cx.outbox.log(Level::Warn, "the catalog is being rebuilt here: removing local data and copying from peers");
         }
     }
 
     /// Starts an empty replica in place of any that this node has. Returns false while that one's files are being written.
     pub(super) fn start_replica(&mut self, cx: &mut Context<'_>, replica: ReplicaId) -> bool {
-        if !self.controller.begin_anew(cx.core, replica) {
+        if !self.controller.begin_anew(cx.outbox, cx.raft, replica) {
             return false;
         }
         self.is_outside_quorum = false;
         self.follower.pause();
-        cx.core.host.remove(METADATA_GROUP);
-        if let Err(error) = join(cx.core, cx.view, replica) {
-            cx.core.log(Level::Error, format!("cannot start the catalog replica: {error}"));
+        cx.raft.host.remove(METADATA_GROUP);
+        if let Err(error) = join(cx.env, cx.raft, cx.view, replica) {
+            cx.outbox.log(Level::Error, format!("cannot start the catalog replica: {error}"));
         }
         true
     }
 
     /// Deletes this node's replica, which the catalog's group no longer has.
     pub(super) fn stop_replica(&mut self, cx: &mut Context<'_>) {
-        if !cx.core.host.is_poisoned() && self.controller.retire(cx.core) {
-            cx.core.host.remove(METADATA_GROUP);
-            cx.core.log(Level::Info, "this node no longer votes on the catalog, and follows it instead");
+        if !cx.raft.host.is_poisoned() && self.controller.retire(cx.outbox, cx.raft) {
+            cx.raft.host.remove(METADATA_GROUP);
+            cx.outbox.log(Level::Info, "this node no longer votes on the catalog, and follows it instead");
         }
     }
 }
 
 type Opened = (Controller, Result<(), ConsensusError>);
 
-fn reopen(core: &mut Core, peers: Option<&mut Peers>, recovered: RecoveredMetadata) -> Opened {
+fn reopen(
+    env: &Env,
+    outbox: &mut Outbox,
+    raft: &mut Raft,
+    peers: Option<&mut Peers>,
+    recovered: RecoveredMetadata,
+) -> Opened {
     let (replica, since) = (recovered.group.replica, catalog_replica_parts(recovered.group.replica).1);
     // A log that ends before this replica got its id still names disks and replicas that were given up since.
     let is_usable = |presumed: &Presumed| presumed.view.is_initialised() && presumed.end.0 >= since;
     let presumed = Some(recovered.presumed()).filter(is_usable);
     let RecoveredMetadata { group, catalog, applied, checkpoints } = recovered;
-    let mut controller = Controller::new(&core.node, replica, catalog, applied, checkpoints);
+    let mut controller = Controller::new(&env.node, replica, catalog, applied, checkpoints);
     controller.began_with(presumed.as_ref().map_or(ReplicaId(0), |presumed| presumed.view.last_replica));
     if let Some(peers) = peers {
         peers.presume(presumed);
         peers.applied(applied);
     }
     if applied.0 < group.base.index {
-        controller.found_behind_base();
+        controller.checkpoints.found_behind_base();
     }
-    if core.node.shares_catalog() {
+    if env.node.shares_catalog() {
         controller.follow(group.commit.max(since));
     }
     // The previous process may have died before creating it, or the disk was full.
-    controller.make_directory(core);
-    let nodes = locations(&group.configuration).chain(founders(core, &ClusterView::default())).collect();
-    (controller, core.host.rejoin(group, &nodes, applied, JournalKind::Synced))
+    controller.checkpoints.create_directory(env, outbox, raft);
+    let nodes = locations(&group.configuration).chain(founders(env, &ClusterView::default())).collect();
+    (controller, raft.host.rejoin(group, &nodes, applied, JournalKind::Synced))
 }
 
-fn create(core: &mut Core, is_member: bool) -> Opened {
-    let replica = metadata_replica(&core.node);
-    let mut controller = empty(core, replica);
-    controller.make_directory(core);
-    let may_bootstrap = !is_member && core.node.peers.as_ref().is_none_or(|peers| peers.may_bootstrap());
-    if !may_bootstrap || core.node.uses_database() {
+fn create(env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_member: bool) -> Opened {
+    let replica = metadata_replica(&env.node);
+    let mut controller = empty(env, replica);
+    controller.checkpoints.create_directory(env, outbox, raft);
+    let may_bootstrap = !is_member && env.node.peers.as_ref().is_none_or(|peers| peers.may_bootstrap());
+    if !may_bootstrap || env.node.uses_database() {
         controller.follow(LogIndex::MAX);
         return (controller, Ok(()));
     }
-    if core.node.peers.as_ref().is_none_or(|peers| peers.nodes.len() == 1) {
-        return (controller, core.host.bootstrap(METADATA_GROUP, replica, Bytes::new(), JournalKind::Synced));
+    if env.node.peers.as_ref().is_none_or(|peers| peers.nodes.len() == 1) {
+        return (controller, raft.host.bootstrap(METADATA_GROUP, replica, Bytes::new(), JournalKind::Synced));
     }
     controller.follow(LogIndex(0));
     let message = "this node has no catalog: it is bootstrapped once every node in cluster.nodes is reachable and has \
          none either, or copied from the nodes that have one";
-    core.log(Level::Info, message);
+    outbox.log(Level::Info, message);
     (controller, Ok(()))
 }
 
 /// What is left of the catalog is not trusted: it is transferred again from the other nodes.
-fn open_lost(core: &mut Core, LostCatalog { replicas, why }: &LostCatalog) -> Controller {
+fn open_lost(
+    env: &Env,
+    outbox: &mut Outbox,
+    raft: &mut Raft,
+    LostCatalog { replicas, why }: &LostCatalog,
+) -> Controller {
     let message =
         format!("this node lost catalog data and is rebuilding it from its peers; no action is needed. Cause: {why}");
-    core.log(Level::Error, message);
-    let mut controller = empty(core, replicas.last().copied().unwrap_or(metadata_replica(&core.node)));
-    controller.lose(core);
-    replicas.iter().for_each(|replica| core.host.suspect(METADATA_GROUP, *replica));
+    outbox.log(Level::Error, message);
+    let mut controller = empty(env, replicas.last().copied().unwrap_or(metadata_replica(&env.node)));
+    controller.lose(outbox, raft);
+    replicas.iter().for_each(|replica| raft.host.suspect(METADATA_GROUP, *replica));
     controller
 }
 
-fn empty(core: &Core, replica: ReplicaId) -> Controller {
-    Controller::new(&core.node, replica, Catalog::default(), Default::default(), Vec::new())
+fn empty(env: &Env, replica: ReplicaId) -> Controller {
+    Controller::new(&env.node, replica, Catalog::default(), Default::default(), Vec::new())
 }
 
-fn has_no_replica(core: &Core) -> bool {
-    core.host.replica(METADATA_GROUP).is_none() && !core.host.is_poisoned()
+fn has_no_replica(raft: &Raft) -> bool {
+    raft.host.replica(METADATA_GROUP).is_none() && !raft.host.is_poisoned()
 }
 
 /// Starts an empty replica of the catalog.
-fn join(core: &mut Core, view: &ClusterView, replica: ReplicaId) -> Result<(), ConsensusError> {
-    let nodes = founders(core, view);
+fn join(env: &Env, raft: &mut Raft, view: &ClusterView, replica: ReplicaId) -> Result<(), ConsensusError> {
+    let nodes = founders(env, view);
     let first = Configuration { voters: nodes.keys().copied().collect(), ..Configuration::default() };
-    core.host.join((METADATA_GROUP, replica), first, &nodes, Bytes::new(), JournalKind::Synced)
+    raft.host.join((METADATA_GROUP, replica), first, &nodes, Bytes::new(), JournalKind::Synced)
 }
 
 /// The catalog's first replicas: each initial node has one under its own id.
-fn founders(core: &Core, view: &ClusterView) -> Nodes {
-    let configured = core.node.peers.iter().flat_map(|peers| peers.nodes.keys());
+fn founders(env: &Env, view: &ClusterView) -> Nodes {
+    let configured = env.node.peers.iter().flat_map(|peers| peers.nodes.keys());
     let nodes = view.founders.iter().chain(configured.filter(|_| view.founders.is_empty()));
     nodes.map(|node| (ReplicaId(node.0.into()), *node)).collect()
 }

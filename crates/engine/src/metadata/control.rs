@@ -6,14 +6,16 @@ use lockgate_catalog::features::{BACKENDS, MEMBERSHIP};
 use lockgate_catalog::view::{CATALOG, catalog_replica_parts};
 use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame, proto};
 
-use super::database::Database;
+use super::database::{Database, Queue};
+use super::export::export;
 use super::follower::diverged;
+use super::membership::advance_replacement;
 use super::planner::Planner;
 use super::{Context, Metadata, operations, report};
 use crate::api::{ClusterRequest, Origin};
 use crate::cluster::{Caller, PeerEvent};
-use crate::controller::METADATA_GROUP;
-use crate::limits::PEER_PAUSE_MS_MAX;
+use crate::config::limits::PEER_PAUSE_MS_MAX;
+use crate::config::placement::METADATA_GROUP;
 
 impl Metadata {
     /// Handles a peer's heartbeat or poll, or the response to one of this node's.
@@ -21,13 +23,13 @@ impl Metadata {
         match event {
             PeerEvent::Heartbeat { from: Caller { node, link, request_id }, heartbeat } => {
                 let response = OutFrame::response(request_id, &self.heartbeat_from(cx, node, heartbeat));
-                cx.peers.iter_mut().for_each(|peers| peers.respond_with(cx.core, link, response.clone()));
+                cx.peers.iter_mut().for_each(|peers| peers.respond_with(cx.env, cx.outbox, link, response.clone()));
             }
             PeerEvent::HeartbeatDone { from, response } => self.heartbeat_done(cx, from, &response),
-            PeerEvent::Watch { from, watch } => self.feed.poll(cx.core.now.mono, from, watch),
-            PeerEvent::Watched { request_id, result } => self.follower.watched(cx.core, request_id, result),
+            PeerEvent::Watch { from, watch } => self.feed.poll(cx.env.now.mono, from, watch),
+            PeerEvent::Watched { request_id, result } => self.follower.watched(cx.env, cx.outbox, request_id, result),
             PeerEvent::Down(node) => {
-                self.controller.lost_leader(cx.core, node);
+                self.controller.relay.lost_leader(cx.outbox, node);
                 self.follower.node_lost(node);
             }
             _ => {}
@@ -37,25 +39,25 @@ impl Metadata {
     pub(super) fn tick_membership(&mut self, cx: &mut Context<'_>) {
         let term = self.controller.leads_in().filter(|_| cx.view.has_features(MEMBERSHIP));
         if self.planner.as_ref().map(|planner| planner.term) != term {
-            self.planner = term.map(|term| Planner::new(term, cx.core.now.mono));
+            self.planner = term.map(|term| Planner::new(term, cx.env.now.mono));
         }
         if let Some((heartbeat, recipients)) = self.heartbeats.due(cx) {
             for node in recipients {
-                if node == cx.core.node.node {
+                if node == cx.env.node.node {
                     let response = self.heartbeat_from(cx, node, heartbeat.clone());
                     self.heartbeat_done(cx, node, &response);
                 } else if let Some(peers) = &mut cx.peers {
-                    peers.send(cx.core, node, OutFrame::request(1, &heartbeat));
+                    peers.send(cx.outbox, node, OutFrame::request(1, &heartbeat));
                 }
             }
         }
         if let Some(planner) = self.planner.as_mut().filter(|_| !cx.is_stopping) {
-            planner.tick(cx.core, &mut self.controller);
+            planner.tick(cx.env, cx.outbox, cx.raft, &mut self.controller);
         }
         // The leader takes a change of the voters a step further more often than the shard inspects its replicas.
-        if self.planner.as_mut().is_some_and(|planner| planner.is_step_due(cx.core)) {
-            let report = self.advance_replacement(cx.core, cx.view);
-            cx.core.reports.extend(report);
+        if self.planner.as_mut().is_some_and(|planner| planner.is_step_due(cx.env)) {
+            let report = advance_replacement(&self.controller, cx.env, cx.raft, cx.view);
+            cx.outbox.reports.extend(report);
         }
         if !cx.is_stopping {
             self.complete_recovery(cx);
@@ -65,8 +67,8 @@ impl Metadata {
 
     /// Views come from the Raft replica or from the follower, and the other one is dropped once it is overtaken.
     fn follow(&mut self, cx: &mut Context<'_>) {
-        let (own, copy) = (cx.core.node.node, &self.follower.copy().catalog);
-        let has_replica = cx.core.host.replica(METADATA_GROUP).is_some();
+        let (own, copy) = (cx.env.node.node, &self.follower.copy().catalog);
+        let has_replica = cx.raft.host.replica(METADATA_GROUP).is_some();
         let is_newer = copy.version() > 0 && copy.applied() >= catalog_replica_parts(self.controller.replica()).1;
         if has_replica && is_newer && self.follower.is_stored() && !copy.view().is_voter(own) {
             self.stop_replica(cx);
@@ -75,7 +77,7 @@ impl Metadata {
             let is_overtaken = self.controller.is_caught_up()
                 && self.controller.catalog().applied() >= self.follower.copy().catalog.applied();
             if is_overtaken {
-                self.follower.discard(cx.core);
+                self.follower.discard(cx.env, cx.outbox);
             }
             return self.follower.pause();
         }
@@ -86,14 +88,14 @@ impl Metadata {
         let leader = lender.or(self.heartbeats.leader(cx)).or(cx.leaders.of(CATALOG));
         let leader = leader.filter(|leader| *leader != own && cx.has_membership(*leader));
         if let Some((leader, peers)) = leader.zip(cx.peers.as_mut()) {
-            self.follower.follow(cx.core, peers, leader, lender.is_some());
+            self.follower.follow(cx.env, cx.outbox, peers, leader, lender.is_some());
         }
     }
 
     /// The peer whose copy a diskless controller starts with while there is no leader, so that it can serve an import.
     fn lender(&self, cx: &Context<'_>) -> Option<NodeId> {
-        let is_waiting = !cx.view.is_initialised() && !cx.core.node.has_broker_role();
-        if !is_waiting || self.heartbeats.unconfirmed_ms(cx.core.now.mono) < PEER_PAUSE_MS_MAX {
+        let is_waiting = !cx.view.is_initialised() && !cx.env.node.has_broker_role();
+        if !is_waiting || self.heartbeats.unconfirmed_ms(cx.env.now.mono) < PEER_PAUSE_MS_MAX {
             return None;
         }
         let copies = self.heartbeats.responses().filter(|(_, response)| response.has_database);
@@ -102,7 +104,7 @@ impl Metadata {
 
     /// Whether this node has a working replica of the catalog that its group still wants.
     pub(super) fn is_voting(&self, cx: &Context<'_>) -> bool {
-        cx.core.host.status(METADATA_GROUP).is_some() && !self.controller.is_lost() && !self.is_outside_quorum
+        cx.raft.host.status(METADATA_GROUP).is_some() && !self.controller.is_lost() && !self.is_outside_quorum
     }
 
     fn heartbeat_from(
@@ -112,7 +114,7 @@ impl Metadata {
         mut heartbeat: proto::NodeHeartbeat,
     ) -> proto::NodeHeartbeatOk {
         let newest = self.newest_catalog(cx).view();
-        let leader = self.heartbeats.leader(cx).filter(|leader| *leader != cx.core.node.node);
+        let leader = self.heartbeats.leader(cx).filter(|leader| *leader != cx.env.node.node);
         let mut response = proto::NodeHeartbeatOk {
             catalog_version: newest.version,
             lineage: newest.lineage,
@@ -132,12 +134,12 @@ impl Metadata {
             return proto::NodeHeartbeatOk { leader_node: leader.map_or(0, |leader| leader.0), ..response };
         };
         let registration = std::mem::take(&mut heartbeat.registration);
-        response.leader_node = cx.core.node.node.0;
-        response.is_outside_quorum = planner.is_outside_quorum(cx.core, &self.controller.catalog().view(), from);
-        match self.controller.register(cx.core, from, &registration) {
-            Ok(()) => planner.liveness.receive(cx.core.now.mono, from, heartbeat),
+        response.leader_node = cx.env.node.node.0;
+        response.is_outside_quorum = planner.is_outside_quorum(cx.raft, &self.controller.catalog().view(), from);
+        match self.controller.register(cx.env, cx.outbox, cx.raft, from, &registration) {
+            Ok(()) => planner.liveness.receive(cx.env.now.mono, from, heartbeat),
             Err(error) => {
-                cx.core.metrics.cluster.registrations_rejected += 1;
+                cx.outbox.metrics.cluster.registrations_rejected += 1;
                 response.rejection = Some(error.to_proto());
             }
         }
@@ -155,11 +157,12 @@ impl Metadata {
         let view = self.controller.catalog().view();
         let is_overruled = position.epoch < view.epoch;
         let may_judge = self.controller.leads_in().is_some() && (is_overruled || view.has_database);
-        if !may_judge || view.continues(position) || self.controller.may_be_behind(cx.core) {
+        if !may_judge || view.continues(position) || self.controller.may_be_behind(cx.env, cx.raft) {
             return Ok(());
         }
         if !is_overruled {
-            self.halt(from, position);
+            self.database.iter_mut().for_each(|database| database.note_lost_changes(from, position));
+            self.controller.queue().into_iter().for_each(Queue::abandon);
         }
         Err(Error::new(ErrorKind::Recovering, diverged(position.version)))
     }
@@ -183,30 +186,30 @@ impl Metadata {
         let planned = match request {
             ClusterRequest::DescribeCluster(_) => {
                 let description = report::describe(cx, &view, planner, is_leader);
-                return cx.core.answer(origin, description);
+                return cx.outbox.respond(origin, description);
             }
-            ClusterRequest::ExportCatalog => match self.export(cx) {
-                Ok(response) => return cx.core.reply(origin, Ok(response)),
-                Err(error) => return cx.core.refuse(origin, &error),
+            ClusterRequest::ExportCatalog => match export(self.newest_catalog(cx), &self.heartbeats, cx) {
+                Ok(response) => return cx.outbox.reply(origin, Ok(response)),
+                Err(error) => return cx.outbox.reject(origin, &error),
             },
             ClusterRequest::ImportCatalog(request, export) => match self.import(cx, origin, request, &export) {
                 Ok(()) => return,
-                Err(error) => return cx.core.refuse(origin, &error),
+                Err(error) => return cx.outbox.reject(origin, &error),
             },
             _ if !view.has_features(MEMBERSHIP) => {
                 let error = not_enabled(cx);
-                return cx.core.refuse(origin, &error);
+                return cx.outbox.reject(origin, &error);
             }
             ClusterRequest::RecoverCatalog(request) => match self.recover(cx, origin, request.dry_run) {
                 Ok(()) => return,
-                Err(error) => return cx.core.refuse(origin, &error),
+                Err(error) => return cx.outbox.reject(origin, &error),
             },
             ClusterRequest::ChangeNode(request) => operations::change_node(&view, request),
             ClusterRequest::ChangeReplication(request) => operations::change_replication(&view, &request),
             ClusterRequest::CancelMoves(request) => operations::cancel_moves(&view, &request),
             ClusterRequest::RecoverPartition(request) => {
-                let reports = planner.map(|planner| planner.liveness.leaderless(cx.core.now.mono, &view));
-                let seen = planner.map(|planner| planner.liveness.observations(cx.core, &view));
+                let reports = planner.map(|planner| planner.liveness.leaderless(cx.env.now.mono, &view));
+                let seen = planner.map(|planner| planner.liveness.observations(cx.env, &view));
                 operations::recover_partition(
                     &view,
                     (&reports.unwrap_or_default(), &seen.unwrap_or_default()),
@@ -214,9 +217,15 @@ impl Metadata {
                 )
             }
         };
-        let time = cx.core.now.wall;
+        let time = cx.env.now.wall;
         let command = |change: ClusterChange| Command::ChangeCluster { change, time };
-        self.controller.execute(cx.core, origin, planned.map(|(change, response)| (change.map(command), response)));
+        self.controller.execute(
+            cx.env,
+            cx.outbox,
+            cx.raft,
+            origin,
+            planned.map(|(change, response)| (change.map(command), response)),
+        );
     }
 }
 
@@ -226,7 +235,7 @@ fn not_enabled(cx: &Context<'_>) -> Error {
                        the first node of a cluster";
         return Error::new(ErrorKind::NotSupported, message);
     };
-    let is_imminent = cx.core.node.finalizes_features() && peers.common_features() & MEMBERSHIP != 0;
+    let is_imminent = cx.env.node.finalizes_features() && peers.common_features() & MEMBERSHIP != 0;
     let message = "this needs the cluster feature \"membership\"; start and upgrade every node, and leave \
                    cluster.finalize_features set to auto";
     Error::new(if is_imminent { ErrorKind::Recovering } else { ErrorKind::NotSupported }, message)

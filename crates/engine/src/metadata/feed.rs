@@ -6,11 +6,11 @@ use bytes::Bytes;
 use lockgate_catalog::Catalog;
 use lockgate_wire::{Error, ErrorKind, FrameKind, LogIndex, MonoTime, NodeId, Op, OutFrame, Term, proto};
 
-use super::follower::store::Copy;
+use super::controller::Controller;
 use crate::cluster::{Caller, Peers};
-use crate::controller::Controller;
-use crate::core::Core;
-use crate::limits::{CATALOG_BYTES_MAX, FEED_BYTES, FEED_COMMANDS, WATCH_MS};
+use crate::config::limits::{CATALOG_BYTES_MAX, FEED_BYTES, FEED_COMMANDS, WATCH_MS};
+use crate::recovery::Copy;
+use crate::runtime::{Env, Outbox, Raft};
 
 /// The latest applied commands, without a gap. Every voter keeps them, so a new leader needs to send no snapshots.
 #[derive(Default)]
@@ -55,14 +55,22 @@ impl Feed {
     }
 
     /// Answers the polls that are behind or have expired. A follower takes a response as proof that it is up to date.
-    pub(super) fn answer(&mut self, core: &mut Core, peers: &mut Peers, controller: &mut Controller, own: &Copy) {
-        let (now, applied, term) = (core.now.mono, controller.catalog().applied(), controller.leads_in());
+    pub(super) fn answer(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        peers: &mut Peers,
+        controller: &mut Controller,
+        own: &Copy,
+    ) {
+        let (now, applied, term) = (env.now.mono, controller.catalog().applied(), controller.leads_in());
         let due = self
             .polls
             .extract_if(.., |_, (_, watch, until)| watch.after != applied.0 || *until <= now || term.is_none());
         let mut snapshot = None;
         for (_, (from, watch, _)) in due {
-            let term = term.filter(|_| !controller.may_be_behind(core));
+            let term = term.filter(|_| !controller.may_be_behind(env, raft));
             let lends = term.is_none() && watch.accepts_copy && own.catalog.view().has_database;
             let response = if lends {
                 whole(&own.catalog, own.term, &mut None)
@@ -73,7 +81,7 @@ impl Feed {
                 Ok((body, payload)) => OutFrame::new(FrameKind::Response, from.request_id, &body, payload),
                 Err(error) => OutFrame::error(Op::WatchCatalog.number(), from.request_id, &error),
             };
-            peers.respond_with(core, from.link, frame);
+            peers.respond_with(env, outbox, from.link, frame);
         }
     }
 

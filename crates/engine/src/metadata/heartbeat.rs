@@ -9,8 +9,8 @@ use lockgate_wire::{Error, MonoTime, NodeId, ShardId, proto};
 use super::Context;
 use super::registration::registration;
 use crate::api::mesh::ShardHealth;
-use crate::limits::{BOUND_TOLD_EVERY_MS, SURVEY_MS, WATCH_RETRY_MS};
-use crate::output::{Level, Output};
+use crate::api::output::{Level, Output};
+use crate::config::limits::{BOUND_TOLD_EVERY_MS, SURVEY_MS, WATCH_RETRY_MS};
 
 /// See the module.
 #[derive(Default)]
@@ -48,21 +48,21 @@ impl Heartbeats {
 
     /// The heartbeat that is due, and its recipients: the leader, or every peer if that has not responded lately.
     pub(super) fn due(&mut self, cx: &mut Context<'_>) -> Option<(proto::NodeHeartbeat, Vec<NodeId>)> {
-        let (now, announced) = (cx.core.now.mono, cx.leaders.of(CATALOG));
+        let (now, announced) = (cx.env.now.mono, cx.leaders.of(CATALOG));
         if now < self.next && self.last == (announced, cx.is_stopping) {
             return None;
         }
-        let (confirmed, interval_ms) = (self.leader(cx), cx.core.node.limits.cluster.heartbeat_ms());
+        let (confirmed, interval_ms) = (self.leader(cx), cx.env.node.limits.cluster.heartbeat_ms());
         // A node that waits for its first view is not serving yet, so it asks more often.
-        let has_seeds = cx.core.node.peers.as_ref().is_some_and(|own| !own.member.seeds.is_empty());
+        let has_seeds = cx.env.node.peers.as_ref().is_some_and(|own| !own.member.seeds.is_empty());
         let is_joining = !cx.view.is_initialised()
-            && (has_seeds || cx.core.node.uses_database() || cx.peers.as_ref()?.any_has_membership());
+            && (has_seeds || cx.env.node.uses_database() || cx.peers.as_ref()?.any_has_membership());
         let is_surveying = now < self.survey_until;
         self.next = now.plus_ms(if is_joining || is_surveying { WATCH_RETRY_MS } else { interval_ms });
         self.last = (announced, cx.is_stopping);
         self.unconfirmed_since.get_or_insert(now);
         self.responses.retain(|node, _| cx.is_reachable(*node));
-        cx.peers.as_mut()?.seek(cx.core, confirmed.or(announced).is_none() && !cx.is_stopping);
+        cx.peers.as_mut()?.seek(cx.env, cx.outbox, confirmed.or(announced).is_none() && !cx.is_stopping);
         let peers = cx.peers.as_ref()?;
         let mut recipients: Vec<NodeId> = confirmed.into_iter().chain(announced).collect();
         recipients.extend(peers.reachable().filter(|_| confirmed.is_none() || is_surveying));
@@ -70,11 +70,11 @@ impl Heartbeats {
         recipients.dedup();
         recipients.retain(|node| cx.has_membership(*node));
         let is_missed = confirmed.is_none() && self.confirmed.is_some();
-        cx.core.metrics.cluster.heartbeats_unavailable += u64::from(is_missed);
+        cx.outbox.metrics.cluster.heartbeats_unavailable += u64::from(is_missed);
         let is_running = |node: &NodeId| cx.view.nodes.get(node).is_some_and(|known| known.is_running());
         let impairment = self.health.values().map(|health| health.impairment).find(|text| !text.is_empty());
         let heartbeat = proto::NodeHeartbeat {
-            incarnation: cx.core.node.incarnation,
+            incarnation: cx.env.node.incarnation,
             is_stopping: cx.is_stopping,
             registration: registration(cx).map(|command| command.encode()).unwrap_or_default(),
             catalog_version: cx.view.version,
@@ -88,7 +88,7 @@ impl Heartbeats {
     }
 
     pub(super) fn responded(&mut self, cx: &mut Context<'_>, from: NodeId, ok: &proto::NodeHeartbeatOk) {
-        let (now, leader) = (cx.core.now.mono, (ok.leader_node > 0).then_some(NodeId(ok.leader_node)));
+        let (now, leader) = (cx.env.now.mono, (ok.leader_node > 0).then_some(NodeId(ok.leader_node)));
         let (catalog_version, lineage, has_database) = (ok.catalog_version, ok.lineage, ok.has_database);
         let position = ok.position.unwrap_or(proto::CatalogPosition { version: catalog_version, ..Default::default() });
         let response = Response { at: now, leader, catalog_version, position, lineage, has_database };
@@ -99,7 +99,7 @@ impl Heartbeats {
         if leader == Some(from) && is_newest && ok.catalog_version >= cx.view.version {
             (self.confirmed, self.unconfirmed_since) = (Some((from, response)), Some(now));
         } else if let Some((leader, peers)) = leader.zip(cx.peers.as_mut()) {
-            peers.learn(cx.core, leader, &ok.leader_address);
+            peers.learn(cx.env, cx.outbox, leader, &ok.leader_address);
         }
         if let Some(rejection) = ok.rejection.clone().map(Error::from_proto) {
             self.rejected(cx, &rejection);
@@ -108,14 +108,14 @@ impl Heartbeats {
 
     /// A node that is not a member yet stops. A member goes on serving with its old registration.
     fn rejected(&mut self, cx: &mut Context<'_>, error: &Error) {
-        cx.core.metrics.cluster.heartbeats_rejected += 1;
-        let (now, own) = (cx.core.now.mono, cx.view.nodes.get(&cx.core.node.node));
+        cx.outbox.metrics.cluster.heartbeats_rejected += 1;
+        let (now, own) = (cx.env.now.mono, cx.view.nodes.get(&cx.env.node.node));
         let message = format!("the cluster rejected this node's registration: {}", error.message);
         if own.is_none() && error.advice() == proto::Advice::Terminal {
-            cx.core.out.push(Output::StartRefused(message));
+            cx.outbox.outputs.push(Output::StartRefused(message));
         } else if self.next_warning <= now {
             self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
-            cx.core.log(Level::Warn, message);
+            cx.outbox.log(Level::Warn, message);
         }
     }
 
@@ -165,5 +165,5 @@ impl Heartbeats {
 }
 
 fn is_recent(cx: &Context<'_>, response: Response) -> bool {
-    cx.core.now.mono.ms_since(response.at) < cx.core.node.limits.cluster.heartbeat_ms() * 5 / 2
+    cx.env.now.mono.ms_since(response.at) < cx.env.node.limits.cluster.heartbeat_ms() * 5 / 2
 }

@@ -8,8 +8,8 @@ use lockgate_catalog::planner::Observations;
 use lockgate_catalog::view::{Assignment, ClusterView, NodeView};
 use lockgate_wire::{MonoTime, NodeId, PartitionId, TopicId, proto};
 
-use crate::core::Core;
-use crate::limits::{REPLACE_GRACE_MS, STALLED_AFTER_MS};
+use crate::config::limits::{REPLACE_GRACE_MS, STALLED_AFTER_MS};
+use crate::runtime::Env;
 
 /// The state of one term of leadership.
 pub(super) struct Liveness {
@@ -30,9 +30,9 @@ impl Liveness {
     }
 
     /// Heartbeats may be waiting unread while this node is stalled, so every node gets a new grace period after that.
-    pub(super) fn begin_round(&mut self, core: &Core) {
-        let now = core.now.mono;
-        if now.ms_since(std::mem::replace(&mut self.last_round, now)) >= core.node.limits.cluster.node_timeout_ms / 2 {
+    pub(super) fn begin_round(&mut self, env: &Env) {
+        let now = env.now.mono;
+        if now.ms_since(std::mem::replace(&mut self.last_round, now)) >= env.node.limits.cluster.node_timeout_ms / 2 {
             self.since = now;
         }
     }
@@ -60,8 +60,8 @@ impl Liveness {
     }
 
     /// The state changes that are due.
-    pub(super) fn transitions(&mut self, core: &Core, view: &ClusterView) -> Vec<ClusterChange> {
-        let (now, timeout_ms) = (core.now.mono, core.node.limits.cluster.node_timeout_ms);
+    pub(super) fn transitions(&mut self, env: &Env, view: &ClusterView) -> Vec<ClusterChange> {
+        let (now, timeout_ms) = (env.now.mono, env.node.limits.cluster.node_timeout_ms);
         self.heard.retain(|node, (at, _)| view.nodes.contains_key(node) || now.ms_since(*at) < timeout_ms);
         self.leaderless_since.retain(|node, _| self.heard.contains_key(node));
         let change = |(node, known): (&NodeId, &NodeView)| {
@@ -83,8 +83,8 @@ impl Liveness {
     }
 
     /// What placement needs to know besides the view.
-    pub(super) fn observations(&self, core: &Core, view: &ClusterView) -> Observations {
-        let (now, limits) = (core.now, &core.node.limits.cluster);
+    pub(super) fn observations(&self, env: &Env, view: &ClusterView) -> Observations {
+        let (now, limits) = (env.now, &env.node.limits.cluster);
         let running = view.nodes.iter().filter(|(_, known)| known.is_running());
         let mut unreachable_for: BTreeMap<u32, usize> = BTreeMap::new();
         for (_, last) in running.clone().filter_map(|(node, known)| self.last(now.mono, *node, known)) {

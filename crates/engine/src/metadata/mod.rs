@@ -3,9 +3,11 @@
 mod bootstrap;
 mod clone;
 mod control;
-pub(crate) mod database;
+pub(crate) mod controller;
+mod database;
+mod export;
 mod feed;
-pub(crate) mod follower;
+mod follower;
 mod heartbeat;
 mod liveness;
 mod log;
@@ -13,19 +15,17 @@ mod membership;
 mod operations;
 mod planner;
 mod producer_ids;
-pub(crate) mod queries;
+mod queries;
 mod recovery;
 mod refresh;
 mod registration;
 mod report;
 mod tenancy;
-mod transfer;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
 use lockgate_catalog::Command;
 use lockgate_catalog::features::{BACKENDS, MEMBERSHIP};
 use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
@@ -34,28 +34,28 @@ use lockgate_consensus::Event;
 use lockgate_storage::disk::DiskResult;
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId, proto};
 
-use self::database::Database;
-pub(crate) use self::database::{Leadership, Queue};
+use self::controller::{Controller, OF_NODE};
+pub(crate) use self::database::Leadership;
+use self::database::{Database, Local};
 use self::feed::Feed;
-pub(crate) use self::feed::History;
 use self::follower::Follower;
 use self::heartbeat::Heartbeats;
-pub(crate) use self::log::{MetadataLog, RaftLog, Resignation};
-pub(crate) use self::membership::wanted_replicas;
+pub(crate) use self::membership::{advance_replacement, locate_replicas, observe, wanted_replicas};
 use self::planner::Planner;
 use self::producer_ids::LocalProducerIds;
+pub(crate) use self::queries::Queries;
 pub(crate) use self::refresh::{Refresh, in_doubt};
 use self::registration::Registration;
 pub(crate) use self::report::redact;
 use crate::api::mesh::ShardHealth;
-use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, Response, not_enabled};
+use crate::api::output::Level;
+use crate::api::{ClusterRequest, ControllerRequest, Fence, Origin, Response, database as protocol, not_enabled};
 use crate::cluster::Peers;
 use crate::config::NodeConfig;
-use crate::controller::{Controller, METADATA_GROUP, OF_NODE};
-use crate::core::Core;
-use crate::limits::CONTROLLER_OVERDUE_MS;
-use crate::output::Level;
+use crate::config::limits::CONTROLLER_OVERDUE_MS;
+use crate::config::placement::METADATA_GROUP;
 use crate::routing::Leaders;
+use crate::runtime::{Env, Outbox, Raft};
 
 /// See the module.
 pub(crate) struct Metadata {
@@ -77,7 +77,9 @@ pub(crate) struct Metadata {
 
 /// What the component borrows from its shard.
 pub(crate) struct Context<'a> {
-    pub(crate) core: &'a mut Core,
+    pub(crate) env: &'a Env,
+    pub(crate) outbox: &'a mut Outbox,
+    pub(crate) raft: &'a mut Raft,
     pub(crate) view: &'a ClusterView,
     pub(crate) peers: Option<&'a mut Peers>,
     pub(crate) leaders: &'a Leaders,
@@ -87,19 +89,19 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     /// The catalog's leader, if that is another node.
     fn remote_leader(&self) -> Option<NodeId> {
-        self.leaders.of(CATALOG).filter(|leader| *leader != self.core.node.node)
+        self.leaders.of(CATALOG).filter(|leader| *leader != self.env.node.node)
     }
 
     fn is_reachable(&self, node: NodeId) -> bool {
-        node == self.core.node.node || self.peers.as_ref().is_some_and(|peers| peers.shards_of(node).is_some())
+        node == self.env.node.node || self.peers.as_ref().is_some_and(|peers| peers.shards_of(node).is_some())
     }
 
     /// Whether a node is reachable and may be sent the messages of membership.
     fn has_membership(&self, node: NodeId) -> bool {
         match &self.peers {
             // A cluster on a database has the feature from the start, which links that are older do not show.
-            Some(_) if self.core.node.uses_database() && !self.view.is_initialised() => self.is_reachable(node),
-            Some(peers) if node != self.core.node.node => peers.has_membership(self.view, node),
+            Some(_) if self.env.node.uses_database() && !self.view.is_initialised() => self.is_reachable(node),
+            Some(peers) if node != self.env.node.node => peers.has_membership(self.view, node),
             _ => self.view.has_features(MEMBERSHIP),
         }
     }
@@ -112,7 +114,7 @@ impl Context<'_> {
     /// disk.
     fn unusable(&self) -> BTreeSet<NodeId> {
         let followers =
-            self.core.host.followers(METADATA_GROUP).filter(|other| other.is_unreachable || !other.would_lead);
+            self.raft.host.followers(METADATA_GROUP).filter(|other| other.is_unreachable || !other.would_lead);
         self.unreachable().into_iter().chain(followers.map(|other| catalog_replica_parts(other.replica).0)).collect()
     }
 }
@@ -121,9 +123,9 @@ impl Metadata {
     /// Handles a client's request here, or relays it to the catalog's leader.
     pub(crate) fn request(&mut self, cx: &mut Context<'_>, origin: Origin, request: ControllerRequest) {
         if matches!(request, ControllerRequest::InitProducer) && self.is_without_controller(cx) {
-            return match self.producer_ids.issue(cx.core) {
-                Ok(response) => cx.core.answer(origin, response),
-                Err(error) => cx.core.refuse(origin, &error),
+            return match self.producer_ids.issue(cx.env) {
+                Ok(response) => cx.outbox.respond(origin, response),
+                Err(error) => cx.outbox.reject(origin, &error),
             };
         }
         let (is_local, leader) = match &request {
@@ -133,9 +135,9 @@ impl Metadata {
             // An announced leader may have stepped down since, and an import is for the node that was asked.
             ControllerRequest::Cluster(ClusterRequest::ImportCatalog(_, export)) => {
                 let leader = self.heartbeats.leader(cx).filter(|_| cx.view.has_features(BACKENDS));
-                let remote = leader.filter(|leader| *leader != cx.core.node.node);
-                if let Some(Err(error)) = remote.map(|leader| transfer::check_relayed(export, leader)) {
-                    return cx.core.refuse(origin, &error);
+                let remote = leader.filter(|leader| *leader != cx.env.node.node);
+                if let Some(Err(error)) = remote.map(|leader| export::check_relayed(export, leader)) {
+                    return cx.outbox.reject(origin, &error);
                 }
                 (leader.is_none(), leader)
             }
@@ -143,10 +145,10 @@ impl Metadata {
             ControllerRequest::Cluster(_) => (!cx.view.has_features(MEMBERSHIP), self.heartbeats.leader(cx)),
             _ => (false, None),
         };
-        let leader = cx.remote_leader().or(leader).filter(|leader| *leader != cx.core.node.node);
+        let leader = cx.remote_leader().or(leader).filter(|leader| *leader != cx.env.node.node);
         match (leader, &mut cx.peers) {
             (Some(leader), Some(peers)) if self.controller.leads_in().is_none() && !is_local => {
-                self.controller.ask(cx.core, peers, leader, origin, request);
+                self.controller.relay.ask(cx.env, cx.outbox, peers, leader, origin, request);
             }
             _ => self.handle(cx, origin, request),
         }
@@ -154,7 +156,7 @@ impl Metadata {
 
     /// Whether no leader has responded for longer than an election takes.
     fn is_without_controller(&self, cx: &Context<'_>) -> bool {
-        let is_overdue = self.heartbeats.unconfirmed_ms(cx.core.now.mono) >= CONTROLLER_OVERDUE_MS;
+        let is_overdue = self.heartbeats.unconfirmed_ms(cx.env.now.mono) >= CONTROLLER_OVERDUE_MS;
         is_overdue && cx.view.has_features(MEMBERSHIP) && cx.peers.is_some() && self.heartbeats.leader(cx).is_none()
     }
 
@@ -165,7 +167,7 @@ impl Metadata {
         }
         if matches!(&request, ControllerRequest::OfNode(command) if is_superseded(&self.controller.catalog().view(), command))
         {
-            return cx.core.answer(origin, proto::AskControllerOk::default());
+            return cx.outbox.respond(origin, proto::AskControllerOk::default());
         }
         // A message from the node that is still in flight could claim the disk that is being given up.
         if let ControllerRequest::ReplaceNode(node) = request
@@ -175,16 +177,16 @@ impl Metadata {
                 "node {node} is running with its data; stop it first if that data is to be discarded (a node that \
                  lost only some data rebuilds it automatically)"
             );
-            return cx.core.refuse(origin, &Error::new(ErrorKind::InvalidRequest, message));
+            return cx.outbox.reject(origin, &Error::new(ErrorKind::InvalidRequest, message));
         }
         if let Some(feature) = request.needed_feature()
-            && !cx.core.has_features(feature)
+            && !cx.env.has_features(feature)
             && self.controller.leads_in().is_some()
         {
-            let is_imminent = cx.core.node.finalizes_features()
+            let is_imminent = cx.env.node.finalizes_features()
                 && cx.peers.as_ref().is_some_and(|peers| peers.first_without(feature).is_none() && peers.reach_all());
             let kind = if is_imminent { ErrorKind::Recovering } else { ErrorKind::NotSupported };
-            return cx.core.refuse(origin, &not_enabled(feature, kind));
+            return cx.outbox.reject(origin, &not_enabled(feature, kind));
         }
         let places = matches!(
             request,
@@ -192,12 +194,12 @@ impl Metadata {
         );
         // A client that has seen all nodes ready must get a topic with the default replication factor for all of them.
         let is_small = cx.view.nodes.len() < DEFAULT_REPLICATION_FACTOR as usize;
-        if places && (is_small || !cx.view.has_features(MEMBERSHIP)) && self.controller.lacks_word_of_node() {
+        if places && (is_small || !cx.view.has_features(MEMBERSHIP)) && self.controller.has_pending_registration() {
             let message = "a node is joining or rejoining the cluster; retry shortly";
-            return cx.core.refuse(origin, &Error::new(ErrorKind::Recovering, message));
+            return cx.outbox.reject(origin, &Error::new(ErrorKind::Recovering, message));
         }
         let avoided = if places { cx.unusable() } else { cx.unreachable() };
-        self.controller.handle(cx.core, origin, request, avoided);
+        self.controller.handle(cx.env, cx.outbox, cx.raft, origin, request, avoided);
     }
 
     /// Sends the controller a report about this node. There is no response: the result shows in the catalog.
@@ -207,9 +209,9 @@ impl Metadata {
         match leader {
             Some(leader) => {
                 let request = proto::AskController { op: 0, body: command.encode(), access_version: 0 };
-                peers.send(cx.core, leader, OutFrame::request(OF_NODE, &request));
+                peers.send(cx.outbox, leader, OutFrame::request(OF_NODE, &request));
             }
-            None => self.controller.take_of_node(cx.core, command, unreachable),
+            None => self.controller.take_node_report(cx.env, cx.raft, command, unreachable),
         }
     }
 
@@ -219,14 +221,21 @@ impl Metadata {
             (Some(leader), Some(peers)) => {
                 let (topic_id, partition) = (partition.topic.0, partition.partition);
                 let body = proto::Fenced { topic_id, partition, version: fence.version, offset: fence.offset.0 };
-                peers.send(cx.core, leader, OutFrame::push(&body));
+                peers.send(cx.outbox, leader, OutFrame::push(&body));
             }
             _ => self.controller.fenced(partition, fence),
         }
     }
 
     /// Handles an event of the catalog's Raft group.
-    pub(crate) fn event(&mut self, core: &mut Core, peers: Option<&mut Peers>, event: Event) {
+    pub(crate) fn event(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        peers: Option<&mut Peers>,
+        event: Event,
+    ) {
         let controller = &mut self.controller;
         match event {
             // It is left over from a replica that was deleted.
@@ -238,31 +247,31 @@ impl Metadata {
                 {
                     controller.show_again();
                 }
-                if let Err(why) = controller.committed(core, entries) {
-                    controller.stepped_down(core);
-                    core.log(Level::Error, format!("the catalog has stopped, so topics cannot be changed: {why}"));
+                if let Err(why) = controller.committed(env, outbox, raft, entries) {
+                    controller.stepped_down(outbox, raft);
+                    outbox.log(Level::Error, format!("the catalog has stopped, so topics cannot be changed: {why}"));
                 }
             }
             // It transfers the leadership.
             Event::Serving { .. } if controller.is_stuck() => {}
             // The replicas still converge, so that an export from any of them is complete.
-            Event::Serving { .. } if core.node.uses_database() => {
+            Event::Serving { .. } if env.node.uses_database() => {
                 let message = "the catalog is still on Raft, but metadata.backend = postgres; metadata changes are paused \
                                until `lockgate cluster import` moves it";
-                core.log(Level::Warn, message);
+                outbox.log(Level::Warn, message);
             }
-            Event::Serving { term, .. } => controller.serving(core, term),
-            Event::SteppedDown { .. } => controller.stepped_down(core),
-            Event::SnapshotNeeded { to, .. } => controller.offer_snapshot(core, to),
+            Event::Serving { term, .. } => controller.serving(env, outbox, raft, term),
+            Event::SteppedDown { .. } => controller.stepped_down(outbox, raft),
+            Event::SnapshotNeeded { to, .. } => controller.offer_snapshot(outbox, raft, to),
             Event::Restored { base, data, .. } => {
                 if let Some(peers) = peers {
                     peers.applied((base.index, base.term));
                 }
-                controller.restored(core, base, &data);
+                controller.restored(outbox, base, &data);
             }
             Event::Damaged { damage, .. } => {
-                controller.lose(core);
-                core.log(Level::Error, format!("this node's catalog replica cannot be trusted: {damage}"));
+                controller.lose(outbox, raft);
+                outbox.log(Level::Error, format!("this node's catalog replica cannot be trusted: {damage}"));
             }
         }
     }
@@ -273,15 +282,15 @@ impl Metadata {
         let is_leader = self.controller.leads_in().is_some();
         if is_leader
             && !self.controller.is_reconciling()
-            && let Some(change) = clone::separation(&cx.core.node, cx.view)
+            && let Some(change) = clone::separation(&cx.env.node, cx.view)
         {
             // It is proposed again in the next round if this fails.
-            drop(self.controller.reconcile(cx.core, change));
+            drop(self.controller.reconcile(cx.env, cx.raft, change));
         }
         let commands = [self.registration.finalization(cx, is_leader), self.registration.due(cx)];
         commands.iter().flatten().for_each(|command| self.report(cx, command));
         self.tick_membership(cx);
-        self.tick_database(cx);
+        self.with_database(|database, local| database.tick(cx, local));
     }
 
     /// The catalog's new view, if there is one.
@@ -301,9 +310,9 @@ impl Metadata {
 
     /// Ends a round: responds to requests and polls, and polls again.
     pub(crate) fn look_after(&mut self, cx: &mut Context<'_>, is_draining: bool) {
-        self.controller.look_after(cx.core, is_draining);
+        self.controller.look_after(cx.env, cx.outbox, cx.raft, is_draining);
         if let Some(peers) = &mut cx.peers {
-            self.feed.answer(cx.core, peers, &mut self.controller, self.follower.copy());
+            self.feed.answer(cx.env, cx.outbox, cx.raft, peers, &mut self.controller, self.follower.copy());
         }
     }
 
@@ -311,23 +320,71 @@ impl Metadata {
         self.heartbeats.set_health(shard, health);
     }
 
-    pub(crate) fn view_stored(&mut self, core: &mut Core, result: DiskResult<Bytes>) {
-        self.follower.file_done(core, result);
+    pub(crate) fn view_stored(&mut self, env: &Env, outbox: &mut Outbox, result: DiskResult<Bytes>) {
+        self.follower.file_done(env, outbox, result);
     }
 
-    pub(crate) fn deadline(&self, core: &Core, view: &ClusterView, is_stopping: bool) -> Option<MonoTime> {
-        let registration = self.registration.deadline(core, view).filter(|_| !is_stopping);
-        let heartbeat = core.node.peers.is_some().then(|| self.heartbeats.deadline());
+    pub(crate) fn deadline(&self, env: &Env, view: &ClusterView, is_stopping: bool) -> Option<MonoTime> {
+        let registration = self.registration.deadline(env, view).filter(|_| !is_stopping);
+        let heartbeat = env.node.peers.is_some().then(|| self.heartbeats.deadline());
         let planner = self.planner.as_ref().filter(|_| !is_stopping).map(Planner::deadline);
-        let following =
-            [self.follower.deadline(core.now.mono), self.feed.deadline(), self.database_deadline(core, is_stopping)];
+        let following = [
+            self.follower.deadline(env.now.mono),
+            self.feed.deadline(),
+            self.database.as_ref().and_then(|database| database.deadline(env, &self.controller, is_stopping)),
+        ];
         [registration, heartbeat, planner, self.controller.deadline()].into_iter().chain(following).flatten().min()
     }
 
-    pub(crate) fn impairment(&self, core: &Core) -> Option<String> {
+    pub(crate) fn impairment(&self, env: &Env) -> Option<String> {
         let message = "the local catalog is stalled at a change that this build does not support: upgrade this node";
-        let of_database = || self.database.as_ref()?.impairment(core.now.mono);
+        let of_database = || self.database.as_ref()?.impairment(env.now.mono);
         self.controller.is_stuck().then(|| message.to_owned()).or_else(of_database)
+    }
+
+    /// Whether another node that announced itself as the catalog's leader has since denied it.
+    pub(crate) fn has_resigned(&self, env: &Env, leader: NodeId) -> bool {
+        leader != env.node.node && self.heartbeats.has_resigned(leader)
+    }
+
+    pub(crate) fn gauge(&self, env: &Env, outbox: &mut Outbox, view: &ClusterView) {
+        self.database.iter().for_each(|database| database.gauge(env, outbox));
+        report::gauge(&self.heartbeats, self.planner.as_ref(), env, outbox, view);
+    }
+
+    /// Logs what a new view has changed about the nodes. The leader also counts the changes.
+    pub(crate) fn record_changes(&self, outbox: &mut Outbox, view: &ClusterView, before: &ClusterView) {
+        report::record_changes(self.planner.is_some(), outbox, view, before);
+    }
+
+    fn with_database(&mut self, act: impl FnOnce(&mut Database, &mut Local<'_>)) {
+        if let Self { database: Some(database), controller, follower, heartbeats, .. } = self {
+            act(database, &mut Local { controller, follower, heartbeats });
+        }
+    }
+
+    /// Handles the result of the database request in flight.
+    pub(crate) fn database_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Result<protocol::Response, protocol::Failure>,
+    ) {
+        self.with_database(|database, local| database.done(cx, local, result));
+    }
+
+    /// The next change of the database's lease that the shard has to announce.
+    pub(crate) fn leadership_change(&mut self) -> Option<Leadership> {
+        self.database.as_mut()?.leadership_change(&self.controller)
+    }
+
+    /// Whether a shutdown has nothing more to wait for.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.controller.is_settled() && self.database.as_ref().is_none_or(Database::is_settled)
+    }
+
+    /// Why the database keeps this node from being ready.
+    pub(crate) fn database_unreadiness(&self, env: &Env, has_started: bool) -> Option<String> {
+        self.database.as_ref()?.unreadiness(env, has_started)
     }
 }
 

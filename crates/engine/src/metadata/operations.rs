@@ -9,8 +9,8 @@ use lockgate_catalog::view::{Assignment, ClusterView, TopicView};
 use lockgate_wire::{Error, ErrorKind, NodeId, proto};
 
 use super::liveness::{Leaderless, survivors};
+use crate::admission::find_topic;
 use crate::api::{Response, not_enabled};
-use crate::routing::topology::find_topic;
 
 /// The change, if one is needed, and the response for when it is applied.
 pub(super) type Planned = Result<(Option<ClusterChange>, Response), Error>;

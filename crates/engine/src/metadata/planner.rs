@@ -11,11 +11,12 @@ use lockgate_consensus::Configuration;
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::{MonoTime, NodeId, Term};
 
+use super::controller::Controller;
 use super::liveness::Liveness;
-use super::wanted_replicas;
-use crate::controller::{Controller, METADATA_GROUP};
-use crate::core::Core;
-use crate::limits::{PLAN_EVERY_MS, PLAN_PARTITIONS_PER_MS};
+use super::membership::wanted_replicas;
+use crate::config::limits::{PLAN_EVERY_MS, PLAN_PARTITIONS_PER_MS};
+use crate::config::placement::METADATA_GROUP;
+use crate::runtime::{Env, Outbox, Raft};
 
 /// The state of one term of leadership.
 pub(super) struct Planner {
@@ -48,58 +49,64 @@ impl Planner {
         }
     }
 
-    pub(super) fn tick(&mut self, core: &mut Core, controller: &mut Controller) {
-        let now = core.now.mono;
-        self.liveness.begin_round(core);
-        if let Some(members) = core.host.configuration(METADATA_GROUP).filter(|members| **members != self.members.0) {
+    pub(super) fn tick(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, controller: &mut Controller) {
+        let now = env.now.mono;
+        self.liveness.begin_round(env);
+        if let Some(members) = raft.host.configuration(METADATA_GROUP).filter(|members| **members != self.members.0) {
             self.members = (members.clone(), now);
         }
         if now < self.next_check {
             return;
         }
         self.next_check = now.plus_ms(PLAN_EVERY_MS);
-        if controller.is_reconciling() || controller.may_be_behind(core) {
+        if controller.is_reconciling() || controller.may_be_behind(env, raft) {
             return;
         }
         let view = controller.catalog().view();
-        let observations = self.liveness.observations(core, &view);
-        let mut changes = self.liveness.transitions(core, &view);
+        let observations = self.liveness.observations(env, &view);
+        let mut changes = self.liveness.transitions(env, &view);
         if changes.is_empty() {
-            changes.extend(self.change_nodes(core, &view, &observations).or_else(|| resize_groups_topic(&view)));
+            changes.extend(self.change_nodes(env, raft, &view, &observations).or_else(|| resize_groups_topic(&view)));
         }
         if changes.is_empty() {
-            changes.extend(self.place(core, &view, observations));
+            changes.extend(self.place(env, &view, observations));
         }
         for change in changes {
-            if controller.reconcile(core, change).is_err() {
-                core.metrics.cluster.plan_failures += 1;
+            if controller.reconcile(env, raft, change).is_err() {
+                outbox.metrics.cluster.plan_failures += 1;
                 self.inputs = None;
             }
         }
     }
 
     /// Whether the catalog's group should try the next step towards the view's voters.
-    pub(super) fn is_step_due(&mut self, core: &Core) -> bool {
-        let is_due = self.is_changing_nodes && self.next_step <= core.now.mono;
+    pub(super) fn is_step_due(&mut self, env: &Env) -> bool {
+        let is_due = self.is_changing_nodes && self.next_step <= env.now.mono;
         if is_due {
-            self.next_step = core.now.mono.plus_ms(PLAN_EVERY_MS);
+            self.next_step = env.now.mono.plus_ms(PLAN_EVERY_MS);
         }
         is_due
     }
 
     /// Promotes or demotes a voter, or deletes a node that holds nothing any more.
-    fn change_nodes(&mut self, core: &Core, view: &ClusterView, observations: &Observations) -> Option<ClusterChange> {
+    fn change_nodes(
+        &mut self,
+        env: &Env,
+        raft: &Raft,
+        view: &ClusterView,
+        observations: &Observations,
+    ) -> Option<ClusterChange> {
         let (members, _) = &self.members;
         let mut wanted = wanted_replicas(view, members);
         wanted.sort_unstable();
         let is_steady =
-            view.has_database || (self.is_confirmed(core) && members.learners.is_empty() && members.voters == wanted);
-        let max = core.node.limits.cluster.controllers as usize;
-        let is_left_out = |node: &NodeId| self.is_outside_quorum(core, view, *node);
+            view.has_database || (self.is_confirmed(raft) && members.learners.is_empty() && members.voters == wanted);
+        let max = env.node.limits.cluster.controllers as usize;
+        let is_left_out = |node: &NodeId| self.is_outside_quorum(raft, view, *node);
         let removed: BTreeSet<NodeId> =
             view.nodes.iter().filter(|(_, known)| known.is_being_removed()).map(|(node, _)| *node).collect();
         let is_empty = |node: &NodeId| view.assignments().all(|assignment| assignment.replica_on(*node).is_none());
-        let change = voters::plan(view, observations, max, core.node.node, is_steady).or_else(|| {
+        let change = voters::plan(view, observations, max, env.node.node, is_steady).or_else(|| {
             removed.iter().copied().filter(is_left_out).find(is_empty).map(|node| ClusterChange::Delete(node.0))
         });
         self.is_changing_nodes =
@@ -107,37 +114,37 @@ impl Planner {
         change
     }
 
-    fn place(&mut self, core: &Core, view: &ClusterView, observations: Observations) -> Option<ClusterChange> {
-        let inputs = (view.version, policy(core), observations);
-        if self.inputs.as_ref() == Some(&inputs) || core.now.mono < self.next_plan {
+    fn place(&mut self, env: &Env, view: &ClusterView, observations: Observations) -> Option<ClusterChange> {
+        let inputs = (view.version, policy(env), observations);
+        if self.inputs.as_ref() == Some(&inputs) || env.now.mono < self.next_plan {
             return None;
         }
-        self.next_plan = core.now.mono.plus_ms(view.partition_count() as u64 / PLAN_PARTITIONS_PER_MS);
+        self.next_plan = env.now.mono.plus_ms(view.partition_count() as u64 / PLAN_PARTITIONS_PER_MS);
         self.plan = planner::plan(view, &inputs.1, &inputs.2);
         self.inputs = Some(inputs);
         (!self.plan.changes.is_empty()).then(|| ClusterChange::of_partitions(self.plan.changes.iter().copied()))
     }
 
     /// Whether a majority has responded to a heartbeat that told it of the current members.
-    fn is_confirmed(&self, core: &Core) -> bool {
+    fn is_confirmed(&self, raft: &Raft) -> bool {
         let (members, since) = &self.members;
-        core.host.configuration(METADATA_GROUP) == Some(members)
+        raft.host.configuration(METADATA_GROUP) == Some(members)
             && !members.is_joint()
-            && core.host.leadership_confirmed_at(METADATA_GROUP).is_some_and(|at| at > *since)
+            && raft.host.leadership_confirmed_at(METADATA_GROUP).is_some_and(|at| at > *since)
     }
 
     /// Whether no election needs a replica of the catalog on this node, so that it may delete one.
-    pub(super) fn is_outside_quorum(&self, core: &Core, view: &ClusterView, node: NodeId) -> bool {
+    pub(super) fn is_outside_quorum(&self, raft: &Raft, view: &ClusterView, node: NodeId) -> bool {
         let is_member = self.members.0.members().any(|replica| catalog_replica_parts(replica).0 == node);
-        view.has_database || (self.is_confirmed(core) && !is_member && !view.is_voter(node))
+        view.has_database || (self.is_confirmed(raft) && !is_member && !view.is_voter(node))
     }
 
     /// Whether nothing is in flight or due, by a plan for this view.
-    pub(super) fn is_settled(&self, core: &Core, view: &ClusterView) -> bool {
+    pub(super) fn is_settled(&self, env: &Env, view: &ClusterView) -> bool {
         let is_fresh =
-            self.inputs.as_ref().is_some_and(|(version, used, _)| (*version, *used) == (view.version, policy(core)));
+            self.inputs.as_ref().is_some_and(|(version, used, _)| (*version, *used) == (view.version, policy(env)));
         let Plan { changes, has_work, moves_in_flight, .. } = &self.plan;
-        let is_fresh = is_fresh && self.liveness.has_heard_all(core.now.mono, view);
+        let is_fresh = is_fresh && self.liveness.has_heard_all(env.now.mono, view);
         is_fresh && changes.is_empty() && !has_work && *moves_in_flight == 0 && !self.is_changing_nodes
     }
 
@@ -146,8 +153,8 @@ impl Planner {
     }
 }
 
-fn policy(core: &Core) -> Policy {
-    let limits = &core.node.limits.cluster;
+fn policy(env: &Env) -> Policy {
+    let limits = &env.node.limits.cluster;
     let max_moves_per_node = limits.max_moves_per_node as usize;
     Policy { balances: limits.balances, is_paused: limits.moves_paused, max_moves_per_node }
 }

@@ -3,7 +3,7 @@
 use lockgate_catalog::limits::{LOCAL_PRODUCER_IDS_PER_SECOND, local_producer_id};
 use lockgate_wire::{Error, ErrorKind, proto};
 
-use crate::core::Core;
+use crate::runtime::Env;
 
 /// Ids of this many past seconds may be used for a burst. They are too young for a partition to have evicted a later one.
 const BURST_SECONDS: u64 = 4;
@@ -16,14 +16,14 @@ pub(super) struct LocalProducerIds {
 
 impl LocalProducerIds {
     /// The previous process may have used the current second.
-    pub(super) fn new(core: &Core) -> Self {
-        Self { next: (seconds(core) + 1) * LOCAL_PRODUCER_IDS_PER_SECOND }
+    pub(super) fn new(env: &Env) -> Self {
+        Self { next: (seconds(env) + 1) * LOCAL_PRODUCER_IDS_PER_SECOND }
     }
 
     /// If the clock went back across a restart, an id may repeat. Its epoch is then higher, so the earlier producer is
     /// fenced, and no batch is taken for a duplicate.
-    pub(super) fn issue(&mut self, core: &Core) -> Result<proto::InitProducerOk, Error> {
-        let now = seconds(core);
+    pub(super) fn issue(&mut self, env: &Env) -> Result<proto::InitProducerOk, Error> {
+        let now = seconds(env);
         self.next = self.next.max(now.saturating_sub(BURST_SECONDS) * LOCAL_PRODUCER_IDS_PER_SECOND);
         if self.next / LOCAL_PRODUCER_IDS_PER_SECOND > now {
             let message = format!(
@@ -32,12 +32,12 @@ impl LocalProducerIds {
             );
             return Err(Error::new(ErrorKind::Overloaded, message).with_limit(LOCAL_PRODUCER_IDS_PER_SECOND));
         }
-        let producer_id = local_producer_id(core.node.node, self.next).0;
+        let producer_id = local_producer_id(env.node.node, self.next).0;
         self.next += 1;
-        Ok(proto::InitProducerOk { producer_id, producer_epoch: (core.node.incarnation % (1 << 15)) as _ })
+        Ok(proto::InitProducerOk { producer_id, producer_epoch: (env.node.incarnation % (1 << 15)) as _ })
     }
 }
 
-fn seconds(core: &Core) -> u64 {
-    u64::try_from(core.now.wall.0 / 1_000).unwrap_or(0).min(u32::MAX.into())
+fn seconds(env: &Env) -> u64 {
+    u64::try_from(env.now.wall.0 / 1_000).unwrap_or(0).min(u32::MAX.into())
 }

@@ -12,18 +12,17 @@ use lockgate_catalog::{TopicKind, settings};
 use lockgate_wire::{NodeId, PartitionId, proto};
 
 use super::tenancy::providers;
+use crate::admission::{Identity, Query};
 use crate::api::Response;
 use crate::cluster::{PeerStatus, Peers};
 use crate::config::{DEFAULT_LISTENER, HTTP_LISTENER};
-use crate::core::Core;
 use crate::routing::Leaders;
+use crate::runtime::Env;
 use crate::session::Listener;
-use crate::session::admission::Query;
-use crate::session::identity::Identity;
 
 /// What queries read.
 pub(crate) struct Queries<'a> {
-    pub(crate) core: &'a Core,
+    pub(crate) env: &'a Env,
     pub(crate) view: &'a ClusterView,
     pub(crate) leaders: &'a Leaders,
     pub(crate) peers: Option<&'a Peers>,
@@ -48,7 +47,7 @@ impl Queries<'_> {
             Query::CertificateRules { after, limit } => self.certificate_rules(after, limit).into(),
             Query::Providers(ref tenant) => providers(tenant).into(),
             Query::OwnIdentity => self.own_identity().into(),
-            Query::Settings => crate::settings::list(&self.core.own, &self.view.settings).into(),
+            Query::Settings => crate::settings::list(&self.env.own, &self.view.settings).into(),
             Query::WorkGroups(ref topic) => work_groups(topic).into(),
             Query::Nodes => self.nodes().into(),
             Query::Replicas { node, after, limit } => self.replicas(node, after, limit).into(),
@@ -100,7 +99,7 @@ impl Queries<'_> {
             }
             assignment.replicas.iter().for_each(|placed| loads.entry(placed.node).or_default().holds += 1);
         }
-        let config = &self.core.node;
+        let config = &self.env.node;
         let configured =
             config.peers.iter().flat_map(|peers| peers.nodes.keys()).filter(|_| self.view.founders.is_empty());
         let nodes: BTreeSet<NodeId> = self.view.nodes.keys().chain(configured).copied().collect();
@@ -129,7 +128,7 @@ impl Queries<'_> {
     }
 
     fn node(&self, node: NodeId, Load { leads, holds }: Load) -> proto::NodeSummary {
-        let (config, known) = (&self.core.node, self.view.nodes.get(&node));
+        let (config, known) = (&self.env.node, self.view.nodes.get(&node));
         let listener =
             |name: &str, endpoints: &[String]| proto::NodeListener { name: name.into(), endpoints: endpoints.into() };
         let listeners = known.iter().flat_map(|known| &known.listeners);
@@ -174,7 +173,7 @@ impl Queries<'_> {
             }
             Some(PeerStatus { version, unreachable: Some(unreachable) }) => proto::NodeSummary {
                 version: version.into(),
-                unreached_ms: self.core.now.mono.ms_since(unreachable.since),
+                unreached_ms: self.env.now.mono.ms_since(unreachable.since),
                 unreached_why: unreachable.why.clone(),
                 ..summary
             },

@@ -6,8 +6,8 @@
 use lockgate_wire::{Error, ErrorKind, MonoTime, proto};
 
 use crate::api::{NO_LEADER_ADVICE, close_reason};
-use crate::core::Core;
-use crate::limits::LOOK_AGAIN_MS;
+use crate::config::limits::LOOK_AGAIN_MS;
+use crate::runtime::Env;
 
 /// What a shard knows about the freshness of its view.
 #[derive(Default)]
@@ -19,13 +19,13 @@ pub(crate) struct Refresh {
 
 impl Refresh {
     /// Whether this error may be out of date, and the request has not been retried yet.
-    pub(crate) fn is_needed(&self, core: &Core, error: &Error) -> bool {
-        core.node.shares_catalog() && depends_on_view(error) && self.retrying.is_none() && !self.is_in_doubt(core)
+    pub(crate) fn is_needed(&self, env: &Env, error: &Error) -> bool {
+        env.node.shares_catalog() && depends_on_view(error) && self.retrying.is_none() && !self.is_in_doubt(env)
     }
 
     /// Whether a refresh has just failed. Requests then do not each wait for one of their own.
-    pub(crate) fn is_in_doubt(&self, core: &Core) -> bool {
-        let is_recent = |at: MonoTime| core.now.mono < at.plus_ms(LOOK_AGAIN_MS);
+    pub(crate) fn is_in_doubt(&self, env: &Env) -> bool {
+        let is_recent = |at: MonoTime| env.now.mono < at.plus_ms(LOOK_AGAIN_MS);
         self.retrying.map_or_else(|| self.failed_at.is_some_and(is_recent), |succeeded| !succeeded)
     }
 
@@ -34,35 +34,35 @@ impl Refresh {
     }
 
     /// Makes an error retriable if it rests on a view that could not be confirmed.
-    pub(crate) fn qualify(&self, core: &Core, error: Error) -> Error {
-        if self.is_in_doubt(core) && depends_on_view(&error) { in_doubt(&error) } else { error }
+    pub(crate) fn qualify(&self, env: &Env, error: Error) -> Error {
+        if self.is_in_doubt(env) && depends_on_view(&error) { in_doubt(&error) } else { error }
     }
 
     /// Qualifies the errors in a topology. `Err`: a refresh is needed, or the only requested topic is in doubt.
-    pub(crate) fn check_topology(&self, core: &Core, body: &mut proto::TopologyOk) -> Result<(), Error> {
+    pub(crate) fn check_topology(&self, env: &Env, body: &mut proto::TopologyOk) -> Result<(), Error> {
         let mut errors = body.topics.iter_mut().filter_map(|topic| topic.error.as_mut());
-        errors.try_for_each(|error| self.check(core, error))?;
+        errors.try_for_each(|error| self.check(env, error))?;
         let only = if let [topic] = &body.topics[..] { topic.error.clone().map(Error::from_proto) } else { None };
         only.filter(|error| error.kind == ErrorKind::Recovering).map_or(Ok(()), Err)
     }
 
     /// Qualifies the errors in a reconcile response. `Err`: a refresh is needed.
-    pub(crate) fn check_reconcile(&self, core: &Core, body: &mut proto::ReconcileOk) -> Result<(), Error> {
+    pub(crate) fn check_reconcile(&self, env: &Env, body: &mut proto::ReconcileOk) -> Result<(), Error> {
         for listed in &mut body.subscriptions {
             if let Some(error) = &mut listed.error {
-                self.check(core, error)?;
+                self.check(env, error)?;
                 listed.reason = close_reason(&Error::from_proto(error.clone())) as i32;
             }
         }
         Ok(())
     }
 
-    fn check(&self, core: &Core, nested: &mut proto::Error) -> Result<(), Error> {
+    fn check(&self, env: &Env, nested: &mut proto::Error) -> Result<(), Error> {
         let error = Error::from_proto(std::mem::take(nested));
-        if self.is_needed(core, &error) {
+        if self.is_needed(env, &error) {
             return Err(error);
         }
-        *nested = self.qualify(core, error).to_proto();
+        *nested = self.qualify(env, error).to_proto();
         Ok(())
     }
 }

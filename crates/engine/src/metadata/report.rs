@@ -11,13 +11,14 @@ use lockgate_catalog::{features, planner};
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::{NodeId, PartitionId, ReplicaId, proto};
 
+use super::Context;
+use super::heartbeat::Heartbeats;
 use super::liveness::survivors;
 use super::planner::Planner;
-use super::{Context, Metadata};
-use crate::core::Core;
-use crate::limits::DESCRIBED_ITEMS;
-use crate::output::{About, EventKind, Level};
-use crate::session::identity::Identity;
+use crate::admission::Identity;
+use crate::api::output::{About, EventKind, Level};
+use crate::config::limits::DESCRIBED_ITEMS;
+use crate::runtime::{Env, Outbox};
 
 /// Only the leader has a planner, and with it heartbeats and a plan.
 pub(super) fn describe(
@@ -26,7 +27,7 @@ pub(super) fn describe(
     planner: Option<&Planner>,
     is_leader: bool,
 ) -> proto::DescribeClusterOk {
-    let (core, own) = (&*cx.core, cx.core.node.node);
+    let (env, own) = (cx.env, cx.env.node.node);
     let name = |id: PartitionId| view.topic(id.topic).map(|topic| topic.name.clone()).unwrap_or_default();
     let mut nodes: BTreeMap<NodeId, proto::NodeStatus> =
         view.nodes.keys().map(|node| (*node, Default::default())).collect();
@@ -36,9 +37,9 @@ pub(super) fn describe(
         catalog_version: view.version,
         features: features::names(view.features).split_terminator(", ").map(str::to_owned).collect(),
         partitions: view.partition_count() as u32,
-        moves_paused: core.node.limits.cluster.moves_paused,
+        moves_paused: env.node.limits.cluster.moves_paused,
         has_database: view.has_database,
-        is_settled: planner.map_or(is_leader, |planner| planner.is_settled(core, view)),
+        is_settled: planner.map_or(is_leader, |planner| planner.is_settled(env, view)),
         ..Default::default()
     };
     // Without a leader, the catalog's states are as old as the outage.
@@ -46,7 +47,7 @@ pub(super) fn describe(
         true => view.nodes.get(&node).is_some_and(NodeView::is_running),
         false => cx.is_reachable(node),
     };
-    let reports = planner.map(|planner| planner.liveness.leaderless(core.now.mono, view));
+    let reports = planner.map(|planner| planner.liveness.leaderless(env.now.mono, view));
     for (topic, assignment) in view.topics().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one))) {
         let stalled = reports.as_ref().and_then(|reports| survivors(view, reports, assignment));
         let leader = if cx.peers.is_some() { cx.leaders.of(assignment.partition) } else { Some(own) };
@@ -84,9 +85,9 @@ pub(super) fn describe(
         all.unplaceable = plan.unplaceable_count as u32;
         all.unplaceable_partitions = plan.unplaceable.iter().take(DESCRIBED_ITEMS).map(describe).collect();
     }
-    let observations = planner.map(|planner| planner.liveness.observations(core, view)).unwrap_or_default();
+    let observations = planner.map(|planner| planner.liveness.observations(env, view)).unwrap_or_default();
     for ((node, known), counts) in view.nodes.iter().zip(nodes.into_values()) {
-        let last = planner.and_then(|planner| planner.liveness.last(core.now.mono, *node, known));
+        let last = planner.and_then(|planner| planner.liveness.last(env.now.mono, *node, known));
         // A standalone broker places replicas without the planner's conditions.
         let ineligible =
             cx.peers.as_ref().map(|_| planner::ineligibility(view, &observations, *node, counts.holds as usize));
@@ -145,55 +146,7 @@ pub(crate) fn redact(description: &mut proto::DescribeClusterOk, identity: &Iden
     description.stalled_partitions.retain(|one| is_visible(&one.topic));
 }
 
-impl Metadata {
-    /// Whether another node that announced itself as the catalog's leader has since denied it.
-    pub(crate) fn has_resigned(&self, core: &Core, leader: NodeId) -> bool {
-        leader != core.node.node && self.heartbeats.has_resigned(leader)
-    }
-
-    pub(crate) fn gauge(&self, core: &mut Core, view: &ClusterView) {
-        self.gauge_database(core);
-        let (now, metrics) = (core.now.mono, &mut core.metrics.cluster);
-        metrics.nodes.clear();
-        for known in view.nodes.values() {
-            metrics.nodes.entry(known.profile.region.clone()).or_default()[known.membership.state() as usize] += 1;
-        }
-        metrics.voters = view.voters().count() as u64;
-        metrics.view_age_ms =
-            if view.has_features(features::MEMBERSHIP) { self.heartbeats.unconfirmed_ms(now) } else { 0 };
-        let (planner, running) = (self.planner.as_ref(), view.nodes.iter().filter(|(_, known)| known.is_running()));
-        let ages = running.filter_map(|(node, known)| Some(planner?.liveness.silence_ms(now, *node, known)));
-        metrics.heartbeat_age_ms = ages.max().unwrap_or(0);
-        let of_plan = |value: fn(&planner::Plan) -> usize| planner.map_or(0, |planner| value(&planner.plan) as u64);
-        metrics.unplaceable = of_plan(|plan| plan.unplaceable_count);
-        metrics.under_replicated = of_plan(|plan| plan.under_replicated);
-        metrics.moves_in_flight = of_plan(|plan| plan.moves_in_flight);
-        core.metrics.topics_growing = view.topics().filter(|topic| topic.growing().is_some()).count() as u64;
-    }
-
-    /// Logs what a new view has changed about the nodes. The leader also counts the changes.
-    pub(crate) fn record_changes(&self, core: &mut Core, view: &ClusterView, before: &ClusterView) {
-        let is_leader = self.planner.is_some();
-        if before.has_features(features::MEMBERSHIP) && !Arc::ptr_eq(&view.nodes, &before.nodes) {
-            record_nodes(core, view, before, is_leader);
-        }
-        if !is_leader {
-            return;
-        }
-        for assignment in view.changed_topics(before).flat_map(|topic| &topic.partitions) {
-            let old = before.assignment(assignment.partition).and_then(|old| old.movement);
-            match (old, assignment.movement) {
-                (None, Some(_)) => core.metrics.cluster.moves[0] += 1,
-                (Some(old), None) => {
-                    core.metrics.cluster.moves[1 + usize::from(old.reason() == MoveReason::Cancelled)] += 1
-                }
-                _ => {}
-            }
-        }
-    }
-}
-
-fn record_nodes(core: &mut Core, view: &ClusterView, before: &ClusterView, is_leader: bool) {
+fn record_nodes(outbox: &mut Outbox, view: &ClusterView, before: &ClusterView, is_leader: bool) {
     let mut lines: Vec<(Level, String)> = Vec::new();
     for (node, known) in view.nodes.iter() {
         let Some(old) = before.nodes.get(node) else {
@@ -202,7 +155,7 @@ fn record_nodes(core: &mut Core, view: &ClusterView, before: &ClusterView, is_le
         };
         let (from, to) = (old.membership.state(), known.membership.state());
         if from != to {
-            core.metrics.cluster.transitions[from as usize][to as usize] += u64::from(is_leader);
+            outbox.metrics.cluster.transitions[from as usize][to as usize] += u64::from(is_leader);
             let level = if to == NodeState::Dead { Level::Warn } else { Level::Info };
             lines.push((level, format!("node {node} is {}; it was {}", state_name(to), state_name(from))));
         }
@@ -213,5 +166,51 @@ fn record_nodes(core: &mut Core, view: &ClusterView, before: &ClusterView, is_le
     }
     let removed = before.nodes.keys().filter(|node| !view.nodes.contains_key(node));
     lines.extend(removed.map(|node| (Level::Info, format!("node {node} was removed from the cluster"))));
-    lines.into_iter().for_each(|(level, line)| core.tell(level, About::event(EventKind::MembershipChanged), line));
+    lines
+        .into_iter()
+        .for_each(|(level, line)| outbox.log_about(level, About::event(EventKind::MembershipChanged), line));
+}
+
+pub(super) fn gauge(
+    heartbeats: &Heartbeats,
+    planner: Option<&Planner>,
+    env: &Env,
+    outbox: &mut Outbox,
+    view: &ClusterView,
+) {
+    let (now, metrics) = (env.now.mono, &mut outbox.metrics.cluster);
+    metrics.nodes.clear();
+    for known in view.nodes.values() {
+        metrics.nodes.entry(known.profile.region.clone()).or_default()[known.membership.state() as usize] += 1;
+    }
+    metrics.voters = view.voters().count() as u64;
+    metrics.view_age_ms = if view.has_features(features::MEMBERSHIP) { heartbeats.unconfirmed_ms(now) } else { 0 };
+    let running = view.nodes.iter().filter(|(_, known)| known.is_running());
+    let ages = running.filter_map(|(node, known)| Some(planner?.liveness.silence_ms(now, *node, known)));
+    metrics.heartbeat_age_ms = ages.max().unwrap_or(0);
+    let of_plan = |value: fn(&planner::Plan) -> usize| planner.map_or(0, |planner| value(&planner.plan) as u64);
+    metrics.unplaceable = of_plan(|plan| plan.unplaceable_count);
+    metrics.under_replicated = of_plan(|plan| plan.under_replicated);
+    metrics.moves_in_flight = of_plan(|plan| plan.moves_in_flight);
+    outbox.metrics.topics_growing = view.topics().filter(|topic| topic.growing().is_some()).count() as u64;
+}
+
+/// Logs what a new view has changed about the nodes. The leader also counts the changes.
+pub(super) fn record_changes(is_leader: bool, outbox: &mut Outbox, view: &ClusterView, before: &ClusterView) {
+    if before.has_features(features::MEMBERSHIP) && !Arc::ptr_eq(&view.nodes, &before.nodes) {
+        record_nodes(outbox, view, before, is_leader);
+    }
+    if !is_leader {
+        return;
+    }
+    for assignment in view.changed_topics(before).flat_map(|topic| &topic.partitions) {
+        let old = before.assignment(assignment.partition).and_then(|old| old.movement);
+        match (old, assignment.movement) {
+            (None, Some(_)) => outbox.metrics.cluster.moves[0] += 1,
+            (Some(old), None) => {
+                outbox.metrics.cluster.moves[1 + usize::from(old.reason() == MoveReason::Cancelled)] += 1
+            }
+            _ => {}
+        }
+    }
 }

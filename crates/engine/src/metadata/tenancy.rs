@@ -87,7 +87,7 @@ impl Queries<'_> {
 
     /// The first items that fit a response, and whether there are more.
     pub(super) fn page<T: Message>(&self, items: impl Iterator<Item = T>, limit: usize) -> (Vec<T>, bool) {
-        let (max, mut page, mut bytes) = (self.core.node.limits.listing_bytes(), Vec::new(), 0);
+        let (max, mut page, mut bytes) = (self.env.node.limits.listing_bytes(), Vec::new(), 0);
         for item in items {
             bytes += item.encoded_len();
             if page.len() == limit || (bytes > max && !page.is_empty()) {

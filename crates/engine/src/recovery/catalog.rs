@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use lockgate_catalog::view::ClusterView;
 use lockgate_catalog::{Catalog, Command};
 use lockgate_consensus::{EntryKind, RecoveredGroup};
 use lockgate_storage::checkpoint::{self, CheckpointHeader};
@@ -11,9 +13,8 @@ use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, Term};
 
 use super::files::is_being_copied;
 use super::{RecoveryError, RecoveryReport, load};
-use crate::cluster::Presumed;
+use crate::config::placement::{METADATA_GROUP, metadata_replica};
 use crate::config::{METADATA_DIRECTORY, NodeConfig, copying_file};
-use crate::controller::{METADATA_GROUP, catalog_of, metadata_replica};
 
 pub(crate) struct RecoveredMetadata {
     pub(crate) group: RecoveredGroup,
@@ -156,4 +157,18 @@ pub(super) fn check_nothing_is_known(disk: &dyn Disk, has_partitions: bool) -> R
         return Err(RecoveryError::JournalMissing);
     }
     Ok(())
+}
+
+/// The catalog state at startup, assuming that its whole log is committed. Peers are checked against it until the log's
+/// fate is known, because a node may have been replaced since the last committed view.
+pub(crate) struct Presumed {
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) catalog: Catalog,
+    pub(crate) end: (LogIndex, Term),
+}
+
+/// The catalog of a checkpoint.
+pub(crate) fn catalog_of(chunks: &[Bytes]) -> Result<Catalog, String> {
+    let snapshot: Vec<u8> = chunks.iter().flatten().copied().collect();
+    Catalog::restore(&snapshot).map_err(|error| error.to_string())
 }

@@ -10,8 +10,8 @@ use lockgate_wire::{LogIndex, PartitionId};
 
 use super::{RecoveredFiles, RecoveryError, RecoveryReport, load, staged};
 use crate::config::{copying_file, partition_directory};
-use crate::machine::State;
-use crate::machine::entry::{self, Content};
+use crate::service::State;
+use crate::service::entry::{self, Content};
 
 /// The device does not give back what it has.
 const EIO: i32 = 5;

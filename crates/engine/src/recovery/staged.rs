@@ -7,7 +7,7 @@ use lockgate_storage::disk::Disk;
 use lockgate_storage::segment::{SegmentError, StoredBatch, Survey};
 use lockgate_wire::LogIndex;
 
-use crate::machine::entry::{self, Stamp};
+use crate::service::entry::{self, Stamp};
 
 /// Drops the unconfirmed frames from the first whose entry was replaced or is above `last`. Returns whether there was one.
 ///

@@ -1,283 +1,301 @@
-//! The partition replicas of a shard: their requests, Raft events and place in the round.
+//! A partition's part in its Raft group: its phase, its placement, and when it gives up the leadership. It knows
+//! nothing about what the log contains.
+//!
+//! A replica opens, and then follows or serves. It serves once its own first entry of the term is applied. One whose
+//! journal has failed is deposed, and can still be read if it is the only one. It can fail in any phase.
 
-mod assignment;
-pub(crate) mod contradiction;
-mod departure;
-mod health;
-mod lag;
-mod replacement;
-mod schedule;
-mod table;
-mod write_ahead;
+mod durability;
+mod membership;
+mod movement;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use lockgate_catalog::movement::Recovery;
-use lockgate_catalog::view::ClusterView;
-use lockgate_consensus::Event;
-use lockgate_storage::journal::{Sequence, SuspectGroups};
-use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
-use rustc_hash::FxHashMap;
+use lockgate_catalog::view::{Assignment, TopicView};
+use lockgate_consensus::LEASE_MS;
+use lockgate_storage::journal::JournalKind;
+use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, PartitionId, ReplicaId, Term};
 
-pub(crate) use self::health::{CatchUp, LeaderWatch};
-pub(crate) use self::lag::LagWatch;
-use self::schedule::Schedule;
-use self::table::Partitions;
-use self::write_ahead::WrittenAhead;
-use crate::api::mesh::AccessChanges;
-use crate::api::{
-    Closed, Departure, Departures, Fence, NO_LEADER_ADVICE, Origin, PartitionRequest, Reply, Resubscribe, SessionRef,
-};
-use crate::core::Core;
-use crate::partition::Partition;
-use crate::set_aside::SetAside;
+use self::durability::Durability;
+pub(crate) use self::durability::{SMALL_PART, wanted_fsync};
+pub(crate) use self::membership::{is_placed, next_members};
+use self::movement::Mover;
+use crate::api::{NO_LEADER_ADVICE, Precondition};
+use crate::config::limits::{LEAVE_AGAIN_MS, RELIEF_EVERY_MS, RELIEF_MS};
+use crate::runtime::{Env, Raft};
+
+/// What a replica can do at the moment.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Phase {
+    /// Its own first entry is not applied yet.
+    Opening,
+    /// It is a follower or a candidate.
+    Following,
+    /// It leads in this term.
+    Serving(Term),
+    /// It stepped down because its journal failed, and serves only reads.
+    Deposed,
+    /// It has stopped with this error.
+    Failed(Error),
+}
 
 /// See the module.
-#[derive(Default)]
-pub(crate) struct Replicas {
-    pub(crate) partitions: Partitions,
-    groups: FxHashMap<GroupId, PartitionId>,
-    schedule: Schedule,
-    /// Sessions that were detached since the last round.
-    detached: Departures,
-    /// Partition directories that belong to no replica, and whether they have data.
-    leftover: BTreeMap<PartitionId, bool>,
-    /// Deleted or replaced replicas whose directories still exist, each with the journal record that has to be durable
-    /// before they go.
-    deleted: Vec<(PartitionId, Option<Sequence>)>,
-    /// Replicas that the previous process removed.
-    removed: BTreeSet<(GroupId, ReplicaId)>,
-    /// What the journal lost, until a view that is as recent as this node's last one shows which replicas are affected.
-    doubts: Option<SuspectGroups>,
-    /// Replicas that have moved away, until their files are gone.
-    departing: BTreeSet<PartitionId>,
-    /// The recoveries of the groups here.
-    fences: FxHashMap<GroupId, Recovery>,
-    written_ahead: WrittenAhead,
-    pub(crate) set_aside: SetAside,
-    /// The shortest `fsync = interval` of a topic here.
-    pub(crate) sync_interval_ms: Option<u64>,
+pub(crate) struct Replica {
+    pub(crate) partition: PartitionId,
+    pub(crate) group: GroupId,
+    pub(crate) id: ReplicaId,
+    pub(crate) phase: Phase,
+    /// The newest assignment and topic; `None` until the first view.
+    pub(crate) placed: Option<(Arc<Assignment>, Arc<TopicView>)>,
+    /// The group's membership differs from the catalog's assignment.
+    is_changing: bool,
+    /// Since when a replaced replica cannot be removed, because the others have no majority without it.
+    held_up_since: Option<MonoTime>,
+    /// Since when the leader has had no space for publishes.
+    pub(crate) out_of_space_since: Option<MonoTime>,
+    /// The earliest time for another leadership transfer after a missing lease or damage.
+    leave_again_at: MonoTime,
+    /// Since when the preferred replica has been eligible while this one leads.
+    may_return_since: Option<MonoTime>,
+    /// Since when the leadership should move, because a reader found damage here.
+    relief_since: Option<MonoTime>,
+    pub(crate) mover: Mover,
+    pub(crate) durability: Durability,
 }
 
-impl Replicas {
-    pub(crate) fn partition_of(&self, group: GroupId) -> Option<PartitionId> {
-        self.groups.get(&group).copied()
-    }
-
-    /// Acts on a partition, if it is here, and keeps it in the round.
-    pub(crate) fn with(&mut self, id: PartitionId, act: impl FnOnce(&mut Partition)) {
-        if let Some(partition) = self.partitions.get_mut(&id) {
-            act(partition);
-            self.schedule.dirty.insert(id);
+impl Replica {
+    pub(crate) fn new(partition: PartitionId, (group, id): (GroupId, ReplicaId)) -> Self {
+        Self {
+            partition,
+            group,
+            id,
+            phase: Phase::Opening,
+            placed: None,
+            is_changing: false,
+            held_up_since: None,
+            out_of_space_since: None,
+            leave_again_at: MonoTime(0),
+            may_return_since: None,
+            relief_since: None,
+            mover: Mover::default(),
+            durability: Durability::default(),
         }
     }
 
-    /// Puts the partitions that match into the round.
-    pub(crate) fn wake(&mut self, matches: impl Fn(&Partition) -> bool) {
-        self.schedule.dirty.extend(self.partitions.values().filter(|partition| matches(partition)).map(|p| p.id));
-    }
-
-    pub(crate) fn any_in_round(&self, matches: impl Fn(&Partition) -> bool) -> bool {
-        self.schedule.dirty.iter().any(|id| self.partitions.get(id).is_some_and(&matches))
-    }
-
-    pub(crate) fn handle(
-        &mut self,
-        core: &mut Core,
-        view: &ClusterView,
-        origin: Origin,
-        id: PartitionId,
-        request: PartitionRequest,
-    ) {
-        let Some(partition) = self.partitions.get_mut(&id) else { return core.refuse(origin, &not_here(view, id)) };
-        let is_publish = matches!(request, PartitionRequest::Publish { .. });
-        partition.handle(core, origin, request);
-        let queue = match is_publish {
-            // Most publishes arrive during a write. Visiting their partitions in this round would propose nothing.
-            true if partition.waits_for_journal(core) => &mut self.schedule.until_written,
-            true => &mut self.schedule.publishing,
-            false => &mut self.schedule.dirty,
-        };
-        queue.insert(id);
-    }
-
-    /// Continues a subscription of a resumed session, or tells its client why it cannot.
-    pub(crate) fn resubscribe(
-        &mut self,
-        core: &mut Core,
-        view: &ClusterView,
-        session: SessionRef,
-        request: Resubscribe,
-    ) {
-        if self.partitions.contains_key(&request.partition) {
-            return self.with(request.partition, |partition| partition.resubscribe(core, session, request));
+    /// Starts as a follower of a group with other replicas.
+    pub(crate) fn follow(&mut self) {
+        if !self.is_failed() {
+            self.phase = Phase::Following;
         }
-        let closed = Closed::by(request.subscription, &not_here(view, request.partition));
-        core.replies.push_back(Reply::Closed { session, closed });
     }
 
-    pub(crate) fn session_detached(&mut self, session: SessionRef, departure: Departure) {
-        self.detached.insert(session, departure);
+    /// Rejects everything from now on, because the shard's journals are closing.
+    pub(crate) fn shut(&mut self) {
+        if !self.is_failed() {
+            let message = "the broker is shutting down; connect to another broker or retry shortly";
+            self.phase = Phase::Failed(Error::new(ErrorKind::ShuttingDown, message));
+        }
     }
 
-    /// Ends the subscriptions that sessions of a shard have lost, and stops their fetches from waiting. A client that
-    /// asks again is authorized again.
-    pub(crate) fn access_changed(&mut self, core: &mut Core, shard: ShardId, changes: &AccessChanges) {
-        for (&key, ended) in changes {
-            for &(id, subscription) in ended {
-                self.with(id, |partition| partition.unsubscribe(core, SessionRef { shard, key }, subscription));
+    /// The term in which it leads.
+    pub(crate) fn leads_in(&self) -> Option<Term> {
+        match self.phase {
+            Phase::Serving(term) => Some(term),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_opening(&self) -> bool {
+        self.phase == Phase::Opening
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        matches!(self.phase, Phase::Serving(_))
+    }
+
+    pub(crate) fn is_failed(&self) -> bool {
+        matches!(self.phase, Phase::Failed(_))
+    }
+
+    /// The error of a replica that will not recover by itself.
+    pub(crate) fn failure(&self) -> Option<&Error> {
+        match &self.phase {
+            Phase::Failed(error) if error.kind != ErrorKind::ShuttingDown => Some(error),
+            _ => None,
+        }
+    }
+
+    /// The error for a request while the replica does not serve.
+    pub(crate) fn refusal(&self) -> Error {
+        match &self.phase {
+            Phase::Opening => Error::new(
+                ErrorKind::Recovering,
+                format!("partition {} is being opened; retry shortly", self.partition),
+            ),
+            Phase::Serving(_) | Phase::Following => Error::new(
+                ErrorKind::LeaderUnknown,
+                format!(
+                    "this broker does not lead partition {} and knows no leader for it; {NO_LEADER_ADVICE}",
+                    self.partition
+                ),
+            ),
+            Phase::Deposed => Error::new(
+                ErrorKind::StorageFailed,
+                format!(
+                    "the journal of partition {} failed; the broker must be restarted, see its log for the cause",
+                    self.partition
+                ),
+            ),
+            // Another replica leads or soon will, so the error is retriable.
+            Phase::Failed(_) if self.has_lost_data() && self.can_be_replaced() => Error::new(
+                ErrorKind::LeaderUnknown,
+                format!(
+                    "the local replica of partition {} lost data that other replicas have; retry shortly",
+                    self.partition
+                ),
+            ),
+            Phase::Failed(error) => error.clone(),
+        }
+    }
+
+    /// Whether a read is linearizable: it holds the leader lease, or is the only replica, even with a failed journal.
+    pub(crate) fn may_be_read(&self, env: &Env, raft: &Raft) -> bool {
+        match self.phase {
+            Phase::Serving(_) => raft.host.has_lease(self.group, env.now.mono),
+            Phase::Deposed => raft.host.is_sole(self.group),
+            _ => false,
+        }
+    }
+
+    /// Whether it has failed because data is lost.
+    pub(crate) fn has_lost_data(&self) -> bool {
+        matches!(&self.phase, Phase::Failed(error) if error.kind == ErrorKind::LogDamaged)
+    }
+
+    pub(crate) fn has_peers(&self) -> bool {
+        self.placed.as_ref().is_some_and(|(assignment, _)| assignment.replicas.len() > 1)
+    }
+
+    /// Whether the other replicas form a majority without it.
+    pub(crate) fn can_be_replaced(&self) -> bool {
+        self.placed
+            .as_ref()
+            .is_some_and(|(assignment, _)| assignment.established() > 2 || assignment.is_transient(self.id))
+    }
+
+    /// Takes the id of a successor whose data is lost too.
+    pub(crate) fn stand_for(&mut self, replica: ReplicaId) {
+        self.id = replica;
+    }
+
+    /// Transfers the leadership after this long without space, but only to a replica that would accept publishes.
+    /// Otherwise the leadership would circulate.
+    pub(crate) fn yield_for_space(&mut self, env: &Env, raft: &mut Raft, after_ms: u64) {
+        let now = env.now.mono;
+        let since = *self.out_of_space_since.get_or_insert(now);
+        let is_due = now.ms_since(since) >= after_ms
+            && raft.host.quorum_has_space(self.group, false)
+            && raft.host.followers(self.group).any(|other| other.is_in_sync && other.would_lead);
+        if is_due && raft.host.transfer_leadership_to_any(self.group) {
+            self.out_of_space_since = None;
+        }
+    }
+
+    /// Transfers the leadership if a majority follows but there is no lease. That happens after a failed transfer, and
+    /// would block reads for the rest of the term. Publishes wait during each attempt, so attempts are spaced.
+    pub(crate) fn yield_for_lease(&mut self, env: &Env, raft: &mut Raft) {
+        let (now, followed_at) = (env.now.mono, raft.host.leadership_confirmed_at(self.group));
+        if now >= self.leave_again_at && followed_at.is_some_and(|at| now < at.plus_ms(LEASE_MS)) {
+            self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
+            raft.host.transfer_leadership_to_any(self.group);
+        }
+    }
+
+    pub(crate) fn journal(&self) -> JournalKind {
+        self.durability.journal()
+    }
+
+    /// `None` until the first view.
+    pub(crate) fn topic(&self) -> Option<&TopicView> {
+        self.placed.as_ref().map(|(_, topic)| &**topic)
+    }
+
+    /// Its first entry of this term is applied.
+    pub(crate) fn serve(&mut self, raft: &mut Raft, term: Term) {
+        // Followers serve no clients, and the next leader applies everything first.
+        raft.host.skip_commit_broadcast(self.group);
+        // The previous leader may have been changing the membership.
+        (self.is_changing, self.held_up_since) = (true, None);
+        self.phase = Phase::Serving(term);
+    }
+
+    pub(crate) fn step_down(&mut self, raft: &Raft) {
+        match self.phase {
+            Phase::Failed(_) => {}
+            // Another replica takes over.
+            _ if !raft.host.is_poisoned() && !raft.host.is_sole(self.group) => self.phase = Phase::Following,
+            // Without its first entry it does not know where its log ends, so it cannot serve reads either.
+            Phase::Opening => {
+                self.phase = Phase::Deposed;
+                self.phase = Phase::Failed(self.refusal());
             }
+            Phase::Serving(_) | Phase::Following | Phase::Deposed => self.phase = Phase::Deposed,
         }
-        self.partitions.for_each(|partition| partition.answer_fetches_of(core, shard, changes));
-        self.wake(|partition| partition.has_work(core));
     }
 
-    /// Starts a round: ends what detached sessions had, and collects the partitions that are due. Thousands of
-    /// sessions can break together and every partition has to be asked, so that is done once for all.
-    pub(crate) fn collect(&mut self, core: &mut Core) {
-        let detached = std::mem::take(&mut self.detached);
-        if !detached.is_empty() {
-            core.metrics.partitions_looked_after += self.partitions.len() as u64;
-            self.partitions.for_each(|partition| partition.sessions_detached(core, &detached));
-            self.wake(Partition::has_released_messages);
+    /// Whether a view has a configuration that this replica has not applied.
+    pub(crate) fn is_outdated(&self, env: &Env, topic: &TopicView, assignment: &Assignment) -> bool {
+        self.topic().is_none_or(|known| known.version != topic.version)
+            || !self.durability.matches(env, topic, assignment)
+    }
+
+    /// Applies a newer assignment or configuration.
+    pub(crate) fn place(&mut self, env: &Env, raft: &mut Raft, assignment: Arc<Assignment>, topic: Arc<TopicView>) {
+        for replica in assignment.replicas.iter().filter(|other| other.replica != self.id) {
+            raft.host.locate(self.group, replica.replica, replica.node);
         }
-        self.schedule.collect_due(core.now.mono);
+        raft.host.prefer(self.group, assignment.replica_on(assignment.preferred_leader));
+        self.durability.configure(env, &topic, &assignment);
+        raft.host.set_durability(self.group, self.journal());
+        self.mover.placed(env.now.mono, self.placed.as_ref().map(|(old, _)| &**old), &assignment);
+        self.placed = Some((assignment, topic));
+        // The next maintenance checks the membership.
+        (self.is_changing, self.held_up_since) = (true, None);
     }
 
-    /// Proposes what the round has brought.
-    pub(crate) fn propose(&mut self, core: &mut Core) {
-        self.each_in_round(|partition| partition.begin_round(core));
-        self.propose_publishes(core);
-    }
-
-    pub(crate) fn has_publishes(&self) -> bool {
-        !self.schedule.publishing.is_empty()
-    }
-
-    /// These partitions are visited again when the publishes are applied or flushed, and now only if they are blocked.
-    /// Otherwise a lone record would cost several visits.
-    pub(crate) fn propose_publishes(&mut self, core: &mut Core) {
-        for id in std::mem::take(&mut self.schedule.publishing) {
-            let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            partition.propose(core);
-            if partition.waits_for_journal(core) {
-                self.schedule.until_written.insert(id);
-            } else if partition.is_held_up(core) {
-                self.schedule.dirty.insert(id);
+    pub(crate) fn meets(&self, env: &Env, raft: &Raft, precondition: Precondition) -> bool {
+        match precondition {
+            Precondition::None => true,
+            Precondition::Serving => self.is_serving(),
+            Precondition::Readable => self.may_be_read(env, raft),
+            Precondition::ServingAndReadable => {
+                self.is_serving() && self.placed.is_some() && self.may_be_read(env, raft)
             }
+            Precondition::Elected => !self.is_failed() && raft.host.is_leader(self.group),
         }
     }
 
-    /// A journal write has ended, so the publishes that waited for it can be proposed.
-    pub(crate) fn journal_written(&mut self) {
-        self.schedule.publishing.append(&mut self.schedule.until_written);
+    /// Whether the membership or the leadership is about to change. The preferred leader may return at any time.
+    pub(crate) fn is_unsettled(&self) -> bool {
+        self.is_changing || self.may_return_since.is_some() || self.stands_in_for().is_some()
     }
 
-    /// Handles an event of a partition's Raft group.
-    pub(crate) fn event(&mut self, core: &mut Core, id: PartitionId, event: Event, is_stopping: bool) {
-        let Some(partition) = self.partitions.get_mut(&id) else { return };
-        let is_of_batches = matches!(event, Event::Persisted { .. } | Event::Committed { .. });
-        // With many partitions, a visit per record would nearly always find nothing to do.
-        let may_wait = is_of_batches && !is_stopping && partition.awaits_flush();
-        match event {
-            Event::Persisted { index, .. } => partition.persisted(core, index),
-            Event::Committed { entries, .. } => partition.committed(core, entries),
-            Event::Serving { term, .. } => partition.serving(core, term),
-            Event::SteppedDown { .. } => partition.stepped_down(core),
-            // What was held back is proposed in this round.
-            Event::TransferAborted { .. } => {}
-            Event::SnapshotNeeded { to, .. } => partition.snapshot_wanted(core, to),
-            Event::Restored { base, .. } => partition.restored(core, base),
-            Event::Damaged { damage, .. } => contradiction::damaged(core, &mut self.set_aside, partition, damage),
+    /// Whether another replica may have data that cannot be read here. Neither of two replicas can be replaced, but the
+    /// other one can lead. If that is damaged too, readers are told so.
+    pub(crate) fn has_fallback(&mut self, env: &Env, raft: &Raft) -> bool {
+        let now = env.now.mono;
+        self.relief_since.take_if(|since| now.ms_since(*since) >= RELIEF_EVERY_MS);
+        self.can_be_replaced()
+            || (self.relief_since.is_none_or(|since| now.ms_since(since) < RELIEF_MS)
+                && raft.host.followers(self.group).any(|other| other.is_in_sync))
+    }
+
+    /// A reader has met damage. It need not wait for a replacement, which takes the other replicas and its turn.
+    pub(crate) fn leave_for_damage(&mut self, env: &Env, raft: &mut Raft, has_fallback: bool) {
+        let now = env.now.mono;
+        self.relief_since.get_or_insert(now);
+        if has_fallback && now >= self.leave_again_at {
+            self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
+            raft.host.transfer_leadership_to_any(self.group);
         }
-        // The commit has freed capacity for waiting publishes.
-        if is_of_batches && partition.may_propose(core) {
-            self.schedule.publishing.insert(id);
-        }
-        if !(may_wait && partition.leaves_to_flush(core)) {
-            self.schedule.dirty.insert(id);
-        }
-    }
-
-    /// The fences that the controller has to be told of.
-    pub(crate) fn fences_to_report(&mut self, now: MonoTime) -> Vec<(PartitionId, Fence)> {
-        let fence = |id: &PartitionId| Some((*id, self.partitions.get_mut(id)?.fence_to_tell(now)?));
-        self.schedule.dirty.iter().filter_map(fence).collect()
-    }
-
-    /// Serves readers and does the upkeep of the partitions in the round.
-    pub(crate) fn run_upkeep(&mut self, core: &mut Core, is_draining: bool) {
-        core.metrics.partitions_looked_after += self.schedule.dirty.len() as u64;
-        self.each_in_round(|partition| {
-            partition.run_readers(core);
-            partition.run_services(core, is_draining);
-            partition.look_after(core, is_draining);
-        });
-    }
-
-    /// Ends the round. A partition that still has work stays in the next one.
-    pub(crate) fn reschedule(&mut self, core: &Core) {
-        for id in std::mem::take(&mut self.schedule.dirty) {
-            let Some(partition) = self.partitions.get(&id) else { continue };
-            self.schedule.set_due(id, partition.deadline(core.now.mono));
-            if partition.has_work(core) {
-                self.schedule.dirty.insert(id);
-            } else if partition.waits_for_journal(core) {
-                self.schedule.until_written.insert(id);
-            }
-        }
-    }
-
-    fn each_in_round(&mut self, mut act: impl FnMut(&mut Partition)) {
-        for id in &self.schedule.dirty {
-            if let Some(partition) = self.partitions.get_mut(id) {
-                act(partition);
-            }
-        }
-    }
-
-    pub(crate) fn deadline(&self) -> Option<MonoTime> {
-        self.schedule.deadline()
-    }
-
-    /// The partitions that this shard leads.
-    pub(crate) fn led(&self) -> impl Iterator<Item = (PartitionId, Term)> {
-        self.partitions.iter().filter_map(|(id, partition)| Some((*id, partition.replica.leads_in()?)))
-    }
-
-    /// Requests that were sent to this node may have been lost.
-    pub(crate) fn link_changed(&mut self, node: NodeId) {
-        self.partitions.for_each(|partition| partition.lost_source(node));
-    }
-
-    pub(crate) fn describe(&self, core: &Core, view: &ClusterView, id: PartitionId) -> proto::PartitionDescription {
-        match self.partitions.get(&id) {
-            Some(partition) => partition.describe(core),
-            None if view.assignment(id).is_some_and(|assignment| assignment.replica_on(core.node.node).is_none()) => {
-                let message = format!("partition {id} has no known leader; {NO_LEADER_ADVICE}");
-                undescribed(view, id, &Error::new(ErrorKind::LeaderUnknown, message))
-            }
-            None => undescribed(view, id, &Error::new(ErrorKind::Recovering, format!("partition {id} is not open"))),
-        }
-    }
-}
-
-/// The description of a partition without a reachable leader. It names the replicas' nodes, where the operator looks next.
-pub(crate) fn undescribed(view: &ClusterView, id: PartitionId, error: &Error) -> proto::PartitionDescription {
-    let placed = view.assignment(id).into_iter().flat_map(|assignment| &assignment.replicas);
-    proto::PartitionDescription {
-        partition: id.partition,
-        replica_nodes: placed.map(|placed| placed.node.0).collect(),
-        error: Some(error.to_proto()),
-        ..Default::default()
-    }
-}
-
-/// The error for a partition that this shard does not have. Only a deletion is final: the next view may bring it.
-fn not_here(view: &ClusterView, partition: PartitionId) -> Error {
-    if view.deleted_topics().contains(partition.topic.0) {
-        Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {partition} was deleted"))
-    } else {
-        Error::new(ErrorKind::Recovering, format!("partition {partition} is being opened or moved; retry shortly"))
     }
 }

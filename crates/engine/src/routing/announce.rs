@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lockgate_wire::{NodeId, OutFrame, PartitionId, Term, proto};
 
 use crate::cluster::Peers;
-use crate::core::Core;
+use crate::runtime::Outbox;
 
 /// See the module.
 #[derive(Default)]
@@ -15,22 +15,33 @@ pub(crate) struct Announcer {
 }
 
 impl Announcer {
-    pub(crate) fn announce(&mut self, core: &mut Core, peers: &mut Peers, node: NodeId, led: &[(PartitionId, Term)]) {
+    pub(crate) fn announce(
+        &mut self,
+        outbox: &mut Outbox,
+        peers: &mut Peers,
+        node: NodeId,
+        led: &[(PartitionId, Term)],
+    ) {
         let entry = |(id, term): &(PartitionId, Term)| proto::LedPartition {
             topic_id: id.topic.0,
             partition: id.partition,
             term: term.0,
         };
         let body = proto::Led { partitions: led.iter().map(entry).collect() };
-        if !led.is_empty() && !peers.send(core, node, OutFrame::push(&body)) {
+        if !led.is_empty() && !peers.send(outbox, node, OutFrame::push(&body)) {
             self.behind.insert(node);
         }
     }
 
     /// Sends everything that is `led` here to the nodes that missed an announcement and have capacity again.
-    pub(crate) fn catch_up(&mut self, core: &mut Core, peers: &mut Peers, led: impl Fn() -> Vec<(PartitionId, Term)>) {
+    pub(crate) fn catch_up(
+        &mut self,
+        outbox: &mut Outbox,
+        peers: &mut Peers,
+        led: impl Fn() -> Vec<(PartitionId, Term)>,
+    ) {
         for node in self.behind.extract_if(.., |node| peers.has_capacity(*node)).collect::<Vec<_>>() {
-            self.announce(core, peers, node, &led());
+            self.announce(outbox, peers, node, &led());
         }
     }
 }

@@ -7,14 +7,14 @@ use lockgate_catalog::settings;
 use lockgate_catalog::view::{ClusterView, TopicView};
 use lockgate_wire::{Error, ErrorKind, NodeId, OutFrame, PartitionId, proto};
 
-use super::topology::find_topic;
-use super::{Router, shard_of};
+use super::Router;
+use crate::admission::find_topic;
 use crate::api::Origin;
 use crate::api::mesh::Message;
 use crate::cluster::Peers;
-use crate::core::Core;
-use crate::limits::GATHERS;
-use crate::replica::{Replicas, undescribed};
+use crate::config::limits::GATHERS;
+use crate::config::placement::shard_of;
+use crate::runtime::{Env, Outbox};
 
 /// The descriptions that a shard is collecting.
 #[derive(Default)]
@@ -33,29 +33,29 @@ struct Gather {
 }
 
 impl Router {
+    /// Starts a gather. Returns its id with each partition that this shard has to describe itself.
     pub(crate) fn describe(
         &mut self,
-        core: &mut Core,
-        (view, replicas, mut peers): (&ClusterView, &Replicas, Option<&mut Peers>),
+        env: &Env,
+        outbox: &mut Outbox,
+        (view, mut peers): (&ClusterView, Option<&mut Peers>),
         origin: Origin,
         name: &str,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<(u64, PartitionId)>, Error> {
         let topic = find_topic(view, name)?;
         let gather = self.descriptions.start(origin, topic)?;
+        let mut local = Vec::new();
         for assignment in &topic.partitions {
             let partition = assignment.partition;
-            let remote = self.leader(assignment).filter(|leader| *leader != core.node.node);
-            let shard = shard_of(partition, core.node.shards);
+            let remote = self.leader(assignment).filter(|leader| *leader != env.node.node);
+            let shard = shard_of(partition, env.node.shards);
             match remote.zip(peers.as_deref_mut()) {
-                Some((leader, peers)) => self.descriptions.request(core, (view, peers), leader, (gather, partition)),
-                None if shard == core.shard => {
-                    let description = replicas.describe(core, view, partition);
-                    self.descriptions.add(core, gather, description);
-                }
-                None => core.send_mesh(shard, Message::Describe { gather, partition }),
+                Some((leader, peers)) => self.descriptions.request(outbox, (view, peers), leader, (gather, partition)),
+                None if shard == env.shard => local.push((gather, partition)),
+                None => outbox.send_mesh(shard, Message::Describe { gather, partition }),
             }
         }
-        Ok(())
+        Ok(local)
     }
 }
 
@@ -73,49 +73,49 @@ impl Descriptions {
 
     fn request(
         &mut self,
-        core: &mut Core,
+        outbox: &mut Outbox,
         (view, peers): (&ClusterView, &mut Peers),
         leader: NodeId,
         (gather, id): (u64, PartitionId),
     ) {
         self.last_request += 1;
         let request = proto::DescribePartition { topic_id: id.topic.0, partition: id.partition };
-        if peers.send(core, leader, OutFrame::request(self.last_request, &request)) {
+        if peers.send(outbox, leader, OutFrame::request(self.last_request, &request)) {
             self.remote.insert(self.last_request, (leader, gather, id));
         } else {
-            self.add(core, gather, undescribed(view, id, &unreachable(leader)));
+            self.add(outbox, gather, undescribed(view, id, &unreachable(leader)));
         }
     }
 
     /// Another node has responded.
     pub(crate) fn responded(
         &mut self,
-        core: &mut Core,
+        outbox: &mut Outbox,
         view: &ClusterView,
         request_id: u64,
         result: Result<proto::PartitionDescription, Error>,
     ) {
         if let Some((_, gather, id)) = self.remote.remove(&request_id) {
-            self.add(core, gather, result.unwrap_or_else(|error| undescribed(view, id, &error)));
+            self.add(outbox, gather, result.unwrap_or_else(|error| undescribed(view, id, &error)));
         }
     }
 
     /// A node will not respond any more.
-    pub(crate) fn node_lost(&mut self, core: &mut Core, view: &ClusterView, node: NodeId) {
+    pub(crate) fn node_lost(&mut self, outbox: &mut Outbox, view: &ClusterView, node: NodeId) {
         for (_, (_, gather, id)) in self.remote.extract_if(.., |_, (asked, ..)| *asked == node).collect::<Vec<_>>() {
-            self.add(core, gather, undescribed(view, id, &unreachable(node)));
+            self.add(outbox, gather, undescribed(view, id, &unreachable(node)));
         }
     }
 
     /// Adds one partition's description. The last one completes the request.
-    pub(crate) fn add(&mut self, core: &mut Core, id: u64, description: proto::PartitionDescription) {
+    pub(crate) fn add(&mut self, outbox: &mut Outbox, id: u64, description: proto::PartitionDescription) {
         let Some(gather) = self.gathers.get_mut(&id) else { return };
         gather.partitions.push(description);
         if gather.partitions.len() == gather.topic.partitions.len()
             && let Some(Gather { origin, topic, mut partitions }) = self.gathers.remove(&id)
         {
             partitions.sort_by_key(|description| description.partition);
-            core.answer(origin, describe_topic(&topic, partitions));
+            outbox.respond(origin, describe_topic(&topic, partitions));
         }
     }
 }
@@ -143,5 +143,16 @@ fn describe_topic(topic: &TopicView, partitions: Vec<proto::PartitionDescription
         settings: settings::describe(topic.kind, &topic.config).into_iter().map(setting).collect(),
         partitions,
         durability: settings::durability_words(&topic.config, topic.replication_factor),
+    }
+}
+
+/// The description of a partition without a reachable leader. It names the replicas' nodes, where the operator looks next.
+pub(crate) fn undescribed(view: &ClusterView, id: PartitionId, error: &Error) -> proto::PartitionDescription {
+    let placed = view.assignment(id).into_iter().flat_map(|assignment| &assignment.replicas);
+    proto::PartitionDescription {
+        partition: id.partition,
+        replica_nodes: placed.map(|placed| placed.node.0).collect(),
+        error: Some(error.to_proto()),
+        ..Default::default()
     }
 }

@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use lockgate_wire::ShardId;
 
 use crate::api::mesh::Message;
-use crate::api::{Origin, PartitionRequest, SessionKey};
-use crate::core::Core;
-use crate::metrics::ShardMetrics;
+use crate::api::metrics::ShardMetrics;
+use crate::api::{Origin, PartitionRequest, SessionKey, StreamRequest};
+use crate::runtime::{Env, Outbox};
 use crate::session::{Session, Sessions};
 
 /// The slots of one shard, by target shard.
@@ -24,15 +24,16 @@ impl MeshSlots {
     }
 
     /// Whether a request to this shard would be sent at once.
-    pub(crate) fn has_slot(&self, core: &Core, to: ShardId) -> bool {
+    pub(crate) fn has_slot(&self, env: &Env, to: ShardId) -> bool {
         let target = usize::from(to.0);
-        self.in_flight[target] < core.node.limits.mesh_requests && self.waiting[target].is_empty()
+        self.in_flight[target] < env.node.limits.mesh_requests && self.waiting[target].is_empty()
     }
 
     /// Sends a session's request, behind those that it has parked.
     pub(crate) fn request(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         sessions: &mut Sessions,
         key: SessionKey,
         to: ShardId,
@@ -40,40 +41,40 @@ impl MeshSlots {
     ) {
         match sessions.get_mut(key) {
             Some(session) if !session.parked.is_empty() => session.parked.push_back((to, message)),
-            Some(session) if !self.has_slot(core, to) => {
+            Some(session) if !self.has_slot(env, to) => {
                 session.parked.push_back((to, message));
                 self.waiting[usize::from(to.0)].push_back(key);
             }
-            _ => self.send(core, to, message),
+            _ => self.send(outbox, to, message),
         }
     }
 
     /// Sends a request whether or not a slot is free.
-    pub(crate) fn send(&mut self, core: &mut Core, to: ShardId, message: Message) {
+    pub(crate) fn send(&mut self, outbox: &mut Outbox, to: ShardId, message: Message) {
         self.in_flight[usize::from(to.0)] += 1;
-        core.send_mesh(to, message);
+        outbox.send_mesh(to, message);
     }
 
     /// Frees a slot for the session that has waited longest.
-    pub(crate) fn release(&mut self, core: &mut Core, sessions: &mut Sessions, shard: ShardId) {
+    pub(crate) fn release(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, shard: ShardId) {
         let target = usize::from(shard.0);
         self.in_flight[target] -= 1;
-        while self.in_flight[target] < core.node.limits.mesh_requests
+        while self.in_flight[target] < env.node.limits.mesh_requests
             && let Some(key) = self.waiting[target].pop_front()
         {
             if let Some(session) = sessions.get_mut(key)
                 && let Some((to, message)) = session.parked.pop_front()
             {
-                self.send(core, to, message);
-                self.unpark(core, key, session);
+                self.send(outbox, to, message);
+                self.unpark(env, outbox, key, session);
             }
         }
     }
 
     /// Sends a session's parked requests as far as there are slots, and queues the session for the rest.
-    fn unpark(&mut self, core: &mut Core, key: SessionKey, session: &mut Session) {
-        while let Some((to, message)) = session.parked.pop_front_if(|(to, _)| self.has_slot(core, *to)) {
-            self.send(core, to, message);
+    fn unpark(&mut self, env: &Env, outbox: &mut Outbox, key: SessionKey, session: &mut Session) {
+        while let Some((to, message)) = session.parked.pop_front_if(|(to, _)| self.has_slot(env, *to)) {
+            self.send(outbox, to, message);
         }
         if let Some((to, _)) = session.parked.front() {
             self.waiting[usize::from(to.0)].push_back(key);
@@ -84,7 +85,8 @@ impl MeshSlots {
     /// stay: they need no permission, and their partitions have to get them.
     pub(crate) fn cancel(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         key: SessionKey,
         session: &mut Session,
         keep_flow_control: bool,
@@ -93,7 +95,9 @@ impl MeshSlots {
         let Some(&(first, _)) = session.parked.front() else { return cancelled };
         session.parked.retain(|(_, message)| match message {
             Message::Partition {
-                request: PartitionRequest::Unsubscribe { .. } | PartitionRequest::Credit { .. },
+                request:
+                    PartitionRequest::Stream(StreamRequest::Unsubscribe { .. })
+                    | PartitionRequest::Stream(StreamRequest::Credit { .. }),
                 ..
             } if keep_flow_control => true,
             Message::Partition { origin, .. } | Message::Controller { origin, .. } => {
@@ -104,7 +108,7 @@ impl MeshSlots {
         });
         if !cancelled.is_empty() {
             self.waiting[usize::from(first.0)].retain(|waiting| *waiting != key);
-            self.unpark(core, key, session);
+            self.unpark(env, outbox, key, session);
         }
         cancelled
     }

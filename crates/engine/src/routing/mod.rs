@@ -2,12 +2,11 @@
 //! only places that decide either.
 
 mod announce;
-pub(crate) mod describe;
+mod describe;
 mod leaders;
 mod mesh;
-pub(crate) mod placement;
 mod rendezvous;
-pub(crate) mod topology;
+mod topology;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,18 +15,18 @@ use lockgate_catalog::features::{FORWARDING, MEMBERSHIP};
 use lockgate_catalog::view::{Assignment, CATALOG, ClusterView, NodeView};
 use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, PartitionId, Term, TopicId};
 
-pub(crate) use self::announce::Announcer;
+use self::announce::Announcer;
 use self::describe::Descriptions;
+pub(crate) use self::describe::undescribed;
 pub(crate) use self::leaders::Leaders;
-pub(crate) use self::mesh::MeshSlots;
-pub(crate) use self::placement::shard_of;
+use self::mesh::MeshSlots;
 use crate::api::mesh::Message;
+use crate::api::output::{About, EventKind, Level};
 use crate::api::{NO_LEADER_ADVICE, SessionKey};
 use crate::cluster::Peers;
+use crate::config::limits::{BOUND_TOLD_EVERY_MS, NO_GATEWAY_WARNING_AFTER_MS};
 use crate::config::{HTTP_LISTENER, NodeConfig};
-use crate::core::Core;
-use crate::limits::{BOUND_TOLD_EVERY_MS, NO_GATEWAY_WARNING_AFTER_MS};
-use crate::output::{About, EventKind, Level};
+use crate::runtime::{Env, Outbox};
 use crate::session::{BROKER_LIST, TopologyQueue};
 
 /// What a broker does with a request for a partition.
@@ -190,13 +189,19 @@ impl Router {
     }
 
     /// The error for [`Route::ForwardingDisabled`], with a rate-limited warning for the operator.
-    pub(crate) fn forwarding_disabled(&mut self, core: &mut Core, partition: PartitionId, leader: NodeId) -> Error {
+    pub(crate) fn forwarding_disabled(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        partition: PartitionId,
+        leader: NodeId,
+    ) -> Error {
         let message = format!(
             "partition {partition} is led by node {leader}, which has no address of its own for this client, and \
              forwarding is not enabled yet; upgrade every node, and leave cluster.finalize_features set to auto"
         );
-        if self.may_warn(core.now.mono) {
-            core.log(Level::Warn, message.as_str());
+        if self.may_warn(env.now.mono) {
+            outbox.log(Level::Warn, message.as_str());
         }
         Error::new(ErrorKind::LeaderUnknown, message)
     }
@@ -212,7 +217,7 @@ impl Router {
     /// Records a leader. Returns whether that is new. With `broadcast`, the node's other shards are told too.
     pub(crate) fn leader_is(
         &mut self,
-        core: &mut Core,
+        outbox: &mut Outbox,
         partition: PartitionId,
         (term, node): (Term, NodeId),
         broadcast: bool,
@@ -224,7 +229,7 @@ impl Router {
             self.changed.insert(partition.topic);
         }
         if broadcast {
-            core.broadcast(|| Message::LeaderIs { partition, term, node });
+            outbox.broadcast(|| Message::LeaderIs { partition, term, node });
         }
         true
     }
@@ -236,11 +241,11 @@ impl Router {
 
     /// Follows a change of the view, the settings or the peers' reachability. Clients are told of other gateways as
     /// they are of other leaders.
-    pub(crate) fn refresh(&mut self, core: &Core, view: &ClusterView, peers: Option<&Peers>, before: &ClusterView) {
+    pub(crate) fn refresh(&mut self, env: &Env, view: &ClusterView, peers: Option<&Peers>, before: &ClusterView) {
         let was_forced = self.is_forced(before);
-        self.node = core.node.clone();
+        self.node = env.node.clone();
         let Some(peers) = peers else { return };
-        let is_serving = |node: NodeId| node == core.node.node || peers.is_serving(node);
+        let is_serving = |node: NodeId| node == env.node.node || peers.is_serving(node);
         let public = view.nodes.iter().filter(|(node, known)| !known.is_private && is_serving(**node));
         // A drained node is named only if there is no other, and one that is being removed last of all.
         let rank = |known: &NodeView| (known.is_being_removed(), known.is_drained());
@@ -257,7 +262,7 @@ impl Router {
             self.changed.extend(view.topics().map(|topic| topic.id));
         }
         let is_without = gateways.is_empty() && view.is_initialised();
-        self.no_gateway_since = is_without.then(|| self.no_gateway_since.unwrap_or(core.now.mono));
+        self.no_gateway_since = is_without.then(|| self.no_gateway_since.unwrap_or(env.now.mono));
         self.gateways = gateways;
     }
 
@@ -266,22 +271,22 @@ impl Router {
     }
 
     /// The impairment of a cluster that clients cannot reach. Only shard 0 reports it.
-    pub(crate) fn impairment(&self, core: &Core) -> Option<String> {
-        let since = self.no_gateway_since.filter(|_| core.shard.0 == 0)?;
-        (core.now.mono.ms_since(since) >= NO_GATEWAY_WARNING_AFTER_MS).then(|| {
+    pub(crate) fn impairment(&self, env: &Env) -> Option<String> {
+        let since = self.no_gateway_since.filter(|_| env.shard.0 == 0)?;
+        (env.now.mono.ms_since(since) >= NO_GATEWAY_WARNING_AFTER_MS).then(|| {
             "no public broker is reachable, so clients cannot use the cluster; start a node with broker.visibility = public"
                 .to_owned()
         })
     }
 
     /// Logs the impairment at a bounded rate. Peer pings cause rounds often enough that this needs no deadline.
-    pub(crate) fn tick(&mut self, core: &mut Core) {
+    pub(crate) fn tick(&mut self, env: &Env, outbox: &mut Outbox) {
         if self.no_gateway_since.is_some()
-            && self.next_warning <= core.now.mono
-            && let Some(message) = self.impairment(core)
-            && self.may_warn(core.now.mono)
+            && self.next_warning <= env.now.mono
+            && let Some(message) = self.impairment(env)
+            && self.may_warn(env.now.mono)
         {
-            core.tell(Level::Warn, About::event(EventKind::NoPublicBroker), message);
+            outbox.log_about(Level::Warn, About::event(EventKind::NoPublicBroker), message);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use lockgate_wire::{NodeId, PartitionId};
 
-use super::placement::{hash, mix};
+use crate::config::placement::{hash, mix};
 
 /// The candidate with the highest score for the partition.
 pub(super) fn choose(partition: PartitionId, candidates: impl Iterator<Item = NodeId>) -> Option<NodeId> {

@@ -10,30 +10,23 @@ use lockgate_wire::{Error, ErrorKind, TopicId, proto};
 use prost::Message as _;
 
 use super::{Router, addresses};
+use crate::admission::find_topic;
 use crate::api::{Push, SessionKey};
-use crate::core::Core;
-use crate::limits::LEADERS_TOLD_BYTES;
+use crate::config::limits::LEADERS_TOLD_BYTES;
+use crate::runtime::{Env, Outbox};
 use crate::session::{BROKER_LIST, Listener, Session, Sessions};
-
-/// The topic with this name, in its short or full form.
-pub(crate) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Arc<TopicView>, Error> {
-    let name = TopicName::parse(name)?.to_string();
-    view.topic_by_name(&name).ok_or_else(|| {
-        let message = format!("topic {name} does not exist; create it with: lockgate topic create {name}");
-        Error::new(ErrorKind::TopicNotFound, message)
-    })
-}
 
 impl Router {
     /// The response to Topology. The session follows these topics from now on.
     pub(crate) fn topology(
         &self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         view: &ClusterView,
         session: &mut Session,
         names: &[String],
     ) -> Result<proto::TopologyOk, Error> {
-        let max = core.node.limits.listing_bytes();
+        let max = env.node.limits.listing_bytes();
         session.interests.reserve(names.len(), view);
         session.interests.follows_brokers = true;
         let (mut topics, mut bytes) = (Vec::with_capacity(names.len()), 0);
@@ -45,13 +38,13 @@ impl Router {
             });
             let topic = match permitted.and_then(|()| find_topic(view, name)) {
                 Ok(topic) => {
-                    if core.node.peers.is_some() {
+                    if env.node.peers.is_some() {
                         session.interests.follow(topic.id);
                     }
                     self.topic_topology(view, &session.listener, topic)
                 }
                 Err(error) => {
-                    core.metrics.access_forbidden += u64::from(error.kind == ErrorKind::Forbidden);
+                    outbox.metrics.access_forbidden += u64::from(error.kind == ErrorKind::Forbidden);
                     proto::TopicTopology { name: name.into(), error: Some(error.to_proto()), ..Default::default() }
                 }
             };
@@ -114,12 +107,12 @@ impl Router {
 
     /// Pushes changed topics to their followers. Losing a node changes thousands of leaders, each at another moment,
     /// so a round sends a bounded amount, and a session that has to wait gets one update for all changes.
-    pub(crate) fn push_updates(&mut self, core: &Core, view: &ClusterView, sessions: &mut Sessions) {
+    pub(crate) fn push_updates(&mut self, env: &Env, view: &ClusterView, sessions: &mut Sessions) {
         let changed = std::mem::take(&mut self.changed);
         if !changed.is_empty() {
             self.updates.invalidate(sessions, &changed);
         }
-        let (max, mut sent) = (core.node.limits.listing_bytes(), 0);
+        let (max, mut sent) = (env.node.limits.listing_bytes(), 0);
         while sent < LEADERS_TOLD_BYTES
             && let Some((key, topics)) = self.updates.pop(sessions)
             && let Some(session) = sessions.get(key)

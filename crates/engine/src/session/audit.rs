@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::name::shown;
 use lockgate_wire::proto::{Advice, NodeIntent, PrincipalKind};
-use lockgate_wire::{MonoTime, TopicId};
+use lockgate_wire::{MonoTime, Op, TopicId};
 
-use super::Session;
+use super::state::Session;
+use crate::api::output::Level;
 use crate::api::{Origin, Outcome, Request, SessionKey};
-use crate::core::Core;
-use crate::limits::FAILED_LOGIN_LOG_EVERY_MS;
-use crate::output::Level;
+use crate::config::limits::FAILED_LOGIN_LOG_EVERY_MS;
+use crate::runtime::{Env, Outbox};
 
 #[derive(Default)]
 pub(crate) struct Audit {
@@ -24,14 +24,18 @@ pub(crate) struct Audit {
 impl Audit {
     /// Notes an admitted request if it is a change. A forwarded one is logged by its gateway.
     pub(super) fn requested(&mut self, view: &ClusterView, session: &Session, origin: Origin, request: &Request) {
-        let Some(change) = describe(view, request).filter(|_| !origin.key().is_forwarded()) else { return };
+        if !request.properties().is_audited || origin.key().is_forwarded() {
+            return;
+        }
+        let name = || Op::from_number(origin.op).map_or("unknown", Op::name).to_owned();
+        let change = describe(view, request).unwrap_or_else(name);
         let author = session.identity.principal().map_or("an anonymous client".to_owned(), ToString::to_string);
         let line = format!("{change}, by {author} from {}", session.client.address);
         self.pending.entry((origin.key(), origin.op)).or_default().push_back((origin.request_id, line));
     }
 
     /// Logs a change unless it was rejected.
-    pub(super) fn completed(&mut self, core: &mut Core, origin: Origin, outcome: Option<&Outcome>) {
+    pub(super) fn completed(&mut self, outbox: &mut Outbox, origin: Origin, outcome: Option<&Outcome>) {
         let key = (origin.key(), origin.op);
         let Some(lines) = self.pending.get_mut(&key) else { return };
         let at = lines.iter().position(|(request_id, _)| *request_id == origin.request_id);
@@ -40,29 +44,29 @@ impl Audit {
             self.pending.remove(&key);
         }
         match outcome {
-            Some(Ok(_)) => core.log(Level::Info, format!("audit: {line}")),
+            Some(Ok(_)) => outbox.log(Level::Info, format!("audit: {line}")),
             Some(Err(error)) if error.advice() != Advice::Unknown => {}
-            _ => core.log(Level::Info, format!("audit: {line}; outcome unknown")),
+            _ => outbox.log(Level::Info, format!("audit: {line}; outcome unknown")),
         }
     }
 
     /// `principal` is an existing one's name. An unknown name is not logged, since it may be a misplaced password.
-    pub(super) fn login_failed(&mut self, core: &mut Core, principal: Option<String>, address: &str) {
-        if core.now.mono < self.next_failed_login {
+    pub(super) fn login_failed(&mut self, env: &Env, outbox: &mut Outbox, principal: Option<String>, address: &str) {
+        if env.now.mono < self.next_failed_login {
             self.unlogged_failed_logins += 1;
             return;
         }
-        self.next_failed_login = core.now.mono.plus_ms(FAILED_LOGIN_LOG_EVERY_MS);
+        self.next_failed_login = env.now.mono.plus_ms(FAILED_LOGIN_LOG_EVERY_MS);
         let principal = principal.unwrap_or("an unknown user or API key".into());
         let others = match std::mem::take(&mut self.unlogged_failed_logins) {
             0 => String::new(),
             count => format!(" ({count} more failed since the previous line)"),
         };
-        core.log(Level::Warn, format!("audit: failed login as {principal} from {address}{others}"));
+        outbox.log(Level::Warn, format!("audit: failed login as {principal} from {address}{others}"));
     }
 }
 
-/// `None`: the request is no administrative change. Never includes a secret.
+/// `None`: the operation's name has to do. Never includes a secret.
 fn describe(view: &ClusterView, request: &Request) -> Option<String> {
     let list = |items: &[String]| format!("[{}]", items.iter().map(|item| shown(item)).collect::<Vec<_>>().join(", "));
     let settings = |set: &BTreeMap<String, String>| {
@@ -96,11 +100,11 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
                 settings(&body.set)
             )
         }
-        Request::Discard(body) if body.all => {
+        Request::Discard(body) => {
             let topic = &view.topic(TopicId(body.topic_id))?.name;
             format!("purge work group {} in partition {} of topic {topic}", shown(&body.group), body.partition)
         }
-        Request::CommitOffsets(body) if body.member.is_empty() => {
+        Request::CommitOffsets(body) => {
             format!("reset consumer group {}", shown(&body.group))
         }
         Request::DeleteOffsets(body) => format!("delete offsets of consumer group {}", shown(&body.group)),
@@ -138,9 +142,9 @@ fn describe(view: &ClusterView, request: &Request) -> Option<String> {
         Request::RecoverPartition(body) => {
             format!("recover partition {} of topic {} from node {}", body.partition, shown(&body.topic), body.node_id)
         }
-        Request::RecoverCatalog(body) if !body.dry_run => "recover the catalog from this node".to_owned(),
+        Request::RecoverCatalog(_) => "recover the catalog from this node".to_owned(),
         Request::ExportCatalog(_) => "export the catalog".to_owned(),
-        Request::ImportCatalog(body, _) if !body.dry_run => "import a catalog".to_owned(),
+        Request::ImportCatalog(..) => "import a catalog".to_owned(),
         Request::ChangeTenant(body) => format!("{} tenant {}", set_or_delete(body.delete), shown(&body.name)),
         Request::ChangeNamespace(body) => {
             format!("{} namespace {}/{}", set_or_delete(body.delete), shown(&body.tenant), shown(&body.name))

@@ -12,16 +12,16 @@ use lockgate_wire::proto::{self, auth};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::Sessions;
-use super::identity::{Identity, current};
+use crate::admission::{Identity, current};
+use crate::api::output::{Level, Output};
+use crate::api::secrets::{Password, SecretJob, SecretResult, SecretToken};
 use crate::api::{ControllerRequest, Origin, SecretRequest};
-use crate::core::Core;
-use crate::limits::{LOOK_FOR_SIGN_INS_EVERY_MS, SECRET_JOBS, WRONG_CREDENTIAL_MS};
-use crate::output::{Level, Output};
-use crate::secrets::{Password, SecretJob, SecretResult, SecretToken};
+use crate::config::limits::{LOOK_FOR_SIGN_INS_EVERY_MS, SECRET_JOBS, WRONG_CREDENTIAL_MS};
+use crate::runtime::{Env, Outbox};
 
 /// Whether clients must authenticate. If not, only loopback is served and no user or key has been created.
-pub(crate) fn is_authentication_required(core: &Core, view: &ClusterView) -> bool {
-    core.node.access.is_exposed || view.access.is_required
+pub(crate) fn is_authentication_required(env: &Env, view: &ClusterView) -> bool {
+    env.node.access.is_exposed || view.access.is_required
 }
 
 /// What a job on a secret is for.
@@ -65,8 +65,8 @@ impl Authenticator {
     }
 
     /// Logs whether authentication is required, at startup and when that changes.
-    pub(crate) fn log_requirement(&mut self, core: &mut Core, view: &ClusterView) {
-        let is_required = is_authentication_required(core, view);
+    pub(crate) fn log_requirement(&mut self, env: &Env, outbox: &mut Outbox, view: &ClusterView) {
+        let is_required = is_authentication_required(env, view);
         if self.logged_requirement.replace(is_required) == Some(is_required) {
             return;
         }
@@ -77,34 +77,35 @@ impl Authenticator {
                  (lockgate key create)"
             }
         };
-        core.log(Level::Info, message);
+        outbox.log(Level::Info, message);
     }
 
     pub(crate) fn request(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         (sessions, access): (&mut Sessions, &Access),
         origin: Origin,
         request: SecretRequest,
     ) -> Result<(), Error> {
         match request {
-            SecretRequest::Authenticate(auth) => self.authenticate(core, (sessions, access), origin, auth),
+            SecretRequest::Authenticate(auth) => self.authenticate(env, outbox, (sessions, access), origin, auth),
             SecretRequest::CreateUser { name, password, grants } => {
-                self.start(core, origin, Purpose::CreateUser(name, grants), SecretJob::Protect(password))
+                self.start(outbox, origin, Purpose::CreateUser(name, grants), SecretJob::Protect(password))
             }
             SecretRequest::SetPassword { user, password } => {
-                self.start(core, origin, Purpose::SetPassword(user), SecretJob::Protect(password))
+                self.start(outbox, origin, Purpose::SetPassword(user), SecretJob::Protect(password))
             }
             SecretRequest::ChangeTenancy(change) => {
-                self.start(core, origin, Purpose::ChangeTenancy(change), SecretJob::Draw)
+                self.start(outbox, origin, Purpose::ChangeTenancy(change), SecretJob::Draw)
             }
             SecretRequest::CreateApiKey { name, grants } => {
-                self.start(core, origin, Purpose::CreateApiKey(name, grants), SecretJob::Draw)
+                self.start(outbox, origin, Purpose::CreateApiKey(name, grants), SecretJob::Draw)
             }
         }
     }
 
-    fn start(&mut self, core: &mut Core, origin: Origin, purpose: Purpose, job: SecretJob) -> Result<(), Error> {
+    fn start(&mut self, outbox: &mut Outbox, origin: Origin, purpose: Purpose, job: SecretJob) -> Result<(), Error> {
         if self.jobs.len() >= SECRET_JOBS {
             let message = format!(
                 "the limit of {SECRET_JOBS} concurrent password and API key operations is reached; retry shortly"
@@ -114,39 +115,40 @@ impl Authenticator {
         self.last_token += 1;
         let token = SecretToken(self.last_token);
         self.jobs.insert(token, (origin, purpose));
-        core.out.push(Output::Secret { token, job });
+        outbox.outputs.push(Output::Secret { token, job });
         Ok(())
     }
 
     /// A job has finished. Returns the change to send to the controller, if the job was for one.
     pub(crate) fn job_done(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         (sessions, access): (&mut Sessions, &Access),
         token: SecretToken,
         mut result: SecretResult,
     ) -> Option<(Origin, ControllerRequest)> {
         let Some((origin, purpose)) = self.jobs.remove(&token) else {
-            core.bug("a credential job finished that was never started");
+            outbox.bug("a credential job finished that was never started");
             return None;
         };
         if let Err(error) = reauthorize(sessions, origin, &purpose) {
-            core.refuse(origin, &error);
+            outbox.reject(origin, &error);
             return None;
         }
         // An older build would drop the field from its snapshots.
         if let SecretResult::Protected(verifiers) = &mut result {
-            verifiers.scram_sha512.take_if(|_| !core.node.uses_all_features() && !core.view.has_features(KAFKA));
+            verifiers.scram_sha512.take_if(|_| !env.node.uses_all_features() && !env.view.has_features(KAFKA));
         }
-        let time = core.now.wall;
+        let time = env.now.wall;
         let (command, made) = match (purpose, result) {
             (Purpose::Login(login), SecretResult::Checked(matches)) => {
-                self.compared(core, (sessions, access), origin, login, matches);
+                self.compared(env, outbox, (sessions, access), origin, login, matches);
                 return None;
             }
             (Purpose::Login(login), SecretResult::Token(claims)) => {
                 let principal = claims.and_then(|claims| access.token_principal(&claims, time));
-                self.conclude(core, sessions, origin, login, principal.map(Arc::new));
+                self.conclude(env, outbox, sessions, origin, login, principal.map(Arc::new));
                 return None;
             }
             (Purpose::ChangeTenancy(mut change), SecretResult::Drawn(bits)) => {
@@ -167,11 +169,11 @@ impl Authenticator {
             }
             (_, SecretResult::Failed(why)) => {
                 end_authentication(sessions, origin);
-                core.refuse(origin, &Error::new(ErrorKind::Overloaded, why));
+                outbox.reject(origin, &Error::new(ErrorKind::Overloaded, why));
                 return None;
             }
             _ => {
-                core.bug("a credential job returned the result of another kind of job");
+                outbox.bug("a credential job returned the result of another kind of job");
                 return None;
             }
         };
@@ -180,7 +182,8 @@ impl Authenticator {
 
     fn authenticate(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         (sessions, access): (&mut Sessions, &Access),
         origin: Origin,
         auth: proto::Auth,
@@ -193,20 +196,21 @@ impl Authenticator {
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }
         let Some(credential) = auth.credential else {
-            return Err(malformed(core, "Auth contains neither an API key nor a user"));
+            return Err(malformed(outbox, "Auth contains neither an API key nor a user"));
         };
         if may_switch {
-            session.identity = Identity::unauthenticated(core.now.mono);
+            session.identity = Identity::unauthenticated(env.now.mono);
         }
         session.is_authenticating = true;
         let principal = owner_of(&credential, access).cloned();
-        let login = Login { credential, principal, is_current: !core.node.shares_catalog(), rejection: None };
-        self.compare(core, (sessions, access), origin, login)
+        let login = Login { credential, principal, is_current: !env.node.shares_catalog(), rejection: None };
+        self.compare(env, outbox, (sessions, access), origin, login)
     }
 
     fn compare(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         (sessions, access): (&mut Sessions, &Access),
         origin: Origin,
         login: Login,
@@ -214,17 +218,17 @@ impl Authenticator {
         let stored = login.principal.as_ref().map(|principal| &principal.credential);
         let result = match &login.credential {
             auth::Credential::ApiKey(text) if is_token(&login.credential) => {
-                let (access, cluster) = (core.view.access.clone(), core.view.cluster_id);
+                let (access, cluster) = (env.view.access.clone(), env.view.cluster_id);
                 let job = SecretJob::VerifyToken { token: Password(text.clone()), access, cluster };
-                self.start(core, origin, Purpose::Login(login), job)
+                self.start(outbox, origin, Purpose::Login(login), job)
             }
             auth::Credential::ApiKey(text) => match ApiKey::parse(text) {
                 Some(key) => {
                     let matches = stored.is_some_and(|stored| stored.is(&key.credential()));
-                    self.compared(core, (sessions, access), origin, login, matches);
+                    self.compared(env, outbox, (sessions, access), origin, login, matches);
                     Ok(())
                 }
-                None => Err(malformed(core, "malformed API key")),
+                None => Err(malformed(outbox, "malformed API key")),
             },
             auth::Credential::Login(proto::Login { password, .. }) => {
                 let hash = match stored {
@@ -232,7 +236,7 @@ impl Authenticator {
                     Some(Credential::Key(_) | Credential::Token(_)) | None => None,
                 };
                 let job = SecretJob::Check { password: Password(password.clone()), hash };
-                self.start(core, origin, Purpose::Login(login), job)
+                self.start(outbox, origin, Purpose::Login(login), job)
             }
         };
         result.inspect_err(|_| end_authentication(sessions, origin))
@@ -241,51 +245,58 @@ impl Authenticator {
     /// A matching credential may have been revoked during the comparison.
     fn compared(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         (sessions, access): (&mut Sessions, &Access),
         origin: Origin,
         login: Login,
         matches: bool,
     ) {
         let principal = login.principal.as_ref().filter(|_| matches).and_then(|held| current(access, held));
-        self.conclude(core, sessions, origin, login, principal.cloned());
+        self.conclude(env, outbox, sessions, origin, login, principal.cloned());
     }
 
     fn conclude(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         sessions: &mut Sessions,
         origin: Origin,
         login: Login,
         principal: Option<Arc<Principal>>,
     ) {
-        let Some(principal) = principal else { return self.reject_later(core, origin, login) };
+        let Some(principal) = principal else { return self.reject_later(env, origin, login) };
         let identity = Identity::known(principal);
         sessions.expiry.note(&identity);
         if let Some(session) = sessions.get_mut(origin.key()) {
             session.authenticate(identity);
             session.is_authenticating = false;
         }
-        core.answer(origin, proto::AuthOk {});
+        outbox.respond(origin, proto::AuthOk {});
     }
 
     /// The delay slows down guessing.
-    fn reject_later(&mut self, core: &Core, origin: Origin, mut login: Login) {
+    fn reject_later(&mut self, env: &Env, origin: Origin, mut login: Login) {
         let (number, at) = *login.rejection.get_or_insert_with(|| {
             self.last_rejection += 1;
-            (self.last_rejection, core.now.mono.plus_ms(WRONG_CREDENTIAL_MS))
+            (self.last_rejection, env.now.mono.plus_ms(WRONG_CREDENTIAL_MS))
         });
         self.rejections.insert(number, (at, origin, login));
     }
 
     /// The next rejection that is due, and whether it rests on the catalog leader's latest state.
-    pub(crate) fn next_rejection(&mut self, core: &mut Core, sessions: &mut Sessions) -> Option<(Origin, Error, bool)> {
-        self.deadline().filter(|at| *at <= core.now.mono)?;
+    pub(crate) fn next_rejection(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        sessions: &mut Sessions,
+    ) -> Option<(Origin, Error, bool)> {
+        self.deadline().filter(|at| *at <= env.now.mono)?;
         let (_, (_, origin, login)) = self.rejections.pop_first()?;
-        core.metrics.access_invalid += 1;
+        outbox.metrics.access_invalid += 1;
         let address =
             sessions.get(origin.key()).map_or("a closed connection".into(), |session| session.client.address.clone());
-        sessions.audit.login_failed(core, login.principal.as_ref().map(ToString::to_string), &address);
+        sessions.audit.login_failed(env, outbox, login.principal.as_ref().map(ToString::to_string), &address);
         end_authentication(sessions, origin);
         let message = match is_token(&login.credential) {
             true => "the token is invalid, expired or revoked; get a new one from the token exchange",
@@ -308,7 +319,13 @@ impl Authenticator {
 
     /// The refresh for the rejections up to `last` has completed. Only credentials that changed are compared again,
     /// so a guess never costs a second hash.
-    pub(crate) fn refreshed(&mut self, core: &mut Core, (sessions, access): (&mut Sessions, &Access), last: u64) {
+    pub(crate) fn refreshed(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        (sessions, access): (&mut Sessions, &Access),
+        last: u64,
+    ) {
         let stale = self.rejections.extract_if(..=last, |_, (_, _, login)| !login.is_current);
         for (_, (_, origin, login)) in stale.collect::<Vec<_>>() {
             let principal = owner_of(&login.credential, access).cloned();
@@ -317,9 +334,9 @@ impl Authenticator {
             let is_unchanged = version(&principal) == version(&login.principal) && !is_token(&login.credential);
             let login = Login { principal, is_current: true, ..login };
             if is_unchanged {
-                self.reject_later(core, origin, login);
-            } else if let Err(error) = self.compare(core, (sessions, access), origin, login) {
-                core.refuse(origin, &error);
+                self.reject_later(env, origin, login);
+            } else if let Err(error) = self.compare(env, outbox, (sessions, access), origin, login) {
+                outbox.reject(origin, &error);
             }
         }
     }
@@ -349,8 +366,8 @@ fn end_authentication(sessions: &mut Sessions, origin: Origin) {
     }
 }
 
-fn malformed(core: &mut Core, what: &str) -> Error {
-    core.metrics.access_malformed += 1;
+fn malformed(outbox: &mut Outbox, what: &str) -> Error {
+    outbox.metrics.access_malformed += 1;
     Error::new(
         ErrorKind::Unauthenticated,
         format!("{what}; a key has the form lg_NAME_SECRET, as shown when it was created"),

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, SessionKey};
-use crate::limits::Limits;
-use crate::metrics::ShardMetrics;
+use crate::config::limits::Limits;
 
 /// What one session holds.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use lockgate_wire::{MonoTime, Now, WallMs};
 
-use super::identity::Identity;
+use crate::admission::Identity;
 
 /// Checking visits every session, so expiries are handled at most this often.
 const CHECK_EVERY_MS: u64 = 1_000;

@@ -11,52 +11,61 @@ use lockgate_wire::op::ALWAYS_FORWARD;
 use lockgate_wire::proto::{self, HelloOutcome};
 use lockgate_wire::{Error, ErrorKind, ShardId};
 
-use super::identity::{Identity, current};
+use super::Sessions;
+use super::authentication::is_authentication_required;
 use super::registry::Claimed;
-use super::token::Claim;
-use super::{Phase, Session, Sessions, is_authentication_required};
+use super::state::{Phase, Session};
+use super::token::{self, Claim};
+use crate::admission::{Identity, current};
 use crate::api::mesh::{Message, Resume};
 use crate::api::{Origin, Serial, SessionKey, SessionRef, Subscriptions};
-use crate::core::Core;
-use crate::limits::{FORWARD_VERSION, HEARTBEAT_MS};
+use crate::config::limits::{FORWARD_VERSION, HEARTBEAT_MS};
+use crate::runtime::{Env, Outbox};
 
 impl Sessions {
     /// Handles Hello. A rejected Hello closes the connection.
-    pub(crate) fn hello(&mut self, core: &mut Core, view: &ClusterView, origin: Origin, hello: &proto::Hello) {
+    pub(crate) fn hello(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        view: &ClusterView,
+        origin: Origin,
+        hello: &proto::Hello,
+    ) {
         let Some(session) = self.attached.get_mut(&origin.key()) else { return };
-        let heartbeat_ms = match check_hello(core, hello) {
+        let heartbeat_ms = match check_hello(env, hello) {
             Ok(heartbeat_ms) => heartbeat_ms,
-            Err(error) => return self.reject_handshake(core, origin, &error),
+            Err(error) => return self.reject_handshake(env, outbox, origin, &error),
         };
         session.phase = Phase::Resuming;
         session.heartbeat_ms = heartbeat_ms;
         // A client that names no limit follows the one in the response.
         session.max_frame_bytes = match hello.max_frame_bytes {
-            0 => core.node.limits.max_frame_bytes.max(DEFAULT_MAX_FRAME_BYTES),
+            0 => env.node.limits.max_frame_bytes.max(DEFAULT_MAX_FRAME_BYTES),
             theirs => theirs,
         };
         session.client.id = shown(&hello.client_id);
         session.always_forwards = hello.features & ALWAYS_FORWARD != 0;
         let certified =
             session.client.certificate.as_ref().and_then(|names| Identity::of_certificate(&view.access, names));
-        if let Some(identity) =
-            certified.or_else(|| (!is_authentication_required(core, view)).then(Identity::anonymous))
+        if let Some(identity) = certified.or_else(|| (!is_authentication_required(env, view)).then(Identity::anonymous))
         {
             session.authenticate(identity);
         }
-        self.find(core, origin, hello.resume.as_ref());
+        self.find(env, outbox, origin, hello.resume.as_ref());
     }
 
     /// Opens a session for a gateway. The acting principal is looked up in this node's own view.
     pub(crate) fn open_forwarded(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         view: &ClusterView,
         origin: Origin,
         open: &proto::ForwardedSession,
     ) {
         self.charge(origin);
-        let identity = match acting_identity(core, view, open) {
+        let identity = match acting_identity(env, view, open) {
             Ok(_) if self.is_draining => Err(Error::new(ErrorKind::ShuttingDown, "the owner is shutting down")),
             identity => identity,
         };
@@ -64,13 +73,13 @@ impl Sessions {
         let Some(session) = self.attached.get_mut(&origin.key()) else { return };
         match identity {
             Ok(identity) => session.authenticate(identity),
-            Err(error) => return self.reject_handshake(core, origin, &error),
+            Err(error) => return self.reject_handshake(env, outbox, origin, &error),
         }
         session.phase = Phase::Resuming;
         // The gateway applies its client's limit.
         session.max_frame_bytes = HARD_MAX_FRAME_BYTES;
         session.client.id = shown(&open.client_id);
-        self.find(core, origin, open.resume.as_ref());
+        self.find(env, outbox, origin, open.resume.as_ref());
     }
 
     /// Authenticates a session that has no principal but a certificate's, unless the password has changed since.
@@ -82,45 +91,52 @@ impl Sessions {
         }
     }
 
-    fn reject_handshake(&mut self, core: &mut Core, origin: Origin, error: &Error) {
-        core.count_refusal(origin, error);
-        self.complete(core, origin, (origin.request_id != 0).then(|| Err(error.clone())));
-        self.abort(core, origin.key(), error);
+    fn reject_handshake(&mut self, env: &Env, outbox: &mut Outbox, origin: Origin, error: &Error) {
+        outbox.count_refusal(origin, error);
+        self.complete(env, outbox, origin, (origin.request_id != 0).then(|| Err(error.clone())));
+        self.abort(outbox, origin.key(), error);
     }
 
     /// Claims the session that the client wants to resume, or creates one.
-    fn find(&mut self, core: &mut Core, hello: Origin, resume: Option<&proto::ResumeIdentity>) {
-        let node = &core.node;
-        let outcome = match resume.map(|shown| node.resume_key.check(node.node, node.incarnation, shown)) {
+    fn find(&mut self, env: &Env, outbox: &mut Outbox, hello: Origin, resume: Option<&proto::ResumeIdentity>) {
+        let node = &env.node;
+        let outcome = match resume.map(|shown| token::check(&node.resume_key, node.node, node.incarnation, shown)) {
             Some(Claim::Session(serial)) => {
-                return self.tell(core, serial.origin(core.node.shards), Resume::Claim { serial, by: hello });
+                return self.tell(env, outbox, serial.origin(env.node.shards), Resume::Claim { serial, by: hello });
             }
             Some(Claim::Earlier) => HelloOutcome::ResumedAfterRestart,
             Some(Claim::Rejected) => HelloOutcome::ResumeRejected,
             None => HelloOutcome::New,
         };
-        self.create(core, hello, outcome);
+        self.create(env, outbox, hello, outcome);
     }
 
-    fn create(&mut self, core: &mut Core, hello: Origin, outcome: HelloOutcome) {
-        let serial = self.registry.create(core, hello.key());
-        self.open(core, hello, (serial, outcome), Subscriptions::new());
+    fn create(&mut self, env: &Env, outbox: &mut Outbox, hello: Origin, outcome: HelloOutcome) {
+        let serial = self.registry.create(env, hello.key());
+        self.open(env, outbox, hello, (serial, outcome), Subscriptions::new());
     }
 
     /// Completes the handshake.
-    fn open(&mut self, core: &mut Core, hello: Origin, (serial, outcome): (Serial, HelloOutcome), kept: Subscriptions) {
+    fn open(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        hello: Origin,
+        (serial, outcome): (Serial, HelloOutcome),
+        kept: Subscriptions,
+    ) {
         let Some(session) = self.attached.get_mut(&hello.key()) else { return };
         (session.phase, session.serial, session.remembered) = (Phase::Open, Some(serial), kept);
-        let (node, limits) = (&core.node, &core.node.limits);
+        let (node, limits) = (&env.node, &env.node.limits);
         let (node_id, session_id) = (node.node.0, serial.id(node.node).0);
-        let token = node.resume_key.token(node.node, node.incarnation, serial).into();
+        let token = token::issue(&node.resume_key, node.node, node.incarnation, serial).into();
         if hello.key().is_forwarded() {
             let identity = Some(proto::ResumeIdentity { node_id, session_id, token });
             let response = proto::ForwardedSessionOk { version: FORWARD_VERSION, outcome: outcome as i32, identity };
-            return self.respond(core, hello, response);
+            return self.respond(env, outbox, hello, response);
         }
         // The catalog keeps its id when a standalone node founds a cluster, and with it the meaning of topic ids.
-        let cluster = if core.view.is_initialised() { core.view.cluster_id } else { node.cluster };
+        let cluster = if env.view.is_initialised() { env.view.cluster_id } else { node.cluster };
         let response = proto::HelloOk {
             session_id,
             node_id,
@@ -134,78 +150,105 @@ impl Sessions {
             max_unanswered_bytes: u32::try_from(limits.unanswered_bytes).unwrap_or(u32::MAX),
             resume_token: token,
         };
-        core.metrics.hellos[outcome as usize] += 1;
-        self.respond(core, hello, response);
+        outbox.metrics.hellos[outcome as usize] += 1;
+        self.respond(env, outbox, hello, response);
     }
 
     /// Handles one step of a resume, from any shard.
-    pub(crate) fn resume_step(&mut self, core: &mut Core, from: ShardId, step: Resume) {
+    pub(crate) fn resume_step(&mut self, env: &Env, outbox: &mut Outbox, from: ShardId, step: Resume) {
         match step {
             Resume::Claim { serial, by } => match self.registry.claim(serial, by) {
-                Claimed::Granted(subscriptions) => self.grant(core, serial, by, Some(subscriptions)),
-                Claimed::NotFound => self.grant(core, serial, by, None),
-                Claimed::Displaces(older) => self.grant(core, serial, older, None),
-                Claimed::Recall(SessionRef { shard, key }) => self.tell(core, shard, Resume::Recall { serial, key }),
+                Claimed::Granted(subscriptions) => self.grant(env, outbox, serial, by, Some(subscriptions)),
+                Claimed::NotFound => self.grant(env, outbox, serial, by, None),
+                Claimed::Displaces(older) => self.grant(env, outbox, serial, older, None),
+                Claimed::Recall(SessionRef { shard, key }) => {
+                    self.tell(env, outbox, shard, Resume::Recall { serial, key })
+                }
             },
-            Resume::Granted { serial, to, subscriptions } => self.granted(core, serial, to, subscriptions),
-            Resume::Recall { serial, key } => self.recall(core, serial, key),
+            Resume::Granted { serial, to, subscriptions } => self.granted(env, outbox, serial, to, subscriptions),
+            Resume::Recall { serial, key } => self.recall(env, outbox, serial, key),
             Resume::Released { serial, key, subscriptions } => {
                 let by = SessionRef { shard: from, key };
-                if let Some((to, subscriptions)) = self.registry.released(core, serial, by, subscriptions) {
-                    self.grant(core, serial, to, subscriptions);
+                if let Some((to, subscriptions)) = self.registry.released(env, outbox, serial, by, subscriptions) {
+                    self.grant(env, outbox, serial, to, subscriptions);
                 }
             }
         }
     }
 
-    fn grant(&mut self, core: &mut Core, serial: Serial, to: Origin, subscriptions: Option<Subscriptions>) {
-        self.tell(core, to.shard, Resume::Granted { serial, to, subscriptions });
+    fn grant(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        serial: Serial,
+        to: Origin,
+        subscriptions: Option<Subscriptions>,
+    ) {
+        self.tell(env, outbox, to.shard, Resume::Granted { serial, to, subscriptions });
     }
 
-    fn granted(&mut self, core: &mut Core, serial: Serial, to: Origin, subscriptions: Option<Subscriptions>) {
+    fn granted(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        serial: Serial,
+        to: Origin,
+        subscriptions: Option<Subscriptions>,
+    ) {
         if self.get(to.key()).is_none_or(|session| session.phase != Phase::Resuming) {
             // The transport broke meanwhile, so the session waits for the next one.
             if subscriptions.is_some() {
-                self.release(core, serial, to.key(), subscriptions);
+                self.release(env, outbox, serial, to.key(), subscriptions);
             }
-            return self.complete(core, to, None);
+            return self.complete(env, outbox, to, None);
         }
         match subscriptions {
-            Some(kept) => self.open(core, to, (serial, HelloOutcome::Resumed), kept),
-            None => self.create(core, to, HelloOutcome::ResumeNotFound),
+            Some(kept) => self.open(env, outbox, to, (serial, HelloOutcome::Resumed), kept),
+            None => self.create(env, outbox, to, HelloOutcome::ResumeNotFound),
         }
     }
 
-    fn recall(&mut self, core: &mut Core, serial: Serial, key: SessionKey) {
+    fn recall(&mut self, env: &Env, outbox: &mut Outbox, serial: Serial, key: SessionKey) {
         // Otherwise it has already released the session.
         let Some(session) = self.attached.get_mut(&key).filter(|session| session.serial == Some(serial)) else {
             return;
         };
         let released = session.release();
         let message = "the session was resumed on a newer connection";
-        self.abort(core, key, &Error::new(ErrorKind::ConnectionLost, message));
+        self.abort(outbox, key, &Error::new(ErrorKind::ConnectionLost, message));
         if let Some((serial, subscriptions)) = released {
-            self.release(core, serial, key, Some(subscriptions));
+            self.release(env, outbox, serial, key, Some(subscriptions));
         }
     }
 
     /// Returns a session to its registry. Without subscriptions, the session is closed.
-    pub(super) fn release(&mut self, core: &mut Core, serial: Serial, key: SessionKey, kept: Option<Subscriptions>) {
+    pub(super) fn release(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        serial: Serial,
+        key: SessionKey,
+        kept: Option<Subscriptions>,
+    ) {
         let subscriptions = kept.filter(|_| !self.is_draining);
-        self.tell(core, serial.origin(core.node.shards), Resume::Released { serial, key, subscriptions });
+        self.tell(env, outbox, serial.origin(env.node.shards), Resume::Released { serial, key, subscriptions });
     }
 
-    fn tell(&mut self, core: &mut Core, to: ShardId, step: Resume) {
-        if to == core.shard { self.resume_step(core, to, step) } else { core.send_mesh(to, Message::Resume(step)) }
+    fn tell(&mut self, env: &Env, outbox: &mut Outbox, to: ShardId, step: Resume) {
+        if to == env.shard {
+            self.resume_step(env, outbox, to, step)
+        } else {
+            outbox.send_mesh(to, Message::Resume(step))
+        }
     }
 }
 
 /// Validates a Hello and returns the heartbeat interval.
-fn check_hello(core: &Core, hello: &proto::Hello) -> Result<u32, Error> {
+fn check_hello(env: &Env, hello: &proto::Hello) -> Result<u32, Error> {
     let invalid = |message: String| Err(Error::new(ErrorKind::InvalidRequest, message));
     check_client_id(&hello.client_id)?;
     check_client_id(&hello.client_name)?;
-    let limits = &core.node.limits;
+    let limits = &env.node.limits;
     if hello.max_frame_bytes != 0 && hello.max_frame_bytes < limits.max_frame_bytes {
         let (theirs, ours) = (hello.max_frame_bytes, limits.max_frame_bytes);
         return invalid(format!(
@@ -221,15 +264,15 @@ fn check_hello(core: &Core, hello: &proto::Hello) -> Result<u32, Error> {
 }
 
 /// The identity for which a gateway acts. Its permissions come from this node's view, never from the gateway.
-fn acting_identity(core: &Core, view: &ClusterView, open: &proto::ForwardedSession) -> Result<Identity, Error> {
+fn acting_identity(env: &Env, view: &ClusterView, open: &proto::ForwardedSession) -> Result<Identity, Error> {
     if open.hop != 1 {
         let message = format!("hop {} is not allowed: a forwarded session is never forwarded again", open.hop);
         return Err(Error::new(ErrorKind::Forbidden, message));
     }
     let identity = match &open.principal {
-        None => (!is_authentication_required(core, view)).then(Identity::anonymous),
+        None => (!is_authentication_required(env, view)).then(Identity::anonymous),
         Some(proto::ActingPrincipal { token: Some(claims), .. }) => {
-            view.access.token_principal(claims, core.now.wall).map(|principal| Identity::known(principal.into()))
+            view.access.token_principal(claims, env.now.wall).map(|principal| Identity::known(principal.into()))
         }
         Some(acting) => PrincipalKind::try_from(acting.kind)
             .ok()

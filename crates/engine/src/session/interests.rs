@@ -7,7 +7,7 @@ use lockgate_wire::TopicId;
 
 use super::Sessions;
 use crate::api::SessionKey;
-use crate::limits::{DELIVER_BELOW_BYTES, TOPICS_FOLLOWED};
+use crate::config::limits::{DELIVER_BELOW_BYTES, TOPICS_FOLLOWED};
 
 /// What one session knows about topics.
 #[derive(Default)]

@@ -3,27 +3,28 @@
 //! A session knows nothing about its transport, which is a client connection or a gateway's forward link. It leaves
 //! typed messages in an outbox; the frontend encodes them and reports how many bytes are still unsent.
 
-pub(crate) mod admission;
+mod admit;
 mod audit;
 mod authentication;
 mod credit;
 mod expiry;
 mod handshake;
-pub(crate) mod identity;
 mod interests;
 mod reconcile;
 mod registry;
 mod state;
 mod subscriptions;
-pub(crate) mod token;
+mod token;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, Op, proto};
 
+pub(crate) use self::admit::admit;
 use self::audit::Audit;
-pub(crate) use self::authentication::{Authenticator, is_authentication_required};
+pub(crate) use self::authentication::Authenticator;
+use self::authentication::is_authentication_required;
 pub(crate) use self::credit::Bound;
 use self::credit::Totals;
 use self::expiry::Expiry;
@@ -32,10 +33,10 @@ pub(crate) use self::reconcile::{Continued, reconcile};
 use self::registry::Registry;
 pub(crate) use self::state::{Client, Listener, Phase, Session, VIA_NODE};
 pub(crate) use self::subscriptions::Delivered;
+use crate::api::metrics::ShardMetrics;
 use crate::api::{Departure, Origin, Outcome, Push, Request, Response, SessionKey};
-use crate::core::Core;
-use crate::limits::CLOSE_FLUSH_MS;
-use crate::metrics::ShardMetrics;
+use crate::config::limits::CLOSE_FLUSH_MS;
+use crate::runtime::{Env, Outbox};
 
 /// A message for a session's transport.
 pub(crate) enum Outgoing {
@@ -100,12 +101,12 @@ impl Sessions {
     }
 
     /// Removes a session whose transport is gone. Unless it was closed, it stays resumable for the reconnect grace.
-    pub(crate) fn detach(&mut self, core: &mut Core, key: SessionKey) -> Option<Session> {
+    pub(crate) fn detach(&mut self, env: &Env, outbox: &mut Outbox, key: SessionKey) -> Option<Session> {
         let mut session = self.attached.remove(&key)?;
         if let Some((serial, subscriptions)) = session.release() {
             // Unauthenticated clients must not take dormant memory from others.
             let kept = Some(subscriptions).filter(|known| session.was_authenticated || !known.is_empty());
-            self.release(core, serial, key, kept);
+            self.release(env, outbox, serial, key, kept);
         }
         Some(session)
     }
@@ -139,14 +140,14 @@ impl Sessions {
     }
 
     /// Completes a request successfully.
-    pub(crate) fn respond(&mut self, core: &mut Core, origin: Origin, response: impl Into<Response>) {
-        self.complete(core, origin, (origin.request_id != 0).then(|| Ok(response.into())));
+    pub(crate) fn respond(&mut self, env: &Env, outbox: &mut Outbox, origin: Origin, response: impl Into<Response>) {
+        self.complete(env, outbox, origin, (origin.request_id != 0).then(|| Ok(response.into())));
     }
 
     /// Releases a request's charge and sends its outcome, if there is one.
-    pub(crate) fn complete(&mut self, core: &mut Core, origin: Origin, outcome: Option<Outcome>) {
+    pub(crate) fn complete(&mut self, env: &Env, outbox: &mut Outbox, origin: Origin, outcome: Option<Outcome>) {
         self.totals.release(origin);
-        self.audit.completed(core, origin, outcome.as_ref());
+        self.audit.completed(outbox, origin, outcome.as_ref());
         let key = origin.key();
         let Some(session) = self.attached.get_mut(&key) else { return };
         session.credit.release(origin);
@@ -157,9 +158,9 @@ impl Sessions {
         let is_acknowledged = key.is_forwarded() && origin.op == Op::Credit.number() && !origin.is_refresh;
         let outcome = outcome.or_else(|| is_acknowledged.then(|| Ok(proto::Credit::default().into())));
         if let Some(outcome) = outcome {
-            let outcome = subscriptions::fit_fetch(core, origin, outcome, session.max_frame_bytes);
+            let outcome = subscriptions::fit_fetch(outbox, origin, outcome, session.max_frame_bytes);
             match (&outcome, origin.timed, origin.subscription) {
-                (Ok(_), Some((ack, since)), _) => core.metrics.publish_answered(ack, since, core.now.mono),
+                (Ok(_), Some((ack, since)), _) => outbox.metrics.publish_answered(ack, since, env.now.mono),
                 (Err(_), _, Some(subscription)) => drop(session.subscriptions.remove(subscription)),
                 _ => {}
             }
@@ -171,7 +172,7 @@ impl Sessions {
         if let Phase::Closing(request_id) = session.phase
             && session.credit.requests == 0
         {
-            self.finish_close(core, key, request_id);
+            self.finish_close(outbox, key, request_id);
         }
     }
 
@@ -185,50 +186,50 @@ impl Sessions {
     }
 
     /// Ends a session for good, with no reconnect grace.
-    pub(crate) fn terminate(&mut self, core: &mut Core, key: SessionKey) {
+    pub(crate) fn terminate(&mut self, env: &Env, outbox: &mut Outbox, key: SessionKey) {
         let Some(session) = self.attached.get_mut(&key) else { return };
         if let Some((serial, _)) = session.release() {
             session.departure = Departure::Closed;
-            self.release(core, serial, key, None);
+            self.release(env, outbox, serial, key, None);
         }
     }
 
     /// Handles Close: no more requests are accepted, and earlier ones are completed first.
-    pub(crate) fn close(&mut self, core: &mut Core, origin: Origin) {
-        self.terminate(core, origin.key());
+    pub(crate) fn close(&mut self, env: &Env, outbox: &mut Outbox, origin: Origin) {
+        self.terminate(env, outbox, origin.key());
         if let Some(session) = self.attached.get_mut(&origin.key()) {
             session.phase = Phase::Closing(origin.request_id);
         }
-        self.complete(core, origin, None);
+        self.complete(env, outbox, origin, None);
     }
 
     /// The client has half-closed its connection: like a Close without a response.
-    pub(crate) fn half_close(&mut self, core: &mut Core, key: SessionKey) {
+    pub(crate) fn half_close(&mut self, outbox: &mut Outbox, key: SessionKey) {
         let Some(session) = self.attached.get_mut(&key) else { return };
         if matches!(session.phase, Phase::Handshake | Phase::Resuming | Phase::Open) {
             session.phase = Phase::Closing(0);
             if session.credit.requests == 0 {
-                self.finish_close(core, key, 0);
+                self.finish_close(outbox, key, 0);
             }
         }
     }
 
-    fn finish_close(&mut self, core: &mut Core, key: SessionKey, request_id: u64) {
+    fn finish_close(&mut self, outbox: &mut Outbox, key: SessionKey, request_id: u64) {
         if request_id != 0 {
             let outcome = Ok(proto::CloseOk {}.into());
             self.send(key, Outgoing::Response { op: Op::Close.number(), request_id, outcome });
         }
-        core.metrics.connections_left += self.close_transport(key, CLOSE_FLUSH_MS);
+        outbox.metrics.connections_left += self.close_transport(key, CLOSE_FLUSH_MS);
     }
 
     /// Sends the reason and closes the session's transport.
-    pub(crate) fn abort(&mut self, core: &mut Core, key: SessionKey, error: &Error) {
-        core.metrics.refused(error.kind, false);
+    pub(crate) fn abort(&mut self, outbox: &mut Outbox, key: SessionKey, error: &Error) {
+        outbox.metrics.refused(error.kind, false);
         self.reject_uncharged(key, Op::Close.number(), 0, error.clone());
         let closed = self.close_transport(key, CLOSE_FLUSH_MS);
         // Timeouts have their own counters.
         if error.kind != ErrorKind::ConnectionLost {
-            core.metrics.connections_at_fault += closed;
+            outbox.metrics.connections_at_fault += closed;
         }
     }
 
@@ -244,9 +245,9 @@ impl Sessions {
 
     /// Starts the drain: every client learns the deadline, and deliveries stop. A subscription whose response is
     /// still pending ends later, with its transport.
-    pub(crate) fn drain(&mut self, core: &Core) {
+    pub(crate) fn drain(&mut self, env: &Env) {
         self.is_draining = true;
-        let deadline_ms = u32::try_from(core.node.limits.drain_ms).unwrap_or(u32::MAX);
+        let deadline_ms = u32::try_from(env.node.limits.drain_ms).unwrap_or(u32::MAX);
         let notice = proto::GoingAway { deadline_ms, reason: "the broker is shutting down".into() };
         for key in self.attached.keys().copied().collect::<Vec<_>>() {
             // A gateway's clients are not affected by the owner's shutdown.
@@ -258,10 +259,10 @@ impl Sessions {
     }
 
     /// Ends every subscription and closes every transport.
-    pub(crate) fn close_all(&mut self, core: &mut Core, flush_ms: u32) {
+    pub(crate) fn close_all(&mut self, outbox: &mut Outbox, flush_ms: u32) {
         for key in self.attached.keys().copied().collect::<Vec<_>>() {
             self.end_subscriptions_for_shutdown(key, true);
-            core.metrics.connections_shut_down += self.close_transport(key, flush_ms);
+            outbox.metrics.connections_shut_down += self.close_transport(key, flush_ms);
         }
     }
 
@@ -276,13 +277,13 @@ impl Sessions {
     }
 
     /// Whether the session's next request may be accepted.
-    pub(crate) fn admits(&self, core: &Core, key: SessionKey) -> bool {
-        self.get(key).is_some_and(|session| session.is_listening(core) && self.bound(core, key, session).is_none())
+    pub(crate) fn admits(&self, env: &Env, key: SessionKey) -> bool {
+        self.get(key).is_some_and(|session| session.is_listening(env) && self.bound(env, key, session).is_none())
     }
 
     /// The bound at which the session has to wait, if any.
-    pub(crate) fn bound(&self, core: &Core, key: SessionKey, session: &Session) -> Option<Bound> {
-        let limits = &core.node.limits;
+    pub(crate) fn bound(&self, env: &Env, key: SessionKey, session: &Session) -> Option<Bound> {
+        let limits = &env.node.limits;
         if !session.parked.is_empty() {
             return Some(Bound::MeshRequests(limits.mesh_requests));
         }
@@ -306,10 +307,10 @@ impl Sessions {
     }
 
     /// Applies changed access rules and expired tokens. Returns the sessions whose permissions may have changed.
-    pub(crate) fn refresh_identities(&mut self, core: &Core, view: &ClusterView) -> Vec<SessionKey> {
-        let is_required = is_authentication_required(core, view);
+    pub(crate) fn refresh_identities(&mut self, env: &Env, view: &ClusterView) -> Vec<SessionKey> {
+        let is_required = is_authentication_required(env, view);
         let changed = self.attached.iter_mut().filter_map(|(key, session)| {
-            let has_changed = session.identity.refresh(&view.access, is_required, core.now);
+            let has_changed = session.identity.refresh(&view.access, is_required, env.now);
             self.expiry.note(&session.identity);
             has_changed.then_some(*key)
         });
@@ -317,8 +318,8 @@ impl Sessions {
     }
 
     /// Ends dormant sessions whose grace has expired.
-    pub(crate) fn tick(&mut self, core: &mut Core) {
-        self.registry.expire(core);
+    pub(crate) fn tick(&mut self, env: &Env, outbox: &mut Outbox) {
+        self.registry.expire(env, outbox);
     }
 
     pub(crate) fn deadline(&self) -> Option<lockgate_wire::MonoTime> {

@@ -7,8 +7,9 @@ use lockgate_wire::filter::Filter;
 use lockgate_wire::proto::{self, ReconcileOutcome, ReconcilePolicy};
 use lockgate_wire::{Error, ErrorKind, Offset, SubscriptionId};
 
-use super::admission::{Admission, work};
+use crate::admission::Admission;
 use crate::api::{Resubscribe, Subscriptions, close_reason};
+use crate::service::queue::admission as queue;
 
 /// A subscription that continues, with the client's entry for it.
 pub(crate) type Continued<'a> = (Resubscribe, &'a proto::ListedSubscription);
@@ -35,7 +36,7 @@ pub(crate) fn reconcile<'a>(
         let was = remembered.remove(&subscription);
         let located = match &listed.work {
             None => admission.locate(listed.topic_id, listed.partition, Action::Subscribe),
-            Some(asked) => work::subscription(admission, (subscription, listed.topic_id, listed.partition), asked, 0)
+            Some(asked) => queue::subscription(admission, (subscription, listed.topic_id, listed.partition), asked, 0)
                 .map(|(id, _)| id),
         };
         let answer = match located {

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use lockgate_wire::MonoTime;
 use rustc_hash::FxHashMap;
 
+use crate::api::metrics::ShardMetrics;
 use crate::api::{Origin, Serial, SessionKey, SessionRef, Subscriptions};
-use crate::core::Core;
-use crate::limits::{DORMANT_SESSION_BYTES, DORMANT_SUBSCRIPTION_BYTES};
-use crate::metrics::ShardMetrics;
+use crate::config::limits::{DORMANT_SESSION_BYTES, DORMANT_SUBSCRIPTION_BYTES};
+use crate::runtime::{Env, Outbox};
 
 /// See the module.
 #[derive(Default)]
@@ -49,10 +49,10 @@ pub(super) enum Claimed {
 }
 
 impl Registry {
-    pub(super) fn create(&mut self, core: &Core, key: SessionKey) -> Serial {
-        let serial = Serial::new(self.created, core.shard, core.node.shards);
+    pub(super) fn create(&mut self, env: &Env, key: SessionKey) -> Serial {
+        let serial = Serial::new(self.created, env.shard, env.node.shards);
         self.created += 1;
-        self.places.insert(serial, Place::Attached(SessionRef { shard: core.shard, key }));
+        self.places.insert(serial, Place::Attached(SessionRef { shard: env.shard, key }));
         serial
     }
 
@@ -77,7 +77,8 @@ impl Registry {
     /// A transport releases the session; without subscriptions, the session was closed. Returns the claim that waited.
     pub(super) fn released(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
         serial: Serial,
         by: SessionRef,
         subscriptions: Option<Subscriptions>,
@@ -93,29 +94,29 @@ impl Registry {
                 self.places.insert(serial, Place::Attached(to.session()));
                 return Some((to, Some(subscriptions)));
             }
-            (None, Some(subscriptions)) => self.make_dormant(core, serial, subscriptions),
+            (None, Some(subscriptions)) => self.make_dormant(env, outbox, serial, subscriptions),
             (_, None) => {
                 self.places.remove(&serial);
-                core.metrics.sessions_closed += 1;
+                outbox.metrics.sessions_closed += 1;
             }
         }
         waiting.map(|to| (to, None))
     }
 
-    fn make_dormant(&mut self, core: &mut Core, serial: Serial, subscriptions: Subscriptions) {
-        let until = core.now.mono.plus_ms(core.node.limits.reconnect_grace_ms);
+    fn make_dormant(&mut self, env: &Env, outbox: &mut Outbox, serial: Serial, subscriptions: Subscriptions) {
+        let until = env.now.mono.plus_ms(env.node.limits.reconnect_grace_ms);
         self.dormant_bytes += bytes(&subscriptions);
         self.places.insert(serial, Place::Dormant { until, subscriptions });
         self.expiries.insert((until, serial));
-        while self.dormant_bytes > core.node.limits.dormant_bytes_per_shard && self.remove_oldest() {
-            core.metrics.sessions_evicted += 1;
+        while self.dormant_bytes > env.node.limits.dormant_bytes_per_shard && self.remove_oldest() {
+            outbox.metrics.sessions_evicted += 1;
         }
-        self.expire(core);
+        self.expire(env, outbox);
     }
 
-    pub(super) fn expire(&mut self, core: &mut Core) {
-        while self.deadline().is_some_and(|until| until <= core.now.mono) && self.remove_oldest() {
-            core.metrics.sessions_lost += 1;
+    pub(super) fn expire(&mut self, env: &Env, outbox: &mut Outbox) {
+        while self.deadline().is_some_and(|until| until <= env.now.mono) && self.remove_oldest() {
+            outbox.metrics.sessions_lost += 1;
         }
     }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use lockgate_wire::{ShardId, proto};
 
 use super::credit::Credit;
-use super::identity::Identity;
 use super::interests::Interests;
 use super::subscriptions::SubscriptionTable;
+use crate::admission::Identity;
 use crate::api::mesh::Message;
 use crate::api::{Departure, Incoming, Serial, Subscriptions};
-use crate::core::Core;
+use crate::runtime::Env;
 
 /// Separates a forwarded session's client address from its gateway's id.
 pub(crate) const VIA_NODE: &str = " via node ";
@@ -79,17 +79,17 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(core: &Core, address: Arc<str>, listener: Listener) -> Self {
+    pub(crate) fn new(env: &Env, address: Arc<str>, listener: Listener) -> Self {
         Self {
             client: Client { address, id: String::new(), certificate: None },
             listener,
             phase: Phase::Handshake,
-            identity: Identity::unauthenticated(core.now.mono),
+            identity: Identity::unauthenticated(env.now.mono),
             was_authenticated: false,
             is_authenticating: false,
             always_forwards: false,
-            heartbeat_ms: core.node.limits.heartbeat_ms,
-            max_frame_bytes: core.node.limits.max_frame_bytes,
+            heartbeat_ms: env.node.limits.heartbeat_ms,
+            max_frame_bytes: env.node.limits.max_frame_bytes,
             credit: Credit::default(),
             parked: VecDeque::new(),
             refreshing: None,
@@ -125,10 +125,10 @@ impl Session {
     }
 
     /// Whether its state allows another request, bounds aside.
-    pub(super) fn is_listening(&self, core: &Core) -> bool {
+    pub(super) fn is_listening(&self, env: &Env) -> bool {
         let is_open = matches!(self.phase, Phase::Handshake | Phase::Open) && !self.is_authenticating;
         // An unauthenticated client may have no more buffered for it than it may send.
-        let max = core.node.limits.max_frame_bytes_before_hello as usize;
+        let max = env.node.limits.max_frame_bytes_before_hello as usize;
         is_open && self.refreshing.is_none() && (self.was_authenticated || self.credit.unsent_bytes <= max)
     }
 

@@ -9,10 +9,11 @@ use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId, TopicId};
 
 use super::credit::Credit;
-use super::{Outgoing, Phase, Sessions};
+use super::state::Phase;
+use super::{Outgoing, Sessions};
 use crate::api::{Closed, Delivery, Origin, Outcome, Push, Response, SessionKey, Subscriptions};
-use crate::core::Core;
-use crate::limits::{DELIVER_BELOW_BYTES, FORWARD_RECEIVE_WINDOW_BYTES};
+use crate::config::limits::{DELIVER_BELOW_BYTES, FORWARD_RECEIVE_WINDOW_BYTES};
+use crate::runtime::{Env, Outbox};
 
 /// The subscriptions of one session. It has at most one per partition, besides work subscriptions.
 #[derive(Default)]
@@ -141,12 +142,12 @@ impl Sessions {
     /// Registers a subscription. Returns the one that it supersedes.
     pub(crate) fn subscribe(
         &mut self,
-        core: &Core,
+        env: &Env,
         key: SessionKey,
         (subscription, is_work): (SubscriptionId, bool),
         partition: PartitionId,
     ) -> Result<Option<SubscriptionId>, Error> {
-        let max = core.node.limits.subscriptions_per_session;
+        let max = env.node.limits.subscriptions_per_session;
         let Some(session) = self.attached.get_mut(&key) else { return Ok(None) };
         let table = &mut session.subscriptions;
         if table.by_id.contains_key(&subscription) || table.unsettled.contains(&subscription) {
@@ -226,12 +227,12 @@ fn too_large(bytes: usize, max: u32, next: u64) -> Error {
 }
 
 /// Replaces a fetch response that is [too large](too_large) for the client with an error.
-pub(super) fn fit_fetch(core: &mut Core, origin: Origin, outcome: Outcome, max: u32) -> Outcome {
+pub(super) fn fit_fetch(outbox: &mut Outbox, origin: Origin, outcome: Outcome, max: u32) -> Outcome {
     if let Ok(Response::Fetch(body, payload)) = &outcome {
         let bytes = frame_bytes(body, payload.iter().map(|piece| piece.len()).sum());
         if bytes > max as usize {
             let error = too_large(bytes, max, body.next_offset);
-            core.count_refusal(origin, &error);
+            outbox.count_refusal(origin, &error);
             return Err(error);
         }
     }

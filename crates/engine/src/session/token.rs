@@ -1,16 +1,10 @@
 //! Resume tokens: the name of a session, signed, so that a broker knows its own without keeping them, also after a restart.
 
-use std::fmt;
-
-use hmac::{Hmac, KeyInit, Mac};
+use hmac::Mac;
 use lockgate_wire::{NodeId, proto};
-use sha2::Sha256;
 
 use crate::api::Serial;
-
-/// What signs a node's resume tokens. Whoever has it can go on with any session, so it shows itself to nobody.
-#[derive(Clone, PartialEq, Eq)]
-pub struct ResumeKey([u8; ResumeKey::BYTES]);
+use crate::config::resume_key::ResumeKey;
 
 /// What a resume identity says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,49 +20,26 @@ pub(crate) enum Claim {
 /// Incarnation and serial.
 const NAME_BYTES: usize = 16;
 
-impl ResumeKey {
-    /// How long a key is.
-    pub const BYTES: usize = 32;
-
-    /// A key of these bytes, which nobody can guess.
-    pub fn new(bytes: [u8; Self::BYTES]) -> Self {
-        Self(bytes)
-    }
-
-    fn sign(&self, node: NodeId, name: &[u8]) -> Hmac<Sha256> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("keys of any length are taken");
-        mac.update(&node.0.to_le_bytes());
-        mac.update(name);
-        mac
-    }
-
-    /// The token of a session that began in this life of the node.
-    pub(crate) fn token(&self, node: NodeId, incarnation: u64, session: Serial) -> Vec<u8> {
-        let mut token = [incarnation.to_le_bytes(), session.0.to_le_bytes()].concat();
-        let signature = self.sign(node, &token).finalize().into_bytes();
-        token.extend_from_slice(&signature);
-        token
-    }
-
-    /// Reads what a client shows.
-    pub(crate) fn check(&self, node: NodeId, incarnation: u64, shown: &proto::ResumeIdentity) -> Claim {
-        let Some((name, signature)) = shown.token.split_first_chunk::<NAME_BYTES>() else { return Claim::Rejected };
-        if shown.node_id != node.0 || self.sign(node, name).verify_slice(signature).is_err() {
-            return Claim::Rejected;
-        }
-        let name = u128::from_le_bytes(*name);
-        let session = Serial((name >> 64) as u64);
-        match name as u64 {
-            _ if shown.session_id != session.id(node).0 => Claim::Rejected,
-            began if began == incarnation => Claim::Session(session),
-            _ => Claim::Earlier,
-        }
-    }
+/// The token of a session that began in this life of the node.
+pub(crate) fn issue(key: &ResumeKey, node: NodeId, incarnation: u64, session: Serial) -> Vec<u8> {
+    let mut token = [incarnation.to_le_bytes(), session.0.to_le_bytes()].concat();
+    let signature = key.sign(node, &token).finalize().into_bytes();
+    token.extend_from_slice(&signature);
+    token
 }
 
-impl fmt::Debug for ResumeKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ResumeKey")
+/// Reads what a client shows.
+pub(crate) fn check(key: &ResumeKey, node: NodeId, incarnation: u64, shown: &proto::ResumeIdentity) -> Claim {
+    let Some((name, signature)) = shown.token.split_first_chunk::<NAME_BYTES>() else { return Claim::Rejected };
+    if shown.node_id != node.0 || key.sign(node, name).verify_slice(signature).is_err() {
+        return Claim::Rejected;
+    }
+    let name = u128::from_le_bytes(*name);
+    let session = Serial((name >> 64) as u64);
+    match name as u64 {
+        _ if shown.session_id != session.id(node).0 => Claim::Rejected,
+        began if began == incarnation => Claim::Session(session),
+        _ => Claim::Earlier,
     }
 }
 
@@ -81,15 +52,15 @@ mod tests {
     const NODE: NodeId = NodeId(3);
 
     fn shown(key: &ResumeKey, incarnation: u64, session: Serial) -> proto::ResumeIdentity {
-        let token = key.token(NODE, incarnation, session).into();
+        let token = issue(&key, NODE, incarnation, session).into();
         proto::ResumeIdentity { node_id: NODE.0, session_id: session.id(NODE).0, token }
     }
 
     #[test]
     fn a_token_says_which_session_it_is_and_of_which_life() {
         let (key, session) = (ResumeKey::new([1; 32]), Serial::new(1 << 40, ShardId(1), 3));
-        assert_eq!(key.check(NODE, 7, &shown(&key, 7, session)), Claim::Session(session));
-        assert_eq!(key.check(NODE, 8, &shown(&key, 7, session)), Claim::Earlier);
+        assert_eq!(check(&key, NODE, 7, &shown(&key, 7, session)), Claim::Session(session));
+        assert_eq!(check(&key, NODE, 8, &shown(&key, 7, session)), Claim::Earlier);
         assert_eq!(session.origin(3), ShardId(1));
     }
 
@@ -101,11 +72,11 @@ mod tests {
             let mut token = good.token.to_vec();
             token[at] ^= 1;
             assert_eq!(
-                key.check(NODE, 7, &proto::ResumeIdentity { token: token.into(), ..good.clone() }),
+                check(&key, NODE, 7, &proto::ResumeIdentity { token: token.into(), ..good.clone() }),
                 Claim::Rejected
             );
             let token = good.token.slice(..at);
-            assert_eq!(key.check(NODE, 7, &proto::ResumeIdentity { token, ..good.clone() }), Claim::Rejected);
+            assert_eq!(check(&key, NODE, 7, &proto::ResumeIdentity { token, ..good.clone() }), Claim::Rejected);
         }
         let others = [
             proto::ResumeIdentity { node_id: 4, ..good.clone() },
@@ -114,8 +85,8 @@ mod tests {
             proto::ResumeIdentity::default(),
         ];
         for other in others {
-            assert_eq!(key.check(NODE, 7, &other), Claim::Rejected, "{other:?}");
+            assert_eq!(check(&key, NODE, 7, &other), Claim::Rejected, "{other:?}");
         }
-        assert_eq!(key.check(NodeId(4), 7, &good), Claim::Rejected);
+        assert_eq!(check(&key, NodeId(4), 7, &good), Claim::Rejected);
     }
 }

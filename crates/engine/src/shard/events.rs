@@ -7,28 +7,33 @@ use lockgate_catalog::features;
 use lockgate_catalog::view::{CATALOG, ClusterView};
 use lockgate_consensus::{Damage, Event};
 use lockgate_storage::disk::DiskResult;
+use lockgate_wire::{Error, MonoTime, proto};
 
 use super::Shard;
+use crate::api::Origin;
 use crate::api::mesh::Message;
+use crate::api::output::{About, EventKind, FileToken, Level, Output};
 use crate::cluster::{Peers, removal_reason};
-use crate::controller::{METADATA_GROUP, METADATA_SHARD};
-use crate::core::FileOwner;
-use crate::output::{About, EventKind, FileToken, Level, Output};
-use crate::replica::contradiction;
-use crate::settings;
+use crate::config::limits::REPLACE_EVERY_MS;
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
+use crate::config::settings;
+use crate::metadata::{advance_replacement, locate_replicas};
+use crate::partition::replicas::contradiction;
+use crate::runtime::FileOwner;
+use crate::store::wants_space;
 
 impl Shard {
     /// Advances all Raft groups until none has anything to do, then sends their messages.
     pub(super) fn run_groups(&mut self) {
         loop {
-            self.core.advance_groups();
-            if self.core.events.is_empty() {
+            self.raft.advance_groups(&mut self.outbox);
+            if self.raft.events.is_empty() {
                 if !self.replicas.has_publishes() {
                     break;
                 }
-                self.replicas.propose_publishes(&mut self.core);
+                self.replicas.propose_publishes(&self.env, &mut self.outbox, &mut self.raft);
             }
-            let mut events = std::mem::take(&mut self.core.events).into_iter().peekable();
+            let mut events = std::mem::take(&mut self.raft.events).into_iter().peekable();
             while let Some(event) = events.next() {
                 if events.peek().is_none_or(|next| !covers(next, &event)) {
                     self.event(event);
@@ -36,7 +41,7 @@ impl Shard {
             }
         }
         if let Some(peers) = &mut self.peers {
-            peers.post(&mut self.core, &self.view, |group| self.replicas.partition_of(group));
+            peers.post(&mut self.outbox, &mut self.raft, &self.view, |group| self.replicas.partition_of(group));
         }
     }
 
@@ -48,20 +53,27 @@ impl Shard {
             _ => (None, None),
         };
         // A sole replica leads without an election.
-        self.core.metrics.elections_won += u64::from(serving.is_some() && !self.core.host.is_sole(group));
+        self.outbox.metrics.elections_won += u64::from(serving.is_some() && !self.raft.host.is_sole(group));
         let (partition, serving) = if group == METADATA_GROUP {
             if let Event::Damaged { damage: damage @ Damage::Overwritten { .. }, .. } = event {
                 self.catalog_contradicted(damage.to_string());
             }
             let Some(metadata) = &mut self.metadata else {
-                return self.core.bug("the catalog's group is on shard 0 only");
+                return self.outbox.bug("the catalog's group is on shard 0 only");
             };
-            metadata.event(&mut self.core, self.peers.as_mut(), event);
+            metadata.event(&self.env, &mut self.outbox, &mut self.raft, self.peers.as_mut(), event);
             (CATALOG, serving.and(metadata.controller.leads_in()))
         } else {
             // A group whose topic was deleted may still have had work in progress.
             let Some(partition) = self.replicas.partition_of(group) else { return };
-            self.replicas.event(&mut self.core, partition, event, self.shutdown.has_begun());
+            self.replicas.event(
+                &self.env,
+                &mut self.outbox,
+                &mut self.raft,
+                partition,
+                event,
+                self.shutdown.has_begun(),
+            );
             (partition, serving)
         };
         serving.into_iter().for_each(|term| self.announce_leadership(partition, term));
@@ -72,26 +84,27 @@ impl Shard {
     pub(super) fn catalog_contradicted(&mut self, reason: String) {
         let Some(metadata) = self.metadata.as_mut().filter(|metadata| !metadata.controller.is_lost()) else { return };
         let presumed = self.peers.as_ref().and_then(Peers::presumed_catalog);
-        self.replicas.set_aside.keep_catalog(&self.core, presumed.unwrap_or(metadata.controller.catalog()), reason);
-        self.core.host.withdraw(METADATA_GROUP);
-        metadata.controller.lose(&mut self.core);
+        self.replicas.set_aside.keep_catalog(&self.env, presumed.unwrap_or(metadata.controller.catalog()), reason);
+        self.raft.host.withdraw(METADATA_GROUP);
+        metadata.controller.lose(&mut self.outbox, &self.raft);
     }
 
     /// Reports fences to the controller, which opens the new partitions once it has them all.
     pub(super) fn report_fences(&mut self) {
-        for (partition, fence) in self.replicas.fences_to_report(self.core.now.mono) {
+        for (partition, fence) in self.replicas.fences_to_report(self.env.now.mono) {
             self.tell(METADATA_SHARD, Message::Fenced { partition, fence });
         }
-        if self.metadata.as_mut().is_some_and(|metadata| metadata.controller.open_partitions(&mut self.core)) {
+        if self.metadata.as_mut().is_some_and(|metadata| metadata.controller.open_partitions(&self.env, &mut self.raft))
+        {
             self.run_groups();
         }
     }
 
     /// Gives the catalog's new view, if there is one, to this shard and all others.
     pub(super) fn publish_view(&mut self) {
-        let view = self.metadata.as_mut().and_then(|metadata| metadata.new_view(&self.core.node, self.peers.as_mut()));
+        let view = self.metadata.as_mut().and_then(|metadata| metadata.new_view(&self.env.node, self.peers.as_mut()));
         if let Some(view) = view.filter(|view| view.version >= self.view.version) {
-            self.core.out.push(Output::View(view.clone()));
+            self.outbox.outputs.push(Output::View(view.clone()));
             self.apply_view(view);
             self.run_groups();
         }
@@ -103,34 +116,34 @@ impl Shard {
             return;
         }
         let before = std::mem::replace(&mut self.view, view);
-        self.core.view = self.view.clone();
+        self.env.view = self.view.clone();
         if self.view.settings != before.settings {
             self.apply_settings();
         }
-        let (core, view) = (&mut self.core, &*self.view);
-        (core.is_behind, core.features) = (view.presumed.is_some(), view.features);
-        self.replicas.apply_view(core, view, &before, self.shutdown.has_drained());
-        self.store.journals.intervals_changed(core, &self.replicas);
+        let (env, outbox, raft, view) = (&mut self.env, &mut self.outbox, &mut self.raft, &*self.view);
+        (env.is_behind, env.features) = (view.presumed.is_some(), view.features);
+        self.replicas.apply_view(env, outbox, raft, view, &before, self.shutdown.has_drained());
+        self.store.journals.intervals_changed(env, &self.replicas);
         self.status.unreported_view = Some(view.version);
-        let is_drained = view.nodes.get(&core.node.node).is_some_and(|own| own.is_drained());
-        if std::mem::replace(&mut core.is_drained, is_drained) != is_drained {
+        let is_drained = view.nodes.get(&env.node.node).is_some_and(|own| own.is_drained());
+        if std::mem::replace(&mut env.is_drained, is_drained) != is_drained {
             self.status.inspect_now();
         }
         // A partition that this view lacks may be in the next one.
         if !std::ptr::eq(view.deleted_topics(), before.deleted_topics()) {
             self.router.leaders.keep(|partition| !view.deleted_topics().contains(partition.topic.0));
         }
-        self.router.refresh(core, view, self.peers.as_ref(), &before);
+        self.router.refresh(env, view, self.peers.as_ref(), &before);
         self.gateway.routes_changed();
         if let Some(metadata) = &self.metadata {
-            metadata.record_changes(core, view, &before);
-            if core.node.peers.as_ref().is_some_and(|own| view.is_removed(core.node.node, &own.disk.0)) {
-                core.removed(removal_reason(core.node.node));
+            metadata.record_changes(outbox, view, &before);
+            if env.node.peers.as_ref().is_some_and(|own| view.is_removed(env.node.node, &own.disk.0)) {
+                outbox.removed(removal_reason(env.node.node));
             }
-            self.authenticator.log_requirement(core, view);
-            metadata.locate_replicas(core, view);
+            self.authenticator.log_requirement(env, outbox, view);
+            locate_replicas(env, raft, view);
             if view.features != before.features {
-                core.log(Level::Info, format!("finalized cluster features: {}", features::names(view.features)));
+                outbox.log(Level::Info, format!("finalized cluster features: {}", features::names(view.features)));
             }
         }
         if self.view.access != before.access {
@@ -141,8 +154,8 @@ impl Shard {
             || before.presumed.is_some()
         {
             let events = self.peers.as_mut().map(|peers| {
-                let rejected = peers.recheck(&mut self.core, &self.view);
-                rejected.into_iter().chain(peers.follow_view(&mut self.core, &self.view))
+                let rejected = peers.recheck(&self.env, &mut self.outbox, &self.view);
+                rejected.into_iter().chain(peers.follow_view(&self.env, &mut self.outbox, &self.view))
             });
             events.into_iter().flatten().for_each(|event| self.peer_event(event));
         }
@@ -152,54 +165,136 @@ impl Shard {
     /// The node's configuration is its own, overridden by the catalog's settings.
     fn apply_settings(&mut self) {
         let settings = &self.view.settings;
-        self.core.node = Arc::new(settings::over(&self.core.own, settings));
-        self.store.scrubber.settings_changed(&self.core);
+        self.env.node = Arc::new(settings::over(&self.env.own, settings));
+        self.store.scrubber.settings_changed(&self.env);
         if self.metadata.is_some() {
             let values = settings.values.iter().map(|(name, value)| format!("{name} = {value}"));
             let values = values.collect::<Vec<_>>().join(", ");
             let values = if values.is_empty() { "none is set".into() } else { values };
             let message = format!("runtime settings from the catalog, version {}: {values}", settings.version);
-            self.core.tell(Level::Info, About::event(EventKind::SettingsChanged), message);
-            self.core.out.push(Output::Settings(self.core.node.clone()));
+            self.outbox.log_about(Level::Info, About::event(EventKind::SettingsChanged), message);
+            self.outbox.outputs.push(Output::Settings(self.env.node.clone()));
         }
     }
 
     pub(super) fn file_done(&mut self, token: FileToken, result: DiskResult<Bytes>) {
-        let (core, replicas, journals) = (&mut self.core, &mut self.replicas, &mut self.store.journals);
-        match core.files.remove(&token) {
-            None => core.bug("a file operation finished that was never started"),
-            Some(FileOwner::Prepare(kind)) => journals.prepared(core, kind, result),
-            Some(FileOwner::Remove(kind)) => journals.removed(core, kind, result),
-            Some(FileOwner::SyncBuffered) => journals.synced(core, replicas, result),
-            Some(FileOwner::Background(id)) => replicas.with(id, |partition| partition.file_done(core, result)),
+        let (env, outbox, raft, replicas, journals) =
+            (&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas, &mut self.store.journals);
+        match outbox.files.remove(&token) {
+            None => outbox.bug("a file operation finished that was never started"),
+            Some(FileOwner::Prepare(kind)) => journals.prepared(env, outbox, raft, kind, result),
+            Some(FileOwner::Remove(kind)) => journals.removed(env, outbox, raft, kind, result),
+            Some(FileOwner::SyncBuffered) => journals.synced(env, outbox, raft, replicas, result),
+            Some(FileOwner::Background(id)) => {
+                replicas.with(id, |partition| partition.file_done(env, outbox, raft, result))
+            }
             Some(FileOwner::Read(id, reader)) => {
-                replicas.with(id, |partition| partition.read_done(core, (reader, token), result))
+                replicas.with(id, |partition| partition.read_done(env, outbox, raft, (reader, token), result))
             }
             Some(FileOwner::Messages(id)) => {
-                replicas.with(id, |partition| partition.messages_read(core, token, result))
+                replicas.with(id, |partition| partition.service_read_done(env, outbox, raft, token, result))
             }
-            Some(FileOwner::Scrub) => self.store.scrubber.read_done(core, replicas, result),
+            Some(FileOwner::Scrub) => self.store.scrubber.read_done(outbox, replicas, result),
             Some(FileOwner::Catalog) => {
-                let staged = self.metadata.as_mut().and_then(|metadata| metadata.controller.file_done(core, result));
-                staged.into_iter().for_each(|(from, snapshot)| core.host.step(from, snapshot));
+                let staged = self
+                    .metadata
+                    .as_mut()
+                    .and_then(|metadata| metadata.controller.file_done(env, outbox, raft, result));
+                staged.into_iter().for_each(|(from, snapshot)| raft.host.step(from, snapshot));
             }
             Some(FileOwner::Follower) => {
                 if let Some(metadata) = &mut self.metadata {
-                    metadata.view_stored(core, result);
+                    metadata.view_stored(env, outbox, result);
                 }
             }
-            Some(FileOwner::SetAside) => match replicas.set_aside.file_done(core, result) {
-                Some(CATALOG) => core.host.retire_as_lost(METADATA_GROUP),
-                Some(id) => replicas.with(id, |partition| contradiction::rebuild(core, partition)),
+            Some(FileOwner::SetAside) => match replicas.set_aside.file_done(env, outbox, raft, result) {
+                Some(CATALOG) => raft.host.retire_as_lost(METADATA_GROUP),
+                Some(id) => replicas.with(id, |partition| contradiction::rebuild(env, outbox, raft, partition)),
                 None => {}
             },
-            Some(FileOwner::SetAsideCheck) => replicas.set_aside.removal_checked(core, &result),
+            Some(FileOwner::SetAsideCheck) => replicas.set_aside.removal_checked(outbox, &result),
             Some(FileOwner::Deletion) => {
                 if let Err(error) = result {
                     let message = format!("a deleted partition's files are left until the next start: {error}");
-                    core.tell(Level::Warn, About::disk(&error), message);
+                    outbox.log_about(Level::Warn, About::disk(&error), message);
                 }
             }
+        }
+    }
+
+    pub(super) fn inspect(&mut self, origin: Origin, request: proto::InspectNode) -> Result<(), Error> {
+        if let Some(id) =
+            self.status.node_inspections.start(&self.env, &mut self.outbox, self.peers.as_mut(), origin, request)?
+        {
+            let part = self.health().inspection(request.max_connections as usize);
+            self.status.node_inspections.add(&self.env, &mut self.outbox, id, part);
+        }
+        Ok(())
+    }
+
+    /// Reports a view to the controller once its replicas are open. The first report makes the shard ready.
+    pub(super) fn report_view(&mut self) {
+        let Some(version) = self.status.unreported_view else { return };
+        // A client that is told that a topic now syncs every write assumes that for all of its records.
+        let is_busy = self.raft.host.waits_to_leave_buffered()
+            || self.replicas.partitions.values().any(|partition| partition.replica.is_opening());
+        // Until the catalog has this node with its visibility, clients would not be sent here, or would wrongly be.
+        let own = self.view.nodes.get(&self.env.node.node);
+        let is_registered = own.is_some_and(|own| own.is_private || !self.env.node.is_private());
+        if (is_busy && self.raft.poison().is_none()) || !(self.status.is_ready || is_registered) {
+            return;
+        }
+        self.status.unreported_view = None;
+        self.tell(METADATA_SHARD, Message::ViewTaken { version });
+        self.with_metadata(|metadata, cx| metadata.controller.look_after(cx.env, cx.outbox, cx.raft, false));
+        if !std::mem::replace(&mut self.status.is_ready, true) {
+            self.replicas.health().check_clock(&self.env, &mut self.outbox);
+            self.status.catch_up.start(&self.env, &self.raft, &self.replicas);
+            self.outbox.outputs.push(Output::Ready);
+        }
+    }
+
+    pub(super) fn next_inspection(&self) -> Option<MonoTime> {
+        (self.peers.is_some() && !self.shutdown.has_begun()).then_some(self.status.next_inspection)
+    }
+
+    /// Checks every replica for a leader, for lag and for lost data. That is too much work for every round.
+    pub(super) fn inspect_replicas(&mut self) {
+        let now = self.env.now.mono;
+        if self.next_inspection().is_none_or(|at| at > now) {
+            return;
+        }
+        self.status.next_inspection = now.plus_ms(REPLACE_EVERY_MS);
+        // A node can announce leaderships and fail before a link to it is up. No link then goes down.
+        if let Some(peers) = &self.peers {
+            let gone = peers.unreachable().filter(|node| !peers.has_inbound(*node));
+            gone.for_each(|node| self.router.leaders.lost_if_leading(node));
+        }
+        // A starting node reports what it waits for, and a failed journal its consequences.
+        if self.status.is_ready && self.raft.poison().is_none() {
+            let (waiting, unreachable) = (self.health().awaiting_leader(), self.health().unreachable());
+            self.status.leader_watch.check(&self.env, &mut self.outbox, &self.view, &waiting, &unreachable);
+        }
+        self.status.lag_watch.check(&self.env, &self.raft, &self.replicas);
+        self.status.catch_up.check(&self.env, &self.raft, &self.replicas);
+        self.replicas.set_aside.check_removal(&mut self.outbox);
+        contradiction::record_state_commits(&mut self.raft, &self.replicas);
+        let mut reports =
+            self.replicas.replacement_reports(&self.env, &self.raft, wants_space(&self.raft, &self.replicas));
+        // A contradicted catalog is replaced only once its copy is durable.
+        let metadata = self.metadata.as_ref().filter(|_| !self.replicas.set_aside.is_busy_with(CATALOG));
+        reports.extend(
+            metadata
+                .and_then(|metadata| advance_replacement(&metadata.controller, &self.env, &mut self.raft, &self.view)),
+        );
+        self.outbox.reports.extend(reports);
+        if self.env.is_drained {
+            self.replicas.shed_leaderships(&mut self.raft);
+        }
+        let health = self.replicas.health().heartbeat(&self.env, &self.raft);
+        if health != self.status.health {
+            self.status.health = health.clone();
+            self.tell(METADATA_SHARD, Message::Health(health));
         }
     }
 }

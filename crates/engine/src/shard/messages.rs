@@ -1,31 +1,35 @@
 //! Messages from other shards and from other nodes, dispatched to the components that they concern.
 
 use lockgate_catalog::view::CATALOG;
-use lockgate_wire::replication::{Envelope, Message as Raft};
-use lockgate_wire::{ConnectionId, Error, ErrorKind, NodeId, Op, PartitionId, ShardId, Term, proto};
+use lockgate_wire::replication::{Envelope, Message as RaftMessage};
+use lockgate_wire::{
+    ConnectionId, Error, ErrorKind, Frame, FrameKind, NodeId, Op, OutFrame, PartitionId, ShardId, Term, proto,
+};
 
 use super::Shard;
+use crate::admission::{Admission, Admitted, Identity, Source};
+use crate::api::input::Input;
 use crate::api::mesh::Message;
-use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, SessionRef};
+use crate::api::{ControllerRequest, Origin, Outcome, PartitionRequest, Reply, ReplyTo, Request, SessionRef, native};
 use crate::cluster::{Caller, PeerEvent};
-use crate::controller::{METADATA_GROUP, METADATA_SHARD};
-use crate::courier::Ticket;
-use crate::input::Input;
-use crate::metadata::{Leadership, Metadata};
-use crate::replica::{Replicas, contradiction};
-use crate::routing::shard_of;
-use crate::set_aside::contradiction::check_catalog;
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
+use crate::metadata::{Leadership, Metadata, observe};
+use crate::partition::replicas::{Replicas, contradiction};
+use crate::recovery::set_aside::check_catalog;
+use crate::runtime::Ticket;
+use crate::session::admit;
 
 impl Shard {
     pub(super) fn mesh(&mut self, from: ShardId, message: Message) {
-        let (core, view, replicas) = (&mut self.core, &*self.view, &mut self.replicas);
+        let (env, outbox, raft, view, replicas) =
+            (&self.env, &mut self.outbox, &mut self.raft, &*self.view, &mut self.replicas);
         match message {
             Message::Partition { origin, partition, request } => {
-                if shard_of(partition, core.node.shards) != core.shard {
-                    core.metrics.mesh_misrouted += 1;
-                    core.bug("a mesh frame is for a partition of another shard");
+                if shard_of(partition, env.node.shards) != env.shard {
+                    outbox.metrics.mesh_misrouted += 1;
+                    outbox.bug("a mesh frame is for a partition of another shard");
                 }
-                replicas.handle(core, view, origin, partition, request);
+                replicas.handle(env, outbox, raft, view, origin, partition, request);
             }
             Message::Controller { origin, request } => self.controller_request(origin, request),
             Message::Reply(reply) => {
@@ -35,7 +39,7 @@ impl Shard {
                     Reply::Deliver { .. } | Reply::Closed { .. } => false,
                 };
                 if frees_slot {
-                    self.router.mesh.release(core, &mut self.sessions, from);
+                    self.router.mesh.release(env, outbox, &mut self.sessions, from);
                 }
                 self.reply(reply);
             }
@@ -47,11 +51,11 @@ impl Shard {
             Message::Detached { key, departure } => {
                 replicas.session_detached(SessionRef { shard: from, key }, departure)
             }
-            Message::Resume(step) => self.sessions.resume_step(core, from, step),
+            Message::Resume(step) => self.sessions.resume_step(env, outbox, from, step),
             Message::Resubscribe { key, resubscribe } => {
-                replicas.resubscribe(core, view, SessionRef { shard: from, key }, resubscribe);
+                replicas.resubscribe(env, outbox, raft, view, SessionRef { shard: from, key }, resubscribe);
             }
-            Message::AccessChanged(changes) => replicas.access_changed(core, from, &changes),
+            Message::AccessChanged(changes) => replicas.access_changed(env, outbox, raft, from, &changes),
             Message::ViewTaken { version } => {
                 self.with_metadata(|metadata, _| metadata.controller.view_taken(usize::from(from.0), version));
             }
@@ -64,33 +68,33 @@ impl Shard {
                 envelopes.into_iter().for_each(|envelope| self.step(from, envelope))
             }
             Message::Lagging { from, partition, replica } => {
-                replicas.with(partition, |partition| partition.lags(core, from, replica));
+                replicas.lagging(env, outbox, raft, partition, from, replica);
             }
             Message::LeaderIs { partition, term, node } => self.leader_is(partition, (term, node), false),
             Message::DescribeFor { origin, partition } => {
-                let description = Some(replicas.describe(core, view, partition));
-                core.answer(origin, proto::DescribePartitionOk { description });
+                let description = Some(replicas.describe(env, raft, view, partition));
+                outbox.respond(origin, proto::DescribePartitionOk { description });
             }
             Message::Describe { gather, partition } => {
-                let description = replicas.describe(core, view, partition);
-                core.send_mesh(from, Message::Described { gather, description });
+                let description = replicas.describe(env, raft, view, partition);
+                outbox.send_mesh(from, Message::Described { gather, description });
             }
             Message::Inspect { gather, max_connections } => {
-                let part = Box::new(self.inspection(max_connections));
-                self.core.send_mesh(from, Message::Inspected { gather, part });
+                let part = Box::new(self.health().inspection(max_connections));
+                self.outbox.send_mesh(from, Message::Inspected { gather, part });
             }
-            Message::Inspected { gather, part } => self.status.node_inspections.add(core, gather, *part),
-            Message::Described { gather, description } => self.router.descriptions.add(core, gather, description),
+            Message::Inspected { gather, part } => self.status.node_inspections.add(env, outbox, gather, *part),
+            Message::Described { gather, description } => self.router.descriptions.add(outbox, gather, description),
         }
     }
 
     /// Sends a message to a shard, which may be this one.
     pub(super) fn tell(&mut self, to: ShardId, message: Message) {
-        if to == self.core.shard { self.mesh(to, message) } else { self.core.send_mesh(to, message) }
+        if to == self.env.shard { self.mesh(to, message) } else { self.outbox.send_mesh(to, message) }
     }
 
     fn tell_shard_of(&mut self, partition: PartitionId, message: Message) {
-        self.tell(shard_of(partition, self.core.node.shards), message);
+        self.tell(shard_of(partition, self.env.node.shards), message);
     }
 
     /// An input about a link between nodes.
@@ -98,14 +102,18 @@ impl Shard {
         if let Input::ConnectionClosed { connection } = input {
             self.frontend.tunnels.link_closed(connection);
         }
-        if let Some(event) = self.peers.as_mut().and_then(|peers| peers.input(&mut self.core, &self.view, input)) {
+        if let Some(event) = self
+            .peers
+            .as_mut()
+            .and_then(|peers| peers.input(&self.env, &mut self.outbox, &mut self.raft, &self.view, input))
+        {
             self.peer_event(event);
         }
     }
 
     pub(super) fn peer_event(&mut self, event: PeerEvent) {
-        let core = &mut self.core;
-        let origin = |link, request_id, op: Op| Origin::new(core.shard, ReplyTo::Peer(link), request_id, op.number());
+        let (env, outbox, raft) = (&self.env, &mut self.outbox, &mut self.raft);
+        let origin = |link, request_id, op: Op| Origin::new(env.shard, ReplyTo::Peer(link), request_id, op.number());
         match event {
             PeerEvent::Up(node) => self.peer_up(node),
             PeerEvent::Down(node) => self.peer_down(node),
@@ -118,8 +126,13 @@ impl Shard {
             }
             PeerEvent::FromGateway { gateway, link, envelope } => {
                 let credit = usize::try_from(envelope.0.credit_bytes).unwrap_or(usize::MAX);
-                let received =
-                    self.frontend.tunnels.receive(core, (&mut self.sessions, &self.view), (gateway, link), envelope);
+                let received = self.frontend.tunnels.receive(
+                    env,
+                    outbox,
+                    (&mut self.sessions, &self.view),
+                    (gateway, link),
+                    envelope,
+                );
                 let Some((key, frame)) = received else { return };
                 if credit > 0 {
                     self.sent(key, credit);
@@ -127,7 +140,7 @@ impl Shard {
                 frame.into_iter().for_each(|frame| self.frame(key, frame));
             }
             // The sender may assume another shard count.
-            PeerEvent::Replicas { shard, .. } if shard.0 >= core.node.shards => core.metrics.mesh_misrouted += 1,
+            PeerEvent::Replicas { shard, .. } if shard.0 >= env.node.shards => outbox.metrics.mesh_misrouted += 1,
             PeerEvent::Replicas { from, shard, envelopes } => self.tell(shard, Message::Replicas { from, envelopes }),
             PeerEvent::Asked { from, ask } => self.relayed_request(from, &ask),
             PeerEvent::Heartbeat { .. }
@@ -135,16 +148,16 @@ impl Shard {
             | PeerEvent::Watch { .. }
             | PeerEvent::Watched { .. } => self.with_metadata(|metadata, cx| metadata.peer_event(cx, event)),
             PeerEvent::Answered { request_id, answer } => {
-                self.with_metadata(|metadata, cx| metadata.controller.answered(cx.core, request_id, answer));
+                self.with_metadata(|metadata, cx| metadata.controller.answered(cx.env, cx.outbox, request_id, answer));
             }
-            PeerEvent::Errand { by, request_id, frame } => self.errand_from_peer(by, request_id, frame),
-            PeerEvent::ErrandDone { request_id, outcome } => self.errand_done(Ticket(request_id), outcome),
+            PeerEvent::Rpc { by, request_id, frame } => self.rpc_from_peer(by, request_id, frame),
+            PeerEvent::RpcDone { request_id, outcome } => self.rpc_done(Ticket(request_id), outcome),
             PeerEvent::Inspect { from, request } => {
                 let origin = origin(from.link, from.request_id, Op::InspectNode);
-                self.inspect(origin, request).unwrap_or_else(|error| self.core.refuse(origin, &error));
+                self.inspect(origin, request).unwrap_or_else(|error| self.outbox.reject(origin, &error));
             }
             PeerEvent::Inspected { request_id, outcome } => {
-                self.status.node_inspections.responded(core, request_id, outcome);
+                self.status.node_inspections.responded(outbox, request_id, outcome);
             }
             PeerEvent::Led { by, partitions } => {
                 partitions.into_iter().for_each(|(partition, term)| self.leader_is(partition, (term, by), true));
@@ -154,7 +167,7 @@ impl Shard {
                 self.tell_shard_of(partition, Message::DescribeFor { origin, partition });
             }
             PeerEvent::Described { request_id, answer } => {
-                self.router.descriptions.responded(core, &self.view, request_id, answer)
+                self.router.descriptions.responded(outbox, &self.view, request_id, answer)
             }
             PeerEvent::Lagging { from, partition, replica } => {
                 self.tell_shard_of(partition, Message::Lagging { from, partition, replica })
@@ -164,13 +177,9 @@ impl Shard {
                 self.tell_shard_of(partition, Message::Partition { origin, partition, request });
             }
             PeerEvent::Copied { from, piece, payload } => {
-                let id = PartitionId { topic: piece.topic_id.into(), partition: piece.partition };
-                contradiction::check_chunk(core, &mut self.replicas, id, from, &piece);
-                self.replicas.with(id, |partition| partition.copied(core, from, piece, payload));
+                self.replicas.chunk_received(env, outbox, raft, from, piece, payload)
             }
-            PeerEvent::NotCopied { from, partition } => {
-                self.replicas.with(partition, |partition| partition.lost_source(from))
-            }
+            PeerEvent::NotCopied { from, partition } => self.replicas.source_lost(partition, from),
             PeerEvent::Fenced { partition, fence } => {
                 self.with_metadata(|metadata, _| metadata.controller.fenced(partition, fence))
             }
@@ -178,28 +187,28 @@ impl Shard {
     }
 
     fn peer_up(&mut self, node: NodeId) {
-        self.core.host.connected(node);
+        self.raft.host.connected(node);
         self.replicas.link_changed(node);
         if let Some(peers) = &mut self.peers {
-            self.router.announcer.announce(&mut self.core, peers, node, &led(&self.replicas, self.metadata.as_ref()));
+            self.router.announcer.announce(&mut self.outbox, peers, node, &led(&self.replicas, self.metadata.as_ref()));
         }
         self.router.node_up(node);
         self.refresh_routes();
     }
 
     fn peer_down(&mut self, node: NodeId) {
-        self.core.host.disconnected(node);
+        self.raft.host.disconnected(node);
         self.router.leaders.lost(node);
-        self.fail_errands_to(node);
-        self.status.node_inspections.node_lost(&mut self.core, node);
+        self.fail_rpcs_to(node);
+        self.status.node_inspections.node_lost(&mut self.outbox, node);
         self.replicas.link_changed(node);
         self.with_metadata(|metadata, cx| metadata.peer_event(cx, PeerEvent::Down(node)));
-        self.router.descriptions.node_lost(&mut self.core, &self.view, node);
+        self.router.descriptions.node_lost(&mut self.outbox, &self.view, node);
         self.refresh_routes();
     }
 
     fn refresh_routes(&mut self) {
-        self.router.refresh(&self.core, &self.view, self.peers.as_ref(), &self.view);
+        self.router.refresh(&self.env, &self.view, self.peers.as_ref(), &self.view);
         self.gateway.routes_changed();
     }
 
@@ -207,13 +216,13 @@ impl Shard {
     pub(super) fn tick_cluster(&mut self) {
         let Some(peers) = &mut self.peers else { return };
         // The catalog says who the other nodes are. A shard that has neither its log nor a view dials nobody.
-        let may_dial = self.core.shard == METADATA_SHARD || self.view.is_initialised();
-        let events = peers.tick(&mut self.core, may_dial);
+        let may_dial = self.env.shard == METADATA_SHARD || self.view.is_initialised();
+        let events = peers.tick(&self.env, &mut self.outbox, may_dial);
         events.into_iter().for_each(|event| self.peer_event(event));
         if let Some(peers) = &mut self.peers {
-            self.router.announcer.catch_up(&mut self.core, peers, || led(&self.replicas, self.metadata.as_ref()));
+            self.router.announcer.catch_up(&mut self.outbox, peers, || led(&self.replicas, self.metadata.as_ref()));
         }
-        self.router.tick(&mut self.core);
+        self.router.tick(&self.env, &mut self.outbox);
         self.with_metadata(Metadata::tick);
         while let Some(change) = self.metadata.as_mut().and_then(Metadata::leadership_change) {
             match change {
@@ -222,7 +231,7 @@ impl Shard {
             }
         }
         self.inspect_replicas();
-        for command in std::mem::take(&mut self.core.reports) {
+        for command in std::mem::take(&mut self.outbox.reports) {
             self.tell(METADATA_SHARD, Message::OfNode(command));
         }
     }
@@ -231,13 +240,13 @@ impl Shard {
     pub(super) fn announce_leadership(&mut self, partition: PartitionId, term: Term) {
         let Some(peers) = &mut self.peers else { return };
         for node in peers.reachable().collect::<Vec<_>>() {
-            self.router.announcer.announce(&mut self.core, peers, node, &[(partition, term)]);
+            self.router.announcer.announce(&mut self.outbox, peers, node, &[(partition, term)]);
         }
-        self.leader_is(partition, (term, self.core.node.node), true);
+        self.leader_is(partition, (term, self.env.node.node), true);
     }
 
     fn leader_is(&mut self, partition: PartitionId, leader: (Term, NodeId), broadcast: bool) {
-        if self.router.leader_is(&mut self.core, partition, leader, broadcast) {
+        if self.router.leader_is(&mut self.outbox, partition, leader, broadcast) {
             self.gateway.routes_changed();
         }
     }
@@ -248,40 +257,42 @@ impl Shard {
             return;
         }
         let is_catalog = envelope.group == METADATA_GROUP;
-        let is_append = matches!(envelope.message, Raft::Append { .. });
-        let is_snapshot = matches!(envelope.message, Raft::Snapshot { .. });
-        let is_from_leader = is_append || is_snapshot || matches!(envelope.message, Raft::Heartbeat { .. });
+        let is_append = matches!(envelope.message, RaftMessage::Append { .. });
+        let is_snapshot = matches!(envelope.message, RaftMessage::Snapshot { .. });
+        let is_from_leader = is_append || is_snapshot || matches!(envelope.message, RaftMessage::Heartbeat { .. });
         // The journals may have ended or failed. The leader addresses the new replica again after the restart.
-        let may_start_replica = !self.shutdown.has_begun() && !self.core.host.is_poisoned();
-        if is_from_leader && may_start_replica && self.core.host.replica(envelope.group) != Some(envelope.to) {
+        let may_start_replica = !self.shutdown.has_begun() && !self.raft.host.is_poisoned();
+        if is_from_leader && may_start_replica && self.raft.host.replica(envelope.group) != Some(envelope.to) {
             if is_catalog {
                 self.with_metadata(|metadata, cx| metadata.addressed_as(cx, envelope.to));
-            } else if let Some(discarded) = self.replicas.addressed_as(&mut self.core, &self.view, &envelope) {
+            } else if let Some(discarded) =
+                self.replicas.addressed_as(&self.env, &mut self.outbox, &mut self.raft, &self.view, &envelope)
+            {
                 self.store.scrubber.forget(discarded);
             }
         }
         // The catalog's log continues during a shutdown, because responses wait for it.
         if self.peers.as_ref().is_some_and(|peers| peers.is_given_up(&self.view, &envelope, envelope.from))
-            || (is_append && !is_catalog && !self.shutdown.follows_leaders(self.core.now.mono))
-            || !self.store.reclaimer.fits_journal(&mut self.core, &self.replicas, &envelope)
+            || (is_append && !is_catalog && !self.shutdown.follows_leaders(self.env.now.mono))
+            || !self.store.reclaimer.fits_journal(&self.env, &mut self.outbox, &self.raft, &self.replicas, &envelope)
         {
             return;
         }
         if is_catalog {
-            self.with_metadata(|metadata, cx| metadata.observe(cx, from, &envelope));
-            let is_own = self.core.host.replica(METADATA_GROUP) == Some(envelope.to);
-            if let Some(reason) = check_catalog(&self.core.host, &envelope).filter(|_| is_own) {
+            self.with_metadata(|metadata, cx| observe(&mut metadata.controller, cx, from, &envelope));
+            let is_own = self.raft.host.replica(METADATA_GROUP) == Some(envelope.to);
+            if let Some(reason) = check_catalog(&self.raft.host, &envelope).filter(|_| is_own) {
                 self.catalog_contradicted(reason);
             }
         } else {
-            contradiction::check_append(&mut self.core, &mut self.replicas, &envelope);
+            contradiction::check_append(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas, &envelope);
         }
-        self.store.reclaimer.truncate_to_space(&mut self.core, &self.replicas, &mut envelope);
+        self.store.reclaimer.truncate_to_space(&self.env, &mut self.raft, &self.replicas, &mut envelope);
         // A late snapshot for a deleted replica would leave a checkpoint, which the next start takes for a lost log.
-        let is_staged = is_catalog && is_snapshot && self.core.host.replica(METADATA_GROUP).is_some();
+        let is_staged = is_catalog && is_snapshot && self.raft.host.replica(METADATA_GROUP).is_some();
         match self.metadata.as_mut().filter(|_| is_staged) {
-            Some(metadata) => metadata.controller.stage(&mut self.core, from, envelope),
-            None => self.core.host.step(from, envelope),
+            Some(metadata) => metadata.controller.stage(&self.env, &mut self.outbox, &self.raft, from, envelope),
+            None => self.raft.host.step(from, envelope),
         }
     }
 
@@ -291,20 +302,83 @@ impl Shard {
         let origin = Origin {
             is_refresh: op == Op::AskController.number(),
             access_version: ask.access_version,
-            ..Origin::new(self.core.shard, ReplyTo::Peer(link), request_id, op)
+            ..Origin::new(self.env.shard, ReplyTo::Peer(link), request_id, op)
         };
         match ControllerRequest::from_peer(node, op, &ask.body) {
             Ok(request) if self.metadata.is_some() => {
                 self.with_metadata(|metadata, cx| metadata.handle(cx, origin, request))
             }
-            Ok(_) => self.core.refuse(origin, &Error::new(ErrorKind::InvalidRequest, "the controller is on shard 0")),
-            Err(error) => self.core.refuse(origin, &error),
+            Ok(_) => self.outbox.reject(origin, &Error::new(ErrorKind::InvalidRequest, "the controller is on shard 0")),
+            Err(error) => self.outbox.reject(origin, &error),
         }
     }
 
     pub(super) fn respond_to_peer(&mut self, link: ConnectionId, origin: Origin, outcome: Outcome) {
         if let Some(peers) = &mut self.peers {
-            peers.respond(&mut self.core, self.view.version, link, origin, outcome);
+            peers.respond(&self.env, &mut self.outbox, self.view.version, link, origin, outcome);
+        }
+    }
+
+    pub(super) fn route_leader_rpcs(&mut self) {
+        while let Some(ticket) = self.outbox.leader_rpc.overdue(self.env.now.mono) {
+            self.rpc_done(ticket, Err(Error::new(ErrorKind::OutcomeUnknown, "its leader did not respond in time")));
+        }
+        for (ticket, partition, request) in self.outbox.leader_rpc.take_unrouted() {
+            let leader = self.view.assignment(partition).and_then(|assignment| self.router.leader(assignment));
+            match leader.filter(|leader| *leader != self.env.node.node).zip(self.peers.as_mut()) {
+                Some((leader, peers)) => {
+                    let payload = native::encode_request(ticket.0, &request).into_pieces();
+                    let frame = OutFrame::new(FrameKind::Request, ticket.0, &proto::AskLeader {}, payload);
+                    if peers.send(&mut self.outbox, leader, frame) {
+                        self.outbox.leader_rpc.sent_to(ticket, leader);
+                    } else {
+                        self.rpc_done(ticket, Err(unreachable(leader)));
+                    }
+                }
+                None if leader.is_none() => {
+                    let message = format!("partition {partition} has no leader");
+                    self.rpc_done(ticket, Err(Error::new(ErrorKind::LeaderUnknown, message)));
+                }
+                None => self.serve_rpc(ReplyTo::LeaderRpc, ticket.0, Ok(request)),
+            }
+        }
+    }
+
+    pub(super) fn rpc_from_peer(&mut self, link: ConnectionId, request_id: u64, frame: Frame) {
+        self.serve_rpc(ReplyTo::Peer(link), request_id, native::decode_request(frame).request);
+    }
+
+    /// A broker acts with all permissions. They were checked when the dead-letter topic was set.
+    fn serve_rpc(&mut self, reply_to: ReplyTo, request_id: u64, request: Result<Request, Error>) {
+        let origin = Origin::new(self.env.shard, reply_to, request_id, Op::AskLeader.number());
+        let (view, node, time, identity) =
+            (&*self.view, &*self.env.node, self.env.now.wall, &mut Identity::anonymous());
+        let mut admission = Admission { view, node, identity, source: Source::Broker, time };
+        let admitted = request.and_then(|request| -> Result<(PartitionId, _), Error> {
+            match admit(&mut admission, &request)? {
+                Admitted::Partition(partition, request) => Ok((partition, request)),
+                _ => Err(Error::new(ErrorKind::Forbidden, "AskLeader carries only partition requests")),
+            }
+        });
+        match admitted {
+            Ok((partition, request)) => {
+                self.tell(shard_of(partition, self.env.node.shards), Message::Partition { origin, partition, request });
+            }
+            Err(error) => self.outbox.reject(origin, &error),
+        }
+    }
+
+    pub(super) fn rpc_done(&mut self, ticket: Ticket, outcome: Outcome) {
+        if let Some(from) = self.outbox.leader_rpc.complete(ticket) {
+            self.replicas.with(from, |partition| {
+                partition.rpc_done(&self.env, &mut self.outbox, &mut self.raft, ticket, &outcome)
+            });
+        }
+    }
+
+    pub(super) fn fail_rpcs_to(&mut self, node: NodeId) {
+        for ticket in self.outbox.leader_rpc.in_flight_to(node) {
+            self.rpc_done(ticket, Err(unreachable(node)));
         }
     }
 }
@@ -313,4 +387,8 @@ impl Shard {
 fn led(replicas: &Replicas, metadata: Option<&Metadata>) -> Vec<(PartitionId, Term)> {
     let catalog = metadata.and_then(|metadata| Some((CATALOG, metadata.controller.leads_in()?)));
     replicas.led().chain(catalog).collect()
+}
+
+fn unreachable(node: NodeId) -> Error {
+    Error::new(ErrorKind::OutcomeUnknown, format!("its leader, node {node}, is unreachable"))
 }

@@ -3,9 +3,9 @@
 //! Inputs are handled one by one. What they have in common is done once per round: publishes become proposals, all Raft
 //! groups share one journal write, and readers are served.
 
-mod errands;
 mod events;
 mod messages;
+mod node_inspection;
 mod requests;
 mod shutdown;
 mod status;
@@ -13,32 +13,35 @@ mod status;
 use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
-use lockgate_consensus::Host;
+use lockgate_consensus::{GroupStatus, Host};
 use lockgate_storage::journal::{JournalKind, JournalWriter, Journals};
-use lockgate_wire::{ConnectionId, MonoTime, Now, ShardId};
+use lockgate_wire::{ConnectionId, Error, ErrorKind, GroupId, MonoTime, Now, ReplicaId, ShardId, Term};
 
-use self::shutdown::Shutdown;
-use self::status::Status;
+use self::shutdown::{Action, Parts, Shutdown};
+use self::status::{HealthReport, Status};
 use crate::api::SessionKey;
+use crate::api::input::Input;
+use crate::api::metrics::ShardMetrics;
+use crate::api::output::Output;
 use crate::cluster::Peers;
 use crate::config::NodeConfig;
-use crate::controller::METADATA_SHARD;
-use crate::core::Core;
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
 use crate::frontend::Frontend;
 use crate::gateway::{self, Gateway};
-use crate::input::Input;
-use crate::metadata::{self, Metadata, Refresh};
-use crate::output::Output;
+use crate::metadata::{self, Metadata, Refresh, wanted_replicas};
+use crate::partition::replicas::{Replicas, contradiction};
 use crate::recovery::RecoveredShard;
-use crate::replica::{Replicas, contradiction};
+use crate::recovery::set_aside::SetAside;
 use crate::routing::Router;
-use crate::session::{Authenticator, Listener, Sessions};
-use crate::set_aside::SetAside;
+use crate::runtime::{Env, Outbox, Raft};
+use crate::session::{Authenticator, ConnectionUse, Listener, Sessions};
 use crate::store::Store;
 
 /// One shard: the partitions, connections and journals of one thread.
 pub struct Shard {
-    core: Core,
+    env: Env,
+    outbox: Outbox,
+    raft: Raft,
     view: Arc<ClusterView>,
     frontend: Frontend,
     sessions: Sessions,
@@ -72,19 +75,34 @@ impl Shard {
         };
         // Each shard of a node gets its own sequence.
         let host = Host::new(seed ^ u64::from(shard.0) << 48);
-        let mut core = Core::new(node.clone(), shard, now, host, journals);
-        core.metrics.recovery_leftovers = recovered.report.findings.len() as u64;
-        core.metrics.recovery_damages = recovered.report.damage.len() as u64;
-        let mut peers = node.peers.clone().map(|settings| Peers::new(&core, &Arc::new(settings), seed));
+        let env = Env::new(node.clone(), shard, now);
+        let (mut outbox, mut raft) = (Outbox::new(&env), Raft::new(host, journals, now.mono));
+        outbox.metrics.recovery_leftovers = recovered.report.findings.len() as u64;
+        outbox.metrics.recovery_damages = recovered.report.damage.len() as u64;
+        let mut peers = node.peers.clone().map(|settings| Peers::new(&env, &Arc::new(settings), seed));
         let metadata = (shard == METADATA_SHARD).then(|| {
-            Metadata::open(&mut core, peers.as_mut(), (recovered.metadata, recovered.lost_catalog, recovered.followed))
+            Metadata::open(
+                &env,
+                &mut outbox,
+                &mut raft,
+                peers.as_mut(),
+                (recovered.metadata, recovered.lost_catalog, recovered.followed),
+            )
         });
         let set_aside = SetAside::new(recovered.set_aside);
-        let mut replicas = Replicas::new(recovered.leftover, recovered.removed, recovered.doubts, set_aside);
-        replicas.open(&mut core, recovered.partitions, recovered.suspects);
+        let mut replicas = Replicas::new(
+            node.limits.tail_bytes_per_shard,
+            recovered.leftover,
+            recovered.removed,
+            recovered.suspect_groups,
+            set_aside,
+        );
+        replicas.open(&env, &mut outbox, &mut raft, recovered.partitions, recovered.suspects);
         peers.iter().filter_map(Peers::presumed_view).for_each(|view| replicas.presume_fences(&view));
         let mut shard = Shard {
-            core,
+            env,
+            outbox,
+            raft,
             view: Arc::default(),
             frontend: Frontend::default(),
             sessions: Sessions::default(),
@@ -105,7 +123,7 @@ impl Shard {
 
     /// Handles one input. Its immediate effects are in `out`; the rest comes with [`Shard::finish_round`].
     pub fn handle(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
-        self.core.now = now;
+        self.env.now = now;
         match input.connection().filter(|connection| self.is_peer(*connection)) {
             Some(link) => {
                 if let Input::Written { bytes, .. } = input {
@@ -116,17 +134,18 @@ impl Shard {
             None => self.input(input),
         }
         self.settle();
-        out.append(&mut self.core.out);
+        out.append(&mut self.outbox.outputs);
     }
 
     fn input(&mut self, input: Input) {
-        let (core, sessions, connections) = (&mut self.core, &mut self.sessions, &mut self.frontend.connections);
+        let (env, outbox, raft, sessions, connections) =
+            (&self.env, &mut self.outbox, &mut self.raft, &mut self.sessions, &mut self.frontend.connections);
         match input {
             Input::ConnectionOpened { connection, peer, endpoints, listener } => {
-                let endpoints = if core.node.hides(&listener) { Arc::default() } else { endpoints };
-                connections.opened(core, sessions, connection, (peer, Listener { name: listener, endpoints }));
+                let endpoints = if env.node.hides(&listener) { Arc::default() } else { endpoints };
+                connections.opened(env, outbox, sessions, connection, (peer, Listener { name: listener, endpoints }));
             }
-            Input::ConnectionRejected { why } => connections.rejected(core, why),
+            Input::ConnectionRejected { why } => connections.rejected(env, why),
             Input::ClientCertificate { connection, names } => {
                 if let Some(session) = sessions.get_mut(SessionKey::direct(connection)) {
                     session.client.certificate = Some(names);
@@ -136,20 +155,20 @@ impl Shard {
                 sessions.password_proved(SessionKey::direct(connection), &self.view, &user);
             }
             Input::FrameReceived { connection, frame } => {
-                connections.received(connection, core.now.mono);
+                connections.received(connection, env.now.mono);
                 self.frame(SessionKey::direct(connection), frame);
             }
-            Input::BytesReceived { connection } => connections.received(connection, core.now.mono),
-            Input::FrameStalled { connection } => connections.frame_stalled(core, sessions, connection),
-            Input::PeerEnded { connection } => sessions.half_close(core, SessionKey::direct(connection)),
+            Input::BytesReceived { connection } => connections.received(connection, env.now.mono),
+            Input::FrameStalled { connection } => connections.frame_stalled(env, outbox, sessions, connection),
+            Input::PeerEnded { connection } => sessions.half_close(outbox, SessionKey::direct(connection)),
             Input::BadBytes { connection, error } => {
-                connections.bad_bytes(core, sessions, connection, &error.to_error())
+                connections.bad_bytes(outbox, sessions, connection, &error.to_error())
             }
             Input::Written { connection, bytes } => {
-                connections.written(connection, core.now.mono);
+                connections.written(connection, env.now.mono);
                 self.sent(SessionKey::direct(connection), bytes);
             }
-            Input::ConnectionClosed { connection } => match connections.closed(core, sessions, connection) {
+            Input::ConnectionClosed { connection } => match connections.closed(outbox, sessions, connection) {
                 true => self.detach(SessionKey::direct(connection)),
                 // A peer's link that this shard has already given up.
                 false => self.frontend.tunnels.link_closed(connection),
@@ -157,7 +176,7 @@ impl Shard {
             Input::PeerOpened { .. } | Input::DialFailed { .. } => self.peer_input(input),
             Input::Mesh { from, frame } => self.mesh(from, frame.0),
             Input::JournalWritten { journal, result } => {
-                self.store.journals.written(core, &mut self.replicas, journal, result)
+                self.store.journals.written(env, outbox, raft, &mut self.replicas, journal, result)
             }
             Input::FileDone { token, result } => self.file_done(token, result),
             Input::SecretDone { token, result } => self.secret_done(token, result),
@@ -178,34 +197,34 @@ impl Shard {
     /// The first phase of [`Shard::finish_round`]: proposals are written. If its outputs are carried out before the
     /// second phase, the device works during the rest of the round.
     pub fn write(&mut self, now: Now, out: &mut Vec<Output>) {
-        self.core.now = now;
-        self.core.inspection.begin_round();
-        self.frontend.connections.sweep(&mut self.core, &mut self.sessions);
-        self.sessions.tick(&mut self.core);
+        self.env.now = now;
+        self.replicas.inspection.begin_round();
+        self.frontend.connections.sweep(&self.env, &mut self.outbox, &mut self.sessions);
+        self.sessions.tick(&self.env, &mut self.outbox);
         if self.sessions.expiry.take_due(now) {
             self.apply_access();
         }
         self.refresh_for_logins();
-        self.store.journals.update_eligibility(&mut self.core, self.shutdown.has_begun());
-        self.core.host.tick(now.mono);
+        self.store.journals.update_eligibility(&self.env, &mut self.outbox, &mut self.raft, self.shutdown.has_begun());
+        self.raft.host.tick(now.mono);
         self.tick_cluster();
-        self.frontend.tunnels.fill_links(&mut self.core);
+        self.frontend.tunnels.fill_links(&mut self.outbox);
         self.drain_tunnels();
         self.forward();
-        self.run_courier();
-        self.replicas.collect(&mut self.core);
-        self.replicas.propose(&mut self.core);
+        self.route_leader_rpcs();
+        self.replicas.collect(&self.env, &mut self.outbox);
+        self.replicas.propose(&self.env, &mut self.outbox, &mut self.raft);
         if self.shutdown.follows_leaders(now.mono) {
-            self.replicas.advance_transfers(&mut self.core);
+            self.replicas.advance_transfers(&self.env, &mut self.outbox);
         }
         if !self.shutdown.has_begun() {
-            let mut discarded = self.replicas.discard_departed(&mut self.core, &self.view);
-            discarded.extend(contradiction::advance(&mut self.core, &mut self.replicas));
+            let mut discarded = self.replicas.discard_departed(&self.env, &mut self.outbox, &mut self.raft, &self.view);
+            discarded.extend(contradiction::advance(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas));
             discarded.into_iter().for_each(|id| self.store.scrubber.forget(id));
         }
-        self.core.advance_groups();
-        self.store.journals.start_small_writes(&mut self.core);
-        out.append(&mut self.core.out);
+        self.raft.advance_groups(&mut self.outbox);
+        self.store.journals.start_small_writes(&self.env, &mut self.outbox, &mut self.raft);
+        out.append(&mut self.outbox.outputs);
     }
 
     /// The second phase: what the last writes made durable is applied and acknowledged. If the responses are sent
@@ -215,51 +234,52 @@ impl Shard {
         self.publish_view();
         self.report_fences();
         let controller = self.metadata.as_mut().map(|metadata| &mut metadata.controller);
-        self.store.write(&mut self.core, &mut self.replicas, controller);
+        self.store.write(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas, controller);
         // A client learns of a new leader before the rejection that makes it look for one.
-        self.router.push_updates(&self.core, &self.view, &mut self.sessions);
+        self.router.push_updates(&self.env, &self.view, &mut self.sessions);
         self.settle();
-        out.append(&mut self.core.out);
+        out.append(&mut self.outbox.outputs);
     }
 
     /// The third phase: readers, segments and scheduling. Only [`Input::Written`] may be handled between the phases.
     pub fn look_after(&mut self, out: &mut Vec<Output>) {
         let is_draining = self.shutdown.is_draining();
         self.forward();
-        self.replicas.run_upkeep(&mut self.core, is_draining);
+        self.replicas.maintain(&self.env, &mut self.outbox, &mut self.raft, is_draining);
         self.with_metadata(|metadata, cx| metadata.look_after(cx, is_draining));
         self.report_view();
         self.reject_failed_logins();
         if self.may_scrub() {
-            self.store.scrubber.run(&mut self.core, &self.replicas);
+            self.store.scrubber.run(&self.env, &mut self.outbox, &self.raft, &self.replicas);
         }
         self.settle();
-        self.frontend.connections.resume(&mut self.core, &self.sessions);
-        self.replicas.reschedule(&self.core);
+        self.frontend.connections.resume(&self.env, &mut self.outbox, &self.sessions);
+        self.replicas.reschedule(&self.env, &self.raft);
         self.advance_shutdown();
-        out.append(&mut self.core.out);
+        out.append(&mut self.outbox.outputs);
     }
 
     /// When a round is needed even without input.
     pub fn next_deadline(&self) -> Option<MonoTime> {
-        let (core, now, is_stopping) = (&self.core, self.core.now.mono, self.shutdown.has_begun());
+        let (env, outbox, raft, now, is_stopping) =
+            (&self.env, &self.outbox, &self.raft, self.env.now.mono, self.shutdown.has_begun());
         let has_work =
-            self.router.updates.has_next(&self.sessions) || self.replicas.has_publishes() || !core.reports.is_empty();
+            self.router.updates.has_next(&self.sessions) || self.replicas.has_publishes() || !outbox.reports.is_empty();
         [
             has_work.then_some(now),
-            core.host.next_tick(),
-            core.inspection.deadline(),
-            core.courier.deadline(now),
-            core.pacer.deadline(&core.node).filter(|_| !is_stopping),
-            self.frontend.deadline(core, &self.sessions),
+            raft.host.next_tick(),
+            self.replicas.inspection.deadline(),
+            outbox.leader_rpc.deadline(now),
+            self.replicas.transfers.pacer.deadline(&env.node).filter(|_| !is_stopping),
+            self.frontend.deadline(env, &self.sessions),
             self.sessions.deadline(),
-            self.sessions.expiry.deadline(core.now),
+            self.sessions.expiry.deadline(env.now),
             self.authenticator.deadline(),
             self.gateway.deadline(now),
             self.peers.as_ref().and_then(Peers::deadline),
             self.replicas.deadline(),
-            self.metadata.as_ref().and_then(|metadata| metadata.deadline(core, &self.view, is_stopping)),
-            self.store.deadline(core, &self.replicas, self.may_scrub()),
+            self.metadata.as_ref().and_then(|metadata| metadata.deadline(env, &self.view, is_stopping)),
+            self.store.deadline(env, raft, &self.replicas, self.may_scrub()),
             self.next_inspection(),
             self.shutdown.deadline(),
         ]
@@ -272,7 +292,7 @@ impl Shard {
     /// [`Output::ResumeReading`].
     pub fn may_read(&mut self, connection: ConnectionId) -> bool {
         // Links between nodes are always read.
-        self.is_peer(connection) || self.frontend.connections.may_read(&self.core, &self.sessions, connection)
+        self.is_peer(connection) || self.frontend.connections.may_read(&self.env, &self.sessions, connection)
     }
 
     /// The largest frame that the connection may send now.
@@ -280,7 +300,7 @@ impl Shard {
         if let Some(peers) = self.peers.as_ref().filter(|peers| peers.knows(connection)) {
             return peers.frame_limit(connection);
         }
-        let limits = &self.core.node.limits;
+        let limits = &self.env.node.limits;
         match self.sessions.get(SessionKey::direct(connection)) {
             Some(session) if session.was_authenticated => limits.max_frame_bytes,
             _ => limits.max_frame_bytes_before_hello,
@@ -298,10 +318,19 @@ impl Shard {
     /// Acts on the metadata component, if this is shard 0.
     fn with_metadata(&mut self, act: impl FnOnce(&mut Metadata, &mut metadata::Context<'_>)) {
         if let Some(metadata) = &mut self.metadata {
-            let (core, view, peers, leaders) = (&mut self.core, &*self.view, self.peers.as_mut(), &self.router.leaders);
+            let (env, outbox, raft, view, peers, leaders) =
+                (&self.env, &mut self.outbox, &mut self.raft, &*self.view, self.peers.as_mut(), &self.router.leaders);
             act(
                 metadata,
-                &mut metadata::Context { core, view, peers, leaders, is_stopping: self.shutdown.has_begun() },
+                &mut metadata::Context {
+                    env,
+                    outbox,
+                    raft,
+                    view,
+                    peers,
+                    leaders,
+                    is_stopping: self.shutdown.has_begun(),
+                },
             );
         }
     }
@@ -309,7 +338,149 @@ impl Shard {
     /// Acts on the gateway. A standalone node forwards nothing.
     fn with_gateway<T: Default>(&mut self, act: impl FnOnce(&mut Gateway, &mut gateway::Context<'_>) -> T) -> T {
         let Some(peers) = &mut self.peers else { return T::default() };
-        let (core, view, router, sessions) = (&mut self.core, &*self.view, &self.router, &self.sessions);
-        act(&mut self.gateway, &mut gateway::Context { core, view, router, sessions, peers })
+        let (env, outbox, view, router, sessions) =
+            (&self.env, &mut self.outbox, &*self.view, &self.router, &self.sessions);
+        act(&mut self.gateway, &mut gateway::Context { env, outbox, view, router, sessions, peers })
+    }
+
+    /// When the drain timeout expires; `None` before a shutdown.
+    pub fn drained_by(&self) -> Option<MonoTime> {
+        self.shutdown.ends_by()
+    }
+
+    fn stop(&mut self) {
+        if self.shutdown.has_begun() {
+            return;
+        }
+        self.shutdown.begin(&self.env);
+        match &mut self.peers {
+            Some(peers) => peers.announce_shutdown(&self.env, &mut self.outbox),
+            None => self.drain(),
+        }
+    }
+
+    fn advance_shutdown(&mut self) {
+        let (sessions, replicas, store) = (&self.sessions, &mut self.replicas, &mut self.store);
+        let mut parts = Parts { sessions, replicas, metadata: self.metadata.as_ref(), store };
+        match self.shutdown.advance(&self.env, &mut self.outbox, &mut self.raft, &mut parts) {
+            None => return,
+            Some(Action::Wait) => {}
+            Some(Action::Drain) => self.drain(),
+            Some(Action::End) => self.end(),
+        }
+        self.settle();
+    }
+
+    fn drain(&mut self) {
+        self.shutdown.begin_drain(self.env.now.mono);
+        self.sessions.drain(&self.env);
+        let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down; retry on another one");
+        self.with_gateway(|gateway, cx| gateway.cancel_reads(cx, &error));
+        self.replicas.wake(|_| true);
+    }
+
+    fn end(&mut self) {
+        // A shard that is not as far may still send requests. They are rejected before they reach a journal.
+        self.replicas.partitions.for_each(|partition| partition.replica.shut());
+        self.raft.host.poison();
+        self.run_groups();
+        self.settle();
+        let flush_ms = self.shutdown.flush_ms(self.env.now.mono);
+        self.sessions.close_all(&mut self.outbox, flush_ms);
+        self.settle();
+        if let Some(peers) = &mut self.peers {
+            self.frontend.tunnels.flush_links(&mut self.outbox);
+            peers.close_inbound_forward_links(&mut self.outbox, flush_ms);
+        }
+        self.store.journals.end(&mut self.raft);
+        self.shutdown.begin_end();
+        self.store.journals.start_writes(&self.env, &mut self.outbox, &mut self.raft, &mut self.replicas);
+    }
+
+    /// The current counters and gauges.
+    pub fn metrics(&mut self) -> ShardMetrics {
+        let is_leader = self.metadata.as_ref().is_some_and(|metadata| metadata.controller.leads_in().is_some());
+        let members = self.raft.host.configuration(METADATA_GROUP).filter(|_| is_leader);
+        let catalog = members.map(|members| (METADATA_GROUP, wanted_replicas(&self.view, members)));
+        self.replicas.health().gauge(
+            &self.env,
+            &mut self.outbox,
+            &self.raft,
+            &self.view,
+            &self.router.leaders,
+            catalog,
+        );
+        self.metadata.iter().for_each(|metadata| metadata.gauge(&self.env, &mut self.outbox, &self.view));
+        self.store.gauge(&self.env, &mut self.outbox, &self.raft, &self.replicas);
+        self.outbox.metrics.catalog_leaderless = u64::from(self.health().is_catalog_leaderless());
+        let metrics = &mut self.outbox.metrics;
+        self.frontend.gauge(metrics);
+        self.sessions.gauge(metrics);
+        self.router.mesh.gauge(metrics);
+        self.gateway.gauge(metrics);
+        self.peers.iter().for_each(|peers| peers.gauge(metrics));
+        if self.metadata.is_some() {
+            metrics.forward.public_brokers = if self.peers.is_some() { self.router.public_brokers() as u64 } else { 1 };
+        }
+        metrics.publish_in_flight_max_bytes = self.env.node.limits.publish_bytes_per_shard;
+        metrics.view_version = self.view.version;
+        metrics.clone()
+    }
+
+    /// What each session currently uses.
+    pub fn connections(&self) -> impl Iterator<Item = ConnectionUse> + '_ {
+        self.sessions.uses()
+    }
+
+    /// The progress of each running replica, the catalog's included, with the term of its last committed entry if that
+    /// is known. For comparing nodes.
+    pub fn group_statuses(&self) -> impl Iterator<Item = (GroupId, GroupStatus, Option<Term>)> + '_ {
+        let (host, catalog) = (&self.raft.host, self.metadata.as_ref().map(|_| METADATA_GROUP));
+        let groups = self.replicas.partitions.values().map(|partition| partition.replica.group).chain(catalog);
+        groups.filter_map(move |group| Some((group, host.status(group)?, host.committed_term(group))))
+    }
+
+    /// A running replica's id, and the voters of its group as far as it has applied the log. For comparing nodes.
+    pub fn group_voters(&self, group: GroupId) -> Option<(ReplicaId, impl Iterator<Item = ReplicaId> + '_)> {
+        let configuration = self.raft.host.configuration(group)?;
+        Some((
+            self.raft.host.replica(group)?,
+            configuration.voters.iter().chain(&configuration.voters_outgoing).copied(),
+        ))
+    }
+
+    /// What the shard currently cannot do although it serves, for operators.
+    pub fn impairments(&self) -> Vec<String> {
+        self.health().rated_impairments().into_iter().map(|(_, message)| message).collect()
+    }
+
+    /// Describes the replicas that are still catching up after a restart. Clients are served meanwhile. It ends after
+    /// [`CATCH_UP_MS`](crate::limits::CATCH_UP_MS) at the latest, and does not recur.
+    pub fn catching_up(&self) -> Option<String> {
+        self.status.catch_up.describe(&self.env)
+    }
+
+    /// Why the metadata database keeps this node from being ready.
+    pub fn awaited_database(&self) -> Option<String> {
+        self.metadata.as_ref()?.database_unreadiness(&self.env, self.status.is_ready)
+    }
+
+    fn health(&self) -> HealthReport<'_> {
+        let Self { env, outbox, raft, frontend, sessions, router, replicas, store, status, .. } = self;
+        let (peers, metadata) = (self.peers.as_ref(), self.metadata.as_ref());
+        HealthReport {
+            env,
+            outbox,
+            raft,
+            view: &self.view,
+            frontend,
+            sessions,
+            router,
+            peers,
+            replicas,
+            metadata,
+            store,
+            status,
+        }
     }
 }

@@ -1,28 +1,28 @@
 //! The path of a request: frontend, admission, routing, then a replica, the gateway or the controller. And the path of
 //! its reply back to the session.
 
-use lockgate_wire::proto::{self, Ack, start_position::At};
+use lockgate_wire::proto::start_position::At;
+use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::{Error, ErrorKind, Frame, Op, PartitionId, SubscriptionId, TopicId};
 
 use super::Shard;
+use crate::admission::{Admission, Admitted, Source};
 use crate::api::mesh::{AccessChanges, Message};
+use crate::api::secrets::{SecretResult, SecretToken};
 use crate::api::{
     Closed, ControllerRequest, Delivery, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo,
-    Request, Response, SessionKey,
+    Request, Response, SessionKey, StreamRequest,
 };
-use crate::controller::METADATA_SHARD;
-use crate::courier::Ticket;
+use crate::config::placement::{METADATA_SHARD, shard_of};
 use crate::frontend;
-use crate::metadata::queries::Queries;
-use crate::metadata::{in_doubt, redact};
-use crate::routing::{Route, shard_of};
-use crate::secrets::{SecretResult, SecretToken};
-use crate::session::admission::{Admission, Admitted, Source};
-use crate::session::{Continued, Delivered, Phase, reconcile};
+use crate::metadata::{Queries, in_doubt, redact};
+use crate::routing::Route;
+use crate::runtime::Ticket;
+use crate::session::{Continued, Delivered, Phase, admit, reconcile};
 
 impl Shard {
     pub(super) fn frame(&mut self, key: SessionKey, frame: Frame) {
-        if let Some(incoming) = frontend::accept(&mut self.core, &mut self.sessions, key, frame) {
+        if let Some(incoming) = frontend::accept(&mut self.outbox, &mut self.sessions, key, frame) {
             self.request(key, incoming);
         }
     }
@@ -30,7 +30,7 @@ impl Shard {
     /// Accepts the queued frames of forwarded sessions that admit requests again.
     pub(super) fn drain_tunnels(&mut self) {
         for key in self.frontend.tunnels.backlog() {
-            while let Some(frame) = self.frontend.tunnels.next_frame(&self.core, &self.sessions, key) {
+            while let Some(frame) = self.frontend.tunnels.next_frame(&self.env, &self.sessions, key) {
                 self.frame(key, frame);
                 self.settle();
             }
@@ -38,7 +38,7 @@ impl Shard {
     }
 
     fn admission(&mut self, key: SessionKey) -> Option<Admission<'_>> {
-        let (view, node, time) = (&*self.view, &*self.core.node, self.core.now.wall);
+        let (view, node, time) = (&*self.view, &*self.env.node, self.env.now.wall);
         let identity = &mut self.sessions.get_mut(key)?.identity;
         let source = if key.is_forwarded() { Source::Gateway } else { Source::Client };
         Some(Admission { view, node, identity, source, time })
@@ -50,35 +50,39 @@ impl Shard {
         let is_exempt = matches!(Op::from_number(incoming.op), Some(Op::Hello | Op::Auth | Op::Ping | Op::Close));
         let admitted = if admission.identity.unauthenticated_since().is_some() && !is_exempt {
             let error = admission.identity.authentication_error();
-            self.core.metrics.access_missing += 1;
+            self.outbox.metrics.access_missing += 1;
             Err(error)
         } else {
-            incoming.request.as_ref().map_err(Error::clone).and_then(|request| Ok((request, admission.admit(request)?)))
+            incoming
+                .request
+                .as_ref()
+                .map_err(Error::clone)
+                .and_then(|request| Ok((request, admit(&mut admission, request)?)))
         };
         let origin = self.origin(key, &incoming, admitted.as_ref().map(|(_, admitted)| admitted));
         self.sessions.charge(origin);
         let Err(error) = admitted.and_then(|(request, admitted)| self.dispatch(origin, request, admitted)) else {
             return;
         };
-        if self.refresh.is_needed(&self.core, &error) {
+        if self.refresh.is_needed(&self.env, &error) {
             return self.refresh_for(origin, incoming);
         }
         // It never reached a partition, and the subscription id may be another subscription's.
-        let error = self.refresh.qualify(&self.core, error);
-        self.core.refuse(Origin { subscription: None, ..origin }, &error);
+        let error = self.refresh.qualify(&self.env, error);
+        self.outbox.reject(Origin { subscription: None, ..origin }, &error);
     }
 
     fn origin(&self, key: SessionKey, incoming: &Incoming, admitted: Result<&Admitted<'_>, &Error>) -> Origin {
-        let mut origin = Origin::new(self.core.shard, ReplyTo::Session(key), incoming.request_id, incoming.op);
+        let mut origin = Origin::new(self.env.shard, ReplyTo::Session(key), incoming.request_id, incoming.op);
         (origin.publish, origin.access_version) = (incoming.op == Op::Publish.number(), self.view.access.version);
         origin.charge = match admitted {
             Ok(admitted) => incoming.bytes.saturating_add(admitted.response_bytes()),
-            Err(error) if self.refresh.is_needed(&self.core, error) => incoming.bytes,
+            Err(error) if self.refresh.is_needed(&self.env, error) => incoming.bytes,
             Err(_) => 0,
         };
         match admitted {
-            Ok(&Admitted::Partition(_, PartitionRequest::Publish { ack, .. })) => {
-                origin.timed = Some((ack, self.core.now.mono));
+            Ok(&Admitted::Partition(_, PartitionRequest::Stream(StreamRequest::Publish { ack, .. }))) => {
+                origin.timed = Some((ack, self.env.now.mono));
                 // A gateway needs the response for its flow control.
                 if ack == Ack::None && !key.is_forwarded() {
                     origin.request_id = 0;
@@ -96,46 +100,56 @@ impl Shard {
             let message = "the broker is shutting down; connect to another broker or retry shortly";
             return Err(Error::new(ErrorKind::ShuttingDown, message));
         }
-        let (core, view, sessions, key) = (&mut self.core, &*self.view, &mut self.sessions, origin.key());
+        let (env, outbox, raft, view, sessions, key) =
+            (&self.env, &mut self.outbox, &self.raft, &*self.view, &mut self.sessions, origin.key());
         sessions.audit(view, origin, request);
         match admitted {
             Admitted::Partition(partition, admitted) => {
                 return self.partition_request(origin, partition, request, admitted);
             }
-            Admitted::Hello(hello) => sessions.hello(core, view, origin, hello),
+            Admitted::Hello(hello) => sessions.hello(env, outbox, view, origin, hello),
             Admitted::Reconcile(listed) => return self.reconcile(origin, listed),
             Admitted::Secret(request) => {
-                return self.authenticator.request(core, (sessions, &view.access), origin, request);
+                return self.authenticator.request(env, outbox, (sessions, &view.access), origin, request);
             }
-            Admitted::Ping => sessions.respond(core, origin, proto::PingOk {}),
-            Admitted::Close => sessions.close(core, origin),
+            Admitted::Ping => sessions.respond(env, outbox, origin, proto::PingOk {}),
+            Admitted::Close => sessions.close(env, outbox, origin),
             Admitted::Controller(request) => self.controller_request(origin, request),
             Admitted::Describe { name } => {
-                return self.router.describe(core, (view, &self.replicas, self.peers.as_mut()), origin, &name);
+                for (gather, partition) in
+                    self.router.describe(env, outbox, (view, self.peers.as_mut()), origin, &name)?
+                {
+                    let description = self.replicas.describe(env, raft, view, partition);
+                    self.router.descriptions.add(outbox, gather, description);
+                }
             }
             Admitted::Topology(topics) => {
                 let Some(session) = sessions.get_mut(key) else { return Ok(()) };
-                let mut topology = self.router.topology(core, view, session, topics)?;
-                self.refresh.check_topology(core, &mut topology)?;
-                sessions.respond(core, origin, topology);
+                let mut topology = self.router.topology(env, outbox, view, session, topics)?;
+                self.refresh.check_topology(env, &mut topology)?;
+                sessions.respond(env, outbox, origin, topology);
             }
             Admitted::Inspect(request) => return self.inspect(origin, request),
             Admitted::Query(query) => {
                 let Some(session) = sessions.get(key) else { return Ok(()) };
                 let (leaders, peers) = (&self.router.leaders, self.peers.as_ref());
                 let queries =
-                    Queries { core, view, leaders, peers, identity: &session.identity, listener: &session.listener };
+                    Queries { env, view, leaders, peers, identity: &session.identity, listener: &session.listener };
                 let response = queries.run(&query);
-                sessions.respond(core, origin, response);
+                sessions.respond(env, outbox, origin, response);
             }
             Admitted::Credit { subscription, bytes } => {
                 let Some(session) = sessions.get(key) else { return Ok(()) };
                 let partition = session.subscriptions.partition(subscription)?;
                 if self.gateway.relays(key, partition, subscription) {
                     self.gateway.credit(key, partition, subscription, bytes);
-                    core.done(origin);
+                    outbox.done(origin);
                 } else {
-                    self.serve(origin, partition, PartitionRequest::Credit { subscription, bytes });
+                    self.serve(
+                        origin,
+                        partition,
+                        PartitionRequest::Stream(StreamRequest::Credit { subscription, bytes }),
+                    );
                 }
             }
             Admitted::Unsubscribe { subscription } => {
@@ -167,14 +181,14 @@ impl Shard {
             _ => {}
         }
         if let Some(subscription) = admitted.subscribes()
-            && let Some(superseded) = self.sessions.subscribe(&self.core, origin.key(), subscription, partition)?
+            && let Some(superseded) = self.sessions.subscribe(&self.env, origin.key(), subscription, partition)?
         {
             self.unsubscribe_silently(origin.key(), partition, superseded);
         }
         match self.route(origin.key(), partition) {
             Ok(Destination::Replica) => self.serve(origin, partition, admitted),
-            Ok(Destination::Gateway) => self.gateway.submit(&self.core, origin, partition, request.clone()),
-            Err(error) => self.core.refuse(origin, &error),
+            Ok(Destination::Gateway) => self.gateway.submit(&self.env, origin, partition, request.clone()),
+            Err(error) => self.outbox.reject(origin, &error),
         }
         Ok(())
     }
@@ -196,19 +210,29 @@ impl Shard {
         match self.router.route(&self.view, partition, (key, session.routing_listener())) {
             Route::Local => Ok(Destination::Replica),
             Route::Gateway(_) => Ok(Destination::Gateway),
-            Route::ForwardingDisabled(owner) => Err(self.router.forwarding_disabled(&mut self.core, partition, owner)),
+            Route::ForwardingDisabled(owner) => {
+                Err(self.router.forwarding_disabled(&self.env, &mut self.outbox, partition, owner))
+            }
             Route::Reject(error) => Err(error),
         }
     }
 
     /// Hands a request to this node's replica, on whichever shard it is.
     fn serve(&mut self, origin: Origin, partition: PartitionId, request: PartitionRequest) {
-        let shard = shard_of(partition, self.core.node.shards);
-        if shard == self.core.shard {
-            return self.replicas.handle(&mut self.core, &self.view, origin, partition, request);
+        let shard = shard_of(partition, self.env.node.shards);
+        if shard == self.env.shard {
+            return self.replicas.handle(
+                &self.env,
+                &mut self.outbox,
+                &mut self.raft,
+                &self.view,
+                origin,
+                partition,
+                request,
+            );
         }
         let message = Message::Partition { origin, partition, request };
-        self.router.mesh.request(&mut self.core, &mut self.sessions, origin.key(), shard, message);
+        self.router.mesh.request(&self.env, &mut self.outbox, &mut self.sessions, origin.key(), shard, message);
     }
 
     /// Runs the gateway, and serves the requests whose partitions have moved here while they waited.
@@ -219,24 +243,28 @@ impl Shard {
     }
 
     fn admit_and_serve(&mut self, origin: Origin, request: &Request) {
-        match self.admission(origin.key()).map(|mut admission| admission.admit(request)) {
+        match self.admission(origin.key()).map(|mut admission| admit(&mut admission, request)) {
             Some(Ok(Admitted::Partition(partition, request))) => self.serve(origin, partition, request),
-            Some(Err(error)) => self.core.refuse(origin, &error),
-            _ => self.core.done(origin),
+            Some(Err(error)) => self.outbox.reject(origin, &error),
+            _ => self.outbox.done(origin),
         }
     }
 
     fn unsubscribe(&mut self, origin: Origin, partition: PartitionId, subscription: SubscriptionId) {
         if !self.gateway.relays(origin.key(), partition, subscription) {
-            return self.serve(origin, partition, PartitionRequest::Unsubscribe { subscription });
+            return self.serve(
+                origin,
+                partition,
+                PartitionRequest::Stream(StreamRequest::Unsubscribe { subscription }),
+            );
         }
         self.with_gateway(|gateway, cx| gateway.unsubscribe(cx, origin.key(), partition, subscription));
-        self.core.answer(origin, proto::UnsubscribeOk {});
+        self.outbox.respond(origin, proto::UnsubscribeOk {});
     }
 
     /// Ends a subscription that its session has already removed.
     fn unsubscribe_silently(&mut self, key: SessionKey, partition: PartitionId, subscription: SubscriptionId) {
-        let origin = Origin::internal(self.core.session(key), Op::Unsubscribe, subscription);
+        let origin = Origin::internal(self.env.session(key), Op::Unsubscribe, subscription);
         self.sessions.charge(origin);
         self.unsubscribe(origin, partition, subscription);
     }
@@ -251,7 +279,7 @@ impl Shard {
         let remembered = session.remembered.clone();
         let Some(mut admission) = self.admission(key) else { return Ok(()) };
         let (mut response, continued) = reconcile(listed, remembered, &mut admission)?;
-        self.refresh.check_reconcile(&self.core, &mut response)?;
+        self.refresh.check_reconcile(&self.env, &mut response)?;
         // Only now: after an error, the client may correct its list.
         if let Some(session) = self.sessions.get_mut(key) {
             session.remembered.clear();
@@ -262,21 +290,28 @@ impl Shard {
         for (one, entry) in continued.iter().filter(|(_, entry)| entry.partitioning_version > 0) {
             self.check_partitioning(key, one.partition.topic, entry.partitioning_version);
         }
-        self.sessions.respond(&mut self.core, origin, response);
+        self.sessions.respond(&self.env, &mut self.outbox, origin, response);
         continued.into_iter().for_each(|one| self.resubscribe(key, one));
         Ok(())
     }
 
     fn resubscribe(&mut self, key: SessionKey, (resubscribe, entry): Continued<'_>) {
         let (session, partition, subscription) =
-            (self.core.session(key), resubscribe.partition, resubscribe.subscription);
-        let shard = shard_of(partition, self.core.node.shards);
+            (self.env.session(key), resubscribe.partition, resubscribe.subscription);
+        let shard = shard_of(partition, self.env.node.shards);
         match self.route(key, partition) {
             Ok(Destination::Replica) if entry.work.is_none() && shard == session.shard => {
-                self.replicas.resubscribe(&mut self.core, &self.view, session, resubscribe);
+                self.replicas.resubscribe(
+                    &self.env,
+                    &mut self.outbox,
+                    &mut self.raft,
+                    &self.view,
+                    session,
+                    resubscribe,
+                );
             }
             Ok(Destination::Replica) if entry.work.is_none() => {
-                self.core.send_mesh(shard, Message::Resubscribe { key, resubscribe })
+                self.outbox.send_mesh(shard, Message::Resubscribe { key, resubscribe })
             }
             Ok(destination) => {
                 let request = Request::Subscribe(proto::Subscribe {
@@ -293,7 +328,7 @@ impl Shard {
                 self.sessions.charge(origin);
                 self.sessions.get_mut(key).into_iter().for_each(|session| session.subscriptions.unsettle(subscription));
                 match destination {
-                    Destination::Gateway => self.gateway.submit(&self.core, origin, partition, request),
+                    Destination::Gateway => self.gateway.submit(&self.env, origin, partition, request),
                     Destination::Replica => self.admit_and_serve(origin, &request),
                 }
             }
@@ -306,11 +341,18 @@ impl Shard {
             return self.with_metadata(|metadata, cx| metadata.request(cx, origin, request));
         }
         let message = Message::Controller { origin, request };
-        self.router.mesh.request(&mut self.core, &mut self.sessions, origin.key(), METADATA_SHARD, message);
+        self.router.mesh.request(
+            &self.env,
+            &mut self.outbox,
+            &mut self.sessions,
+            origin.key(),
+            METADATA_SHARD,
+            message,
+        );
     }
 
     fn can_reach_controller(&self) -> bool {
-        self.metadata.is_some() || self.router.mesh.has_slot(&self.core, METADATA_SHARD)
+        self.metadata.is_some() || self.router.mesh.has_slot(&self.env, METADATA_SHARD)
     }
 
     // ── replies ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -318,11 +360,11 @@ impl Shard {
     /// Routes pending replies, sends what sessions have queued, and detaches sessions whose tunnels have ended.
     pub(super) fn settle(&mut self) {
         loop {
-            self.frontend.flush(&mut self.core, &mut self.sessions);
-            if let Some(reply) = self.core.replies.pop_front() {
+            self.frontend.flush(&self.env, &mut self.outbox, &mut self.sessions);
+            if let Some(reply) = self.outbox.replies.pop_front() {
                 match reply.shard() {
-                    shard if shard == self.core.shard => self.reply(reply),
-                    shard => self.core.send_mesh(shard, Message::Reply(reply)),
+                    shard if shard == self.env.shard => self.reply(reply),
+                    shard => self.outbox.send_mesh(shard, Message::Reply(reply)),
                 }
             } else if let Some(key) = self.frontend.tunnels.next_ended() {
                 self.detach(key);
@@ -337,14 +379,14 @@ impl Shard {
         match reply {
             Reply::Response { origin, outcome } => match (origin.reply_to, outcome) {
                 (ReplyTo::Peer(link), Some(outcome)) => self.respond_to_peer(link, origin, outcome),
-                (ReplyTo::Courier, Some(outcome)) => self.errand_done(Ticket(origin.request_id), outcome),
-                (ReplyTo::Peer(_) | ReplyTo::Courier, None) => {}
+                (ReplyTo::LeaderRpc, Some(outcome)) => self.rpc_done(Ticket(origin.request_id), outcome),
+                (ReplyTo::Peer(_) | ReplyTo::LeaderRpc, None) => {}
                 (ReplyTo::Session(_), outcome) if origin.is_refresh => self.refreshed(origin, outcome.as_ref()),
                 (ReplyTo::Session(key), Some(Ok(Response::DescribeCluster(mut body)))) => {
                     self.sessions.get(key).into_iter().for_each(|session| redact(&mut body, &session.identity));
-                    self.sessions.complete(&mut self.core, origin, Some(Ok(body.into())));
+                    self.sessions.complete(&self.env, &mut self.outbox, origin, Some(Ok(body.into())));
                 }
-                (ReplyTo::Session(_), outcome) => self.sessions.complete(&mut self.core, origin, outcome),
+                (ReplyTo::Session(_), outcome) => self.sessions.complete(&self.env, &mut self.outbox, origin, outcome),
             },
             Reply::Deliver { session, delivery } => self.deliver(session.key, delivery),
             Reply::Closed { session, closed } => self.sessions.end_subscription(session.key, closed),
@@ -374,27 +416,27 @@ impl Shard {
         if self.gateway.relays(key, partition, subscription) {
             return;
         }
-        match (shard_of(partition, self.core.node.shards), self.core.session(key)) {
+        match (shard_of(partition, self.env.node.shards), self.env.session(key)) {
             (shard, session) if shard == session.shard => {
                 self.replicas.with(partition, |partition| partition.delivery_taken(session, subscription));
             }
-            (shard, _) => self.core.send_mesh(shard, Message::DeliveryTaken { partition, key, subscription }),
+            (shard, _) => self.outbox.send_mesh(shard, Message::DeliveryTaken { partition, key, subscription }),
         }
     }
 
     /// A session's transport is gone.
     pub(super) fn detach(&mut self, key: SessionKey) {
-        let Some(mut session) = self.sessions.detach(&mut self.core, key) else { return };
-        for origin in self.router.mesh.cancel(&mut self.core, key, &mut session, false) {
-            self.sessions.complete(&mut self.core, origin, None);
+        let Some(mut session) = self.sessions.detach(&self.env, &mut self.outbox, key) else { return };
+        for origin in self.router.mesh.cancel(&self.env, &mut self.outbox, key, &mut session, false) {
+            self.sessions.complete(&self.env, &mut self.outbox, origin, None);
         }
         self.router.updates.remove(key);
         let departure = session.departure;
         self.with_gateway(|gateway, cx| gateway.client_gone(cx, key, departure == Departure::Closed));
         // No partition knows a session that never authenticated.
         if session.was_authenticated {
-            self.replicas.session_detached(self.core.session(key), departure);
-            self.core.broadcast(|| Message::Detached { key, departure });
+            self.replicas.session_detached(self.env.session(key), departure);
+            self.outbox.broadcast(|| Message::Detached { key, departure });
         }
     }
 
@@ -402,11 +444,11 @@ impl Shard {
 
     /// Retries a request after a refresh. The refresh carries its charge, and later requests wait behind it.
     fn refresh_for(&mut self, origin: Origin, incoming: Incoming) {
-        let Some(session) = self.sessions.get_mut(origin.key()) else { return self.core.done(origin) };
+        let Some(session) = self.sessions.get_mut(origin.key()) else { return self.outbox.done(origin) };
         if session.refreshing.is_some() {
             let error =
                 Error::new(ErrorKind::Recovering, "this connection is already waiting for a metadata refresh; retry");
-            return self.core.refuse(origin, &error);
+            return self.outbox.reject(origin, &error);
         }
         session.refreshing = Some(Box::new(incoming));
         let origin = Origin { is_refresh: true, request_id: 1, timed: None, subscription: None, ..origin };
@@ -415,12 +457,13 @@ impl Shard {
 
     fn refreshed(&mut self, origin: Origin, outcome: Option<&Outcome>) {
         let (key, succeeded) = (origin.key(), outcome.is_some_and(Result::is_ok));
-        self.refresh.completed(self.core.now.mono, succeeded);
+        self.refresh.completed(self.env.now.mono, succeeded);
         // A refresh for failed logins has no charge.
         if origin.op == Op::Auth.number() {
             if succeeded {
                 self.authenticator.refreshed(
-                    &mut self.core,
+                    &self.env,
+                    &mut self.outbox,
                     (&mut self.sessions, &self.view.access),
                     origin.request_id,
                 );
@@ -440,26 +483,32 @@ impl Shard {
             }
             None => {}
         }
-        self.sessions.complete(&mut self.core, origin, None);
+        self.sessions.complete(&self.env, &mut self.outbox, origin, None);
     }
 
     // ── authentication and access ────────────────────────────────────────────────────────────────────────────────
 
     pub(super) fn secret_done(&mut self, token: SecretToken, result: SecretResult) {
-        let done = self.authenticator.job_done(&mut self.core, (&mut self.sessions, &self.view.access), token, result);
+        let done = self.authenticator.job_done(
+            &self.env,
+            &mut self.outbox,
+            (&mut self.sessions, &self.view.access),
+            token,
+            result,
+        );
         let Some((origin, request)) = done else { return };
         // It must not wait: the permission that was just checked could be revoked meanwhile.
         if !self.can_reach_controller() {
             let message = "too many catalog requests are in flight; nothing was changed, retry shortly";
-            return self.core.refuse(origin, &Error::new(ErrorKind::Overloaded, message));
+            return self.outbox.reject(origin, &Error::new(ErrorKind::Overloaded, message));
         }
         self.controller_request_now(origin, request);
     }
 
     pub(super) fn refresh_for_logins(&mut self) {
         if self.can_reach_controller()
-            && !self.refresh.is_in_doubt(&self.core)
-            && let Some(origin) = self.authenticator.next_refresh(self.core.now.mono)
+            && !self.refresh.is_in_doubt(&self.env)
+            && let Some(origin) = self.authenticator.next_refresh(self.env.now.mono)
         {
             self.controller_request_now(origin, ControllerRequest::Newest);
         }
@@ -469,18 +518,18 @@ impl Shard {
     fn controller_request_now(&mut self, origin: Origin, request: ControllerRequest) {
         match self.metadata {
             Some(_) => self.controller_request(origin, request),
-            None => self.router.mesh.send(&mut self.core, METADATA_SHARD, Message::Controller { origin, request }),
+            None => self.router.mesh.send(&mut self.outbox, METADATA_SHARD, Message::Controller { origin, request }),
         }
     }
 
     pub(super) fn reject_failed_logins(&mut self) {
         while let Some((origin, error, is_certain)) =
-            self.authenticator.next_rejection(&mut self.core, &mut self.sessions)
+            self.authenticator.next_rejection(&self.env, &mut self.outbox, &mut self.sessions)
         {
-            self.core.refuse(origin, &if is_certain { error } else { in_doubt(&error) });
+            self.outbox.reject(origin, &if is_certain { error } else { in_doubt(&error) });
             // A client whose time is up gets no further guess.
             self.settle();
-            self.frontend.connections.check_timeouts(&mut self.core, &mut self.sessions, origin.key());
+            self.frontend.connections.check_timeouts(&self.env, &mut self.outbox, &mut self.sessions, origin.key());
         }
     }
 
@@ -489,11 +538,11 @@ impl Shard {
     pub(super) fn apply_access(&mut self) {
         let message = "this connection's permissions changed while the request was waiting; retry";
         let (error, mut changes) = (Error::new(ErrorKind::Overloaded, message), AccessChanges::new());
-        for key in self.sessions.refresh_identities(&self.core, &self.view) {
+        for key in self.sessions.refresh_identities(&self.env, &self.view) {
             let ended = self.sessions.end_unauthorized(key, &self.view);
             let Some(session) = self.sessions.get_mut(key) else { continue };
-            for origin in self.router.mesh.cancel(&mut self.core, key, session, true) {
-                self.core.refuse(origin, &error);
+            for origin in self.router.mesh.cancel(&self.env, &mut self.outbox, key, session, true) {
+                self.outbox.reject(origin, &error);
             }
             self.with_gateway(|gateway, cx| {
                 gateway.cancel(cx, key, &error);
@@ -505,9 +554,9 @@ impl Shard {
         }
         // Once for all: thousands of sessions may share a key, and every partition is asked.
         if !changes.is_empty() {
-            self.core.broadcast(|| Message::AccessChanged(changes.clone()));
-            let shard = self.core.shard;
-            self.replicas.access_changed(&mut self.core, shard, &changes);
+            self.outbox.broadcast(|| Message::AccessChanged(changes.clone()));
+            let shard = self.env.shard;
+            self.replicas.access_changed(&self.env, &mut self.outbox, &self.raft, shard, &changes);
         }
     }
 }

@@ -1,12 +1,16 @@
 //! Graceful shutdown: transfer leaderships, reject new work, complete accepted work, checkpoint, and end the journals.
 
-use lockgate_wire::{Error, ErrorKind, MonoTime};
+use lockgate_wire::MonoTime;
 
-use super::Shard;
-use crate::controller::METADATA_GROUP;
-use crate::limits::{LAST_FRAMES_MS, SHUTDOWN_BACKLOG_MS, SHUTDOWN_BACKLOG_OPERATIONS};
-use crate::output::{Level, Output};
+use crate::api::output::{Level, Output};
+use crate::config::limits::{LAST_FRAMES_MS, SHUTDOWN_BACKLOG_MS, SHUTDOWN_BACKLOG_OPERATIONS};
+use crate::config::placement::METADATA_GROUP;
+use crate::metadata::Metadata;
 use crate::partition::Partition;
+use crate::partition::replicas::Replicas;
+use crate::runtime::{Env, Outbox, Raft};
+use crate::session::Sessions;
+use crate::store::Store;
 
 /// How long other nodes have to take over this shard's leaderships.
 const TRANSFER_MS: u64 = 1_000;
@@ -69,123 +73,121 @@ impl Shutdown {
             _ => Some(self.next_poll),
         }
     }
-}
 
-impl Shard {
     /// When the drain timeout expires; `None` before a shutdown.
-    pub fn drained_by(&self) -> Option<MonoTime> {
-        self.shutdown.has_begun().then_some(self.shutdown.ends_by)
+    pub(super) fn ends_by(&self) -> Option<MonoTime> {
+        self.has_begun().then_some(self.ends_by)
     }
 
-    pub(super) fn stop(&mut self) {
-        if self.shutdown.has_begun() {
-            return;
-        }
-        let now = self.core.now.mono;
-        let (step, ends_by) =
-            (Step::Transferring(now.plus_ms(TRANSFER_MS)), now.plus_ms(self.core.node.limits.drain_ms));
-        self.shutdown = Shutdown { step, ends_by, next_poll: now, ..Shutdown::default() };
-        match &mut self.peers {
-            Some(peers) => peers.announce_shutdown(&mut self.core),
-            None => self.drain(),
-        }
+    pub(super) fn begin(&mut self, env: &Env) {
+        let now = env.now.mono;
+        let (step, ends_by) = (Step::Transferring(now.plus_ms(TRANSFER_MS)), now.plus_ms(env.node.limits.drain_ms));
+        *self = Self { step, ends_by, next_poll: now, ..Self::default() };
     }
 
-    fn drain(&mut self) {
-        self.shutdown.step = Step::Draining;
-        self.shutdown.follows_until = Some(self.core.now.mono.plus_ms(FOLLOW_ON_MS));
-        self.shutdown.backlog_until = self.core.now.mono.plus_ms(SHUTDOWN_BACKLOG_MS);
-        self.sessions.drain(&self.core);
-        let error = Error::new(ErrorKind::ShuttingDown, "the broker is shutting down; retry on another one");
-        self.with_gateway(|gateway, cx| gateway.cancel_reads(cx, &error));
-        self.replicas.wake(|_| true);
+    pub(super) fn begin_drain(&mut self, now: MonoTime) {
+        self.step = Step::Draining;
+        self.follows_until = Some(now.plus_ms(FOLLOW_ON_MS));
+        self.backlog_until = now.plus_ms(SHUTDOWN_BACKLOG_MS);
     }
 
-    /// Returns whether nothing is left that another node could take over.
-    fn transfer_leaderships(&mut self) -> bool {
-        let led = self.replicas.partitions.values().filter(|partition| partition.replica.leads_in().is_some());
-        let catalog =
-            self.metadata.as_ref().and_then(|metadata| metadata.controller.leads_in()).map(|_| METADATA_GROUP);
-        let groups = led.map(|partition| partition.replica.group).chain(catalog);
-        groups.filter(|group| self.core.host.transfer_leadership_to_any(*group)).count() == 0
+    /// How long connections may take to send their last frames.
+    pub(super) fn flush_ms(&self, now: MonoTime) -> u32 {
+        u32::try_from(self.ends_by.ms_since(now).max(LAST_FRAMES_MS)).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn advance_shutdown(&mut self) {
-        let now = self.core.now.mono;
-        self.shutdown.next_poll = now.plus_ms(POLL_MS);
-        let is_late = self.shutdown.ends_by <= now;
-        match self.shutdown.step {
-            Step::Running | Step::Stopped => return,
+    pub(super) fn begin_end(&mut self) {
+        self.step = Step::Ending;
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        parts: &mut Parts<'_>,
+    ) -> Option<Action> {
+        let now = env.now.mono;
+        self.next_poll = now.plus_ms(POLL_MS);
+        let is_late = self.ends_by <= now;
+        match self.step {
+            Step::Running | Step::Stopped => return None,
             Step::Transferring(until) => {
-                if self.transfer_leaderships() || until <= now {
-                    self.drain();
+                if self.transfer_leaderships(raft, parts) || until <= now {
+                    return Some(Action::Drain);
                 }
             }
             Step::Draining => {
-                self.store.journals.sync_now(&mut self.core);
-                self.replicas.wake(|partition| !partition.is_settled());
+                parts.store.journals.sync_now(env, outbox, raft);
+                parts.replicas.wake(|partition| !partition.is_settled());
                 if is_late {
-                    self.warn_of_drain_timeout();
+                    self.warn_of_drain_timeout(env, outbox, parts);
                 }
-                if is_late || self.is_settled() || self.has_only_a_backlog() {
-                    self.end();
+                if is_late || self.is_settled(outbox, raft, parts) || self.has_only_a_backlog(env, outbox, raft, parts)
+                {
+                    return Some(Action::End);
                 }
             }
             Step::Ending => {
-                if is_late || self.store.journals.has_ended(&self.core) {
-                    self.core.out.push(Output::Stopped);
-                    self.shutdown.step = Step::Stopped;
+                if is_late || parts.store.journals.has_ended(raft) {
+                    outbox.outputs.push(Output::Stopped);
+                    self.step = Step::Stopped;
                 }
             }
         }
-        self.settle();
+        Some(Action::Wait)
     }
 
-    fn warn_of_drain_timeout(&mut self) {
-        let (requests, ms) = (self.sessions.requests_in_flight(), self.core.node.limits.drain_ms);
-        self.core.metrics.requests_cut_off = requests;
+    /// Returns whether nothing is left that another node could take over.
+    fn transfer_leaderships(&self, raft: &mut Raft, parts: &Parts<'_>) -> bool {
+        let led = parts.replicas.partitions.values().filter(|partition| partition.replica.leads_in().is_some());
+        let catalog =
+            parts.metadata.as_ref().and_then(|metadata| metadata.controller.leads_in()).map(|_| METADATA_GROUP);
+        let groups = led.map(|partition| partition.replica.group).chain(catalog);
+        groups.filter(|group| raft.host.transfer_leadership_to_any(*group)).count() == 0
+    }
+
+    fn warn_of_drain_timeout(&self, env: &Env, outbox: &mut Outbox, parts: &Parts<'_>) {
+        let (requests, ms) = (parts.sessions.requests_in_flight(), env.node.limits.drain_ms);
+        outbox.metrics.requests_cut_off = requests;
         let left = if requests > 0 {
             format!("requests abandoned with an unknown outcome: {requests}")
         } else {
-            let partitions = self.replicas.partitions.values().filter(|partition| !partition.is_settled()).count();
+            let partitions = parts.replicas.partitions.values().filter(|partition| !partition.is_settled()).count();
             format!("partitions not flushed: {partitions}; no data is lost, but the next start has more to replay")
         };
-        self.core.log(Level::Warn, format!("the drain took too long (shutdown.drain_timeout = {ms} ms): {left}"));
-    }
-
-    fn end(&mut self) {
-        // A shard that is not as far may still send requests. They are rejected before they reach a journal.
-        self.replicas.partitions.for_each(|partition| partition.replica.shut());
-        self.core.host.poison();
-        self.run_groups();
-        self.settle();
-        let flush_ms = self.shutdown.ends_by.ms_since(self.core.now.mono).max(LAST_FRAMES_MS);
-        let flush_ms = u32::try_from(flush_ms).unwrap_or(u32::MAX);
-        self.sessions.close_all(&mut self.core, flush_ms);
-        self.settle();
-        if let Some(peers) = &mut self.peers {
-            self.frontend.tunnels.flush_links(&mut self.core);
-            peers.close_inbound_forward_links(&mut self.core, flush_ms);
-        }
-        self.store.journals.end(&mut self.core);
-        self.shutdown.step = Step::Ending;
-        self.store.journals.start_writes(&mut self.core, &mut self.replicas);
+        outbox.log(Level::Warn, format!("the drain took too long (shutdown.drain_timeout = {ms} ms): {left}"));
     }
 
     /// With thousands of partitions, their checkpoints alone would exceed the drain timeout.
-    fn has_only_a_backlog(&self) -> bool {
-        self.shutdown.backlog_until <= self.core.now.mono
-            && self.core.files.len() > SHUTDOWN_BACKLOG_OPERATIONS
-            && self.replicas.partitions.values().all(Partition::has_no_requests)
-            && self.store.journals.is_settled(&self.core)
-            && self.sessions.are_settled()
+    fn has_only_a_backlog(&self, env: &Env, outbox: &Outbox, raft: &Raft, parts: &Parts<'_>) -> bool {
+        self.backlog_until <= env.now.mono
+            && outbox.files.len() > SHUTDOWN_BACKLOG_OPERATIONS
+            && parts.replicas.partitions.values().all(Partition::has_no_requests)
+            && parts.store.journals.is_settled(raft)
+            && parts.sessions.are_settled()
     }
 
-    fn is_settled(&self) -> bool {
-        self.metadata.as_ref().is_none_or(|metadata| metadata.controller.is_settled() && metadata.is_database_settled())
-            && self.replicas.partitions.values().all(Partition::is_settled)
-            && self.store.journals.is_settled(&self.core)
-            && self.sessions.are_settled()
-            && self.core.files.is_empty()
+    fn is_settled(&self, outbox: &Outbox, raft: &Raft, parts: &Parts<'_>) -> bool {
+        parts.metadata.as_ref().is_none_or(|metadata| metadata.is_settled())
+            && parts.replicas.partitions.values().all(Partition::is_settled)
+            && parts.store.journals.is_settled(raft)
+            && parts.sessions.are_settled()
+            && outbox.files.is_empty()
     }
+}
+
+/// The components whose progress a shutdown waits for.
+pub(super) struct Parts<'a> {
+    pub(super) sessions: &'a Sessions,
+    pub(super) replicas: &'a mut Replicas,
+    pub(super) metadata: Option<&'a Metadata>,
+    pub(super) store: &'a mut Store,
+}
+
+/// What the shard has to do next.
+pub(super) enum Action {
+    Wait,
+    Drain,
+    End,
 }

@@ -8,11 +8,10 @@ use lockgate_wire::MonoTime;
 
 use super::JOURNALS;
 use super::buffered_sync::BufferedSync;
-use crate::core::{Core, FileOwner, journal_slot};
-use crate::limits::{JOURNAL_SLOW_MS, JOURNAL_STALL_MS};
-use crate::output::{About, EventKind, Lane, Level, Output};
-use crate::partition::Partition;
-use crate::replica::Replicas;
+use crate::api::output::{About, EventKind, Lane, Level, Output};
+use crate::config::limits::{JOURNAL_SLOW_MS, JOURNAL_STALL_MS};
+use crate::partition::replicas::Replicas;
+use crate::runtime::{Env, FileOwner, Outbox, Raft, journal_slot};
 
 /// See the module.
 #[derive(Default)]
@@ -23,95 +22,96 @@ pub(crate) struct JournalIo {
 impl JournalIo {
     /// Sets leadership eligibility: a node whose journal is stalled gives up its leaderships, and one that is slow,
     /// drained or stopping leads only as a last resort.
-    pub(crate) fn update_eligibility(&self, core: &mut Core, is_stopping: bool) {
-        let (now, is_clustered) = (core.now.mono, core.node.peers.is_some());
+    pub(crate) fn update_eligibility(&self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {
+        let (now, is_clustered) = (env.now.mono, env.node.peers.is_some());
         // A clustered node has rounds more often than this. If the whole machine was suspended, as in a live migration,
         // the disk is not to blame, and its writes get their time again.
-        if now.ms_since(std::mem::replace(&mut core.last_round, now)) >= JOURNAL_SLOW_MS && is_clustered {
-            core.writing.iter_mut().chain(&mut core.without_file).flatten().for_each(|since| *since = now);
+        if now.ms_since(std::mem::replace(&mut raft.last_round, now)) >= JOURNAL_SLOW_MS && is_clustered {
+            raft.writing.iter_mut().chain(&mut raft.without_file).flatten().for_each(|since| *since = now);
         }
-        let writing_ms = core.writing_ms();
+        let writing_ms = raft.writing_ms(env);
         let is_stalled = writing_ms >= JOURNAL_STALL_MS;
         let eligibility = if is_stalled {
             Eligibility::Ineligible
-        } else if is_stopping || core.is_drained || writing_ms >= JOURNAL_SLOW_MS {
+        } else if is_stopping || env.is_drained || writing_ms >= JOURNAL_SLOW_MS {
             Eligibility::LastResort
         } else {
             Eligibility::Eligible
         };
-        let before = core.host.set_eligibility(eligibility);
+        let before = raft.host.set_eligibility(eligibility);
         if !is_clustered || is_stalled == (before == Eligibility::Ineligible) {
             return;
         }
-        let shard = core.shard;
+        let shard = env.shard;
         if is_stalled {
             let message = format!("shard {shard}: journal write stalled; transferring leadership where possible");
-            core.log(Level::Warn, message);
+            outbox.log(Level::Warn, message);
         } else {
-            core.log(Level::Info, format!("shard {shard}: the stalled journal write has completed"));
+            outbox.log(Level::Info, format!("shard {shard}: the stalled journal write has completed"));
         }
     }
 
     /// Starts the next writes before the previous ones are applied, so that the device does not idle. A write that may
     /// go ahead of the journal has to wait: its place in the segments is behind everything that is applied.
-    pub(crate) fn start_small_writes(&self, core: &mut Core) {
-        JOURNALS.into_iter().for_each(|kind| start_small_write(core, kind));
+    pub(crate) fn start_small_writes(&self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        JOURNALS.into_iter().for_each(|kind| start_small_write(env, outbox, raft, kind));
     }
 
     /// Starts the next write of each idle journal, and prepares files ahead of need.
-    pub(crate) fn start_writes(&mut self, core: &mut Core, replicas: &mut Replicas) {
-        replicas.write_ahead(core);
-        let now = core.now.mono;
+    pub(crate) fn start_writes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, replicas: &mut Replicas) {
+        replicas.write_ahead(env, raft);
+        let now = env.now.mono;
         for kind in JOURNALS {
             // Also called during a write: it tells the journal the time, by which it prepares files.
-            start_write(core, kind);
+            start_write(env, outbox, raft, kind);
             // The buffered journal gets files only if a topic here uses it.
-            let journal = core.journals.get_mut(kind);
+            let journal = raft.journals.get_mut(kind);
             let is_used = kind == JournalKind::Synced || replicas.sync_interval_ms.is_some();
             if (is_used || journal.pending_bytes() > 0 || journal.is_full())
                 && let Some(op) = journal.prepare()
             {
-                core.file(Lane::Journal, FileOwner::Prepare(kind), op);
+                outbox.file(Lane::Journal, FileOwner::Prepare(kind), op);
             }
             // A volume that cannot grow still accepts overwrites. No write is in flight then, and the next waits for a file.
-            let since = &mut core.without_file[journal_slot(kind)];
-            *since = core.journals.get(kind).waits_for_file().then_some(since.unwrap_or(now));
-            if let Some(op) = core.journals.get_mut(kind).start_removal(now) {
-                core.file(Lane::Journal, FileOwner::Remove(kind), op);
+            let since = &mut raft.without_file[journal_slot(kind)];
+            *since = raft.journals.get(kind).waits_for_file().then_some(since.unwrap_or(now));
+            if let Some(op) = raft.journals.get_mut(kind).start_removal(now) {
+                outbox.file(Lane::Journal, FileOwner::Remove(kind), op);
             }
         }
         if self.sync.deadline().is_some()
-            && (core.host.waits_to_leave_buffered() || replicas.any_in_round(Partition::waits_for_sync))
+            && (raft.host.waits_to_leave_buffered()
+                || replicas.any_in_round(|partition| partition.stream.waits_for_sync()))
         {
             self.sync.not_after(now);
         }
         if self.sync.is_due(now) {
-            self.start_sync(core);
+            self.start_sync(env, outbox, raft);
         }
     }
 
     /// Syncs the buffered journal now, unless everything that was written is durable.
-    pub(crate) fn sync_now(&mut self, core: &mut Core) {
-        if !is_buffered_synced(core) {
-            self.start_sync(core);
+    pub(crate) fn sync_now(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        if !is_buffered_synced(raft) {
+            self.start_sync(env, outbox, raft);
         }
     }
 
     /// A topic's interval may have become shorter.
-    pub(crate) fn intervals_changed(&mut self, core: &Core, replicas: &Replicas) {
-        self.sync.not_after(next_sync(core, replicas));
+    pub(crate) fn intervals_changed(&mut self, env: &Env, replicas: &Replicas) {
+        self.sync.not_after(next_sync(env, replicas));
     }
 
-    fn start_sync(&mut self, core: &mut Core) {
-        if self.sync.begin(core.now.mono, core.journals.buffered.written_sequence()) {
-            self.sync_next_file(core);
+    fn start_sync(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        if self.sync.begin(env.now.mono, raft.journals.buffered.written_sequence()) {
+            self.sync_next_file(env, outbox, raft);
         }
     }
 
     /// A sync covers one file, and writes may have gone to several.
-    fn sync_next_file(&mut self, core: &mut Core) {
-        match core.journals.buffered.start_sync(core.now.mono) {
-            Some(op) => drop(core.file(Lane::Journal, FileOwner::SyncBuffered, op)),
+    fn sync_next_file(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        match raft.journals.buffered.start_sync(env.now.mono) {
+            Some(op) => drop(outbox.file(Lane::Journal, FileOwner::SyncBuffered, op)),
             None => self.sync.ended(None),
         }
     }
@@ -119,92 +119,119 @@ impl JournalIo {
     /// A journal write has ended.
     pub(crate) fn written(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
         replicas: &mut Replicas,
         kind: JournalKind,
         result: DiskResult<()>,
     ) {
-        core.writing[journal_slot(kind)] = None;
+        raft.writing[journal_slot(kind)] = None;
         replicas.journal_written();
         if kind == JournalKind::Synced {
-            replicas.write_ahead_done(core, &result);
+            replicas.write_ahead_done(env, raft, &result);
         }
-        let Ok(up_to) = core.journals.get_mut(kind).finished(result, core.now.mono) else { return fail(core) };
-        core.host.persisted(kind, up_to);
+        let Ok(up_to) = raft.journals.get_mut(kind).finished(result, env.now.mono) else {
+            return fail(env, outbox, raft);
+        };
+        raft.host.persisted(kind, up_to);
         if kind == JournalKind::Buffered {
-            self.sync.written(next_sync(core, replicas));
+            self.sync.written(next_sync(env, replicas));
         }
         // With nothing left to propose, the next write is complete.
         if !replicas.has_publishes() {
-            start_small_write(core, kind);
+            start_small_write(env, outbox, raft, kind);
         }
     }
 
     /// A sync of the buffered journal has ended.
-    pub(crate) fn synced(&mut self, core: &mut Core, replicas: &Replicas, result: DiskResult<Bytes>) {
-        let Ok(up_to) = core.journals.buffered.synced(result.map(drop), core.now.mono) else { return fail(core) };
-        core.host.buffered_synced(up_to);
+    pub(crate) fn synced(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        replicas: &Replicas,
+        result: DiskResult<Bytes>,
+    ) {
+        let Ok(up_to) = raft.journals.buffered.synced(result.map(drop), env.now.mono) else {
+            return fail(env, outbox, raft);
+        };
+        raft.host.buffered_synced(up_to);
         if !self.sync.covers(up_to) {
-            return self.sync_next_file(core);
+            return self.sync_next_file(env, outbox, raft);
         }
         if let Some(began) = self.sync.began() {
-            core.metrics.buffered_syncs.record_us(core.now.mono.us_since(began));
+            outbox.metrics.buffered_syncs.record_us(env.now.mono.us_since(began));
         }
         // A write without records needs a sync too: the file that it releases waits for it.
-        self.sync.ended(core.journals.buffered.needs_sync().then_some(replicas.sync_interval_ms.unwrap_or(0)));
+        self.sync.ended(raft.journals.buffered.needs_sync().then_some(replicas.sync_interval_ms.unwrap_or(0)));
     }
 
     /// The creation of a journal's next file has ended.
-    pub(crate) fn prepared(&self, core: &mut Core, kind: JournalKind, result: DiskResult<Bytes>) {
-        let was_full = core.journals.get(kind).is_full();
+    pub(crate) fn prepared(
+        &self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        kind: JournalKind,
+        result: DiskResult<Bytes>,
+    ) {
+        let was_full = raft.journals.get(kind).is_full();
         if let Err(error) = &result
             && !was_full
         {
             let about = About::disk(error);
             let about = if error.is_full() { about.with_event(EventKind::DiskFull) } else { about };
-            core.tell(Level::Error, about, format!("cannot create the next journal file: {error}"));
+            outbox.log_about(Level::Error, about, format!("cannot create the next journal file: {error}"));
         }
         if result.as_ref().is_err_and(|error| error.is_full()) {
-            core.shrink_journals();
+            raft.shrink_journals();
         }
-        core.journals.get_mut(kind).prepared(result.map(drop));
-        if was_full && !core.journals.get(kind).is_full() {
+        raft.journals.get_mut(kind).prepared(result.map(drop));
+        if was_full && !raft.journals.get(kind).is_full() {
             let about = About::event(EventKind::DiskHasRoom);
-            core.tell(Level::Info, about, "disk space for the next journal file is available again");
+            outbox.log_about(Level::Info, about, "disk space for the next journal file is available again");
         }
-        if core.journals.get(kind).poison().is_some() {
-            fail(core);
+        if raft.journals.get(kind).poison().is_some() {
+            fail(env, outbox, raft);
         }
     }
 
     /// The removal of a journal's oldest file has ended.
-    pub(crate) fn removed(&self, core: &mut Core, kind: JournalKind, result: DiskResult<Bytes>) {
+    pub(crate) fn removed(
+        &self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        kind: JournalKind,
+        result: DiskResult<Bytes>,
+    ) {
         if let Err(error) = &result {
             let message = format!("cannot remove an obsolete journal file: {error}");
-            core.tell(Level::Error, About::disk(error), message);
+            outbox.log_about(Level::Error, About::disk(error), message);
         }
-        core.journals.get_mut(kind).removed(result.map(drop));
-        if core.journals.get(kind).poison().is_some() {
-            fail(core);
+        raft.journals.get_mut(kind).removed(result.map(drop));
+        if raft.journals.get(kind).poison().is_some() {
+            fail(env, outbox, raft);
         }
     }
 
     /// Whether no write is in flight and everything that was written is durable.
-    pub(crate) fn is_settled(&self, core: &Core) -> bool {
-        core.writing == [None; 2] && is_buffered_synced(core)
+    pub(crate) fn is_settled(&self, raft: &Raft) -> bool {
+        raft.writing == [None; 2] && is_buffered_synced(raft)
     }
 
     /// Appends the end marks of a graceful shutdown.
-    pub(crate) fn end(&self, core: &mut Core) {
-        for journal in [&mut core.journals.synced, &mut core.journals.buffered] {
+    pub(crate) fn end(&self, raft: &mut Raft) {
+        for journal in [&mut raft.journals.synced, &mut raft.journals.buffered] {
             if is_used(journal) {
                 journal.end();
             }
         }
     }
 
-    pub(crate) fn has_ended(&self, core: &Core) -> bool {
-        let mut journals = JOURNALS.into_iter().map(|kind| core.journals.get(kind));
+    pub(crate) fn has_ended(&self, raft: &Raft) -> bool {
+        let mut journals = JOURNALS.into_iter().map(|kind| raft.journals.get(kind));
         journals.all(|journal| journal.is_ended() || !is_used(journal) || journal.poison().is_some())
     }
 
@@ -218,36 +245,36 @@ fn is_used(journal: &JournalWriter) -> bool {
     journal.counters().files > 0 || journal.pending_bytes() > 0
 }
 
-fn start_small_write(core: &mut Core, kind: JournalKind) {
-    if (1..core.node.journal.external_min_bytes).contains(&(core.journals.get(kind).pending_bytes() as u64)) {
-        start_write(core, kind);
+fn start_small_write(env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
+    if (1..env.node.journal.external_min_bytes).contains(&(raft.journals.get(kind).pending_bytes() as u64)) {
+        start_write(env, outbox, raft, kind);
     }
 }
 
-fn start_write(core: &mut Core, kind: JournalKind) {
-    if let Some(write) = core.journals.get_mut(kind).start_write(core.now.mono) {
-        core.writing[journal_slot(kind)] = Some(core.now.mono);
-        core.out.push(Output::Journal(write));
+fn start_write(env: &Env, outbox: &mut Outbox, raft: &mut Raft, kind: JournalKind) {
+    if let Some(write) = raft.journals.get_mut(kind).start_write(env.now.mono) {
+        raft.writing[journal_slot(kind)] = Some(env.now.mono);
+        outbox.outputs.push(Output::Journal(write));
     }
 }
 
 /// When a buffered write that ends now has to be synced: at once, if the last topic with an interval has just changed.
-fn next_sync(core: &Core, replicas: &Replicas) -> MonoTime {
-    core.now.mono.plus_ms(replicas.sync_interval_ms.unwrap_or(0))
+fn next_sync(env: &Env, replicas: &Replicas) -> MonoTime {
+    env.now.mono.plus_ms(replicas.sync_interval_ms.unwrap_or(0))
 }
 
-fn is_buffered_synced(core: &Core) -> bool {
-    let journal = &core.journals.buffered;
+fn is_buffered_synced(raft: &Raft) -> bool {
+    let journal = &raft.journals.buffered;
     journal.synced_sequence() >= journal.written_sequence() || journal.poison().is_some()
 }
 
 /// A journal has failed. Nothing more is appended or acknowledged; reads continue.
-fn fail(core: &mut Core) {
-    let Some(poison) = core.poison() else { return };
+fn fail(env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+    let Some(poison) = raft.poison() else { return };
     let message = format!(
         "the journal of shard {} failed: {poison}. Its partitions reject writes until the broker is restarted",
-        core.shard
+        env.shard
     );
-    core.tell(Level::Error, About::event(EventKind::JournalFailed), message);
-    core.host.poison();
+    outbox.log_about(Level::Error, About::event(EventKind::JournalFailed), message);
+    raft.host.poison();
 }

@@ -10,15 +10,17 @@ use lockgate_storage::journal::{JournalKind, Purpose, Sequence};
 use lockgate_wire::replication::{Envelope, LogEntry, Message};
 use lockgate_wire::{GroupId, MonoTime};
 
-use super::{JOURNALS, JournalIo, bound_impairments};
-use crate::controller::{Controller, METADATA_GROUP};
-use crate::core::{Core, journal_slot};
-use crate::limits::{
+use super::journals::JournalIo;
+use super::{JOURNALS, bound_impairments};
+use crate::api::output::{About, EventKind, Level};
+use crate::config::limits::{
     BOUND_TOLD_EVERY_MS, CARRIED_AT_ONCE, LONG_ENDS_PART, ROOM_EVERY_MS, WRITTEN_DOWN_AT_ONCE, WRITTEN_DOWN_PART,
 };
-use crate::output::{About, EventKind, Level};
+use crate::config::placement::METADATA_GROUP;
+use crate::metadata::controller::Controller;
 use crate::partition::Partition;
-use crate::replica::Replicas;
+use crate::partition::replicas::Replicas;
+use crate::runtime::{Env, Outbox, Raft, journal_slot};
 
 /// The records before `floor` can go once the journals are durable up to these sequences.
 #[derive(Clone, Copy, Debug)]
@@ -38,48 +40,50 @@ pub(crate) struct Reclaimer {
 }
 
 /// Whether a journal should release files, and may.
-pub(crate) fn wants_space(core: &Core, replicas: &Replicas) -> bool {
-    !replicas.may_have_lost_data(core) && JOURNALS.iter().any(|kind| core.journals.get(*kind).needs_reclaim())
+pub(crate) fn wants_space(raft: &Raft, replicas: &Replicas) -> bool {
+    !replicas.may_have_lost_data(raft) && JOURNALS.iter().any(|kind| raft.journals.get(*kind).needs_reclaim())
 }
 
 impl Reclaimer {
     pub(super) fn run(
         &mut self,
-        core: &mut Core,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
         io: &mut JournalIo,
         replicas: &mut Replicas,
         mut controller: Option<&mut Controller>,
     ) {
-        let now = core.now.mono;
-        JOURNALS.into_iter().for_each(|kind| self.release(core, kind));
-        let at_bound = (now >= self.next_bound_warning).then(|| bound_impairments(core).next()).flatten();
+        let now = env.now.mono;
+        JOURNALS.into_iter().for_each(|kind| self.release(raft, kind));
+        let at_bound = (now >= self.next_bound_warning).then(|| bound_impairments(env, raft).next()).flatten();
         if let Some(message) = at_bound {
             self.next_bound_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
-            core.tell(Level::Warn, About::event(EventKind::JournalAtBound), message);
+            outbox.log_about(Level::Warn, About::event(EventKind::JournalAtBound), message);
         }
-        if self.deadline(core, replicas).is_none_or(|at| now < at) {
+        if self.deadline(raft, replicas).is_none_or(|at| now < at) {
             return;
         }
         self.next_step = now.plus_ms(ROOM_EVERY_MS);
         // Files and decisions may be waiting for the buffered journal, however long its topics' intervals are.
-        io.sync_now(core);
-        if core.host.has_unwritten_removals() {
+        io.sync_now(env, outbox, raft);
+        if raft.host.has_unwritten_removals() {
             return;
         }
         for kind in JOURNALS {
             let decision = &mut self.decisions[journal_slot(kind)];
-            if core.journals.get(kind).needs_reclaim() && decision.is_none() {
-                *decision = empty_oldest(core, replicas, controller.as_deref_mut(), kind);
+            if raft.journals.get(kind).needs_reclaim() && decision.is_none() {
+                *decision = empty_oldest(env, outbox, raft, replicas, controller.as_deref_mut(), kind);
             }
         }
     }
 
-    pub(super) fn deadline(&self, core: &Core, replicas: &Replicas) -> Option<MonoTime> {
-        (!core.host.is_poisoned() && wants_space(core, replicas)).then_some(self.next_step)
+    pub(super) fn deadline(&self, raft: &Raft, replicas: &Replicas) -> Option<MonoTime> {
+        (!raft.host.is_poisoned() && wants_space(raft, replicas)).then_some(self.next_step)
     }
 
-    fn release(&mut self, core: &mut Core, kind: JournalKind) {
-        let journals = &mut core.journals;
+    fn release(&mut self, raft: &mut Raft, kind: JournalKind) {
+        let journals = &mut raft.journals;
         let is_durable = |decision: &mut Decision| {
             journals.synced.synced_sequence() >= decision.synced
                 && (kind == JournalKind::Synced || journals.buffered.synced_sequence() >= decision.buffered)
@@ -92,21 +96,28 @@ impl Reclaimer {
     /// Whether a leader's entries fit one write of this node's journal, whose limit may be lower than the leader's. An
     /// entry that does not fit would fail the journal for every partition here. The replica lags instead, until it
     /// gets a snapshot transfer or the limit is raised, and the partition continues while a majority accepts the entry.
-    pub(crate) fn fits_journal(&mut self, core: &mut Core, replicas: &Replicas, envelope: &Envelope) -> bool {
+    pub(crate) fn fits_journal(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
+        replicas: &Replicas,
+        envelope: &Envelope,
+    ) -> bool {
         let Message::Append { entries, .. } = &envelope.message else { return true };
-        let max = core.journals.synced.max_body_bytes();
+        let max = raft.journals.synced.max_body_bytes();
         let bytes = entries.iter().map(body_bytes).max().unwrap_or(0);
-        let (fits, now) = (bytes <= max, core.now.mono);
+        let (fits, now) = (bytes <= max, env.now.mono);
         if !fits && self.next_size_warning <= now {
             self.next_size_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
-            let (shard, from) = (core.shard, envelope.from);
+            let (shard, from) = (env.shard, envelope.from);
             let about = About { partition: replicas.partition_of(envelope.group), ..About::default() };
             let message = format!(
                 "shard {shard} lags behind a leader, replica {from}: an entry of {bytes} bytes exceeds this node's \
                  journal write limit of {max}; set journal.max_write_bytes to the same value on all nodes, and \
                  restart this node"
             );
-            core.tell(Level::Warn, about, message);
+            outbox.log_about(Level::Warn, about, message);
         }
         fits
     }
@@ -117,21 +128,21 @@ impl Reclaimer {
     ///
     /// Entries are counted one by one. A follower that has just freed space gets many at once, and together they could
     /// need more files than the journal may have, after which it could write nothing, not even a release.
-    pub(crate) fn truncate_to_space(&self, core: &mut Core, replicas: &Replicas, envelope: &mut Envelope) {
+    pub(crate) fn truncate_to_space(&self, env: &Env, raft: &mut Raft, replicas: &Replicas, envelope: &mut Envelope) {
         let group = envelope.group;
         let Message::Append { after, entries, .. } = &mut envelope.message else { return };
         // A leader's first entry is empty. Refusing it would leave the partition without a serving leader.
         let is_empty = |entry: &LogEntry| !entry.is_configuration && entry.context.is_empty() && entry.data.is_empty();
-        if entries.iter().all(is_empty) || (group == METADATA_GROUP && needs_catalog_for_space(core, replicas)) {
+        if entries.iter().all(is_empty) || (group == METADATA_GROUP && needs_catalog_for_space(env, raft, replicas)) {
             return;
         }
-        let journal = &core.journals.synced;
+        let journal = &raft.journals.synced;
         let purposes = [Purpose::Publish, Purpose::Change, Purpose::Deletion];
         let [for_batches, for_changes, for_deletions] =
             purposes.map(|purpose| journal.capacity_for(purpose).unwrap_or(0));
-        let known = core.host.known_entries(group, after.index, entries);
+        let known = raft.host.known_entries(group, after.index, entries);
         let mut kept = known;
-        let proposed = &mut core.proposed_bytes[journal_slot(JournalKind::Synced)];
+        let proposed = &mut raft.proposed_bytes[journal_slot(JournalKind::Synced)];
         for entry in entries.iter().skip(known) {
             // Only batches have more than their kind in the context.
             let has_batches = group != METADATA_GROUP && entry.context.len() > 1;
@@ -142,7 +153,7 @@ impl Reclaimer {
             kept += 1;
         }
         // An entry that overwrites others frees space, as a deletion does.
-        let replaces = core.host.status(group).is_some_and(|status| status.last.0 > after.index.0 + known as u64);
+        let replaces = raft.host.status(group).is_some_and(|status| status.last.0 > after.index.0 + known as u64);
         if kept == known && replaces && entries.get(kept).is_some_and(|next| for_deletions > body_bytes(next) as u64) {
             kept += 1;
         }
@@ -153,29 +164,32 @@ impl Reclaimer {
 
 /// Whether the journals keep files for a replica that lost data. Only the catalog can replace or delete it, so the
 /// catalog's entries are then accepted whatever is left of the reserve.
-fn needs_catalog_for_space(core: &Core, replicas: &Replicas) -> bool {
+fn needs_catalog_for_space(env: &Env, raft: &Raft, replicas: &Replicas) -> bool {
     let is_lost =
-        |replica: &Partition| replica.replica.has_lost_something() || replica.is_to_be_replaced(core.now.mono, true);
-    replicas.may_have_lost_data(core)
-        || (core.journals.synced.is_at_limit() && replicas.partitions.values().any(is_lost))
+        |replica: &Partition| replica.replica.has_lost_data() || replica.is_to_be_replaced(env.now.mono, true);
+    replicas.may_have_lost_data(raft)
+        || (raft.journals.synced.is_at_limit() && replicas.partitions.values().any(is_lost))
 }
 
 /// Takes the next step toward releasing a journal's oldest file. Returns a decision once nothing needs that file.
 fn empty_oldest(
-    core: &mut Core,
+    env: &Env,
+    outbox: &mut Outbox,
+    raft: &mut Raft,
     replicas: &mut Replicas,
     controller: Option<&mut Controller>,
     kind: JournalKind,
 ) -> Option<Decision> {
-    let end = core.journals.get(kind).oldest_file_end()?;
+    let end = raft.journals.get(kind).oldest_file_end()?;
     // Groups whose files are behind their base come first.
-    let catalog = controller.as_ref().filter(|controller| controller.is_behind_base()).map(|_| METADATA_GROUP);
-    let behind = replicas.partitions.values().filter(|partition| partition.is_behind_base());
+    let catalog =
+        controller.as_ref().filter(|controller| controller.checkpoints.is_behind_base()).map(|_| METADATA_GROUP);
+    let behind = replicas.partitions.values().filter(|partition| partition.files.checkpoints.is_behind_base());
     let mut to_checkpoint: Vec<GroupId> =
         catalog.into_iter().chain(behind.map(|partition| partition.replica.group)).collect();
     let (mut to_carry, mut has_long_tails) = (Vec::new(), false);
     if to_checkpoint.is_empty() {
-        for (group, how) in core.host.laggards(kind, end) {
+        for (group, how) in raft.host.laggards(kind, end) {
             has_long_tails |= how == Laggard::CarryUncommitted;
             match how {
                 Laggard::Carry | Laggard::CarryUncommitted => to_carry.push(group),
@@ -184,19 +198,19 @@ fn empty_oldest(
         }
     }
     if !to_checkpoint.is_empty() {
-        checkpoint(core, replicas, controller, kind, &to_checkpoint);
+        checkpoint(env, raft, replicas, controller, kind, &to_checkpoint);
         return None;
     }
-    if has_long_tails && !can_carry_long_tails(core, kind) {
+    if has_long_tails && !can_carry_long_tails(env, raft, kind) {
         return None;
     }
     for group in to_carry.iter().take(CARRIED_AT_ONCE) {
         // A journal that has failed or is ending reports that itself.
-        core.metrics.journal_carried += core.host.carry(*group, kind, end, &mut core.journals).ok()?;
+        outbox.metrics.journal_carried += raft.host.carry(*group, kind, end, &mut raft.journals).ok()?;
     }
-    let last = |kind| Sequence(core.journals.get(kind).next_sequence().0 - 1);
+    let last = |kind| Sequence(raft.journals.get(kind).next_sequence().0 - 1);
     (to_carry.len() <= CARRIED_AT_ONCE).then(|| Decision {
-        floor: core.host.floor(kind).unwrap_or(core.journals.get(kind).next_sequence()),
+        floor: raft.host.floor(kind).unwrap_or(raft.journals.get(kind).next_sequence()),
         synced: last(JournalKind::Synced),
         buffered: last(JournalKind::Buffered),
     })
@@ -204,36 +218,37 @@ fn empty_oldest(
 
 /// Whether uncommitted entries may be appended again. At the bound nothing else pins the oldest file, and it is unknown
 /// when a majority will return.
-fn can_carry_long_tails(core: &Core, kind: JournalKind) -> bool {
-    let bytes = core.host.uncommitted_tails_bytes();
-    let space = core.journals.get(kind).capacity_for(Purpose::Carrying);
-    bytes <= core.node.journal.max_bytes / LONG_ENDS_PART && space.is_some_and(|space| bytes < space)
+fn can_carry_long_tails(env: &Env, raft: &Raft, kind: JournalKind) -> bool {
+    let bytes = raft.host.uncommitted_tails_bytes();
+    let space = raft.journals.get(kind).capacity_for(Purpose::Carrying);
+    bytes <= env.node.journal.max_bytes / LONG_ENDS_PART && space.is_some_and(|space| bytes < space)
 }
 
 /// Checkpoints groups that pin this journal's files. Checkpoints in progress count toward the limit.
 fn checkpoint(
-    core: &Core,
+    env: &Env,
+    raft: &Raft,
     replicas: &mut Replicas,
     mut controller: Option<&mut Controller>,
     kind: JournalKind,
     groups: &[GroupId],
 ) {
     let mut budget = checkpoints_at_once(groups.len());
-    let is_at_bound = core.journals.get(kind).is_at_limit();
+    let is_at_bound = raft.journals.get(kind).is_at_limit();
     for group in groups {
         if budget == 0 {
             return;
         }
         if *group == METADATA_GROUP {
             if let Some(controller) = &mut controller {
-                controller.write_down();
+                controller.checkpoints.flush_all();
                 budget -= 1;
             }
             continue;
         }
         let Some(id) = replicas.partition_of(*group) else { continue };
         let Some(partition) = replicas.partitions.get_mut(&id) else { continue };
-        if partition.write_down(core.now.mono) {
+        if partition.files.flush_all(&partition.replica, &partition.log, env.now.mono) {
             budget -= 1;
             replicas.with(id, |_| {});
         } else if is_at_bound {

@@ -6,11 +6,12 @@ use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_storage::segment::Scrub;
 use lockgate_wire::{MonoTime, PartitionId};
 
-use super::{is_disk_full, wants_space};
-use crate::core::{Core, FileOwner};
-use crate::limits::{SCRUB_GIVES_WAY_MS, SCRUB_READ_COUNTS_BYTES};
-use crate::output::Lane;
-use crate::replica::Replicas;
+use super::is_disk_full;
+use super::reclaim::wants_space;
+use crate::api::output::Lane;
+use crate::config::limits::{SCRUB_GIVES_WAY_MS, SCRUB_READ_BYTES, SCRUB_READ_COUNTS_BYTES};
+use crate::partition::replicas::Replicas;
+use crate::runtime::{Env, FileOwner, Outbox, Raft};
 
 const NANOS: u64 = 1_000_000_000;
 
@@ -30,24 +31,24 @@ impl Scrubber {
     }
 
     /// A pause that has been shortened may be over.
-    pub(crate) fn settings_changed(&mut self, core: &Core) {
-        self.next_read = self.next_read.min(core.now.mono.plus_ms(core.node.scrub.every_ms));
+    pub(crate) fn settings_changed(&mut self, env: &Env) {
+        self.next_read = self.next_read.min(env.now.mono.plus_ms(env.node.scrub.every_ms));
     }
 
     /// Starts the next read, if one is due.
-    pub(crate) fn run(&mut self, core: &mut Core, replicas: &Replicas) {
-        let (now, settings) = (core.now.mono, core.node.scrub);
-        if self.deadline(core).is_none_or(|at| at > now) {
+    pub(crate) fn run(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, replicas: &Replicas) {
+        let (now, settings) = (env.now.mono, env.node.scrub);
+        if self.deadline(env).is_none_or(|at| at > now) {
             return;
         }
-        if wants_space(core, replicas) || is_disk_full(core, replicas) {
+        if wants_space(raft, replicas) || is_disk_full(raft, replicas) {
             self.next_read = now.plus_ms(SCRUB_GIVES_WAY_MS);
             return;
         }
         let (at, mut position) = self.at.take().unzip();
         let next = replicas.partitions.range(at.unwrap_or_default()..).find_map(|(id, partition)| {
             let mut scrub = position.take().filter(|_| at == Some(*id)).unwrap_or_default();
-            partition.scrub(&mut scrub).map(|op| (*id, scrub, op))
+            partition.log.segments.scrub(&mut scrub, SCRUB_READ_BYTES).map(|op| (*id, scrub, op))
         });
         let Some((id, scrub, op)) = next else {
             self.next_read = now.plus_ms(settings.every_ms);
@@ -57,22 +58,22 @@ impl Scrubber {
         let cost = (len as u64).max(SCRUB_READ_COUNTS_BYTES);
         self.next_read = MonoTime(now.0.saturating_add(cost.saturating_mul(NANOS) / settings.bytes_per_second));
         (self.at, self.is_reading) = (Some((id, scrub)), true);
-        core.file(Lane::Background, FileOwner::Scrub, op);
+        outbox.file(Lane::Background, FileOwner::Scrub, op);
     }
 
-    pub(super) fn deadline(&self, core: &Core) -> Option<MonoTime> {
-        (core.node.scrub.bytes_per_second > 0 && !self.is_reading).then_some(self.next_read)
+    pub(super) fn deadline(&self, env: &Env) -> Option<MonoTime> {
+        (env.node.scrub.bytes_per_second > 0 && !self.is_reading).then_some(self.next_read)
     }
 
-    pub(crate) fn read_done(&mut self, core: &mut Core, replicas: &mut Replicas, result: DiskResult<Bytes>) {
+    pub(crate) fn read_done(&mut self, outbox: &mut Outbox, replicas: &mut Replicas, result: DiskResult<Bytes>) {
         self.is_reading = false;
-        core.metrics.scrub_bytes += result.as_ref().map_or(0, Bytes::len) as u64;
+        outbox.metrics.scrub_bytes += result.as_ref().map_or(0, Bytes::len) as u64;
         // The partition may have been deleted meanwhile.
         if let Some((id, scrub)) = &mut self.at
             && let Some(partition) = replicas.partitions.get_mut(id)
         {
             let places = partition.damaged_places().0;
-            partition.scrubbed(core, scrub, result);
+            partition.damaged.scrubbed(outbox, *id, &mut partition.log, scrub, result);
             // Damage affects its leadership eligibility, and a quiescent partition is seldom visited.
             if partition.damaged_places().0 != places {
                 replicas.with(*id, |_| {});

@@ -15,12 +15,14 @@ use lockgate_catalog::{Catalog, ClusterView, Command};
 use lockgate_wire::{Error, ErrorKind, LogIndex, NodeId};
 
 use super::lease::{LEASE_MS, Vacancy};
-use crate::controller::METADATA_GROUP;
-use crate::limits::{PEER_PAUSE_MS_MAX, SURVEY_MS};
+use super::{Database, Local};
+use crate::api::output::{Level, Output};
+use crate::config::limits::{PEER_PAUSE_MS_MAX, SURVEY_MS};
+use crate::config::placement::METADATA_GROUP;
+use crate::metadata::Context;
 use crate::metadata::operations::invalid;
+use crate::metadata::recovery::newest_catalog;
 use crate::metadata::registration::registration;
-use crate::metadata::{Context, Metadata};
-use crate::output::{Level, Output};
 
 /// How long a candidate waits for the previous holder, which has most likely failed.
 const PREVIOUS_HOLDER_MS: u64 = 200;
@@ -36,64 +38,59 @@ enum Verdict {
     Inconsistent(String),
 }
 
-impl Metadata {
-    pub(super) fn campaign(&mut self, cx: &mut Context<'_>) {
-        let Some(database) = &mut self.database else { return };
-        let now = cx.core.now;
-        let Some(vacancy) = database.lease.vacancy() else {
-            database.inconsistency = None;
-            if database.surveyed.take().is_some() {
-                self.heartbeats.end_survey();
+impl Database {
+    pub(super) fn campaign(&mut self, cx: &mut Context<'_>, local: &mut Local<'_>) {
+        let now = cx.env.now;
+        let Some(vacancy) = self.lease.vacancy() else {
+            self.inconsistency = None;
+            if self.surveyed.take().is_some() {
+                local.heartbeats.end_survey();
             }
             return;
         };
-        if cx.is_stopping || !database.lease.may_write(now.mono) || now.mono < database.unfit_until {
+        if cx.is_stopping || !self.lease.may_write(now.mono) || now.mono < self.unfit_until {
             return;
         }
-        if database.surveyed.replace(vacancy.since) != Some(vacancy.since) {
-            database.suspected_at = None;
-            self.heartbeats.start_survey(now.mono);
+        if self.surveyed.replace(vacancy.since) != Some(vacancy.since) {
+            self.suspected_at = None;
+            local.heartbeats.start_survey(now.mono);
             if let Ok(Some(catalog)) = &vacancy.contents {
                 dial_members(cx, &catalog.view());
             }
         }
         if let Ok(Some(catalog)) = &vacancy.contents {
             let stored = catalog.view();
-            let own = self.heartbeats.responses().filter(|(_, response)| !stored.is_foreign(response.lineage));
-            database.positions.extend(own.map(|(node, response)| (node, response.position)));
+            let own = local.heartbeats.responses().filter(|(_, response)| !stored.is_foreign(response.lineage));
+            self.positions.extend(own.map(|(node, response)| (node, response.position)));
         }
-        let Some(verdict) = self.vacancy().map(|vacancy| self.judge(cx, vacancy)) else { return };
-        let Some(database) = &mut self.database else { return };
-        database.inconsistency = None;
+        let Some(verdict) = self.lease.vacancy().map(|vacancy| self.judge(cx, local, vacancy)) else { return };
+        self.inconsistency = None;
         let is_suspect = matches!(verdict, Verdict::Inconsistent(_));
-        database.suspected_at = is_suspect.then(|| database.suspected_at.unwrap_or(now.mono));
-        if database.suspected_at.is_some_and(|at| !database.lease.is_confirmed_after(at)) {
+        self.suspected_at = is_suspect.then(|| self.suspected_at.unwrap_or(now.mono));
+        if self.suspected_at.is_some_and(|at| !self.lease.is_confirmed_after(at)) {
             return;
         }
         match verdict {
             Verdict::Wait => {}
-            Verdict::Acquire => database.lease.acquire(now),
+            Verdict::Acquire => self.lease.acquire(now),
             Verdict::Create(catalog) => {
-                cx.core.log(Level::Info, "the metadata database is empty; creating the cluster's catalog in it");
-                database.lease.replace(now.mono, &catalog);
+                cx.outbox.log(Level::Info, "the metadata database is empty; creating the cluster's catalog in it");
+                self.lease.replace(now.mono, &catalog);
             }
-            Verdict::Foreign(why) if !cx.view.is_initialised() => cx.core.out.push(Output::StartRefused(why)),
-            Verdict::Foreign(why) | Verdict::Inconsistent(why) => database.inconsistency = Some(why),
+            Verdict::Foreign(why) if !cx.view.is_initialised() => cx.outbox.outputs.push(Output::StartRefused(why)),
+            Verdict::Foreign(why) | Verdict::Inconsistent(why) => self.inconsistency = Some(why),
         }
     }
 
-    fn vacancy(&self) -> Option<&Vacancy> {
-        self.database.as_ref()?.lease.vacancy()
-    }
-
-    fn judge(&self, cx: &Context<'_>, vacancy: &Vacancy) -> Verdict {
-        let (own, waited_ms) = (self.newest_catalog(cx).view(), cx.core.now.mono.ms_since(vacancy.since));
+    fn judge(&self, cx: &Context<'_>, local: &Local<'_>, vacancy: &Vacancy) -> Verdict {
+        let (own, waited_ms) =
+            (newest_catalog(local.controller, local.follower, cx).view(), cx.env.now.mono.ms_since(vacancy.since));
         let stored = match &vacancy.contents {
             Err(why) => return Verdict::Inconsistent(format!("the metadata database is damaged: {why}; {REMEDY}")),
             Ok(None) => return self.judge_empty(cx, own.is_initialised(), waited_ms),
             Ok(Some(catalog)) => catalog.view(),
         };
-        if stored.cluster_id != cx.core.node.cluster {
+        if stored.cluster_id != cx.env.node.cluster {
             return Verdict::Foreign(foreign(cx, &stored));
         }
         let behind = |node: NodeId, version: u64| {
@@ -104,30 +101,29 @@ impl Metadata {
             ))
         };
         if own.is_foreign(stored.lineage) || !stored.continues(own.position()) {
-            return behind(cx.core.node.node, own.version);
+            return behind(cx.env.node.node, own.version);
         }
-        if let Some((node, response)) = self.heartbeats.responses().find(|(_, one)| stored.is_foreign(one.lineage)) {
+        if let Some((node, response)) = local.heartbeats.responses().find(|(_, one)| stored.is_foreign(one.lineage)) {
             return behind(node, response.position.version);
         }
         // An import or a recovery has overruled the nodes of earlier epochs.
-        let mut positions = self.database.iter().flat_map(|database| &database.positions);
+        let mut positions = self.positions.iter();
         if let Some((node, position)) = positions.find(|(_, one)| one.epoch >= stored.epoch && !stored.continues(**one))
         {
             return behind(*node, position.version);
         }
         let is_awaited = |node: NodeId| {
             let status = cx.peers.as_ref().and_then(|peers| peers.status(node));
-            let down_ms =
-                status.and_then(|status| status.unreachable).map(|down| cx.core.now.mono.ms_since(down.since));
-            node != cx.core.node.node
-                && !self.heartbeats.has_responded_since(node, vacancy.since)
+            let down_ms = status.and_then(|status| status.unreachable).map(|down| cx.env.now.mono.ms_since(down.since));
+            node != cx.env.node.node
+                && !local.heartbeats.has_responded_since(node, vacancy.since)
                 && down_ms.is_none_or(|ms| ms < PEER_PAUSE_MS_MAX)
                 && (Some(node) != vacancy.previous || waited_ms < PREVIOUS_HOLDER_MS)
         };
         let live = stored.nodes.iter().filter(|(_, known)| known.membership.state() == NodeState::Live);
         let mut nodes = live.map(|(node, _)| *node).chain(cx.peers.iter().flat_map(|peers| peers.reachable()));
         // A drained controller takes over only if no other does.
-        let defers = cx.core.is_drained && waited_ms < SURVEY_MS + LEASE_MS;
+        let defers = cx.env.is_drained && waited_ms < SURVEY_MS + LEASE_MS;
         if defers || (waited_ms < SURVEY_MS && nodes.any(is_awaited)) { Verdict::Wait } else { Verdict::Acquire }
     }
 
@@ -139,7 +135,7 @@ impl Metadata {
             return Verdict::Inconsistent(format!("the metadata database is empty, but the cluster exists; {REMEDY}"));
         }
         let features = peers.common_features() & SUPPORTED;
-        let is_new = peers.have_promised_nothing() && cx.core.host.replica(METADATA_GROUP).is_none();
+        let is_new = peers.have_promised_nothing() && cx.raft.host.replica(METADATA_GROUP).is_none();
         if !is_new || features & BACKENDS == 0 || waited_ms < SURVEY_MS {
             return Verdict::Wait;
         }
@@ -151,17 +147,16 @@ impl Metadata {
 
     /// Checks that the database may be overwritten with a continuation of this view.
     pub(in crate::metadata) fn check_replacement(&self, cx: &Context<'_>, view: &ClusterView) -> Result<(), Error> {
-        let Some(database) = &self.database else { return Ok(()) };
         let retry = |message: String| Err(Error::new(ErrorKind::Recovering, message));
-        if let Some(problem) = database.unavailability(cx.core.now.mono) {
+        if let Some(problem) = self.unavailability(cx.env.now.mono) {
             return retry(problem);
         }
-        let Some(vacancy) = self.vacancy().filter(|_| !database.lease.is_writing()) else {
+        let Some(vacancy) = self.lease.vacancy().filter(|_| !self.lease.is_writing()) else {
             return retry("a controller is using the metadata database; retry shortly".into());
         };
         match vacancy.contents.iter().flatten().next().map(Catalog::view) {
             // A clone must not take over the database of its source.
-            Some(stored) if stored.cluster_id != view.cluster_id || cx.core.node.is_source_view(&stored) => {
+            Some(stored) if stored.cluster_id != view.cluster_id || cx.env.node.is_source_view(&stored) => {
                 Err(invalid(foreign(cx, &stored)))
             }
             Some(stored)
@@ -183,21 +178,21 @@ fn foreign(cx: &Context<'_>, stored: &ClusterView) -> String {
     format!(
         "the metadata database belongs to cluster {}, and this node to cluster {}; give each cluster its own database \
          or schema, or correct cluster.secret_file",
-        stored.cluster_id, cx.core.node.cluster
+        stored.cluster_id, cx.env.node.cluster
     )
 }
 
 /// A controller that starts with an empty directory knows the members only from the database.
 fn dial_members(cx: &mut Context<'_>, stored: &ClusterView) {
-    let Some(peers) = cx.peers.as_mut().filter(|_| stored.cluster_id == cx.core.node.cluster) else { return };
+    let Some(peers) = cx.peers.as_mut().filter(|_| stored.cluster_id == cx.env.node.cluster) else { return };
     for (node, known) in stored.nodes.iter().filter(|(node, _)| !cx.view.nodes.contains_key(node)) {
-        peers.learn(cx.core, *node, &known.profile.peer_address);
+        peers.learn(cx.env, cx.outbox, *node, &known.profile.peer_address);
     }
 }
 
 /// The catalog of a new cluster, complete with this node and the administrator key.
 fn first_catalog(cx: &Context<'_>, features: u64) -> Result<Catalog, Error> {
-    let (node, time) = (&cx.core.node, cx.core.now.wall);
+    let (node, time) = (&cx.env.node, cx.env.now.wall);
     let nodes = node.peers.iter().flat_map(|peers| peers.nodes.keys()).map(|node| node.0).collect();
     let first = [
         Command::InitCluster { cluster_id: node.cluster, node: node.node, time },

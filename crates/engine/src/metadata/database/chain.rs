@@ -5,7 +5,7 @@ use lockgate_catalog::{Catalog, Command, features};
 use lockgate_wire::LogIndex;
 use sha2::{Digest, Sha256};
 
-use super::protocol::{Hash, Head, Response, Row, Snapshot};
+use crate::api::database::{Hash, Head, Response, Row, Snapshot};
 
 fn link(previous: &Hash, index: u64, epoch: u64, data: &[u8]) -> Hash {
     let hash = Sha256::new().chain_update(previous).chain_update(index.to_be_bytes());

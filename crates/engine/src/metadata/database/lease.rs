@@ -10,7 +10,7 @@ use lockgate_catalog::{Catalog, Command};
 use lockgate_wire::{LogIndex, MonoTime, NodeId, Now};
 
 use super::chain;
-use super::protocol::{Failure, Head, Request, Response, Row, Write};
+use crate::api::database::{Failure, Head, Request, Response, Row, Write};
 
 /// How long a head must be unchanged before another controller may take over.
 pub(super) const LEASE_MS: u64 = 2_000;

@@ -7,8 +7,8 @@ use lockgate_consensus::Base;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
-use crate::core::Core;
-use crate::metadata::{MetadataLog, Resignation};
+use crate::metadata::log::{MetadataLog, Resignation};
+use crate::runtime::{Env, Raft};
 
 /// The most bytes that may wait.
 const QUEUE_BYTES: usize = 64 << 20;
@@ -36,7 +36,7 @@ impl Queue {
     }
 
     /// Closes the queue, and drops the commands that were not sent.
-    pub(super) fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         (self.commands, self.bytes, self.is_closed) = (VecDeque::new(), 0, true);
     }
 
@@ -56,8 +56,8 @@ impl Queue {
 impl MetadataLog for Queue {
     fn activated(&mut self) {}
 
-    fn append(&mut self, core: &mut Core, command: Bytes, _: Purpose) -> Result<LogIndex, Error> {
-        if self.is_closed || !self.is_current(core) {
+    fn append(&mut self, env: &Env, raft: &mut Raft, command: Bytes, _: Purpose) -> Result<LogIndex, Error> {
+        if self.is_closed || !self.is_current(env, raft) {
             let message = "the controller is stepping down, or its database is not responding; retry shortly";
             return Err(Error::new(ErrorKind::LeaderUnknown, message));
         }
@@ -72,16 +72,16 @@ impl MetadataLog for Queue {
         Ok(self.last)
     }
 
-    fn is_current(&mut self, core: &mut Core) -> bool {
-        core.now.mono < self.valid_until
+    fn is_current(&mut self, env: &Env, _: &mut Raft) -> bool {
+        env.now.mono < self.valid_until
     }
 
-    fn applied(&mut self, _: &mut Core, _: LogIndex) {}
+    fn applied(&mut self, _: &mut Raft, _: LogIndex) {}
 
-    fn checkpointed(&mut self, _: &mut Core, _: Base) {}
+    fn checkpointed(&mut self, _: &mut Raft, _: Base) {}
 
     /// Both reasons arise only in a Raft group.
-    fn resign(&mut self, _: &mut Core, _: Resignation) {}
+    fn resign(&mut self, _: &Env, _: &mut Raft, _: Resignation) {}
 
     fn queue(&mut self) -> Option<&mut Queue> {
         Some(self)

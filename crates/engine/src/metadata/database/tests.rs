@@ -7,7 +7,7 @@ use lockgate_wire::{LogIndex, MonoTime, NodeId, Now, Uid, WallMs};
 
 use super::chain;
 use super::lease::{Event, Lease};
-use super::protocol::{Failure, Request, Response};
+use crate::api::database::{Failure, Request, Response};
 
 const SEEDS: u64 = 150;
 const STEP_MS: u64 = 20;

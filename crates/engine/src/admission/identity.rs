@@ -1,0 +1,281 @@
+//! A session's principal and permissions. Refreshed with every view that changes access rules, so that authorizing a
+//! request needs no other state.
+
+use std::sync::Arc;
+
+use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_catalog::access::{Access, Action, Principal, PrincipalKind, TopicRights};
+use lockgate_catalog::view::{ClusterView, TopicView};
+use lockgate_wire::name::shown;
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Now, PartitionId, TopicId, TopicName, WallMs};
+use rustc_hash::FxHashMap;
+
+use crate::config::limits::TOPIC_RIGHTS_KEPT;
+
+/// The authentication state of a session, with a cache of its topic permissions.
+pub(crate) struct Identity {
+    state: State,
+    /// The names in the client certificate that it rests on, if it does.
+    certificate: Option<Arc<[String]>>,
+    /// Cached permissions per topic; cleared when full.
+    topics: FxHashMap<TopicId, TopicRights>,
+}
+
+enum State {
+    /// Authentication is required and has not happened, or the credential (`was`) has since been revoked.
+    Unauthenticated {
+        since: MonoTime,
+        was: Option<Arc<Principal>>,
+    },
+    /// Authentication is not required yet, so everything is allowed.
+    Anonymous,
+    Known(Arc<Principal>),
+}
+
+impl Identity {
+    pub(crate) fn unauthenticated(since: MonoTime) -> Self {
+        Self { state: State::Unauthenticated { since, was: None }, certificate: None, topics: FxHashMap::default() }
+    }
+
+    pub(crate) fn anonymous() -> Self {
+        Self { state: State::Anonymous, certificate: None, topics: FxHashMap::default() }
+    }
+
+    pub(crate) fn known(principal: Arc<Principal>) -> Self {
+        Self { state: State::Known(principal), certificate: None, topics: FxHashMap::default() }
+    }
+
+    /// The identity of a connection whose client certificate has a rule.
+    pub(crate) fn of_certificate(access: &Access, names: &Arc<[String]>) -> Option<Self> {
+        Some(Self { certificate: Some(names.clone()), ..Self::known(access.certificate_principal(names)?.clone()) })
+    }
+
+    pub(crate) fn is_from_certificate(&self) -> bool {
+        self.certificate.is_some()
+    }
+
+    /// Since when authentication has been required and missing, if it is.
+    pub(crate) fn unauthenticated_since(&self) -> Option<MonoTime> {
+        match self.state {
+            State::Unauthenticated { since, .. } => Some(since),
+            State::Anonymous | State::Known(_) => None,
+        }
+    }
+
+    /// The error for a session whose credentials are missing or revoked.
+    pub(crate) fn authentication_error(&self) -> Error {
+        let message = match &self.state {
+            State::Unauthenticated { was: Some(principal), .. } => {
+                let happened = match principal.kind {
+                    _ if principal.token().is_some() => "has expired or was revoked",
+                    _ if self.certificate.is_some() => "was deleted or is no longer mapped to its certificate",
+                    PrincipalKind::User => "was deleted or had its password changed",
+                    PrincipalKind::ApiKey => "was deleted",
+                };
+                format!("this connection's principal, {principal}, {happened}; authenticate again")
+            }
+            _ => "this broker requires authentication: connect with an API key, or with a user and a password \
+                 (--api-key, or --user with --password-file); the initial key is in the file admin-key in its data \
+                 directory"
+                .into(),
+        };
+        Error::new(ErrorKind::Unauthenticated, message)
+    }
+
+    /// The user or API key that has authenticated.
+    pub(crate) fn principal(&self) -> Option<&Arc<Principal>> {
+        match &self.state {
+            State::Known(principal) => Some(principal),
+            State::Unauthenticated { .. } | State::Anonymous => None,
+        }
+    }
+
+    /// Applies changed access rules. Returns whether this session's permissions may have changed.
+    pub(crate) fn refresh(&mut self, access: &Access, is_needed: bool, Now { mono: now, wall }: Now) -> bool {
+        match &self.state {
+            State::Unauthenticated { .. } => return false,
+            State::Anonymous if !is_needed => return false,
+            State::Anonymous => self.state = State::Unauthenticated { since: now, was: None },
+            State::Known(held) => match self.successor(access, held, wall) {
+                Some(principal) if Arc::ptr_eq(held, &principal) => return false,
+                Some(principal) => self.state = State::Known(principal),
+                None => self.state = State::Unauthenticated { since: now, was: Some(held.clone()) },
+            },
+        }
+        self.topics.clear();
+        true
+    }
+
+    /// The principal under changed rules. A certificate that now maps to another one does not carry the session over.
+    fn successor(&self, access: &Access, held: &Arc<Principal>, now: WallMs) -> Option<Arc<Principal>> {
+        if let Some(claims) = held.token() {
+            let principal = access.token_principal(claims, now)?;
+            return Some(if principal == **held { held.clone() } else { Arc::new(principal) });
+        }
+        let is_mapped = |principal: &&Arc<Principal>| {
+            let mapped = |names: &Arc<[String]>| access.certificate_principal(names);
+            self.certificate
+                .as_ref()
+                .is_none_or(|names| mapped(names).is_some_and(|mapped| Arc::ptr_eq(mapped, principal)))
+        };
+        current(access, held).filter(is_mapped).cloned()
+    }
+
+    /// Looks up a topic and authorizes an action on it. A missing topic is revealed only to principals that may perform
+    /// the action on every topic.
+    pub(crate) fn topic<'a>(
+        &mut self,
+        view: &'a ClusterView,
+        id: u64,
+        action: Action,
+    ) -> Result<&'a Arc<TopicView>, Error> {
+        if self.rights(view, TopicId(id)).allow(action) {
+            return topic_by_id(view, id);
+        }
+        Err(self.forbidden(action, &format!("the topic with id {id}, if it exists")))
+    }
+
+    fn rights(&mut self, view: &ClusterView, id: TopicId) -> TopicRights {
+        let principal = match &self.state {
+            State::Known(principal) => principal,
+            State::Anonymous => return TopicRights::ALL,
+            State::Unauthenticated { .. } => return TopicRights::NONE,
+        };
+        if let Some(rights) = self.topics.get(&id) {
+            return *rights;
+        }
+        let Some(topic) = view.topic(id) else { return principal.topic_rights("*/*/*") };
+        let rights = principal.topic_rights(&topic.name);
+        if self.topics.len() >= TOPIC_RIGHTS_KEPT {
+            self.topics.clear();
+        }
+        self.topics.insert(id, rights);
+        rights
+    }
+
+    /// The permissions for a topic name, whether or not the topic exists.
+    pub(crate) fn rights_by_name(&self, full_name: &str) -> TopicRights {
+        match &self.state {
+            State::Known(principal) => principal.topic_rights(full_name),
+            State::Anonymous => TopicRights::ALL,
+            State::Unauthenticated { .. } => TopicRights::NONE,
+        }
+    }
+
+    /// Authorizes an action on a topic name.
+    pub(crate) fn check_name(&self, name: &TopicName, action: Action) -> Result<(), Error> {
+        if self.rights_by_name(name.as_str()).allow(action) {
+            return Ok(());
+        }
+        Err(self.forbidden(action, &format!("topic {name}")))
+    }
+
+    /// Checks that the action is allowed on at least one topic.
+    pub(crate) fn check_any_topic(&self, action: Action) -> Result<(), Error> {
+        let may = match &self.state {
+            State::Known(principal) => principal.may_on_some_topic(action),
+            State::Anonymous => true,
+            State::Unauthenticated { .. } => false,
+        };
+        if may { Ok(()) } else { Err(self.forbidden(action, "any topic")) }
+    }
+
+    /// Authorizes an action on the cluster.
+    pub(crate) fn check_cluster(&self, action: Action) -> Result<(), Error> {
+        let may = match &self.state {
+            State::Known(principal) => principal.may_on_cluster(action),
+            State::Anonymous => true,
+            State::Unauthenticated { .. } => false,
+        };
+        if may { Ok(()) } else { Err(self.forbidden(action, "the cluster")) }
+    }
+
+    /// Authorizes changing the principals and roles of a tenant, or with `None`, those of the cluster.
+    pub(crate) fn check_manager_of(&self, tenant: Option<&str>) -> Result<(), Error> {
+        match tenant {
+            Some(tenant) if self.principal().is_some_and(|principal| principal.manages_tenant(tenant)) => Ok(()),
+            Some(tenant) => self
+                .check_cluster(Action::Manage)
+                .map_err(|_| self.forbidden(Action::Manage, &format!("tenant {}", shown(tenant)))),
+            None => self.check_cluster(Action::Manage),
+        }
+    }
+
+    /// Whether it may see the principals and roles of a tenant, or with `None`, those of the cluster.
+    pub(crate) fn oversees(&self, tenant: Option<&str>) -> bool {
+        match &self.state {
+            State::Known(principal) => {
+                principal.may_on_cluster(Action::View) || tenant.is_some_and(|tenant| principal.manages_tenant(tenant))
+            }
+            State::Anonymous => true,
+            State::Unauthenticated { .. } => false,
+        }
+    }
+
+    /// Checks that it oversees the cluster or at least one tenant.
+    pub(crate) fn check_overseer(&self) -> Result<(), Error> {
+        let has_tenant =
+            |principal: &Arc<Principal>| principal.effective_grants().any(|grant| grant.managed_tenant().is_some());
+        if self.principal().is_some_and(has_tenant) { Ok(()) } else { self.check_cluster(Action::View) }
+    }
+
+    /// Authorizes draining, resuming or removing a node.
+    pub(crate) fn check_node(&self, node: NodeId) -> Result<(), Error> {
+        if self.principal().is_some_and(|principal| principal.manages_node(node)) {
+            Ok(())
+        } else {
+            self.check_cluster(Action::Manage)
+        }
+    }
+
+    /// Authorizes a password change, which is allowed for the user itself and for its managers. A certificate does not
+    /// count as the user: the password would outlast its rule.
+    pub(crate) fn check_password_of(&self, user: &str) -> Result<(), Error> {
+        let is_own = |principal: &Arc<Principal>| principal.kind == PrincipalKind::User && principal.name == user;
+        if !self.is_from_certificate() && self.principal().is_some_and(is_own) {
+            Ok(())
+        } else {
+            self.check_manager_of(tenant_of(user))
+        }
+    }
+
+    fn forbidden(&self, action: Action, what: &str) -> Error {
+        let who = match self.principal() {
+            Some(principal) => principal.to_string(),
+            None => "an unauthenticated client".into(),
+        };
+        let message = format!("{who} has no permission to {action} {what}");
+        Error::new(ErrorKind::Forbidden, message)
+    }
+}
+
+/// The principal's current state, unless it was deleted or its credential changed since it authenticated.
+pub(crate) fn current<'a>(access: &'a Access, held: &Principal) -> Option<&'a Arc<Principal>> {
+    let now = access.principal(held.kind, &held.name)?;
+    (now.credential_version == held.credential_version).then_some(now)
+}
+
+/// The topic with this id.
+fn topic_by_id(view: &ClusterView, id: u64) -> Result<&Arc<TopicView>, Error> {
+    match view.topic(TopicId(id)) {
+        Some(topic) if topic.is_system() => Err(Error::new(
+            ErrorKind::InvalidRequest,
+            format!("topic {} belongs to the system, and has no records", topic.name),
+        )),
+        Some(topic) => Ok(topic),
+        None => {
+            let message = format!("no topic has id {id}; it was deleted, or the id belongs to another cluster");
+            Err(Error::new(ErrorKind::TopicNotFound, message))
+        }
+    }
+}
+
+/// A partition of a topic.
+pub(crate) fn find_partition(topic: &TopicView, partition: u32) -> Result<PartitionId, Error> {
+    if (partition as usize) < topic.partitions.len() {
+        return Ok(PartitionId { topic: topic.id, partition });
+    }
+    let message =
+        format!("topic {} has {} partitions; partition {partition} does not exist", topic.name, topic.partitions.len());
+    Err(Error::new(ErrorKind::PartitionNotFound, message).with_limit(topic.partitions.len() as u64))
+}

@@ -1,0 +1,213 @@
+//! The checks that requests are admitted with: identity, permissions, topic lookup and limits.
+//!
+//! Each service validates its own requests with them, and `session::admit` dispatches. Authorization comes before
+//! existence, so a principal learns nothing about topics that it may not use.
+
+mod identity;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::access::tenant::Tenant;
+use lockgate_catalog::access::{Action, PrincipalKind};
+use lockgate_catalog::features::{self, GROUPS};
+use lockgate_catalog::view::{ClusterView, TopicView};
+use lockgate_wire::batch::MAX_DECOMPRESSED_BYTES;
+use lockgate_wire::name::TopicName;
+use lockgate_wire::{Error, ErrorKind, NodeId, PartitionId, SubscriptionId, WallMs, proto};
+
+pub(crate) use self::identity::{Identity, current, find_partition};
+use crate::api::{ControllerRequest, PartitionRequest, SecretRequest, not_enabled};
+use crate::config::NodeConfig;
+use crate::config::limits::{
+    CHECKED_COMPRESSION_RATIO, CHECKED_DECOMPRESSED_BYTES_MIN, FIRST_FORWARDED_SUBSCRIPTION, PAGE,
+};
+
+/// The topic with this name, in its short or full form.
+pub(crate) fn find_topic<'a>(view: &'a ClusterView, name: &str) -> Result<&'a Arc<TopicView>, Error> {
+    let name = TopicName::parse(name)?.to_string();
+    view.topic_by_name(&name).ok_or_else(|| {
+        let message = format!("topic {name} does not exist; create it with: lockgate topic create {name}");
+        Error::new(ErrorKind::TopicNotFound, message)
+    })
+}
+
+/// The payload of a fetch that names no limit.
+const DEFAULT_FETCH_BYTES: u32 = 1 << 20;
+
+/// An admitted request, by the component that handles it.
+pub(crate) enum Admitted<'a> {
+    Hello(&'a proto::Hello),
+    Reconcile(&'a proto::Reconcile),
+    Ping,
+    Close,
+    Topology(&'a [String]),
+    Describe {
+        name: String,
+    },
+    Query(Query<'a>),
+    Inspect(proto::InspectNode),
+    Controller(ControllerRequest),
+    Secret(SecretRequest),
+    Partition(PartitionId, PartitionRequest),
+    /// The session knows the subscription's partition.
+    Credit {
+        subscription: SubscriptionId,
+        bytes: u64,
+    },
+    Unsubscribe {
+        subscription: SubscriptionId,
+    },
+}
+
+/// A listing that is answered from the view.
+pub(crate) enum Query<'a> {
+    Topics { after: &'a str, limit: usize },
+    Principals { kind: PrincipalKind, after: &'a str, limit: usize },
+    Tenants { after: &'a str, limit: usize },
+    Roles { after: &'a str, limit: usize },
+    CertificateRules { after: &'a str, limit: usize },
+    OwnIdentity,
+    Providers(Arc<Tenant>),
+    WorkGroups(Arc<TopicView>),
+    Settings,
+    Nodes,
+    Replicas { node: NodeId, after: PartitionId, limit: usize },
+}
+
+impl Admitted<'_> {
+    /// Whether a draining broker rejects it.
+    pub(crate) fn is_new_work(&self) -> bool {
+        match self {
+            Self::Hello(_) | Self::Reconcile(_) | Self::Controller(_) | Self::Secret(_) => true,
+            Self::Partition(_, request) => request.needs().is_new_work,
+            Self::Ping
+            | Self::Close
+            | Self::Topology(_)
+            | Self::Describe { .. }
+            | Self::Query(_)
+            | Self::Inspect(_)
+            | Self::Credit { .. }
+            | Self::Unsubscribe { .. } => false,
+        }
+    }
+
+    /// The memory to reserve for its response.
+    pub(crate) fn response_bytes(&self) -> u32 {
+        if let Self::Partition(_, request) = self { request.needs().response_bytes as u32 } else { 0 }
+    }
+}
+
+/// Where a request comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Client,
+    /// A client, through a gateway that has admitted the request too.
+    Gateway,
+    /// A broker's own request.
+    Broker,
+}
+
+/// What a request is checked against.
+pub(crate) struct Admission<'a> {
+    pub(crate) view: &'a ClusterView,
+    pub(crate) node: &'a NodeConfig,
+    pub(crate) identity: &'a mut Identity,
+    pub(crate) source: Source,
+    /// The timestamp for catalog changes.
+    pub(crate) time: WallMs,
+}
+
+impl Admission<'_> {
+    /// The full name of a topic on which the action is permitted.
+    pub(crate) fn named(&self, name: &str, action: Action) -> Result<String, Error> {
+        let name = TopicName::parse(name)?;
+        self.identity.check_name(&name, action)?;
+        Ok(name.to_string())
+    }
+
+    pub(crate) fn check_groups_feature(&self) -> Result<(), Error> {
+        let is_enabled = self.node.uses_all_features() || self.view.has_features(GROUPS);
+        if is_enabled { Ok(()) } else { Err(not_enabled(GROUPS, ErrorKind::NotSupported)) }
+    }
+
+    pub(crate) fn manage_topic(&self, name: &str, request: ControllerRequest) -> Result<Admitted<'static>, Error> {
+        self.named(name, Action::Manage).map(|_| Admitted::Controller(request))
+    }
+
+    pub(crate) fn view_cluster<'r>(&self, query: Query<'r>) -> Result<Admitted<'r>, Error> {
+        self.identity.check_cluster(Action::View).map(|()| Admitted::Query(query))
+    }
+
+    pub(crate) fn manage_cluster(&self, request: ControllerRequest) -> Result<Admitted<'static>, Error> {
+        self.identity.check_cluster(Action::Manage).map(|()| Admitted::Controller(request))
+    }
+
+    /// The partition that a request names, if the action is permitted on it.
+    pub(crate) fn locate(&mut self, topic_id: u64, partition: u32, action: Action) -> Result<PartitionId, Error> {
+        find_partition(with_records(self.identity.topic(self.view, topic_id, action)?)?, partition)
+    }
+
+    /// Clients choose ids below 2^48, and gateways the ones above.
+    pub(crate) fn subscription_id(&self, id: u64) -> Result<SubscriptionId, Error> {
+        if id != 0 && (id >= FIRST_FORWARDED_SUBSCRIPTION) == (self.source == Source::Gateway) {
+            return Ok(SubscriptionId(id));
+        }
+        let error = invalid(format!("subscription id {id} is not between 1 and 2^48 - 1"));
+        Err(error.with_limit(FIRST_FORWARDED_SUBSCRIPTION - 1))
+    }
+
+    /// Checks how long a request wants to wait, and returns the size of its payload.
+    pub(crate) fn long_poll(&self, max_bytes: u32, max_wait_ms: u32) -> Result<usize, Error> {
+        let limits = &self.node.limits;
+        if max_wait_ms > limits.fetch_wait_ms {
+            let message = format!("max_wait_ms {max_wait_ms} exceeds the limit of {}", limits.fetch_wait_ms);
+            return Err(invalid(message).with_limit(limits.fetch_wait_ms.into()));
+        }
+        let requested = if max_bytes == 0 { DEFAULT_FETCH_BYTES } else { max_bytes };
+        // Half a frame leaves space for the body.
+        Ok(requested.min(limits.max_frame_bytes / 2) as usize)
+    }
+}
+
+/// Rejects a cache where a request needs records.
+pub(crate) fn with_records(topic: &TopicView) -> Result<&TopicView, Error> {
+    if topic.kind == TopicKind::Cache {
+        return Err(invalid(format!("{} is a cache and has no records; use `lockgate cache`", topic.name)));
+    }
+    Ok(topic)
+}
+
+/// An older build could not decode the command.
+pub(crate) fn check_feature(admission: &Admission<'_>, feature: u64) -> Result<(), Error> {
+    if admission.node.uses_all_features() || admission.view.has_features(feature) {
+        return Ok(());
+    }
+    let message = format!(
+        "this needs the cluster feature \"{}\"; upgrade every node, and leave cluster.finalize_features set to auto",
+        features::names(feature)
+    );
+    Err(Error::new(ErrorKind::NotSupported, message))
+}
+
+pub(crate) fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidRequest, message)
+}
+
+pub(crate) fn at_most(what: &str, value: u64, max: u64) -> Result<(), Error> {
+    if value <= max {
+        Ok(())
+    } else {
+        Err(invalid(format!("{value} {what}; at most {max} are allowed")).with_limit(max))
+    }
+}
+
+/// How much of a compressed batch is checked.
+pub(crate) fn decompression_budget(batch: &Bytes) -> usize {
+    (batch.len() * CHECKED_COMPRESSION_RATIO).clamp(CHECKED_DECOMPRESSED_BYTES_MIN, MAX_DECOMPRESSED_BYTES)
+}
+
+pub(crate) fn page(limit: u32) -> usize {
+    if limit == 0 { PAGE } else { PAGE.min(limit as usize) }
+}

@@ -1,0 +1,164 @@
+//! What a shard is told. Every fact from the world enters here, with the time at which it was taken.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_catalog::access::Principal;
+use lockgate_catalog::view::ClusterView;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::journal::JournalKind;
+use lockgate_wire::frame::FrameError;
+use lockgate_wire::{ConnectionId, Frame, ShardId};
+
+use super::database;
+use super::mesh::MeshFrame;
+use super::output::{FileToken, PeerLink};
+use super::secrets::{SecretResult, SecretToken};
+
+/// One fact from the world.
+#[derive(Debug)]
+pub enum Input {
+    /// The server could not accept a client's connection, or closed it at once. Not reported for every one.
+    ConnectionRejected {
+        /// The limit that was reached.
+        why: String,
+    },
+    /// A connection was given to this shard; no byte of it has been read. `peer` is its address, for logs.
+    ConnectionOpened {
+        /// Chosen by the server, never reused.
+        connection: ConnectionId,
+        /// `host:port` of the other side.
+        peer: Arc<str>,
+        /// Where the clients of its listener reach this node, for Topology; empty: they stay where they are.
+        endpoints: Arc<[String]>,
+        /// The listener's name: other nodes have an address for its clients under the same one.
+        listener: Arc<str>,
+    },
+    /// The TLS handshake has verified the client's certificate. Comes before the connection's first frame.
+    ClientCertificate {
+        /// The connection.
+        connection: ConnectionId,
+        /// Its subject alternative names and then its common name, as `dns:`, `uri:`, `email:` or `cn:` and the value.
+        names: Arc<[String]>,
+    },
+    /// The client has proved with SCRAM that it knows a user's password.
+    PasswordProved {
+        /// The connection.
+        connection: ConnectionId,
+        /// The user whose verifier was used.
+        user: Arc<Principal>,
+    },
+    /// A connection between this node and another one was given to this shard; nothing but its preamble was read or sent. What
+    /// is said on it comes and goes as with clients.
+    PeerOpened {
+        /// Chosen by the server, never reused, also not among clients' connections.
+        connection: ConnectionId,
+        /// `host:port` of the other side.
+        peer: Arc<str>,
+        /// The link for which this shard [asked](crate::Output::Dial); `None`: the other side opened it.
+        dialled: Option<PeerLink>,
+    },
+    /// A connection that this shard asked for did not come about.
+    DialFailed {
+        /// The link.
+        link: PeerLink,
+        /// What happened, in words.
+        why: String,
+    },
+    /// A whole frame of a connection that [`may_read`](crate::Shard::may_read).
+    FrameReceived {
+        /// The connection.
+        connection: ConnectionId,
+        /// The frame.
+        frame: Frame,
+    },
+    /// Bytes of a frame that is not whole yet came in: a sign of life.
+    BytesReceived {
+        /// The connection.
+        connection: ConnectionId,
+    },
+    /// A frame has begun and got no further for [`FRAME_STALL_MS`](crate::limits::FRAME_STALL_MS), in which it was read.
+    FrameStalled {
+        /// The connection.
+        connection: ConnectionId,
+    },
+    /// The other side sends no more and may still listen: what it asked for before is answered, then the connection ends.
+    PeerEnded {
+        /// The connection.
+        connection: ConnectionId,
+    },
+    /// What a connection sent is no frame; the server reads it no further.
+    BadBytes {
+        /// The connection.
+        connection: ConnectionId,
+        /// What was wrong.
+        error: FrameError,
+    },
+    /// Bytes of earlier [`Send`](crate::Output::Send)s were handed to the kernel.
+    Written {
+        /// The connection.
+        connection: ConnectionId,
+        /// How many bytes, since the last such input.
+        bytes: usize,
+    },
+    /// The connection is gone, by the peer, the network or a [`Close`](crate::Output::Close).
+    ConnectionClosed {
+        /// The connection.
+        connection: ConnectionId,
+    },
+    /// A frame of another shard of this node. In order per sending shard, never lost.
+    Mesh {
+        /// The sending shard.
+        from: ShardId,
+        /// The frame.
+        frame: MeshFrame,
+    },
+    /// The journal write in flight ended: durable (synced journal) or with the operating system (buffered journal).
+    JournalWritten {
+        /// Which journal.
+        journal: JournalKind,
+        /// An error poisons the journal for good.
+        result: DiskResult<()>,
+    },
+    /// A file operation ended.
+    FileDone {
+        /// The token of its output.
+        token: FileToken,
+        /// A read's bytes, nothing for everything else.
+        result: DiskResult<Bytes>,
+    },
+    /// A job on a secret ended.
+    SecretDone {
+        /// The token of its output.
+        token: SecretToken,
+        /// What came of it.
+        result: SecretResult,
+    },
+    /// The result of the [request](crate::Output::Database) in flight.
+    DatabaseDone(Result<database::Response, database::Failure>),
+    /// A newer view of the cluster, from the shard that follows the metadata.
+    View(Arc<ClusterView>),
+    /// Time passed: [`next_deadline`](crate::Shard::next_deadline) was reached.
+    Tick,
+    /// Stop in order: refuse what is new, finish what was taken, write down what makes the next start short, then say
+    /// [`Stopped`](crate::Output::Stopped).
+    Stop,
+}
+
+impl Input {
+    /// The open connection that it is about, if any.
+    pub(crate) fn connection(&self) -> Option<ConnectionId> {
+        match self {
+            Self::FrameReceived { connection, .. }
+            | Self::ClientCertificate { connection, .. }
+            | Self::PasswordProved { connection, .. }
+            | Self::BytesReceived { connection }
+            | Self::FrameStalled { connection }
+            | Self::PeerEnded { connection }
+            | Self::BadBytes { connection, .. }
+            | Self::Written { connection, .. }
+            | Self::ConnectionClosed { connection } => Some(*connection),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! What a shard is told once, when it starts.
+
+pub(crate) mod credential;
+pub mod limits;
+pub(crate) mod placement;
+pub(crate) mod resume_key;
+pub mod settings;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use hmac::{Hmac, KeyInit, Mac};
+use lockgate_catalog::access::ApiKey;
+use lockgate_catalog::node::NodeProfile;
+use lockgate_catalog::settings::TopicLimits;
+use lockgate_storage::disk::Path;
+use lockgate_storage::journal::{JournalConfig, JournalIdentity, JournalKind};
+use lockgate_wire::{HostPort, NodeId, PartitionId, ShardId, Uid};
+use sha2::Sha256;
+
+use self::credential::PeerSecret;
+use self::limits::Limits;
+use self::resume_key::ResumeKey;
+
+/// What all shards of a node share.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NodeConfig {
+    /// This node.
+    pub node: NodeId,
+    /// The cluster it belongs to.
+    pub cluster: Uid,
+    /// How many shards the node has, 1 or more.
+    pub shards: u16,
+    /// Which of the sets of journals that the node has had is its own: grows with every change of the shard count.
+    pub journals: u32,
+    /// Grows at every start.
+    pub incarnation: u64,
+    /// A number that the machine has until it is started again; 0: it is not known.
+    pub boot: u64,
+    /// Journal sizes.
+    pub journal: JournalSettings,
+    /// How segments are read again.
+    pub scrub: ScrubSettings,
+    /// The bounds.
+    pub limits: Limits,
+    /// What signs the tokens with which clients go on with their sessions.
+    pub resume_key: ResumeKey,
+    /// Who has to authenticate.
+    pub access: AccessSettings,
+    /// The cluster that it is part of; `None`: it stands alone.
+    pub peers: Option<PeerSettings>,
+    /// The build's version, for Hello.
+    pub version: String,
+    /// The least important lines that are logged, for the server.
+    pub log_level: &'static str,
+    /// How long the node serves on after SIGTERM, for the server.
+    pub pre_drain_ms: u64,
+    /// Where values of settings that may change at run time come from, if not from the defaults.
+    pub origins: BTreeMap<&'static str, String>,
+}
+
+/// What a node of a cluster knows of the others before it has heard of them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PeerSettings {
+    /// The founders and their peer addresses, the same on each of them. Empty on a node that joined later.
+    pub nodes: BTreeMap<NodeId, HostPort>,
+    /// What proves that a node belongs to the cluster.
+    pub secret: PeerSecret,
+    /// This node's disk: a wiped node is another one under the same number.
+    pub disk: Uid,
+    /// A random number for each of the last starts on this disk, this one first: a copy of it has others.
+    pub starts: Vec<u64>,
+    /// Where the clients of each of this node's listeners reach it, by the listener's name.
+    pub listeners: BTreeMap<String, Vec<String>>,
+    /// What fails with this node; empty: nothing.
+    pub zone: String,
+    /// How its build goes with others.
+    pub features: Features,
+    /// Which clients may learn its addresses.
+    pub exposure: Exposure,
+    /// How it joins, and what it offers.
+    pub member: MemberSettings,
+}
+
+impl PeerSettings {
+    /// Where other nodes connect to this one.
+    pub(crate) fn own_address(&self, own: NodeId) -> String {
+        match self.nodes.get(&own) {
+            Some(listed) if self.member.profile.peer_address.is_empty() => listed.to_string(),
+            _ => self.member.profile.peer_address.clone(),
+        }
+    }
+
+    /// Whether this node may create the catalog.
+    pub(crate) fn may_bootstrap(&self) -> bool {
+        !self.nodes.is_empty() && self.member.seeds.is_empty()
+    }
+}
+
+/// A node's settings for membership and placement.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct MemberSettings {
+    /// Peer addresses of members of a running cluster. A node that has any never creates a catalog.
+    pub seeds: Vec<HostPort>,
+    /// What it registers. An empty peer address stands for its entry in [`PeerSettings::nodes`].
+    pub profile: NodeProfile,
+    /// The regions, besides its own, to which it forwards and redirects clients; empty: all.
+    pub allowed_regions: BTreeSet<String>,
+    /// The cluster id in its journals, if it had another one as a standalone node or before it was cloned.
+    pub journal_cluster: Option<Uid>,
+    /// Its data directory was copied from another cluster.
+    pub is_clone: bool,
+    /// Whether `metadata.backend` is a database. Such a node never leads the catalog through Raft.
+    pub uses_database: bool,
+}
+
+/// A node's visibility, and the scopes of its listeners.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Exposure {
+    /// Only clients of internal listeners are given its addresses, and it never forwards.
+    pub is_private: bool,
+    /// The names of the listeners with `scope = internal`.
+    pub internal_listeners: BTreeSet<String>,
+}
+
+/// The [feature](lockgate_catalog::features) bits of a build.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Features {
+    /// What it supports.
+    pub known: u64,
+    /// What it uses whether or not the catalog has finalized it. It connects only to nodes that support these and the
+    /// finalized ones.
+    pub used: u64,
+}
+
+impl Features {
+    /// This build's.
+    pub const OWN: Self = Self { known: lockgate_catalog::features::SUPPORTED, used: 0 };
+}
+
+/// What all nodes of a cluster know and nobody else.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ClusterSecret(pub [u8; 32]);
+
+impl ClusterSecret {
+    /// What all nodes of the cluster make of it for one purpose, and nobody else can.
+    pub fn derive(&self, purpose: &str) -> [u8; 32] {
+        let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("keys of any length are taken");
+        mac.update(purpose.as_bytes());
+        mac.finalize().into_bytes().into()
+    }
+}
+
+impl fmt::Debug for ClusterSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ClusterSecret")
+    }
+}
+
+/// What the node knows of access that is not in the catalog.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct AccessSettings {
+    /// Whether other machines reach the node: then everybody has to authenticate, whatever the catalog says.
+    pub is_exposed: bool,
+    /// The key that was made with the data directory. The catalog takes it when it has no other yet.
+    pub admin_key: Option<ApiKey>,
+}
+
+/// Sizes of a shard's two journals.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct JournalSettings {
+    /// Size of a journal file.
+    pub file_bytes: u64,
+    /// Largest single write.
+    pub max_write_bytes: u32,
+    /// Most bytes of each journal. At the bound publishes are refused until older files can go.
+    pub max_bytes: u64,
+    /// From so many bytes on, what a write brings for one partition goes straight into its segments: with
+    /// `fsync = always`, or while most of its batches are so large.
+    pub external_min_bytes: u64,
+    /// See [`JournalConfig::allocates_on_demand`].
+    pub allocates_on_demand: bool,
+}
+
+impl Default for JournalSettings {
+    fn default() -> Self {
+        Self {
+            file_bytes: 64 << 20,
+            max_write_bytes: 4 << 20,
+            max_bytes: 1 << 30,
+            external_min_bytes: 64 << 10,
+            allocates_on_demand: false,
+        }
+    }
+}
+
+/// How sealed segments are read again in the background, so that damage is found before a reader comes to it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ScrubSettings {
+    /// Most bytes of a shard that are read in a second; 0: nothing is.
+    pub bytes_per_second: u64,
+    /// How long it rests between the end of a pass and the beginning of the next. The first begins with the start.
+    pub every_ms: u64,
+}
+
+impl Default for ScrubSettings {
+    fn default() -> Self {
+        Self { bytes_per_second: 4 << 20, every_ms: 7 * 24 * 3_600_000 }
+    }
+}
+
+/// The name of the listener that the settings `listen` and `broker.advertise` describe.
+pub const DEFAULT_LISTENER: &str = "default";
+/// The listener name of the HTTP API's in-process connections. No configured listener can have it, so no broker has an
+/// address for them: every node, even a private one, forwards their requests.
+pub const HTTP_LISTENER: &str = "(http)";
+/// The directory of the catalog's checkpoints.
+pub const METADATA_DIRECTORY: &str = "metadata";
+/// The directory of the catalog's copy on a node that follows it without voting.
+pub const FOLLOWER_DIRECTORY: &str = "view";
+/// The directory of the shards' journals; those of later sets have a number behind it.
+const SHARDS_DIRECTORY: &str = "shards";
+/// The directory that holds a directory for each partition.
+pub(crate) const PARTITIONS_DIRECTORY: &str = "partitions";
+
+impl NodeConfig {
+    pub(crate) fn is_private(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.exposure.is_private)
+    }
+
+    /// Whether this node is a clone, and the view still describes the cluster that it was copied from.
+    pub(crate) fn is_source_view(&self, view: &crate::ClusterView) -> bool {
+        let is_clone = self.peers.as_ref().is_some_and(|peers| peers.member.is_clone);
+        is_clone && view.is_initialised() && view.cluster_id != self.cluster
+    }
+
+    pub(crate) fn uses_database(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.member.uses_database)
+    }
+
+    pub(crate) fn has_broker_role(&self) -> bool {
+        self.peers.as_ref().is_none_or(|peers| !peers.member.profile.lacks_broker_role)
+    }
+
+    pub(crate) fn has_controller_role(&self) -> bool {
+        self.peers.as_ref().is_none_or(|peers| !peers.member.profile.lacks_controller_role)
+    }
+
+    pub(crate) fn is_internal(&self, listener: &str) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.exposure.internal_listeners.contains(listener))
+    }
+
+    /// Whether this node's addresses are withheld from the listener's clients.
+    pub(crate) fn hides(&self, listener: &str) -> bool {
+        self.is_private() && !self.is_internal(listener)
+    }
+
+    /// The addresses of this node that other nodes may give to the listener's clients.
+    pub(crate) fn advertised(&self, listener: &str) -> &[String] {
+        let addresses = self.peers.as_ref().and_then(|peers| peers.listeners.get(listener));
+        addresses.filter(|_| !self.hides(listener)).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn finalizes_features(&self) -> bool {
+        !self.limits.hold_features
+    }
+
+    /// Whether other nodes may have the catalog too.
+    pub(crate) fn shares_catalog(&self) -> bool {
+        self.peers.is_some()
+    }
+
+    /// Whether the others are a majority: what this node loses of the catalog comes anew from them.
+    pub(crate) fn can_be_replaced(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.nodes.len() > 2 || !peers.member.seeds.is_empty())
+    }
+
+    /// The largest batch that this node's frames and journal can carry, whatever a topic allows.
+    pub(crate) fn topic_limits(&self) -> TopicLimits {
+        TopicLimits {
+            max_frame_bytes: self.limits.max_frame_bytes.into(),
+            journal_max_write_bytes: self.journal.max_write_bytes.into(),
+        }
+    }
+
+    /// A standalone node uses every feature without finalizing it, unless the operator postpones that. So does a sole
+    /// founder, which may have been one.
+    pub(crate) fn uses_all_features(&self) -> bool {
+        self.peers.as_ref().is_none_or(|peers| peers.nodes.len() == 1) && !self.limits.hold_features
+    }
+
+    /// The directory of all shards' journals.
+    pub(crate) fn journals_directory(&self) -> Path {
+        match self.journals {
+            0 => SHARDS_DIRECTORY.into(),
+            later => format!("{SHARDS_DIRECTORY}-{later}").into(),
+        }
+    }
+
+    /// The configuration of one journal of a shard.
+    pub fn journal(&self, shard: ShardId, kind: JournalKind) -> JournalConfig {
+        let name = match kind {
+            JournalKind::Synced => "journal",
+            JournalKind::Buffered => "buffered",
+        };
+        let cluster = self.peers.as_ref().and_then(|peers| peers.member.journal_cluster).unwrap_or(self.cluster);
+        let identity = JournalIdentity { cluster, node: self.node, shard };
+        let directory = format!("{}/{shard}/{name}", self.journals_directory());
+        let mut config = JournalConfig::new(kind, directory, identity);
+        config.file_bytes = self.journal.file_bytes;
+        config.max_write_bytes = self.journal.max_write_bytes;
+        config.max_bytes = self.journal.max_bytes;
+        config.allocates_on_demand = self.journal.allocates_on_demand;
+        if kind == JournalKind::Synced {
+            config.external_min_bytes = self.journal.external_min_bytes;
+        }
+        config
+    }
+}
+
+/// Whether a name in the data directory is that of a set of journals.
+pub fn is_journals_directory(name: &str) -> bool {
+    match name.strip_prefix(SHARDS_DIRECTORY) {
+        Some("") => true,
+        Some(rest) => rest.strip_prefix('-').is_some_and(|number| number.parse::<u32>().is_ok()),
+        None => false,
+    }
+}
+
+/// The directory of a partition's segments and checkpoints.
+pub(crate) fn partition_directory(partition: PartitionId) -> Path {
+    format!("{PARTITIONS_DIRECTORY}/{partition}").into()
+}
+
+/// The file that says that what is in a directory is being copied from another node, and may be ahead of the journal.
+pub(crate) fn copying_file(directory: &str) -> Path {
+    format!("{directory}/copying").into()
+}
+
+/// The partition whose directory has this name, if it is one.
+pub(crate) fn partition_of_directory(name: &str) -> Option<PartitionId> {
+    let (topic, partition) = name.split_once('-')?;
+    Some(PartitionId { topic: topic.parse::<u64>().ok()?.into(), partition: partition.parse().ok()? })
+}

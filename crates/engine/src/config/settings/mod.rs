@@ -1,0 +1,359 @@
+//! The settings that may change while a node runs. The catalog has their values, the same for every node, and they go before
+//! what a node's own configuration says.
+//!
+//! The table is the source of these settings; the server's table of all settings takes them from here. What a change means is
+//! checked before it goes into the log. A value that this build does not know or allow was set by another one: a node leaves
+//! it out and keeps its own.
+
+mod value;
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::limits::MAX_SETTINGS_PER_REQUEST;
+use lockgate_catalog::view::ClusterSettings;
+use lockgate_wire::name::shown;
+use lockgate_wire::{Error, ErrorKind, proto};
+
+use super::NodeConfig;
+
+pub use self::value::{Plain, PlainValue, size};
+
+/// A setting that may change while the node runs.
+#[derive(Clone, Copy, Debug)]
+pub struct RuntimeSetting {
+    /// `section.key`.
+    pub name: &'static str,
+    /// Type and bounds.
+    pub kind: Plain,
+    /// The default, as a user would write it.
+    pub default: &'static str,
+    /// One sentence.
+    pub help: &'static str,
+    get: fn(&NodeConfig) -> PlainValue,
+    set: fn(&mut NodeConfig, PlainValue),
+}
+
+macro_rules! number {
+    ($name:literal, $kind:expr, $default:literal, $($field:ident).+: $type:ty, $help:literal) => {
+        RuntimeSetting {
+            name: $name,
+            kind: $kind,
+            default: $default,
+            help: $help,
+            get: |node| PlainValue::Number(u64::from(node.$($field).+)),
+            set: |node, value| {
+                if let PlainValue::Number(number) = value {
+                    node.$($field).+ = <$type>::try_from(number).unwrap_or(<$type>::MAX);
+                }
+            },
+        }
+    };
+}
+
+const fn count(max: u64) -> Plain {
+    Plain::Count { min: 1, max }
+}
+
+const fn duration(min_ms: u64, max_ms: u64) -> Plain {
+    Plain::Duration { min_ms, max_ms }
+}
+
+/// All of them, in the order of their names.
+pub const SETTINGS: &[RuntimeSetting] = &[
+    RuntimeSetting {
+        name: "broker.force_gateway",
+        kind: Plain::Choice(&["off", "on"]),
+        default: "off",
+        help: "Gives clients a gateway for every partition, and makes public brokers forward instead of redirecting.",
+        get: |node| PlainValue::Word(if node.limits.routing.force_gateway { "on" } else { "off" }),
+        set: |node, value| node.limits.routing.force_gateway = value == PlainValue::Word("on"),
+    },
+    number!(
+        "cluster.controllers",
+        count(7),
+        "5",
+        limits.cluster.controllers: u32,
+        "Maximum voters in the catalog's Raft group; nodes with the controller role are promoted up to an odd number."
+    ),
+    RuntimeSetting {
+        name: "cluster.finalize_features",
+        kind: Plain::Choice(&["auto", "manual"]),
+        default: "auto",
+        help: "auto enables new cluster features, permanently, once every node supports them; manual postpones that, so an upgrade can be rolled back.",
+        get: |node| PlainValue::Word(if node.limits.hold_features { "manual" } else { "auto" }),
+        set: |node, value| node.limits.hold_features = value == PlainValue::Word("manual"),
+    },
+    number!(
+        "cluster.node_timeout",
+        duration(1_000, 600_000),
+        "3s",
+        limits.cluster.node_timeout_ms: u64,
+        "A node that sends no heartbeat for this long is dead; nodes send six heartbeats in this time."
+    ),
+    number!(
+        "limits.cursors_per_partition",
+        // A replica that lags is given all cursors and producers of a partition in one frame.
+        count(100_000),
+        "10000",
+        limits.cursors_per_partition: u32,
+        "Maximum cursors per partition; at the limit, commits under a new name are rejected."
+    ),
+    number!(
+        "limits.producers_per_partition",
+        count(100_000),
+        "10000",
+        limits.producers_per_partition: u32,
+        "Maximum idempotent producers tracked per partition; near the limit, the longest idle ones are evicted."
+    ),
+    number!(
+        "limits.subscriptions_per_session",
+        // The answer to a list of all of them fits a frame.
+        count(10_000),
+        "4096",
+        limits.subscriptions_per_session: u32,
+        "Maximum subscriptions per session; a reader or worker has one for each partition. Further subscriptions are \
+         rejected."
+    ),
+    number!(
+        "limits.topics_per_request",
+        count(100_000),
+        "1000",
+        limits.topics_per_request: u32,
+        "Maximum topics in one request; larger requests are rejected."
+    ),
+    RuntimeSetting {
+        name: "log.level",
+        kind: Plain::Choice(&["error", "warn", "info", "debug"]),
+        default: "info",
+        help: "Minimum severity of log lines.",
+        get: |node| PlainValue::Word(node.log_level),
+        set: |node, value| {
+            if let PlainValue::Word(word) = value {
+                node.log_level = word;
+            }
+        },
+    },
+    RuntimeSetting {
+        name: "metrics.per_topic",
+        kind: Plain::Choice(&["off", "on"]),
+        default: "off",
+        help: "Exports the metrics with a topic label, which have one series per topic and broker.",
+        get: |node| PlainValue::Word(if node.limits.per_topic_metrics { "on" } else { "off" }),
+        set: |node, value| node.limits.per_topic_metrics = value == PlainValue::Word("on"),
+    },
+    RuntimeSetting {
+        name: "placement.balance",
+        kind: Plain::Choice(&["auto", "off"]),
+        default: "auto",
+        help: "auto moves replicas and preferred leaders to even out the brokers; off makes only the moves that are required.",
+        get: |node| PlainValue::Word(if node.limits.cluster.balances { "auto" } else { "off" }),
+        set: |node, value| node.limits.cluster.balances = value == PlainValue::Word("auto"),
+    },
+    number!(
+        "placement.max_moves_per_node",
+        count(256),
+        "8",
+        limits.cluster.max_moves_per_node: u32,
+        "Maximum replica moves in flight to or from one node."
+    ),
+    number!(
+        "placement.move_bytes_per_second",
+        Plain::Bytes { min: 64 << 10, max: 64 << 30, multiple_of: 1 },
+        "64MiB",
+        limits.cluster.move_bytes_per_second: u64,
+        "Maximum rate at which a node copies replicas that move to it; it must exceed their publish rate."
+    ),
+    RuntimeSetting {
+        name: "placement.moves",
+        kind: Plain::Choice(&["running", "paused"]),
+        default: "running",
+        help: "paused starts no replica moves and suspends the copying of those in flight.",
+        get: |node| PlainValue::Word(if node.limits.cluster.moves_paused { "paused" } else { "running" }),
+        set: |node, value| node.limits.cluster.moves_paused = value == PlainValue::Word("paused"),
+    },
+    number!(
+        "placement.replace_after",
+        duration(1_000, 365 * 24 * 3_600_000),
+        "600s",
+        limits.cluster.replace_after_ms: u64,
+        "The replicas of a node that has been down for this long are rebuilt on other nodes."
+    ),
+    number!(
+        "routing.forward_timeout_ms",
+        Plain::Millis { min: 100, max: 600_000 },
+        "30000",
+        limits.routing.forward_timeout_ms: u64,
+        "How long an owner may take to respond to a forwarded request; then the client gets 504 and the upstream session is closed."
+    ),
+    number!(
+        "routing.max_inflight_forward_bytes",
+        Plain::Bytes { min: 64 << 10, max: 64 << 30, multiple_of: 1 },
+        "256MiB",
+        limits.routing.max_inflight_forward_bytes: u64,
+        "Maximum bytes of in-flight forwarded requests; at the limit, a publish waits for one heartbeat interval, \
+         then gets 503."
+    ),
+    number!(
+        "routing.max_upstream_sessions",
+        count(1 << 20),
+        "16384",
+        limits.routing.max_upstream_sessions: u32,
+        "Maximum upstream sessions per broker, one per client and owner; a request that needs another gets 503."
+    ),
+    number!(
+        "routing.max_upstream_sessions_per_owner",
+        count(1 << 20),
+        "8192",
+        limits.routing.max_upstream_sessions_per_owner: u32,
+        "Maximum upstream sessions from a broker to one owner; a request that needs another gets 503."
+    ),
+    number!(
+        "routing.upstream_connect_timeout_ms",
+        Plain::Millis { min: 100, max: 600_000 },
+        "5000",
+        limits.routing.upstream_connect_timeout_ms: u64,
+        "How long a request waits for its upstream session; then it gets 503, and requests for that owner fail at once for a second."
+    ),
+    number!(
+        "routing.upstream_idle_close_ms",
+        Plain::Millis { min: 100, max: 86_400_000 },
+        "30000",
+        limits.routing.upstream_idle_close_ms: u64,
+        "An upstream session without requests or subscriptions is closed after this long."
+    ),
+    number!(
+        "scrub.bytes_per_second",
+        Plain::Bytes { min: 0, max: 1 << 30, multiple_of: 1 },
+        "4MiB",
+        scrub.bytes_per_second: u64,
+        "Maximum bytes of sealed segments that each shard scrubs per second to detect corruption; 0 disables \
+         scrubbing."
+    ),
+    number!(
+        "scrub.every",
+        duration(1_000, 365 * 24 * 3_600_000),
+        "7d",
+        scrub.every_ms: u64,
+        "Pause between scrub passes over all segments; the first pass begins at startup."
+    ),
+    number!(
+        "sessions.hello_timeout",
+        duration(100, 300_000),
+        "10s",
+        limits.hello_timeout_ms: u64,
+        "Time allowed for a new connection to send Hello before it is closed."
+    ),
+    number!(
+        "sessions.send_stall_timeout",
+        duration(1_000, 600_000),
+        "30s",
+        limits.send_stall_ms: u64,
+        "A connection that reads none of its pending data for this long is closed."
+    ),
+    number!(
+        "shutdown.drain_timeout",
+        duration(1, 600_000),
+        "10s",
+        limits.drain_ms: u64,
+        "How long a graceful shutdown waits for in-flight requests and clients; the process exits 10 s later \
+         regardless."
+    ),
+    number!(
+        "shutdown.pre_drain",
+        duration(0, 600_000),
+        "5s",
+        pre_drain_ms: u64,
+        "How long the node keeps serving after SIGTERM, reporting not ready, before it tells clients to leave; SIGINT \
+         skips this."
+    ),
+];
+
+/// What a wish for changes comes to, in canonical form; or everything that is wrong with it. An empty value takes a setting
+/// back out of the catalog.
+pub(crate) fn check(set: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Error> {
+    if set.len() > MAX_SETTINGS_PER_REQUEST {
+        let message = format!("{} settings in one request; at most {MAX_SETTINGS_PER_REQUEST}", set.len());
+        return Err(Error::new(ErrorKind::InvalidSetting, message).with_limit(MAX_SETTINGS_PER_REQUEST as u64));
+    }
+    let mut problems = Vec::new();
+    let mut checked = BTreeMap::new();
+    for (name, text) in set {
+        let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) else {
+            problems.push(format!("\"{}\" is not a runtime setting", shown(&name)));
+            continue;
+        };
+        match setting.kind.parse(&text) {
+            _ if text.is_empty() => drop(checked.insert(name, text)),
+            Some(value) => drop(checked.insert(name, setting.kind.show(value))),
+            None => {
+                problems.push(format!("{name} = \"{}\" is not allowed: {}", shown(&text), setting.kind.allowed()));
+            }
+        }
+    }
+    if problems.is_empty() { Ok(checked) } else { Err(Error::new(ErrorKind::InvalidSetting, problems.join("; "))) }
+}
+
+/// A node's own configuration with what the catalog has over it.
+pub(crate) fn over(own: &NodeConfig, settings: &ClusterSettings) -> NodeConfig {
+    let mut node = own.clone();
+    for (setting, value) in SETTINGS.iter().filter_map(|setting| Some((setting, value_in(setting, settings)?))) {
+        (setting.set)(&mut node, value);
+    }
+    node
+}
+
+fn value_in(setting: &RuntimeSetting, settings: &ClusterSettings) -> Option<PlainValue> {
+    settings.values.get(setting.name).and_then(|text| setting.kind.parse(text))
+}
+
+/// Each setting as it holds on this node, and why.
+pub(crate) fn list(own: &NodeConfig, settings: &ClusterSettings) -> proto::ListSettingsOk {
+    let describe = |setting: &RuntimeSetting| {
+        let changed = value_in(setting, settings);
+        let from = match changed {
+            Some(_) => "catalog",
+            None => own.origins.get(setting.name).map_or("default", String::as_str),
+        };
+        proto::RuntimeSetting {
+            name: setting.name.into(),
+            value: setting.kind.show(changed.unwrap_or_else(|| (setting.get)(own))),
+            from: from.into(),
+            own_value: setting.kind.show((setting.get)(own)),
+            default_value: setting.default.into(),
+            allowed: setting.kind.allowed(),
+            description: setting.help.into(),
+        }
+    };
+    proto::ListSettingsOk { version: settings.version, settings: SETTINGS.iter().map(describe).collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_in_order_and_their_defaults_are_allowed_and_canonical() {
+        assert!(SETTINGS.is_sorted_by(|a, b| a.name < b.name));
+        for setting in SETTINGS {
+            let value = setting.kind.parse(setting.default).unwrap();
+            assert_eq!(setting.kind.show(value), setting.default, "{}", setting.name);
+            assert!(setting.help.ends_with('.'), "{}", setting.name);
+        }
+    }
+
+    #[test]
+    fn everything_wrong_with_a_wish_is_told_at_once() {
+        let set = [("log.level", "loud"), ("scrub.every", "1m"), ("shards.count", "3")];
+        let set = set.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let error = check(set.into()).unwrap_err();
+        assert_eq!(error.kind, ErrorKind::InvalidSetting);
+        assert_eq!(
+            error.message,
+            "log.level = \"loud\" is not allowed: one of error, warn, info, debug; \"shards.count\" is not a runtime \
+             setting"
+        );
+        let set = [("scrub.every", "60000ms"), ("log.level", "")].map(|(name, value)| (name.into(), value.into()));
+        let checked = [("scrub.every", "60s"), ("log.level", "")].map(|(name, value)| (name.into(), value.into()));
+        assert_eq!(check(set.into()), Ok(checked.into()));
+    }
+}

@@ -1,0 +1,90 @@
+//! What a scrub or a reader found damaged in a partition's segments. It is told once for each place. The partition goes on, and whoever
+//! reads a damaged place is refused as before; one that has other replicas is replaced by what they have.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::segment::{Damage, Scrub, ScrubPosition, Scrubbed};
+use lockgate_wire::PartitionId;
+
+use super::Log;
+use crate::api::output::{About, EventKind, Level};
+use crate::config::limits::DAMAGED_PLACES;
+use crate::runtime::Outbox;
+
+/// The places that are known to be damaged, until they are read without a fault or retention removes them.
+#[derive(Default)]
+pub(crate) struct Damaged(BTreeMap<ScrubPosition, Place>);
+
+struct Place {
+    words: String,
+    /// Readers meet it.
+    is_of_log: bool,
+}
+
+impl Damaged {
+    /// A reader met damage there before the scrub did.
+    pub(crate) fn met(&mut self, place: ScrubPosition, words: String) {
+        if self.0.len() < DAMAGED_PLACES {
+            self.0.entry(place).or_insert(Place { words, is_of_log: true });
+        }
+    }
+
+    /// Whether readers meet damage in this log.
+    pub(crate) fn is_of_log(&self, log: &Log) -> bool {
+        self.0.range((log.segments.start_offset(), 0)..).any(|(_, place)| place.is_of_log)
+    }
+
+    /// A read of the scrub has ended.
+    pub(crate) fn scrubbed(
+        &mut self,
+        outbox: &mut Outbox,
+        id: PartitionId,
+        log: &mut Log,
+        scrub: &mut Scrub,
+        result: DiskResult<Bytes>,
+    ) {
+        let start = log.segments.start_offset();
+        let known = &mut self.0;
+        known.retain(|(segment, _), _| *segment >= start);
+        match log.segments.scrubbed(scrub, result) {
+            Scrubbed::Nothing => {}
+            Scrubbed::Good(from) => {
+                let to = scrub.place();
+                known.retain(|place, _| !(from..to).contains(place));
+            }
+            Scrubbed::Damaged(place, damage) => {
+                if known.len() < DAMAGED_PLACES && !known.contains_key(&place) {
+                    let words = tell(id, &damage);
+                    let about = About::event(EventKind::DamageFound).of(id);
+                    outbox.log_about(Level::Error, about, words.as_str());
+                    known.insert(place, Place { words, is_of_log: matches!(damage, Damage::Log(_)) });
+                }
+            }
+        }
+    }
+
+    /// How many places are known to be damaged, and the first of them in words.
+    pub(crate) fn places(&self, log: &Log) -> (usize, Option<&str>) {
+        // Retention may have removed some since the last read.
+        let kept = self.0.range((log.segments.start_offset(), 0)..);
+        let mut kept = kept.map(|(_, place)| place.words.as_str()).peekable();
+        let first = kept.peek().copied();
+        (kept.count(), first)
+    }
+}
+
+fn tell(id: PartitionId, damage: &Damage) -> String {
+    match damage {
+        Damage::Log(error) => {
+            format!(
+                "the scrub found damage in partition {id}: {error}. Reads of this range fail; all other data is served"
+            )
+        }
+        Damage::Seal { path, reason } => format!(
+            "the scrub found damage in partition {id}: {path} is damaged: {reason}. Readers are not affected, and it \
+             is rebuilt at the next start"
+        ),
+    }
+}

@@ -1,0 +1,208 @@
+//! What readers get in their turn: deliveries, the answers of fetches, and pieces of the log for other replicas.
+
+use lockgate_storage::disk::FileOp;
+use lockgate_storage::segment::StoredBatch;
+use lockgate_wire::filter::FILTERED_BYTES_MAX;
+use lockgate_wire::proto::{self, CloseReason};
+use lockgate_wire::{Error, ErrorKind, Offset, PartitionId};
+
+use super::inspection::Inspection;
+use super::payload::payload;
+use super::{Copy, Fetch, Next, Piece, Subscription};
+use crate::api::output::Lane;
+use crate::api::{Closed, Delivery, ReaderId, Reply, Response};
+use crate::config::limits::{COPY_BYTES, FILTER_AT_ONCE_BYTES};
+use crate::log::Log;
+use crate::log::scan::{Found, Scan};
+use crate::runtime::{Env, FileOwner, Outbox};
+
+pub(super) fn start_read(outbox: &mut Outbox, partition: PartitionId, id: ReaderId, scan: &mut Scan, op: FileOp) {
+    outbox.metrics.cold_reads += 1;
+    let token = outbox.file(Lane::Read, FileOwner::Read(partition, id), op);
+    scan.started(token);
+}
+
+/// The refusal of an offset that is outside of the log.
+pub(crate) fn out_of_range(partition: PartitionId, log: &Log, offset: Offset) -> Error {
+    let message = format!(
+        "offset {offset} of partition {partition} is outside the retained range, {} to {}",
+        log.start(),
+        log.end()
+    );
+    let mut error = Error::new(ErrorKind::OffsetOutOfRange, message);
+    error.details.earliest_offset = Some(log.start().0);
+    error.details.high_watermark = Some(log.end().0);
+    error
+}
+
+pub(super) fn deliver(
+    env: &Env,
+    outbox: &mut Outbox,
+    inspection: &mut Inspection,
+    (partition, id): (PartitionId, ReaderId),
+    log: &Log,
+    reader: &mut Subscription,
+    partitioning_version: u32,
+) -> Next {
+    let ReaderId::Subscription(session, subscription) = id else { return Next::Drop };
+    if !reader.slot_is_free {
+        return Next::Keep;
+    }
+    // Without credit nothing is read ahead either; but a place that is gone is told at once.
+    if reader.credit <= 0 && reader.scan.next() >= log.start() {
+        outbox.metrics.credit_waits += u64::from(reader.scan.next() < log.end());
+        return Next::Keep;
+    }
+    reader.scan.read_at_once(env.catch_up_share());
+    match reader.scan.look(log) {
+        Found::End => {
+            (reader.has_caught_up, reader.catches_up) = (true, None);
+            Next::Keep
+        }
+        Found::Reading => Next::Keep,
+        Found::Read(op) => {
+            reader.catches_up.get_or_insert_with(|| env.catching_up.clone());
+            start_read(outbox, partition, id, &mut reader.scan, op);
+            Next::Keep
+        }
+        Found::OutOfRange => {
+            let error = out_of_range(partition, log, reader.scan.next());
+            let closed = Closed::new(subscription, CloseReason::Error, &error);
+            outbox.replies.push_back(Reply::Closed { session, closed });
+            Next::Drop
+        }
+        Found::Batches => {
+            let nothing_outstanding = reader.credit == reader.window;
+            let credit = usize::try_from(reader.credit).unwrap_or(0);
+            if reader.scan.first_bytes(log) > credit && !nothing_outstanding {
+                outbox.metrics.credit_waits += 1;
+                return Next::Keep;
+            }
+            if reader.filter.is_some() && !inspection.has_turn((partition, id), env.now.mono) {
+                return Next::Later;
+            }
+            let most = credit.min(env.node.limits.delivery_bytes as usize);
+            // Also without a batch that fits it is told how far it came: that bounds the work of a round, too.
+            let batches = take_fitting(outbox, inspection, log, reader, most);
+            send(env, outbox, log, id, reader, &batches, partitioning_version);
+            if reader.credit > 0
+                && let Some(op) = reader.scan.read_on(log)
+            {
+                start_read(outbox, partition, id, &mut reader.scan, op);
+            }
+            Next::Keep
+        }
+    }
+}
+
+/// The next batches, up to `most` bytes, without those of which the reader's filter wants nothing.
+fn take_fitting(
+    outbox: &mut Outbox,
+    inspection: &mut Inspection,
+    log: &Log,
+    reader: &mut Subscription,
+    most: usize,
+) -> Vec<StoredBatch> {
+    let Some(filter) = &reader.filter else { return reader.scan.take(log, most) };
+    let mut batches = reader.scan.take(log, most.min(FILTER_AT_ONCE_BYTES));
+    let mut room = FILTERED_BYTES_MAX;
+    batches.retain(|stored| {
+        let fits = filter.fits_some(&stored.batch, &mut room);
+        outbox.metrics.filtered_records += if fits { 0 } else { u64::from(stored.count) };
+        fits
+    });
+    inspection.looked_at(FILTERED_BYTES_MAX - room);
+    batches
+}
+
+fn send(
+    env: &Env,
+    outbox: &mut Outbox,
+    log: &Log,
+    id: ReaderId,
+    reader: &mut Subscription,
+    batches: &[StoredBatch],
+    partitioning_version: u32,
+) {
+    let ReaderId::Subscription(session, subscription) = id else { return };
+    if let Some(oldest) = batches.first().filter(|_| reader.has_caught_up) {
+        let ms = u64::try_from(env.now.wall.0.saturating_sub(oldest.append_time.0)).unwrap_or(0);
+        outbox.metrics.delivery.record_us(ms.saturating_add(1).saturating_mul(1_000));
+    }
+    let payload = payload(outbox, batches);
+    reader.credit = reader.credit.saturating_sub_unsigned(payload.bytes as u64);
+    reader.slot_is_free = false;
+    let body = proto::Deliver {
+        subscription_id: subscription.0,
+        next_offset: reader.scan.next().0,
+        high_watermark: log.end().0,
+        append_time_ms: payload.append_times,
+        partitioning_version,
+        leases: None,
+    };
+    let delivery = Delivery { body, payload: payload.pieces };
+    outbox.replies.push_back(Reply::Deliver { session, delivery });
+}
+
+pub(super) fn answer_fetch(
+    env: &Env,
+    outbox: &mut Outbox,
+    partition: PartitionId,
+    log: &Log,
+    id: ReaderId,
+    fetch: &mut Fetch,
+) -> Next {
+    let batches = match fetch.scan.look(log) {
+        Found::Reading => return Next::Keep,
+        Found::Read(op) => {
+            start_read(outbox, partition, id, &mut fetch.scan, op);
+            return Next::Keep;
+        }
+        Found::End if fetch.deadline > env.now.mono => {
+            outbox.waits(&mut fetch.origin);
+            return Next::Keep;
+        }
+        Found::End => Vec::new(),
+        Found::OutOfRange => {
+            outbox.reject(fetch.origin, &out_of_range(partition, log, fetch.scan.next()));
+            return Next::Drop;
+        }
+        Found::Batches => fetch.scan.take(log, fetch.max_bytes),
+    };
+    let payload = payload(outbox, &batches);
+    let body = proto::FetchOk {
+        next_offset: fetch.scan.next().0,
+        earliest_offset: log.start().0,
+        high_watermark: log.end().0,
+        append_time_ms: payload.append_times,
+    };
+    outbox.respond(fetch.origin, Response::Fetch(body, payload.pieces));
+    Next::Drop
+}
+
+pub(super) fn read_piece(
+    outbox: &mut Outbox,
+    partition: PartitionId,
+    log: &Log,
+    id: ReaderId,
+    copy: &mut Copy,
+    pieces: &mut Vec<Piece>,
+) -> Next {
+    let batches = match copy.scan.look(log) {
+        Found::Reading => return Next::Keep,
+        Found::Read(op) => {
+            start_read(outbox, partition, id, &mut copy.scan, op);
+            return Next::Keep;
+        }
+        Found::End => Vec::new(),
+        // It got more from the last leader than this one has applied, which may need it for that: it lacks the state alone.
+        Found::OutOfRange if copy.scan.next() > log.end() => Vec::new(),
+        Found::OutOfRange => {
+            outbox.reject(copy.origin, &out_of_range(partition, log, copy.scan.next()));
+            return Next::Drop;
+        }
+        Found::Batches => copy.scan.take(log, COPY_BYTES),
+    };
+    pieces.push(Piece { origin: copy.origin, replica: copy.replica, batches });
+    Next::Drop
+}

@@ -1,0 +1,81 @@
+//! Whose turn it is to look into records, for a filter or to find a time.
+//!
+//! Little that is stored may unpack to much, and everybody else on the shard waits meanwhile. So a round looks at a bounded
+//! number of bytes, and the next one begins with the reader that came too late.
+
+use lockgate_wire::{MonoTime, PartitionId};
+
+use crate::api::ReaderId;
+use crate::config::limits::{INSPECT_AGAIN_MS, INSPECTED_BYTES};
+
+/// A reader of a partition. A round looks after them in this order.
+type Place = (PartitionId, ReaderId);
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Inspection {
+    /// Bytes that may still be looked at in this round.
+    room: usize,
+    /// With whom this round begins; those before have had their turn.
+    first: Option<Place>,
+    /// With whom the next one does.
+    next: Option<Place>,
+    /// When the next one is due, if somebody waits for it.
+    again_at: Option<MonoTime>,
+}
+
+impl Inspection {
+    pub(crate) fn begin_round(&mut self) {
+        *self = Self { room: INSPECTED_BYTES, first: self.next.take(), next: None, again_at: None };
+    }
+
+    /// Whether this reader may look into records now. If not, it is to ask in the next round.
+    pub(crate) fn has_turn(&mut self, place: Place, now: MonoTime) -> bool {
+        let had_turn = self.first.is_some_and(|first| place < first);
+        if self.room > 0 && !had_turn {
+            return true;
+        }
+        if !had_turn {
+            self.next.get_or_insert(place);
+        }
+        self.again_at = Some(now.plus_ms(INSPECT_AGAIN_MS));
+        false
+    }
+
+    /// Somebody whose turn it was has looked at so many bytes.
+    pub(crate) fn looked_at(&mut self, bytes: usize) {
+        self.room = self.room.saturating_sub(bytes);
+    }
+
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+        self.again_at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn everybodys_turn_comes_though_all_want_another_one_at_once() {
+        let places = [(0, 0), (0, 7), (1, 3), (2, 1)].map(|(partition, reader)| {
+            let partition = PartitionId { partition, ..PartitionId::default() };
+            (partition, ReaderId::Once(reader))
+        });
+        let (mut inspection, mut turns) = (Inspection::default(), Vec::new());
+        for _ in 0..3 * places.len() {
+            inspection.begin_round();
+            for place in places {
+                if inspection.has_turn(place, MonoTime(0)) {
+                    inspection.looked_at(INSPECTED_BYTES);
+                    turns.push(place);
+                }
+            }
+            assert!(inspection.deadline().is_some(), "somebody waits for the next round");
+        }
+        assert_eq!(turns, places.repeat(3));
+        inspection.begin_round();
+        assert!(places.into_iter().all(|place| inspection.has_turn(place, MonoTime(0))));
+        assert_eq!(inspection.deadline(), None);
+    }
+}

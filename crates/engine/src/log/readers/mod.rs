@@ -1,0 +1,455 @@
+//! Who reads a partition: subscriptions, fetches that wait, and searches for a time.
+//!
+//! A subscription has one slot: after a delivery it gets nothing until its connection has taken that one. So a slow
+//! connection holds one delivery per subscription and delays nobody else. Deliveries stay within the credit that the
+//! reader granted; only when nothing at all is outstanding is one batch delivered that is larger than the credit, so
+//! that no batch is too big to be read.
+
+mod deliver;
+mod inspection;
+mod payload;
+mod search;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeFrom;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::segment::{ScrubPosition, SegmentError, StoredBatch};
+use lockgate_wire::filter::Filter;
+use lockgate_wire::proto::{self, CloseReason};
+use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, SubscriptionId};
+
+pub(crate) use self::deliver::out_of_range;
+use self::deliver::{answer_fetch, deliver, read_piece, start_read};
+pub(crate) use self::inspection::Inspection;
+use self::search::Searched;
+pub(crate) use self::search::{Goal, Search};
+use super::Log;
+use super::scan::Scan;
+use crate::api::output::{About, EventKind, FileToken, Level};
+use crate::api::{Closed, Departures, Origin, ReaderId, Reply, SessionRef};
+use crate::config::limits::TOLD_READ_FAILURES;
+use crate::runtime::{Env, Outbox};
+
+/// Fetches and searches: found without going through subscriptions, of which there may be thousands.
+const ONCE: RangeFrom<ReaderId> = ReaderId::Once(0)..;
+
+enum Reader {
+    Subscription(Subscription),
+    Fetch(Fetch),
+    Search(Search),
+    Copy(Copy),
+}
+
+/// A replica on another node that gets a piece of the log.
+struct Copy {
+    scan: Scan,
+    origin: Origin,
+    replica: ReplicaId,
+}
+
+struct Subscription {
+    scan: Scan,
+    /// Bytes that may be delivered; below zero after a batch larger than the credit.
+    credit: i64,
+    /// The most credit there was: with as much again, nothing is outstanding.
+    window: i64,
+    slot_is_free: bool,
+    filter: Option<Filter>,
+    /// Whether it came to the end of the log: what is delivered from then on is new.
+    has_caught_up: bool,
+    /// While it reads from segments ([`Env::catching_up`]).
+    catches_up: Option<Arc<()>>,
+}
+
+struct Fetch {
+    scan: Scan,
+    origin: Origin,
+    max_bytes: usize,
+    deadline: MonoTime,
+}
+
+/// A subscription that is to start.
+#[derive(Clone, Debug)]
+pub(crate) struct Subscribe {
+    pub(crate) origin: Origin,
+    pub(crate) subscription: SubscriptionId,
+    pub(crate) credit: u64,
+    pub(crate) filter: Option<Filter>,
+}
+
+/// What became of a reader after it was looked after.
+enum Next {
+    Keep,
+    Drop,
+    /// Its turn to look into records comes in a later round.
+    Later,
+}
+
+/// The readers of one partition.
+#[derive(Default)]
+pub(crate) struct Readers {
+    readers: BTreeMap<ReaderId, Reader>,
+    /// Those for whom something changed since they were looked after.
+    runnable: BTreeSet<ReaderId>,
+    next_once: u64,
+    /// The newest that is known of the topic.
+    partitioning_version: u32,
+    /// What was read for other replicas.
+    pieces: Vec<Piece>,
+    /// Failures of reads that the log has a line about: one each until the restart, however often they are met.
+    told: BTreeSet<String>,
+}
+
+impl Readers {
+    pub(crate) fn is_runnable(&self) -> bool {
+        !self.runnable.is_empty()
+    }
+
+    /// What is delivered from now on may be partitioned under this version.
+    pub(crate) fn raise_partitioning_version(&mut self, version: u32) {
+        self.partitioning_version = self.partitioning_version.max(version);
+    }
+
+    /// When the first waiting fetch has to be answered.
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+        let deadline = |reader: &Reader| match reader {
+            // A read that is under way wakes it by itself.
+            Reader::Fetch(fetch) if !fetch.scan.is_reading() => Some(fetch.deadline),
+            _ => None,
+        };
+        self.readers.range(ONCE).filter_map(|(_, reader)| deadline(reader)).min()
+    }
+
+    /// The log moved: everyone is looked after.
+    pub(crate) fn wake_all(&mut self) {
+        self.runnable.extend(self.readers.keys());
+    }
+
+    /// Time passed: fetches that have waited long enough are answered.
+    fn wake_due(&mut self, now: MonoTime) {
+        let is_due = |reader: &Reader| matches!(reader, Reader::Fetch(fetch) if fetch.deadline <= now);
+        self.runnable.extend(self.readers.range(ONCE).filter(|(_, reader)| is_due(reader)).map(|(id, _)| *id));
+    }
+
+    /// Nothing more is waited for: fetches of these are answered with what there is.
+    pub(crate) fn stop_waiting(&mut self, now: MonoTime, whose: impl Fn(&Origin) -> bool) {
+        for (id, reader) in self.readers.range_mut(ONCE) {
+            if let Reader::Fetch(fetch) = reader
+                && fetch.deadline > now
+                && whose(&fetch.origin)
+            {
+                fetch.deadline = now;
+                self.runnable.insert(*id);
+            }
+        }
+    }
+
+    /// Starts a subscription and answers it.
+    pub(crate) fn subscribe(&mut self, outbox: &mut Outbox, log: &Log, subscribe: Subscribe, next: Offset, epoch: u32) {
+        let Subscribe { origin, subscription, credit, filter } = subscribe;
+        let body = proto::SubscribeOk {
+            next_offset: next.0,
+            earliest_offset: log.start().0,
+            high_watermark: log.end().0,
+            leader_epoch: epoch,
+        };
+        outbox.respond(origin, body);
+        let id = ReaderId::Subscription(origin.session(), subscription);
+        self.begin(id, next, (credit, filter));
+    }
+
+    /// Starts to deliver.
+    pub(crate) fn begin(&mut self, id: ReaderId, next: Offset, (credit, filter): (u64, Option<Filter>)) {
+        let credit = i64::try_from(credit).unwrap_or(i64::MAX);
+        let scan = Scan::new(next);
+        let reader = Subscription {
+            scan,
+            credit,
+            window: credit,
+            slot_is_free: true,
+            filter,
+            has_caught_up: false,
+            catches_up: None,
+        };
+        self.readers.insert(id, Reader::Subscription(reader));
+        self.runnable.insert(id);
+    }
+
+    /// Starts a fetch; it is answered when there is something, or at the deadline.
+    pub(crate) fn fetch(&mut self, origin: Origin, offset: Offset, max_bytes: usize, deadline: MonoTime) {
+        self.once(Reader::Fetch(Fetch { scan: Scan::new(offset), origin, max_bytes, deadline }));
+    }
+
+    /// Starts a search for a time.
+    pub(crate) fn search(&mut self, search: Search) {
+        self.once(Reader::Search(search));
+    }
+
+    /// Reads a piece of the log for another replica.
+    pub(crate) fn copy(&mut self, origin: Origin, replica: ReplicaId, from: Offset) {
+        self.once(Reader::Copy(Copy { scan: Scan::new(from), origin, replica }));
+    }
+
+    pub(crate) fn take_pieces(&mut self) -> Vec<Piece> {
+        std::mem::take(&mut self.pieces)
+    }
+
+    fn once(&mut self, reader: Reader) {
+        let id = ReaderId::Once(self.next_once);
+        self.next_once += 1;
+        self.readers.insert(id, reader);
+        self.runnable.insert(id);
+    }
+
+    /// More credit for a subscription. One that has ended meanwhile is no error.
+    pub(crate) fn credit(&mut self, id: ReaderId, bytes: u64) {
+        if let Some(Reader::Subscription(subscription)) = self.readers.get_mut(&id) {
+            subscription.credit = subscription.credit.saturating_add_unsigned(bytes);
+            subscription.window = subscription.window.max(subscription.credit);
+            self.runnable.insert(id);
+        } else if let Some(wish) = self.readers.values_mut().find_map(|reader| reader.begins(id)) {
+            wish.credit = wish.credit.saturating_add(bytes);
+        }
+    }
+
+    /// The connection took the last delivery.
+    pub(crate) fn slot_free(&mut self, id: ReaderId) {
+        if let Some(Reader::Subscription(subscription)) = self.readers.get_mut(&id) {
+            subscription.slot_is_free = true;
+            self.runnable.insert(id);
+        }
+    }
+
+    /// Ends a subscription without a word; one that still searches for its start is refused.
+    pub(crate) fn unsubscribe(&mut self, outbox: &mut Outbox, session: SessionRef, subscription: SubscriptionId) {
+        let id = ReaderId::Subscription(session, subscription);
+        if self.readers.remove(&id).is_some() {
+            return;
+        }
+        for (_, reader) in self.readers.extract_if(ONCE, |_, reader| reader.begins(id).is_some()) {
+            let message = format!("subscription {subscription} ended before it started");
+            if let Some(origin) = reader.origin() {
+                outbox.reject(origin, &Error::new(ErrorKind::SubscriptionNotFound, message));
+            }
+        }
+    }
+
+    /// Ends the readers of detached sessions, and releases the charges of their requests.
+    pub(crate) fn sessions_detached(&mut self, outbox: &mut Outbox, gone: &Departures) {
+        let is_theirs = |id: &ReaderId, reader: &mut Reader| match *id {
+            ReaderId::Subscription(session, _) => gone.contains_key(&session),
+            ReaderId::Once(_) => reader.origin().is_some_and(|origin| gone.contains_key(&origin.session())),
+        };
+        for (_, reader) in self.readers.extract_if(.., is_theirs) {
+            if let Some(origin) = reader.origin() {
+                outbox.done(origin);
+            }
+        }
+    }
+
+    /// Ends everyone with an error.
+    pub(crate) fn end_all(&mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
+        for (id, reader) in std::mem::take(&mut self.readers) {
+            end(outbox, id, &reader, reason, error);
+        }
+        self.runnable.clear();
+    }
+
+    /// A read for one of them ended. An error comes with the segment that was being read.
+    pub(crate) fn read_done(
+        &mut self,
+        log: &Log,
+        (id, token): (ReaderId, FileToken),
+        result: DiskResult<Bytes>,
+    ) -> Result<(), (Option<Offset>, SegmentError)> {
+        // The one that began the read may be gone, and another one may have its name.
+        let Some(reader) = self.readers.get_mut(&id).filter(|reader| reader.scan().reads(token)) else { return Ok(()) };
+        let segment = reader.scan().segment();
+        reader.scan_mut().arrived(log, result).map_err(|error| (segment, error))?;
+        self.runnable.insert(id);
+        Ok(())
+    }
+
+    /// Ends a reader whose read has failed.
+    pub(crate) fn fail(&mut self, outbox: &mut Outbox, id: ReaderId, error: &Error) {
+        self.readers.remove(&id).into_iter().for_each(|reader| end(outbox, id, &reader, CloseReason::Error, error));
+    }
+
+    /// Logs a failed read. Returns the error for the client, which depends on whether other replicas have the data,
+    /// and the damaged place with its description.
+    pub(crate) fn diagnose(
+        &mut self,
+        outbox: &mut Outbox,
+        partition: PartitionId,
+        (segment, error): (Option<Offset>, &SegmentError),
+        have_others: bool,
+    ) -> (Error, Option<(ScrubPosition, String)>) {
+        let message = format!("cannot read partition {partition} at this position: {error}");
+        let (told, place) = match error {
+            // What a disk cannot read is as good as damaged, unless it was only for want of means.
+            SegmentError::Disk(error) if !have_others || error.is_resource_exhausted() => {
+                (Error::new(ErrorKind::StorageFailed, message.as_str()), None)
+            }
+            SegmentError::Disk(_) | SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
+                let told = if have_others {
+                    let words = format!("{message}. Other replicas may have the data; retry shortly");
+                    Error::new(ErrorKind::Recovering, words)
+                } else {
+                    Error::new(ErrorKind::LogDamaged, message.as_str())
+                };
+                let byte = if let SegmentError::Damaged { position, .. } = error { *position } else { 0 };
+                (told, segment.map(|segment| (segment, byte)))
+            }
+        };
+        if self.told.len() < TOLD_READ_FAILURES && self.told.insert(message.clone()) {
+            let about = match error {
+                SegmentError::Disk(error) => About::disk(error),
+                SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
+                    About::event(EventKind::DamageFound)
+                }
+            };
+            outbox.log_about(Level::Error, about.of(partition), message.as_str());
+        }
+        (told, place.map(|place| (place, message)))
+    }
+
+    /// Looks after everyone for whom something changed. `epoch` is the leader's.
+    pub(crate) fn run(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        inspection: &mut Inspection,
+        partition: PartitionId,
+        log: &Log,
+        epoch: u32,
+    ) {
+        self.wake_due(env.now.mono);
+        let version = self.partitioning_version;
+        let mut later = Vec::new();
+        // A search that ends may begin a subscription, which is looked after at once.
+        while let Some(id) = self.runnable.pop_first() {
+            let Some(reader) = self.readers.get_mut(&id) else { continue };
+            let next = match reader {
+                Reader::Subscription(subscription) => {
+                    deliver(env, outbox, inspection, (partition, id), log, subscription, version)
+                }
+                Reader::Fetch(fetch) => answer_fetch(env, outbox, partition, log, id, fetch),
+                Reader::Copy(copy) => read_piece(outbox, partition, log, id, copy, &mut self.pieces),
+                Reader::Search(search) if !inspection.has_turn((partition, id), env.now.mono) => {
+                    outbox.waits(search.goal.origin_mut());
+                    Next::Later
+                }
+                Reader::Search(search) => match search.run(log, inspection) {
+                    Searched::Reading => Next::Keep,
+                    Searched::Read(op) => {
+                        start_read(outbox, partition, id, &mut search.scan, op);
+                        Next::Keep
+                    }
+                    Searched::Ended(found) => {
+                        let goal = search.goal.clone();
+                        self.readers.remove(&id);
+                        self.search_ended(outbox, log, goal, found, epoch);
+                        continue;
+                    }
+                },
+            };
+            match next {
+                Next::Keep => {}
+                Next::Drop => drop(self.readers.remove(&id)),
+                Next::Later => later.push(id),
+            }
+        }
+        self.runnable.extend(later);
+    }
+
+    /// Looks after replicas that copy the log, and nobody else: what they get is committed, whoever leads by now.
+    pub(crate) fn run_copies(&mut self, outbox: &mut Outbox, partition: PartitionId, log: &Log) {
+        let is_copy = |id: &ReaderId| matches!(self.readers.get(id), Some(Reader::Copy(_)));
+        let copies: Vec<ReaderId> = self.runnable.extract_if(.., is_copy).collect();
+        for id in copies {
+            if let Some(Reader::Copy(copy)) = self.readers.get_mut(&id)
+                && let Next::Drop = read_piece(outbox, partition, log, id, copy, &mut self.pieces)
+            {
+                self.readers.remove(&id);
+            }
+        }
+    }
+
+    fn search_ended(&mut self, outbox: &mut Outbox, log: &Log, goal: Goal, found: Option<(Offset, i64)>, epoch: u32) {
+        match goal {
+            Goal::Subscribe(subscribe) => {
+                let next = found.map_or_else(|| log.end(), |(offset, _)| offset.max(log.start()));
+                self.subscribe(outbox, log, subscribe, next, epoch);
+            }
+            Goal::Offsets(origin) => {
+                let body = proto::ListOffsetsOk {
+                    earliest_offset: log.start().0,
+                    high_watermark: log.end().0,
+                    offset: found.map(|(offset, _)| offset.0),
+                    timestamp_ms: found.map(|(_, timestamp)| timestamp),
+                    leader_epoch: epoch,
+                };
+                outbox.respond(origin, body);
+            }
+        }
+    }
+}
+
+impl Reader {
+    /// The request that waits for it, if one does.
+    fn origin(&self) -> Option<Origin> {
+        match self {
+            Self::Subscription(_) => None,
+            Self::Fetch(fetch) => Some(fetch.origin),
+            Self::Search(search) => Some(search.goal.origin()),
+            Self::Copy(copy) => Some(copy.origin),
+        }
+    }
+
+    /// The subscription of this name, if it still searches for its start.
+    fn begins(&mut self, id: ReaderId) -> Option<&mut Subscribe> {
+        let Self::Search(Search { goal: Goal::Subscribe(wish), .. }) = self else { return None };
+        (ReaderId::Subscription(wish.origin.session(), wish.subscription) == id).then_some(wish)
+    }
+
+    fn scan(&self) -> &Scan {
+        match self {
+            Self::Subscription(subscription) => &subscription.scan,
+            Self::Fetch(fetch) => &fetch.scan,
+            Self::Search(search) => &search.scan,
+            Self::Copy(copy) => &copy.scan,
+        }
+    }
+
+    fn scan_mut(&mut self) -> &mut Scan {
+        match self {
+            Self::Subscription(subscription) => &mut subscription.scan,
+            Self::Fetch(fetch) => &mut fetch.scan,
+            Self::Search(search) => &mut search.scan,
+            Self::Copy(copy) => &mut copy.scan,
+        }
+    }
+}
+
+fn end(outbox: &mut Outbox, id: ReaderId, reader: &Reader, reason: CloseReason, error: &Error) {
+    match (id, reader) {
+        (ReaderId::Subscription(session, subscription), _) => {
+            let closed = Closed::new(subscription, reason, error);
+            outbox.replies.push_back(Reply::Closed { session, closed });
+        }
+        (_, Reader::Fetch(fetch)) => outbox.reject(fetch.origin, error),
+        (_, Reader::Search(search)) => outbox.reject(search.goal.origin(), error),
+        (_, Reader::Copy(copy)) => outbox.reject(copy.origin, error),
+        (ReaderId::Once(_), Reader::Subscription(_)) => unreachable!("a subscription has a subscription's id"),
+    }
+}
+
+/// A piece of the leader's log, to be given to who asked.
+pub(crate) struct Piece {
+    pub(crate) origin: Origin,
+    pub(crate) replica: ReplicaId,
+    pub(crate) batches: Vec<StoredBatch>,
+}

@@ -1,0 +1,108 @@
+//! Searches for the first record with a timestamp, through segments and memory.
+
+use lockgate_storage::disk::FileOp;
+use lockgate_storage::segment::StoredBatch;
+use lockgate_wire::batch::{BatchHeader, RecordRef, find_record};
+use lockgate_wire::{Offset, WallMs};
+
+use super::Subscribe;
+use super::inspection::Inspection;
+use crate::api::Origin;
+use crate::config::limits::{MAX_DECOMPRESSED_BYTES, READ_AHEAD_BYTES};
+use crate::log::Log;
+use crate::log::scan::{Found, Scan};
+
+/// What the search is for.
+#[derive(Clone, Debug)]
+pub(crate) enum Goal {
+    /// A subscription that starts there.
+    Subscribe(Subscribe),
+    /// An answer to ListOffsets.
+    Offsets(Origin),
+}
+
+impl Goal {
+    pub(crate) fn origin(&self) -> Origin {
+        match self {
+            Self::Subscribe(subscribe) => subscribe.origin,
+            Self::Offsets(origin) => *origin,
+        }
+    }
+
+    pub(super) fn origin_mut(&mut self) -> &mut Origin {
+        match self {
+            Self::Subscribe(subscribe) => &mut subscribe.origin,
+            Self::Offsets(origin) => origin,
+        }
+    }
+}
+
+/// A search under way.
+pub(crate) struct Search {
+    pub(crate) goal: Goal,
+    time: WallMs,
+    pub(super) scan: Scan,
+}
+
+/// How far a search came.
+pub(super) enum Searched {
+    Read(FileOp),
+    Reading,
+    /// The first record with this timestamp or a later one, and its timestamp.
+    Ended(Option<(Offset, i64)>),
+}
+
+impl Search {
+    pub(crate) fn new(log: &Log, time: WallMs, goal: Goal) -> Self {
+        let scan = match log.segments.locate_time(time.0) {
+            Some(position) if position.offset <= log.end() => Scan::at(position),
+            // Nothing that a segment has is late enough: what is left is in memory. What is written ahead does not count yet.
+            _ => Scan::new(log.tail_start()),
+        };
+        Self { goal, time, scan }
+    }
+
+    pub(super) fn run(&mut self, log: &Log, inspection: &mut Inspection) -> Searched {
+        let mut is_moved = false;
+        loop {
+            match self.scan.look(log) {
+                Found::Read(op) => return Searched::Read(op),
+                Found::Reading => return Searched::Reading,
+                Found::End => return Searched::Ended(None),
+                // Retention passed the place: everything that is left is at or after the new start. Not there either,
+                // it is nowhere.
+                Found::OutOfRange if is_moved => return Searched::Ended(None),
+                Found::OutOfRange => {
+                    is_moved = true;
+                    self.scan = Scan::new(log.start());
+                }
+                Found::Batches => {
+                    let batches = self.scan.take(log, READ_AHEAD_BYTES);
+                    if let Some(found) = batches.iter().find_map(|b| self.find_in(b, log.start(), inspection)) {
+                        return Searched::Ended(Some(found));
+                    }
+                }
+            }
+        }
+    }
+
+    /// The first record in the batch, from `start` on, that is late enough. A batch whose records cannot be read counts by
+    /// its header.
+    fn find_in(&self, stored: &StoredBatch, start: Offset, inspection: &mut Inspection) -> Option<(Offset, i64)> {
+        let header = BatchHeader::parse(&stored.batch).ok()?;
+        if header.max_timestamp < self.time.0 {
+            return None;
+        }
+        let first = (stored.base_offset.max(start), header.max_timestamp);
+        let is_late = |record: &RecordRef<'_>| {
+            let (offset, time) = (stored.base_offset.plus(record.index.into()), record.timestamp_ms);
+            (offset >= start && time >= self.time.0).then_some((offset, time))
+        };
+        let mut room = MAX_DECOMPRESSED_BYTES;
+        let late = find_record(&stored.batch, &mut room, is_late);
+        inspection.looked_at(MAX_DECOMPRESSED_BYTES - room);
+        let Ok(late) = late else { return Some(first) };
+        // Only deleted ones may be late enough.
+        late.or((stored.base_offset >= start).then_some(first))
+    }
+}

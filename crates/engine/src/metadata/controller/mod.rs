@@ -1,0 +1,298 @@
+//! The catalog's replica and what it is asked: topics and producer ids. Lives on shard 0.
+//!
+//! A change is planned against the newest view, proposed, and answered when it is applied and every shard has opened
+//! what it brings, so that whoever was told of a topic finds it served. A refusal that tells of topics waits for that too.
+
+mod access;
+mod apply;
+mod checkpoints;
+mod expansion;
+mod relay;
+mod replica;
+mod requests;
+mod view_barrier;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use lockgate_catalog::access::{ApiKey, Grant, PrincipalKind};
+use lockgate_catalog::view::ClusterView;
+use lockgate_catalog::{Catalog, Command};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, NodeId, PartitionId, ReplicaId, Term};
+
+use self::checkpoints::Checkpoints;
+use self::expansion::Expansions;
+pub(crate) use self::relay::OF_NODE;
+use self::relay::Relay;
+use self::view_barrier::ViewBarrier;
+use super::feed::History;
+use super::log::{MetadataLog, RaftLog, Resignation};
+use crate::api::output::Level;
+use crate::api::{Fence, Origin, Outcome, Response};
+use crate::config::NodeConfig;
+use crate::config::placement::METADATA_GROUP;
+use crate::runtime::{Env, Outbox, Raft};
+
+/// What a proposed command is for.
+enum Wanted {
+    Cluster,
+    Request(Origin),
+    /// An API key, which is told to who asked for it and to nobody else.
+    ApiKey(Origin, ApiKey),
+    ProducerIds,
+    /// Added partitions are opened.
+    Opening,
+    /// This node says something of itself.
+    OfNode,
+    /// An operator's request, with its response.
+    Response(Origin, Box<Response>),
+    /// A change of the planner.
+    Reconciliation,
+    /// The registration of this node.
+    Registration(NodeId),
+}
+
+/// The controller of a node.
+pub(crate) struct Controller {
+    log: Box<dyn MetadataLog>,
+    catalog: Catalog,
+    history: History,
+    /// The last committed entry, which the catalog has if it was for it.
+    applied: (LogIndex, Term),
+    /// The term in which it is led here, once everything before is applied.
+    serving: Option<Term>,
+    replica: ReplicaId,
+    /// What it had is not relied on: another replica shall take its place.
+    is_lost: bool,
+    /// The log has a command that this build cannot read. What is behind it would make another catalog than the others have.
+    is_stuck: bool,
+    /// For one that follows others: the log up to here was committed before the start, and is to be applied before anybody
+    /// goes by the catalog. `None`: it stands alone, and has its whole log when it serves.
+    follows_from: Option<LogIndex>,
+    /// The newest replica of a partition that the log had at the start.
+    begun_before: ReplicaId,
+    /// Whether the newest view was given out.
+    view_is_out: bool,
+    proposed: VecDeque<(LogIndex, Wanted)>,
+    /// The last proposed change that gives somebody permissions. Until it is applied nobody knows all that a revocation has to take.
+    gives_at: LogIndex,
+    /// The last proposed change that shuts somebody out. Until it is applied his requests are still let through.
+    shuts_out_at: LogIndex,
+    expansions: Expansions,
+    /// Producer ids of the last block that are not given out yet.
+    producer_ids: std::ops::Range<i64>,
+    producer_ids_expire: MonoTime,
+    /// Who waits for the next block.
+    producers: VecDeque<Origin>,
+    barrier: ViewBarrier,
+    pub(crate) relay: Relay,
+    pub(crate) checkpoints: Checkpoints,
+}
+
+impl Controller {
+    /// A controller over the catalog of a checkpoint, or an empty one.
+    pub(crate) fn new(
+        node: &NodeConfig,
+        replica: ReplicaId,
+        catalog: Catalog,
+        applied: (LogIndex, Term),
+        checkpoints: Vec<LogIndex>,
+    ) -> Self {
+        Self {
+            log: Box::new(RaftLog::default()),
+            catalog,
+            history: History::default(),
+            applied,
+            serving: None,
+            replica,
+            is_lost: false,
+            is_stuck: false,
+            follows_from: None,
+            begun_before: ReplicaId(0),
+            relay: Relay::new(),
+            view_is_out: false,
+            proposed: VecDeque::new(),
+            gives_at: LogIndex(0),
+            shuts_out_at: LogIndex(0),
+
+            expansions: Expansions::default(),
+            barrier: ViewBarrier::new(node.shards),
+            producer_ids: 0..0,
+            producer_ids_expire: MonoTime(0),
+            producers: VecDeque::new(),
+            checkpoints: Checkpoints::new(checkpoints),
+        }
+    }
+
+    /// The view, if it changed since it was asked for the last time. None before the log is replayed.
+    ///
+    /// While it may be older than what this node went by before its start, that is in it as `presumed`, and the access rules are those of
+    /// that: what was withdrawn from somebody is not given back meanwhile. Where the log cannot be read any further, others go by what is behind
+    /// that, and the view is as old as one of a start: it stands for both.
+    pub(crate) fn new_view(&mut self, presumed: Option<Arc<ClusterView>>) -> Option<Arc<ClusterView>> {
+        if self.is_external() {
+            return None;
+        }
+        if !self.is_caught_up() || self.view_is_out || !self.catalog.view().is_initialised() || self.is_founding() {
+            return None;
+        }
+        self.view_is_out = true;
+        let mut view = self.catalog.view();
+        let presumed = presumed.or_else(|| self.is_stuck.then(|| Arc::new(view.clone())));
+        if let Some(presumed) = &presumed {
+            view.access = presumed.access.clone();
+        }
+        (view.begun_before, view.presumed) = (self.begun_before, presumed);
+        Some(Arc::new(view))
+    }
+
+    /// The newest replica of a partition that this node may have started before this process.
+    pub(crate) fn begun_before(&self) -> ReplicaId {
+        self.begun_before
+    }
+
+    /// Whether the cluster's first commands are under way: nobody shall find it half made.
+    fn is_founding(&self) -> bool {
+        self.proposed.iter().any(|(_, wanted)| matches!(wanted, Wanted::Cluster))
+    }
+
+    pub(crate) fn serving(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, term: Term) {
+        self.serving = Some(term);
+        self.view_is_out = false;
+        self.log.activated();
+        if !self.catalog.view().is_initialised() {
+            let (cluster_id, node, time) = (env.node.cluster, env.node.node, env.now.wall);
+            let command = Command::InitCluster { cluster_id, node, time };
+            if self.propose(env, raft, &command, Wanted::Cluster).is_err() {
+                return outbox.log(Level::Error, "the cluster's bootstrap command was not accepted");
+            }
+            // At once, so that nobody finds the cluster without it.
+            self.found_access(env, raft);
+        }
+        let view = self.catalog.view();
+        let growing = view.topics().filter(|topic| topic.growing().is_some());
+        growing.for_each(|topic| self.expansions.begin(topic.id, env.now.mono));
+        self.look_for_principals(env, outbox);
+    }
+
+    /// Gives the cluster the key that was made with the data directory, unless it ever had another. Without room for it the
+    /// next look tries again.
+    fn found_access(&mut self, env: &Env, raft: &mut Raft) {
+        let Some(key) = env.node.access.admin_key.clone() else { return };
+        let command = Command::CreatePrincipal {
+            kind: PrincipalKind::ApiKey,
+            name: key.name().into(),
+            credential: key.credential(),
+            grants: Grant::all().collect(),
+            is_founding: true,
+            time: env.now.wall,
+        };
+        drop(self.propose(env, raft, &command, Wanted::Cluster));
+    }
+
+    /// Says so when there is nobody who could authenticate, and everybody has to.
+    fn look_for_principals(&self, env: &Env, outbox: &mut Outbox) {
+        let access = &env.node.access;
+        if self.catalog.access().principals().len() == 0 && access.is_exposed && access.admin_key.is_none() {
+            let message = "no client can authenticate because there are no users or API keys; listen on a loopback \
+                 address, create a key with `lockgate key create NAME --grant manage:cluster:*`, and restart";
+            outbox.log(Level::Error, message);
+        }
+    }
+
+    pub(crate) fn stepped_down(&mut self, outbox: &mut Outbox, raft: &Raft) {
+        // A sole founder has had nobody to follow until now.
+        if self.serving.is_some() && !raft.host.is_sole(METADATA_GROUP) {
+            self.follows_from.get_or_insert(self.applied.0);
+        }
+        (self.serving, self.gives_at, self.shuts_out_at) = (None, LogIndex(0), LogIndex(0));
+        let unknown = Error::new(ErrorKind::OutcomeUnknown, "the controller stopped before the change was committed");
+        for (_, purpose) in self.proposed.drain(..) {
+            if let Wanted::Request(origin) | Wanted::ApiKey(origin, _) | Wanted::Response(origin, _) = purpose {
+                outbox.reject(origin, &unknown);
+            }
+        }
+        // What waits for a view has been decided, and the view is on its way: it is answered as ever, in `look_after`.
+        self.expansions.stepped_down(outbox);
+        let refusal = self.refusal();
+        self.producers.drain(..).for_each(|origin| outbox.reject(origin, &refusal));
+        // Eviction relies on ascending ids, and the next controller issues higher ones.
+        self.producer_ids = 0..0;
+    }
+
+    fn refusal(&self) -> Error {
+        if self.follows_from.is_some() {
+            return relay::no_controller();
+        }
+        Error::new(ErrorKind::Recovering, "the controller is not serving yet, or its journal failed; retry shortly")
+    }
+
+    /// Answers what waited for views, does what is due.
+    pub(crate) fn look_after(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, stopping: bool) {
+        self.relay.expire(env, outbox);
+        self.expansions.respond(&self.catalog, env, outbox, &mut self.barrier, stopping);
+        self.expansions.warn_of_delays(&self.catalog, env, outbox);
+        if self.is_stuck {
+            self.log.resign(env, raft, Resignation::Stuck);
+        }
+        self.barrier.release(env, outbox);
+        let is_made = self.catalog.version() > 0;
+        if is_made
+            && self.catalog.access().principals().len() == 0
+            && self.serving.is_some()
+            && !stopping
+            && !self.is_founding()
+        {
+            self.found_access(env, raft);
+        }
+        if self.checkpoints.is_due(env, self.is_caught_up(), stopping) && !self.is_external() {
+            self.checkpoints.checkpoint(self.replica, self.base(), self.catalog.snapshot());
+        }
+        self.checkpoints.run(env, outbox, raft, self.applied.0);
+    }
+
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+        [self.barrier.deadline(), self.checkpoints.deadline(), self.expansions.deadline(), self.relay.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Whether nothing of the catalog is on its way.
+    pub(crate) fn is_settled(&self) -> bool {
+        let saved = self.is_external() || self.checkpoints.is_saved();
+        self.proposed.is_empty()
+            && self.relay.deadline().is_none()
+            && self.barrier.deadline().is_none()
+            && self.expansions.is_idle()
+            && (saved || self.checkpoints.has_failed() || self.serving.is_none())
+    }
+
+    pub(crate) fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// A shard has opened what this version of the view assigns to it.
+    pub(crate) fn view_taken(&mut self, shard: usize, version: u64) {
+        self.barrier.view_taken(shard, version);
+    }
+
+    /// The leader has responded to a relayed request.
+    pub(crate) fn answered(&mut self, env: &Env, outbox: &mut Outbox, id: u64, answer: Result<(u64, Outcome), Error>) {
+        self.relay.answered(env, outbox, &mut self.barrier, id, answer);
+    }
+
+    /// A partition reports its fence for a partition expansion.
+    pub(crate) fn fenced(&mut self, partition: PartitionId, fence: Fence) {
+        self.expansions.fenced(&self.catalog, partition, fence);
+    }
+
+    /// Describes the partition expansions that an unavailable partition blocks.
+    pub(crate) fn blocked_expansions(&self) -> Vec<String> {
+        self.expansions.blocked_expansions(&self.catalog)
+    }
+}

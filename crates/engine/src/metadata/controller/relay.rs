@@ -1,0 +1,156 @@
+//! Requests that this node has relayed to the catalog's leader.
+//!
+//! The client gets the response once this node's shards have applied the view that it describes.
+
+use std::collections::BTreeMap;
+
+use lockgate_catalog::access::ApiKey;
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, Op, OutFrame, proto};
+
+use super::access::withdraws;
+use super::view_barrier::{ViewBarrier, patience_ms};
+use crate::api::output::Level;
+use crate::api::{ControllerRequest, Origin, Outcome};
+use crate::cluster::Peers;
+use crate::config::limits::{CONTROLLER_ASK_MS, CONTROLLER_ASKS};
+use crate::runtime::{Env, Outbox};
+
+/// The request id under which a node says something of itself. It waits for no answer but a refusal.
+pub(crate) const OF_NODE: u64 = 1;
+
+/// A client's request that is with the leader.
+pub(super) struct Relayed {
+    leader: NodeId,
+    origin: Origin,
+    /// The key that it makes, which nobody else is told.
+    made: Option<ApiKey>,
+    /// It takes something from somebody.
+    withdraws: bool,
+    deadline: MonoTime,
+}
+
+impl Relayed {
+    /// Nobody knows what became of it.
+    fn lose(self, outbox: &mut Outbox) {
+        let is_harmless = [Op::InitProducer, Op::DescribeCluster].map(Op::number).contains(&self.origin.op);
+        let error = if is_harmless {
+            Error::new(ErrorKind::LeaderUnknown, "the catalog leader did not respond; retry shortly")
+        } else {
+            let message = "the connection to the catalog leader was lost, or it did not respond; the change may or may not have \
+                 been applied";
+            Error::new(ErrorKind::OutcomeUnknown, message)
+        };
+        outbox.reject(self.origin, &error);
+    }
+}
+
+/// See the module.
+pub(crate) struct Relay {
+    /// Requests that are with the leader, by their ids.
+    in_flight: BTreeMap<u64, Relayed>,
+    last_request_id: u64,
+}
+
+impl Relay {
+    pub(super) fn new() -> Self {
+        Self { in_flight: BTreeMap::new(), last_request_id: OF_NODE }
+    }
+
+    /// Has the leader carry out a client's request.
+    pub(crate) fn ask(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        peers: &mut Peers,
+        leader: NodeId,
+        origin: Origin,
+        request: ControllerRequest,
+    ) {
+        if self.in_flight.len() >= CONTROLLER_ASKS {
+            let message = format!(
+                "the limit of {CONTROLLER_ASKS} requests waiting for the catalog leader is reached; retry shortly"
+            );
+            let error = Error::new(ErrorKind::Overloaded, message).with_limit(CONTROLLER_ASKS as u64);
+            return outbox.reject(origin, &error);
+        }
+        let (op, body) = request.to_peer();
+        self.last_request_id += 1;
+        let id = self.last_request_id;
+        let ask = proto::AskController { op: op.into(), body, access_version: origin.access_version };
+        if !peers.send(outbox, leader, OutFrame::request(id, &ask)) {
+            return outbox.reject(origin, &no_controller());
+        }
+        let (made, withdraws) = match request {
+            ControllerRequest::ChangeAccess { made, command } => (made, withdraws(&command)),
+            _ => (None, origin.is_refresh),
+        };
+        let deadline = env.now.mono.plus_ms(patience_ms(origin, CONTROLLER_ASK_MS));
+        self.in_flight.insert(id, Relayed { leader, origin, made, withdraws, deadline });
+    }
+
+    /// The leader answered.
+    pub(super) fn answered(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        barrier: &mut ViewBarrier,
+        id: u64,
+        answer: Result<(u64, Outcome), Error>,
+    ) {
+        let refusal = match &answer {
+            Err(error) | Ok((_, Err(error))) => Some(error.clone()),
+            Ok(_) => None,
+        };
+        if let Some(refusal) = refusal.as_ref().filter(|_| id == OF_NODE) {
+            log_rejection(outbox, refusal);
+        }
+        let Some(Relayed { origin, made, withdraws, .. }) = self.in_flight.remove(&id) else { return };
+        let (version, outcome) = match answer {
+            Err(error) => return outbox.reject(origin, &error),
+            Ok(answer) => answer,
+        };
+        // A refusal takes nothing from anybody.
+        let withdraws = withdraws && refusal.is_none();
+        let outcome = match made.filter(|_| refusal.is_none()) {
+            Some(key) => Ok(proto::CreateApiKeyOk { api_key: key.reveal().into() }.into()),
+            None => outcome,
+        };
+        if let Some(refusal) = refusal {
+            outbox.count_refusal(origin, &refusal);
+        }
+        if version <= barrier.applied_everywhere() {
+            return outbox.reply(origin, outcome);
+        }
+        barrier.wait(env, version, origin, outcome, withdraws);
+    }
+
+    /// A node cannot be reached any more.
+    pub(crate) fn lost_leader(&mut self, outbox: &mut Outbox, node: NodeId) {
+        let lost = self.in_flight.extract_if(.., |_, ask| ask.leader == node);
+        lost.for_each(|(_, ask)| ask.lose(outbox));
+    }
+
+    /// Gives up what has waited too long.
+    pub(super) fn expire(&mut self, env: &Env, outbox: &mut Outbox) {
+        let now = env.now.mono;
+        self.in_flight.extract_if(.., |_, ask| ask.deadline <= now).for_each(|(_, ask)| ask.lose(outbox));
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.in_flight.values().map(|ask| ask.deadline).min()
+    }
+}
+
+/// What this node said of itself is not taken by the catalog. Where that passes, it is said again, and nobody has to act.
+pub(super) fn log_rejection(outbox: &mut Outbox, error: &Error) {
+    if error.advice() == proto::Advice::Terminal && error.kind != ErrorKind::VersionMismatch {
+        let why = &error.message;
+        outbox.log(Level::Error, format!("the cluster rejected this node's registration: {why}"));
+    }
+}
+
+pub(super) fn no_controller() -> Error {
+    let message = "the catalog leader is unreachable from this broker; retry shortly, and if this persists, `lockgate \
+                   cluster status` shows the cause";
+    Error::new(ErrorKind::LeaderUnknown, message)
+}

@@ -1,0 +1,106 @@
+//! Answers that wait until every shard of this node goes by the catalog that they tell of.
+
+use lockgate_wire::{Error, ErrorKind, MonoTime};
+
+use crate::api::{Origin, Outcome};
+use crate::config::limits::{LOOK_MS, VIEW_WAIT_MS, VIEW_WAITERS};
+use crate::runtime::{Env, Outbox};
+
+/// An answer or a refusal that waits for all shards to take a view.
+pub(super) struct Waiting {
+    pub(super) version: u64,
+    pub(super) origin: Origin,
+    pub(super) outcome: Outcome,
+    pub(super) deadline: MonoTime,
+    /// It took something from somebody, or somebody asked for the newest: that is not said before it is so everywhere.
+    pub(super) withdraws: bool,
+}
+
+impl Waiting {
+    pub(super) fn answer(self, outbox: &mut Outbox, everywhere: u64) {
+        let Self { version, origin, outcome, withdraws, .. } = self;
+        if withdraws && version > everywhere {
+            let message = "the change is committed, but not all shards of this broker have applied it yet; retry until the \
+                 request succeeds";
+            return outbox.reject(origin, &Error::new(ErrorKind::OutcomeUnknown, message));
+        }
+        outbox.reply(origin, outcome);
+    }
+}
+
+/// Who only asks for the newest gives up earlier.
+pub(super) fn patience_ms(origin: Origin, of_others: u64) -> u64 {
+    if origin.is_refresh { LOOK_MS } else { of_others }
+}
+
+/// See the module.
+pub(super) struct ViewBarrier {
+    waiting: Vec<Waiting>,
+    /// The newest view that each shard has taken.
+    taken: Vec<u64>,
+}
+
+impl ViewBarrier {
+    pub(super) fn new(shards: u16) -> Self {
+        Self { waiting: Vec::new(), taken: vec![0; usize::from(shards)] }
+    }
+
+    /// The newest view that every shard has taken.
+    pub(super) fn applied_everywhere(&self) -> u64 {
+        self.taken.iter().copied().min().unwrap_or(0)
+    }
+
+    /// A shard has opened what this version of the view gives it.
+    pub(super) fn view_taken(&mut self, shard: usize, version: u64) {
+        if let Some(taken) = self.taken.get_mut(shard) {
+            *taken = version.max(*taken);
+        }
+    }
+
+    /// A refusal may tell of the catalog too: whoever is refused because a topic exists finds it on every shard, or has waited
+    /// for [`VIEW_WAIT_MS`].
+    pub(super) fn reject_when_applied(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        version: u64,
+        origin: Origin,
+        error: &Error,
+    ) {
+        let tells = matches!(
+            error.kind,
+            ErrorKind::TopicExists
+                | ErrorKind::TopicNotFound
+                | ErrorKind::VersionMismatch
+                | ErrorKind::PrincipalExists
+                | ErrorKind::PrincipalNotFound
+        );
+        if !tells || version <= self.applied_everywhere() {
+            return outbox.reject(origin, error);
+        }
+        if self.waiting.len() >= VIEW_WAITERS {
+            let message = format!(
+                "{VIEW_WAITERS} requests are waiting for all shards to apply the latest catalog state; retry shortly"
+            );
+            return outbox.reject(origin, &Error::new(ErrorKind::Overloaded, message).with_limit(VIEW_WAITERS as u64));
+        }
+        outbox.count_refusal(origin, error);
+        self.wait(env, version, origin, Err(error.clone()), false);
+    }
+
+    pub(super) fn wait(&mut self, env: &Env, version: u64, origin: Origin, outcome: Outcome, withdraws: bool) {
+        let deadline = env.now.mono.plus_ms(patience_ms(origin, VIEW_WAIT_MS));
+        self.waiting.push(Waiting { version, origin, outcome, deadline, withdraws });
+    }
+
+    /// Sends the responses whose view every shard has applied, or whose time is up.
+    pub(super) fn release(&mut self, env: &Env, outbox: &mut Outbox) {
+        let (everywhere, now) = (self.applied_everywhere(), env.now.mono);
+        let ready = self.waiting.extract_if(.., |waiting| waiting.version <= everywhere || waiting.deadline <= now);
+        ready.for_each(|waiting| waiting.answer(outbox, everywhere));
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.waiting.iter().map(|waiting| waiting.deadline).min()
+    }
+}

@@ -1,0 +1,315 @@
+//! A partition's background file work: flushing applied batches, sealing, retention and checkpoints.
+
+mod checkpoint;
+mod encoding;
+mod retention;
+
+use bytes::Bytes;
+use lockgate_consensus::Base;
+use lockgate_storage::disk::{DiskError, DiskResult, FileOp};
+use lockgate_storage::segment::LogPoint;
+use lockgate_wire::{LogIndex, MonoTime, PartitionId};
+
+use self::checkpoint::Checkpointer;
+use self::retention::SegmentLifecycle;
+use crate::api::output::{About, Level};
+use crate::config::partition_directory;
+use crate::log::{Flush, Log};
+use crate::replica::Replica;
+use crate::runtime::{Background, Env, FileOwner, Outbox, Raft};
+use crate::service::{AppendClock, State};
+
+/// What a finished plan completes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Done {
+    Made,
+    Flushed,
+    LogsSynced,
+    Sealed,
+    StartMoved,
+    Expired,
+    Checkpointed(LogIndex),
+    Removed,
+    /// The file that says that the log is being copied is there, or gone.
+    CopyingMarked,
+    /// The log begins anew further on.
+    LogReset,
+    /// Stale staged frames are gone from the files.
+    Discarded,
+}
+
+/// A completed operation that other parts of the partition wait for.
+pub(crate) enum FileEvent {
+    /// The marker of a snapshot transfer is durable, or gone.
+    Marked,
+    Flushed,
+    Discarded(DiskResult<()>),
+    /// Segments and checkpoints have everything up to here, durably.
+    Durable(Base),
+}
+
+/// See the module. Operations run one at a time, in order.
+pub(crate) struct Files {
+    background: Background<Done>,
+    /// Whether the directory and what says where the log begins are on their way.
+    is_being_created: bool,
+    /// When the replica began with nothing, if that was after the start.
+    pub(crate) begun_at: Option<MonoTime>,
+    /// The directory goes, or is gone, as another replica takes the place of this one.
+    is_clearing: bool,
+    /// Why stale staged frames could not be removed. Nothing is flushed until they are.
+    discard_error: Option<DiskError>,
+    /// The journal was at its bound as the disk refused the partition's files.
+    is_given_up: bool,
+    /// Whether the buffered journal's mark was durable at the last visit.
+    may_flush: bool,
+    pub(crate) checkpoints: Checkpointer,
+    segments: SegmentLifecycle,
+}
+
+impl Files {
+    pub(crate) fn new(id: PartitionId) -> Self {
+        Self {
+            background: Background::new(FileOwner::Background(id)),
+            is_being_created: false,
+            begun_at: None,
+            is_clearing: false,
+            discard_error: None,
+            is_given_up: false,
+            may_flush: true,
+            checkpoints: Checkpointer::default(),
+            segments: SegmentLifecycle::default(),
+        }
+    }
+
+    /// Why the partition's file work stands still, if it does.
+    pub(crate) fn error(&self) -> Option<&DiskError> {
+        self.background.error().or(self.discard_error.as_ref())
+    }
+
+    /// Whether the marker file of a snapshot transfer is about to be created or removed.
+    pub(crate) fn changes_copying_mark(&self) -> bool {
+        self.background.has(&Done::CopyingMarked)
+    }
+
+    /// Whether the disk refuses the partition's files, and neither room nor other means would change that.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.error().is_some_and(|error| !error.is_full() && !error.is_resource_exhausted())
+    }
+
+    /// The journal can wait no longer for what the disk refuses.
+    pub(crate) fn give_up(&mut self) {
+        self.is_given_up = self.is_refused();
+    }
+
+    /// Whether that was said, and is still so.
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.is_given_up && self.is_refused()
+    }
+
+    /// Whether all file operations that were planned have succeeded.
+    pub(crate) fn has_nothing_planned(&self) -> bool {
+        self.background.is_idle()
+    }
+
+    /// Whether nothing is planned or wanted that a write ahead of the journal could get in the way of.
+    pub(crate) fn leaves_logs_alone(&self) -> bool {
+        let syncs = self.background.syncs_logs() && !self.segments.seals_durable;
+        let is_busy = self.is_being_created || self.checkpoints.is_flushing_all() || syncs;
+        self.may_flush && self.error().is_none() && !is_busy
+    }
+
+    /// Whether a file operation of the partition is under way.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.background.is_in_flight()
+    }
+
+    /// The plan that makes a new partition's directory.
+    pub(crate) fn create_directory(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, ops: Vec<FileOp>) {
+        (self.is_being_created, self.begun_at) = (true, Some(env.now.mono));
+        self.background.plan(ops, Done::Made);
+        self.background.run(env, outbox, raft);
+    }
+
+    /// Removes the files of a replica that gave way.
+    pub(crate) fn clear_directory(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, id: PartitionId) {
+        self.is_clearing = true;
+        let path = partition_directory(id);
+        self.background.plan(vec![FileOp::RemoveDirectory { path }], Done::Removed);
+        self.background.run(env, outbox, raft);
+    }
+
+    /// Whether that has begun.
+    pub(crate) fn is_clearing(&self) -> bool {
+        self.is_clearing
+    }
+
+    /// Whether they are gone.
+    pub(crate) fn is_cleared(&self) -> bool {
+        self.is_clearing && self.has_nothing_planned()
+    }
+
+    pub(crate) fn plan_discard(&mut self, op: FileOp) {
+        // A flush may have yet to create the file.
+        let may_overtake = !self.background.has(&Done::Flushed);
+        self.background.plan_room_once(op, Done::Discarded, may_overtake);
+    }
+
+    pub(crate) fn mark_copying(&mut self, ops: Vec<FileOp>) {
+        self.background.plan(ops, Done::CopyingMarked);
+    }
+
+    /// Another log takes the place of this one, which ends before it.
+    pub(crate) fn reset_log(&mut self, log: &mut Log, start: LogPoint) -> Result<(), String> {
+        if !self.background.is_idle() || log.is_in_flight() {
+            return Err("its own files are being written; retrying".into());
+        }
+        let ops = log.begin_anew(start);
+        self.background.plan(ops, Done::LogReset);
+        Ok(())
+    }
+
+    /// Whether its files wait for room on the disk.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.error().is_some_and(DiskError::is_full)
+    }
+
+    /// Why the disk refuses its files, if it does and room would not change that.
+    pub(crate) fn refused_file(&self) -> Option<&DiskError> {
+        self.error().filter(|_| self.is_refused())
+    }
+
+    /// Plans a flush of applied batches if one is due. `rides_along`: they can wait for the next write ahead of the journal.
+    pub(crate) fn flush(&mut self, env: &Env, log: &mut Log, is_stopping: bool, rides_along: bool) {
+        let how = match is_stopping {
+            true => Flush::All,
+            false if rides_along => Flush::Late,
+            false => Flush::Large,
+        };
+        let flush = if self.may_flush { log.plan_flush(env.now.mono, how) } else { Vec::new() };
+        if !flush.is_empty() {
+            self.background.plan(flush, Done::Flushed);
+        }
+    }
+
+    /// Files must not get anything before the journal says that they may be ahead of it.
+    pub(crate) fn check_mark(&mut self, raft: &Raft, replica: &Replica) {
+        self.may_flush = replica.durability.is_mark_durable(raft);
+    }
+
+    pub(crate) fn flush_deadline(&self, log: &Log) -> Option<MonoTime> {
+        log.flush_deadline().filter(|_| self.may_flush)
+    }
+
+    pub(crate) fn retain(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
+        replica: &Replica,
+        log: &mut Log,
+        clock: &mut AppendClock,
+    ) {
+        let (now, is_disk_full) = (env.now, self.is_out_of_space());
+        self.segments.retain(
+            env,
+            outbox,
+            raft,
+            &mut self.background,
+            replica,
+            log,
+            || clock.for_ages(now),
+            is_disk_full,
+        );
+    }
+
+    /// The next write ahead of the journal syncs closed segments itself, so they are left to it if batches ride along.
+    pub(crate) fn seal(&mut self, env: &Env, raft: &Raft, replica: &Replica, log: &mut Log, rides_along: bool) {
+        let is_disk_full = self.is_out_of_space();
+        self.segments.seal(env, raft, &mut self.background, replica, log, !rides_along, is_disk_full);
+    }
+
+    /// Has everything flushed and checkpointed, so that the journal can release it. False: that is impossible now.
+    pub(crate) fn flush_all(&mut self, replica: &Replica, log: &Log, now: MonoTime) -> bool {
+        if self.is_refused() {
+            return false;
+        }
+        self.is_given_up = false;
+        self.checkpoints.flush_all(replica, log, now)
+    }
+
+    /// Advances a checkpoint, and starts the next file operation.
+    pub(crate) fn run(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
+        replica: &Replica,
+        log: &mut Log,
+        state: &State,
+    ) {
+        if self.may_flush {
+            self.checkpoints.advance_full_flush(env, raft, &mut self.background, replica, log, state);
+        }
+        self.checkpoints.write_checkpoint(raft, &mut self.background, replica);
+        self.background.run(env, outbox, raft);
+    }
+
+    /// A file operation has ended.
+    pub(crate) fn done(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        replica: &Replica,
+        log: &mut Log,
+        result: DiskResult<Bytes>,
+    ) -> Option<FileEvent> {
+        let (done, result) = self.background.finished(env, outbox, raft, result)?;
+        match done {
+            Done::Made => self.is_being_created = false,
+            Done::Removed | Done::LogReset => {}
+            // That was for an earlier transfer. The next one waits for its own marker.
+            Done::CopyingMarked if self.background.has(&done) => {}
+            Done::CopyingMarked => return Some(FileEvent::Marked),
+            Done::Flushed => {
+                log.flush_done(env.now.mono);
+                return Some(FileEvent::Flushed);
+            }
+            Done::Discarded => {
+                self.discard_error = result.as_ref().err().cloned();
+                return Some(FileEvent::Discarded(result));
+            }
+            Done::LogsSynced => self.checkpoints.logs_synced(env, outbox, replica.partition, log, result),
+            Done::Sealed => self.segments.sealed(outbox, raft, replica, log, &result),
+            Done::StartMoved => self.segments.start_moved(raft, &mut self.background, replica, log),
+            Done::Expired => log.segments.expired(),
+            Done::Checkpointed(index) => {
+                let base = self.checkpoints.checkpointed(outbox, &mut self.background, replica.partition, log, index);
+                return base.map(FileEvent::Durable);
+            }
+        }
+        None
+    }
+
+    /// Whether a seal or a checkpoint is pending.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.segments.awaits_seal() || !self.checkpoints.is_idle()
+    }
+
+    pub(crate) fn deadline(&self, log: &Log, now: MonoTime) -> Option<MonoTime> {
+        let encoding = self.checkpoints.is_encoding().then_some(now);
+        [self.flush_deadline(log), self.background.deadline(), encoding].into_iter().flatten().min()
+    }
+}
+
+fn log_failed_sync(outbox: &mut Outbox, id: PartitionId) {
+    outbox.log_about(
+        Level::Error,
+        About::default().of(id),
+        format!(
+            "a sync of the segments of partition {id} failed: their data may never reach the device, so the \
+                 journal retains it and cannot free its files; restart the broker"
+        ),
+    );
+}

@@ -1,0 +1,144 @@
+//! Sealing and expiring a partition's segments, once the journal has made their contents durable.
+
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::settings::TopicConfig;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::journal::Sequence;
+use lockgate_storage::segment::Retention;
+use lockgate_wire::{MonoTime, Offset, WallMs};
+
+use super::{Done, log_failed_sync};
+use crate::log::Log;
+use crate::replica::Replica;
+use crate::runtime::{Background, Env, Outbox, Raft};
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct SegmentLifecycle {
+    /// Whether the seal under way syncs what is durable already: should that fail, it takes nothing along.
+    pub(super) seals_durable: bool,
+    /// Since when a rolled segment waits for its seal, and what the journal has to make durable first.
+    rolled: Option<(MonoTime, Sequence)>,
+    /// Offsets below the first are durable, those below the second are once the buffered journal is synced that far.
+    durable: (Offset, Offset, Sequence),
+}
+
+impl SegmentLifecycle {
+    pub(super) fn retain(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
+        queue: &mut Background<Done>,
+        replica: &Replica,
+        log: &mut Log,
+        now: impl FnOnce() -> WallMs,
+        is_disk_full: bool,
+    ) {
+        let Some((_, topic)) = &replica.placed else { return };
+        if !may_let_go(log) {
+            return;
+        }
+        // A queue keeps its messages until they are settled.
+        let is_queue = topic.kind == TopicKind::Queue;
+        let TopicConfig { retention_ms, retention_bytes, .. } = topic.config;
+        // What the topic keeps may have been made more: until that is known only what was purged goes.
+        let (max_age_ms, max_bytes) =
+            if env.is_behind || is_queue { (None, None) } else { (retention_ms, retention_bytes) };
+        let policy = Retention { max_age_ms, max_bytes, purged: log.purged() };
+        let durable = self.durable_offset(raft, replica, log);
+        // A seal that waits behind what has no room would keep retention from making some.
+        if is_disk_full && queue.take_back(&Done::Sealed) {
+            self.seals_durable = false;
+            log.segments.cancel_seal();
+        }
+
+        if let Some(start) = log.segments.expire(now(), &policy, Some(durable)) {
+            outbox.metrics.segments_expired += 1;
+            queue.plan_room(start, Done::StartMoved);
+        }
+    }
+
+    /// Below it everything is durable in the partition's journal. Moves on with every call.
+    fn durable_offset(&mut self, raft: &Raft, replica: &Replica, log: &Log) -> Offset {
+        let (durable, next, after) = self.durable;
+        let reached = raft.journals.buffered.synced_sequence() >= after;
+        if reached {
+            self.durable = (next, log.end(), replica.durability.durable_after(raft));
+        }
+        match replica.durability.is_marked() {
+            false => log.end(),
+            true if reached => next,
+            true => durable,
+        }
+    }
+
+    /// `may_sync`: nothing written ahead of the journal will rely on the closed segments.
+    pub(super) fn seal(
+        &mut self,
+        env: &Env,
+        raft: &Raft,
+        queue: &mut Background<Done>,
+        replica: &Replica,
+        log: &mut Log,
+        may_sync: bool,
+        is_disk_full: bool,
+    ) {
+        if self.rolled.is_none() && log.segments.has_rolled() {
+            self.rolled = Some((env.now.mono, replica.durability.durable_after(raft)));
+        }
+        if let Some((since, after)) = self.rolled
+            && (log.segments.closed_are_durable()
+                || env.now.mono.ms_since(since) >= env.node.limits.seal_after_ms)
+            && raft.journals.buffered.synced_sequence() >= after
+            && may_let_go(log) && (log.segments.closed_are_durable() || may_sync)
+            // Behind a sync of the logs that fails, the seal's own would prove nothing.
+            && !queue.syncs_logs()
+            // It would wait behind what has no room, and retention for it.
+            && !is_disk_full
+        {
+            self.rolled = None;
+            if let Some(ops) = log.segments.next_seal() {
+                self.seals_durable = log.segments.closed_are_durable();
+                queue.plan_once(ops, Done::Sealed);
+            }
+        }
+    }
+
+    pub(super) fn sealed(
+        &mut self,
+        outbox: &mut Outbox,
+        raft: &Raft,
+        replica: &Replica,
+        log: &mut Log,
+        result: &DiskResult<()>,
+    ) {
+        self.seals_durable = false;
+        let had_failed = log.segments.has_failed_sync();
+        log.segments.sealed(result.as_ref().copied());
+        if log.segments.has_failed_sync() && !had_failed {
+            log_failed_sync(outbox, replica.partition);
+        }
+        // Seals that fell behind a fast log catch up without a pause.
+        if log.segments.has_rolled() {
+            self.rolled = Some((MonoTime::default(), replica.durability.durable_after(raft)));
+        }
+    }
+
+    /// The log's new start is durable, so the segments before it can go.
+    pub(super) fn start_moved(&mut self, raft: &Raft, queue: &mut Background<Done>, replica: &Replica, log: &mut Log) {
+        queue.plan_room(log.segments.started(), Done::Expired);
+        // The segment that waited for its seal may be gone, and the next one may have more than the journal.
+        let after = replica.durability.durable_after(raft);
+        self.rolled = self.rolled.filter(|_| log.segments.has_rolled()).map(|(since, _)| (since, after));
+    }
+
+    pub(super) fn awaits_seal(&self) -> bool {
+        self.rolled.is_some()
+    }
+}
+
+/// Whether closed segments may be synced or removed: nothing written ahead of the journal relies on their sync.
+fn may_let_go(log: &Log) -> bool {
+    !log.is_relied_on() || log.segments.closed_are_durable()
+}

@@ -1,0 +1,92 @@
+//! Replicas that have moved away or were fenced, and leaderships on a drained node.
+
+use lockgate_catalog::view::{Assignment, ClusterView};
+use lockgate_consensus::Configuration;
+use lockgate_wire::replication::Envelope;
+use lockgate_wire::{GroupId, PartitionId};
+
+use super::Replicas;
+use super::assignment::remove_directory;
+use crate::api::output::{About, Level};
+use crate::runtime::{Env, Outbox, Raft};
+
+impl Replicas {
+    /// Notes that a local replica is to be deleted. The view must know the replica's id: only then is its absence the
+    /// result of a committed removal. A group's only member is always kept, since no other has its data.
+    pub(super) fn note_departure(&mut self, raft: &Raft, view: &ClusterView, assignment: &Assignment) {
+        let Some(replica) = self.partitions.get(&assignment.partition).map(|partition| &partition.replica) else {
+            return;
+        };
+        let is_only_copy = raft.host.configuration(replica.group) == Some(&Configuration::sole(replica.id));
+        if view.has_allocated(replica.id) && (!is_only_copy || assignment.is_fenced(replica.id)) {
+            self.departing.insert(assignment.partition);
+        }
+    }
+
+    /// Advances the deletion of departed replicas. Returns the partitions whose files are being discarded.
+    pub(crate) fn discard_departed(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        view: &ClusterView,
+    ) -> Vec<PartitionId> {
+        let mut discarded = Vec::new();
+        for id in std::mem::take(&mut self.departing) {
+            let Some(((topic, assignment), old)) =
+                view.topic(id.topic).zip(view.assignment(id)).zip(self.partitions.get(&id))
+            else {
+                continue;
+            };
+            // Any other new replica on this node takes over the old one's files when its leader addresses it.
+            let successor = assignment.replica_on(env.node.node);
+            if successor.is_some_and(|new| new <= old.replica.id || !assignment.restarts_with(new)) {
+                continue;
+            }
+            let progress = self.discard(env, outbox, raft, id);
+            discarded.extend(progress.map(|_| id));
+            if progress != Some(true) {
+                self.departing.insert(id);
+            } else if let Some(successor) = successor {
+                self.start_empty(env, outbox, raft, topic, assignment, successor);
+            } else if let Some(partition) = self.partitions.remove(&id) {
+                self.groups.remove(&partition.replica.group);
+                self.share_tail(env);
+                let message = format!("partition {id} has moved to other nodes; its local data is deleted");
+                outbox.log_about(Level::Info, About::default().of(id), message);
+            }
+        }
+        discarded
+    }
+
+    /// Removes what a crash or a damaged journal has left of replicas that are elsewhere now. The view must be as recent
+    /// as any that this node has used.
+    pub(super) fn remove_strays(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, view: &ClusterView) {
+        let own = env.node.node;
+        let is_elsewhere = |assignment: &Assignment| assignment.replica_on(own).is_none();
+        let strays = self.leftover.extract_if(.., |id, _| view.assignment(*id).is_some_and(|one| is_elsewhere(one)));
+        strays.for_each(|(id, _)| remove_directory(outbox, id));
+        let suspects: Vec<GroupId> = raft.host.suspects().filter(|group| !self.groups.contains_key(group)).collect();
+        if suspects.iter().any(|group| group.0 > 0) {
+            let moved = view.assignments().filter(|one| is_elsewhere(one) && suspects.contains(&one.group));
+            moved.for_each(|assignment| raft.host.remove(assignment.group));
+        }
+    }
+
+    /// Records the fences of this node's replicas in a view that it may have used before it restarted.
+    pub(crate) fn presume_fences(&mut self, view: &ClusterView) {
+        let local = self.partitions.keys().filter_map(|id| view.assignment(*id));
+        self.fences.extend(local.filter_map(|assignment| Some((assignment.group, assignment.recovery?))));
+    }
+
+    /// Whether a message comes from a replica that a recovery has fenced.
+    pub(crate) fn is_fenced(&self, envelope: &Envelope) -> bool {
+        self.fences.get(&envelope.group).is_some_and(|recovery| recovery.fences(envelope.from))
+    }
+
+    /// Transfers every leadership that another replica is willing to take.
+    pub(crate) fn shed_leaderships(&self, raft: &mut Raft) {
+        let led = self.partitions.values().filter(|partition| partition.replica.is_serving());
+        led.for_each(|partition| raft.shed_leadership(partition.replica.group, |_| true));
+    }
+}

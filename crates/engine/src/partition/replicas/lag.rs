@@ -1,0 +1,41 @@
+//! Followers that respond but stay out of sync. They reduce redundancy although their nodes are live.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::{MonoTime, NodeId, PartitionId};
+
+use super::Replicas;
+use super::health::of_topic;
+use crate::config::limits::LAG_REPORTED_AFTER_MS;
+use crate::runtime::{Env, Raft};
+
+/// Since when each partition led here has had a lagging follower at every check.
+#[derive(Default)]
+pub(crate) struct LagWatch(BTreeMap<PartitionId, MonoTime>);
+
+impl LagWatch {
+    pub(crate) fn check(&mut self, env: &Env, raft: &Raft, replicas: &Replicas) {
+        let led = replicas.partitions.values().filter(|partition| partition.replica.is_serving());
+        let lagging = led.map(|partition| partition.id).filter(|id| lagging_node(env, raft, *id).is_some());
+        self.0 = lagging.map(|id| (id, self.0.get(&id).copied().unwrap_or(env.now.mono))).collect();
+    }
+
+    pub(crate) fn describe(&self, env: &Env, raft: &Raft) -> Option<String> {
+        let lasting = self.0.iter().filter(|(_, since)| env.now.mono.ms_since(**since) >= LAG_REPORTED_AFTER_MS);
+        let mut lagging = lasting.filter_map(|(id, _)| Some((*id, lagging_node(env, raft, *id)?)));
+        let (id, node) = lagging.next()?;
+        let (shard, count, topic) = (env.shard, lagging.count() + 1, of_topic(&env.view, id));
+        Some(format!(
+            "shard {shard}: partitions with a replica that is out of sync: {count}; the first is {id}{topic}, on node {node}"
+        ))
+    }
+}
+
+/// Replicas on nodes that are down, and those that a move adds or removes, are reported elsewhere.
+fn lagging_node(env: &Env, raft: &Raft, id: PartitionId) -> Option<NodeId> {
+    let assignment = env.view.assignment(id)?;
+    let lagging = raft.host.followers(assignment.group).filter(|one| !one.is_in_sync);
+    let mut nodes =
+        lagging.filter(|one| !assignment.is_transient(one.replica)).filter_map(|one| assignment.node_of(one.replica));
+    nodes.find(|node| env.view.nodes.get(node).is_some_and(|known| known.is_running()))
+}

@@ -1,0 +1,333 @@
+//! The partition replicas of a shard: their requests, Raft events and place in the round.
+
+mod assignment;
+pub(crate) mod contradiction;
+mod departure;
+mod health;
+mod lag;
+mod replacement;
+mod schedule;
+mod table;
+mod write_ahead;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_catalog::movement::Recovery;
+use lockgate_catalog::view::ClusterView;
+use lockgate_consensus::Event;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::journal::{Sequence, SuspectGroups};
+use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, NodeId, PartitionId, ReplicaId, ShardId, Term, proto};
+use rustc_hash::FxHashMap;
+
+use self::health::Health;
+pub(crate) use self::health::{CatchUp, LeaderWatch};
+pub(crate) use self::lag::LagWatch;
+use self::schedule::Schedule;
+use self::table::Partitions;
+use self::write_ahead::WrittenAhead;
+use super::Partition;
+use super::snapshot_transfer::TransferScheduler;
+use crate::api::mesh::AccessChanges;
+use crate::api::{
+    Closed, Departure, Departures, Fence, NO_LEADER_ADVICE, Origin, PartitionRequest, Reply, Resubscribe, SessionRef,
+    StreamRequest,
+};
+use crate::log::readers::Inspection;
+use crate::recovery::set_aside::SetAside;
+use crate::routing::undescribed;
+use crate::runtime::{Env, Outbox, Raft};
+use crate::service::stream::StreamService;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Replicas {
+    pub(crate) partitions: Partitions,
+    groups: FxHashMap<GroupId, PartitionId>,
+    schedule: Schedule,
+    /// Sessions that were detached since the last round.
+    detached: Departures,
+    /// Partition directories that belong to no replica, and whether they have data.
+    leftover: BTreeMap<PartitionId, bool>,
+    /// Deleted or replaced replicas whose directories still exist, each with the journal record that has to be durable
+    /// before they go.
+    deleted: Vec<(PartitionId, Option<Sequence>)>,
+    /// Replicas that the previous process removed.
+    removed: BTreeSet<(GroupId, ReplicaId)>,
+    /// What the journal lost, until a view that is as recent as this node's last one shows which replicas are affected.
+    suspect_groups: Option<SuspectGroups>,
+    /// Replicas that have moved away, until their files are gone.
+    departing: BTreeSet<PartitionId>,
+    /// The recoveries of the groups here.
+    fences: FxHashMap<GroupId, Recovery>,
+    written_ahead: WrittenAhead,
+    pub(crate) set_aside: SetAside,
+    /// The shortest `fsync = interval` of a topic here.
+    pub(crate) sync_interval_ms: Option<u64>,
+    /// The bytes of log tail that each partition may keep in memory.
+    tail_share_bytes: u64,
+    pub(crate) inspection: Inspection,
+    pub(crate) transfers: TransferScheduler,
+}
+
+impl Replicas {
+    pub(crate) fn partition_of(&self, group: GroupId) -> Option<PartitionId> {
+        self.groups.get(&group).copied()
+    }
+
+    /// Acts on a partition, if it is here, and keeps it in the round.
+    pub(crate) fn with(&mut self, id: PartitionId, act: impl FnOnce(&mut Partition)) {
+        if let Some(partition) = self.partitions.get_mut(&id) {
+            act(partition);
+            self.schedule.dirty.insert(id);
+        }
+    }
+
+    /// Puts the partitions that match into the round.
+    pub(crate) fn wake(&mut self, matches: impl Fn(&Partition) -> bool) {
+        self.schedule.dirty.extend(self.partitions.values().filter(|partition| matches(partition)).map(|p| p.id));
+    }
+
+    pub(crate) fn any_in_round(&self, matches: impl Fn(&Partition) -> bool) -> bool {
+        self.schedule.dirty.iter().any(|id| self.partitions.get(id).is_some_and(&matches))
+    }
+
+    pub(crate) fn handle(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        view: &ClusterView,
+        origin: Origin,
+        id: PartitionId,
+        request: PartitionRequest,
+    ) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return outbox.reject(origin, &not_here(view, id)) };
+        let is_publish = matches!(request, PartitionRequest::Stream(StreamRequest::Publish { .. }));
+        partition.handle(env, outbox, raft, origin, request);
+        let queue = match is_publish {
+            // Most publishes arrive during a write. Visiting their partitions in this round would propose nothing.
+            true if partition.waits_for_journal(raft) => &mut self.schedule.until_written,
+            true => &mut self.schedule.publishing,
+            false => &mut self.schedule.dirty,
+        };
+        queue.insert(id);
+    }
+
+    /// Continues a subscription of a resumed session, or tells its client why it cannot.
+    pub(crate) fn resubscribe(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        view: &ClusterView,
+        session: SessionRef,
+        request: Resubscribe,
+    ) {
+        if self.partitions.contains_key(&request.partition) {
+            return self
+                .with(request.partition, |partition| partition.resubscribe(env, outbox, raft, session, request));
+        }
+        let closed = Closed::by(request.subscription, &not_here(view, request.partition));
+        outbox.replies.push_back(Reply::Closed { session, closed });
+    }
+
+    pub(crate) fn session_detached(&mut self, session: SessionRef, departure: Departure) {
+        self.detached.insert(session, departure);
+    }
+
+    /// Ends the subscriptions that sessions of a shard have lost, and stops their fetches from waiting. A client that
+    /// asks again is authorized again.
+    pub(crate) fn access_changed(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
+        shard: ShardId,
+        changes: &AccessChanges,
+    ) {
+        for (&key, ended) in changes {
+            for &(id, subscription) in ended {
+                self.with(id, |partition| partition.unsubscribe(outbox, SessionRef { shard, key }, subscription));
+            }
+        }
+        self.partitions.for_each(|partition| partition.stop_waiting(env, outbox, shard, changes));
+        self.wake(|partition| partition.has_work(raft));
+    }
+
+    /// Starts a round: ends what detached sessions had, and collects the partitions that are due. Thousands of
+    /// sessions can break together and every partition has to be asked, so that is done once for all.
+    pub(crate) fn collect(&mut self, env: &Env, outbox: &mut Outbox) {
+        let detached = std::mem::take(&mut self.detached);
+        if !detached.is_empty() {
+            outbox.metrics.partitions_looked_after += self.partitions.len() as u64;
+            self.partitions.for_each(|partition| partition.sessions_detached(env, outbox, &detached));
+            self.wake(Partition::has_runnable_service);
+        }
+        self.schedule.collect_due(env.now.mono);
+    }
+
+    /// Proposes what the round has brought.
+    pub(crate) fn propose(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        for id in &self.schedule.dirty {
+            self.partitions.get_mut(id).into_iter().for_each(|partition| partition.begin_round(env, outbox, raft));
+        }
+        self.propose_publishes(env, outbox, raft);
+    }
+
+    pub(crate) fn has_publishes(&self) -> bool {
+        !self.schedule.publishing.is_empty()
+    }
+
+    /// These partitions are visited again when the publishes are applied or flushed, and now only if they are blocked.
+    /// Otherwise a lone record would cost several visits.
+    pub(crate) fn propose_publishes(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        for id in std::mem::take(&mut self.schedule.publishing) {
+            let Some(partition) = self.partitions.get_mut(&id) else { continue };
+            partition.with_stream(env, outbox, raft, StreamService::propose);
+            if partition.waits_for_journal(raft) {
+                self.schedule.until_written.insert(id);
+            } else if partition.is_held_up(env, raft) {
+                self.schedule.dirty.insert(id);
+            }
+        }
+    }
+
+    /// A journal write has ended, so the publishes that waited for it can be proposed.
+    pub(crate) fn journal_written(&mut self) {
+        self.schedule.publishing.append(&mut self.schedule.until_written);
+    }
+
+    /// Handles an event of a partition's Raft group.
+    pub(crate) fn event(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        id: PartitionId,
+        event: Event,
+        is_stopping: bool,
+    ) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        let is_of_batches = matches!(event, Event::Persisted { .. } | Event::Committed { .. });
+        // With many partitions, a visit per record would nearly always find nothing to do.
+        let may_wait = is_of_batches && !is_stopping && partition.files.flush_deadline(&partition.log).is_some();
+        match event {
+            Event::Persisted { index, .. } => partition.persisted(env, outbox, raft, index),
+            Event::Committed { entries, .. } => partition.committed(env, outbox, raft, entries),
+            Event::Serving { term, .. } => partition.serving(env, outbox, raft, term),
+            Event::SteppedDown { .. } => partition.stepped_down(env, outbox, raft),
+            // What was held back is proposed in this round.
+            Event::TransferAborted { .. } => {}
+            Event::SnapshotNeeded { to, .. } => {
+                partition.sender.snapshot_wanted(env, outbox, raft, &partition.replica, to)
+            }
+            Event::Restored { base, .. } => partition.restored(env, outbox, raft, base),
+            Event::Damaged { damage, .. } => {
+                contradiction::damaged(env, outbox, raft, &mut self.set_aside, partition, damage)
+            }
+        }
+        // The commit has freed capacity for waiting publishes.
+        if is_of_batches && partition.stream.may_propose(raft, &partition.replica) {
+            self.schedule.publishing.insert(id);
+        }
+        if !(may_wait && partition.defer_to_flush(env, raft, self.tail_share_bytes)) {
+            self.schedule.dirty.insert(id);
+        }
+    }
+
+    /// The fences that the controller has to be told of.
+    pub(crate) fn fences_to_report(&mut self, now: MonoTime) -> Vec<(PartitionId, Fence)> {
+        let fence = |id: &PartitionId| {
+            let Partition { stream, replica, .. } = self.partitions.get_mut(id)?;
+            Some((*id, stream.fencing.next_report(replica, now)?))
+        };
+        self.schedule.dirty.iter().filter_map(fence).collect()
+    }
+
+    /// Serves readers and maintains the partitions in the round.
+    pub(crate) fn maintain(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_draining: bool) {
+        outbox.metrics.partitions_looked_after += self.schedule.dirty.len() as u64;
+        for id in &self.schedule.dirty {
+            let Some(partition) = self.partitions.get_mut(id) else { continue };
+            partition.run_readers(env, outbox, raft, &mut self.inspection);
+            partition.run_service(env, outbox, raft, is_draining);
+            partition.maintain(env, outbox, raft, self.tail_share_bytes, is_draining);
+        }
+    }
+
+    /// Ends the round. A partition that still has work stays in the next one.
+    pub(crate) fn reschedule(&mut self, env: &Env, raft: &Raft) {
+        for id in std::mem::take(&mut self.schedule.dirty) {
+            let Some(partition) = self.partitions.get(&id) else { continue };
+            self.schedule.set_due(id, partition.deadline(env.now.mono));
+            if partition.has_work(raft) {
+                self.schedule.dirty.insert(id);
+            } else if partition.waits_for_journal(raft) {
+                self.schedule.until_written.insert(id);
+            }
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<MonoTime> {
+        self.schedule.deadline()
+    }
+
+    /// The partitions that this shard leads.
+    pub(crate) fn led(&self) -> impl Iterator<Item = (PartitionId, Term)> {
+        self.partitions.iter().filter_map(|(id, partition)| Some((*id, partition.replica.leads_in()?)))
+    }
+
+    /// Requests that were sent to this node may have been lost.
+    pub(crate) fn link_changed(&mut self, node: NodeId) {
+        self.partitions.for_each(|partition| partition.receiver.lost_source(node));
+    }
+
+    pub(crate) fn describe(
+        &self,
+        env: &Env,
+        raft: &Raft,
+        view: &ClusterView,
+        id: PartitionId,
+    ) -> proto::PartitionDescription {
+        match self.partitions.get(&id) {
+            Some(partition) => partition.describe(env, raft),
+            None if view.assignment(id).is_some_and(|assignment| assignment.replica_on(env.node.node).is_none()) => {
+                let message = format!("partition {id} has no known leader; {NO_LEADER_ADVICE}");
+                undescribed(view, id, &Error::new(ErrorKind::LeaderUnknown, message))
+            }
+            None => undescribed(view, id, &Error::new(ErrorKind::Recovering, format!("partition {id} is not open"))),
+        }
+    }
+
+    /// Diverts the large shares of the synced journal's next write to their segments.
+    pub(crate) fn write_ahead(&mut self, env: &Env, raft: &mut Raft) {
+        self.written_ahead.divert(env, raft, &mut self.partitions, &self.groups);
+    }
+
+    /// The synced journal's write has ended.
+    pub(crate) fn write_ahead_done(&mut self, env: &Env, raft: &Raft, result: &DiskResult<()>) {
+        let WrittenAhead { partitions, deleted } = std::mem::take(&mut self.written_ahead);
+        let is_full = raft.journals.synced.is_data_out_of_space(result);
+        if result.is_ok() || is_full {
+            partitions
+                .into_iter()
+                .for_each(|id| self.with(id, |partition| partition.log.ahead_done(!is_full, env.now.mono)));
+        }
+        // The journal still has to record their removal.
+        self.deleted.extend(deleted.into_iter().map(|id| (id, None)));
+    }
+
+    pub(crate) fn health(&self) -> Health<'_> {
+        Health { partitions: &self.partitions, groups: &self.groups, set_aside: &self.set_aside }
+    }
+}
+
+/// The error for a partition that this shard does not have. Only a deletion is final: the next view may bring it.
+fn not_here(view: &ClusterView, partition: PartitionId) -> Error {
+    if view.deleted_topics().contains(partition.topic.0) {
+        Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {partition} was deleted"))
+    } else {
+        Error::new(ErrorKind::Recovering, format!("partition {partition} is being opened or moved; retry shortly"))
+    }
+}

@@ -1,0 +1,270 @@
+//! Dispatches a partition's requests and committed entries to its log, its machines and their services.
+
+use bytes::Bytes;
+use lockgate_consensus::{Entry, EntryKind};
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::segment::SegmentError;
+use lockgate_wire::{Error, LogIndex, Offset, ShardId, SubscriptionId, Term};
+
+use super::Partition;
+use super::snapshot_transfer::Source;
+use super::staging::check_stage;
+use crate::api::mesh::AccessChanges;
+use crate::api::output::FileToken;
+use crate::api::{Departures, Origin, Outcome, PartitionRequest, ReaderId, Resubscribe, SessionRef, StreamRequest};
+use crate::replica::Phase;
+use crate::runtime::{Env, Outbox, Raft, Ticket};
+use crate::service::entry::{self, Content, External, Stamp};
+use crate::service::stream::{StreamService, resubscribe};
+use crate::service::{Change, Deliveries, Effects};
+
+impl Partition {
+    pub(crate) fn handle(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        origin: Origin,
+        request: PartitionRequest,
+    ) {
+        let needs = request.needs();
+        if !self.replica.meets(env, raft, needs.precondition) {
+            return outbox.reject(origin, &self.replica.refusal());
+        }
+        match request {
+            PartitionRequest::Stream(request) => {
+                if let StreamRequest::Unsubscribe { subscription } = request {
+                    self.deliveries()
+                        .into_iter()
+                        .for_each(|service| service.unsubscribe(origin.session(), subscription));
+                }
+                self.with_stream(env, outbox, raft, |stream, cx| stream.handle(cx, origin, request));
+            }
+            PartitionRequest::Service(request) => {
+                if needs.stores_data
+                    && let Err(error) = self.with_stream(env, outbox, raft, |_, cx| StreamService::check_space(cx))
+                {
+                    return outbox.reject(origin, &error);
+                }
+                self.start_service(true);
+                self.with_service(env, outbox, raft, |service, leader| service.handle(leader, origin, request));
+            }
+            PartitionRequest::Copy(request) => {
+                let source = Source { replica: &self.replica, log: &self.log, state: &self.state };
+                self.sender.handle(env, outbox, raft, source, &mut self.readers, origin, request);
+            }
+        }
+    }
+
+    /// Continues a subscription of a resumed session.
+    pub(crate) fn resubscribe(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        session: SessionRef,
+        request: Resubscribe,
+    ) {
+        self.with_stream(env, outbox, raft, |_, cx| resubscribe(cx, session, request));
+    }
+
+    /// This replica's journal has its log up to `index`. Without a lease, the acknowledgement waits for the commit.
+    pub(crate) fn persisted(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, index: LogIndex) {
+        if self.replica.may_be_read(env, raft) {
+            self.stream.pipeline.persisted(outbox, self.id.partition, index);
+        }
+    }
+
+    /// Applies committed entries.
+    pub(crate) fn committed(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, entries: Vec<Entry>) {
+        let Some(last) = entries.last().map(|entry| entry.index) else { return };
+        for entry in entries {
+            if matches!(self.replica.phase, Phase::Failed(_)) {
+                return;
+            }
+            let (index, term) = (entry.index, entry.term);
+            if let Err(why) = self.apply(env, outbox, raft, entry) {
+                self.fail_permanently(
+                    env,
+                    outbox,
+                    raft,
+                    format!("entry {index} of term {term} does not fit the log: {why}"),
+                );
+                return;
+            }
+            outbox.metrics.entries_applied += 1;
+            self.stream.pipeline.applied(outbox, self.id.partition, index, term);
+        }
+        // Not the state's index: a checkpoint may have it beyond what the log has handed out since the start.
+        raft.host.applied(self.replica.group, last);
+        self.readers.wake_all();
+        self.deliveries().into_iter().for_each(Deliveries::wake);
+    }
+
+    /// Applies one entry. Log and state each take what they do not have yet: after a restart they may have come
+    /// different ways.
+    fn apply(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, entry: Entry) -> Result<(), String> {
+        check_stage(&mut self.log, entry.index, entry.term);
+        let is_new = entry.index > self.state.index;
+        // What a start has to read in the journal, should there be no newer checkpoint.
+        let bytes = if self.log.has_landed() { entry.context.len() } else { entry.data.len() } as u64;
+        if entry.kind == EntryKind::Normal {
+            match entry::decode(entry.context, entry.data)? {
+                Content::Batches(batches) => {
+                    for (stamp, batch) in batches {
+                        if is_new {
+                            self.state.apply_batch(&stamp, &batch)?;
+                        }
+                        self.append(env, stamp, batch, entry.index, entry.term)?;
+                    }
+                }
+                Content::External(batches) => {
+                    for External { stamp, header, .. } in batches {
+                        if is_new {
+                            self.state.apply_batch(&stamp, &header)?;
+                        }
+                        if stamp.base_offset.plus(u64::from(stamp.count)) > self.log.end() {
+                            return Err("its data is in no segment".into());
+                        }
+                    }
+                }
+                Content::Command(change) => {
+                    if is_new {
+                        self.apply_change(env, outbox, raft, entry.index, entry.term, &change);
+                    }
+                }
+            }
+        }
+        if is_new {
+            (self.state.index, self.state.term) = (entry.index, entry.term);
+            self.files.checkpoints.applied(bytes);
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, env: &Env, stamp: Stamp, batch: Bytes, index: LogIndex, term: Term) -> Result<(), String> {
+        let end = self.log.end();
+        let (base_offset, append_time) = (stamp.base_offset, stamp.append_time);
+        if base_offset.plus(u64::from(stamp.count)) <= end {
+            return Ok(()); // Replayed: its segment has it, or had it.
+        }
+        if base_offset != end {
+            return Err(format!("it starts at offset {base_offset}, but the log ends at {end}"));
+        }
+        self.clock.applied(append_time);
+        self.log.append(stamp.stored(index, term, batch), env.now.mono);
+        Ok(())
+    }
+
+    fn apply_change(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        index: LogIndex,
+        term: Term,
+        change: &Change,
+    ) {
+        self.with_stream(env, outbox, raft, |_, cx| StreamService::applying(cx, change));
+        let wants_events = self.service.as_ref().is_some_and(|service| service.wants_events());
+        match self.state.apply(term, change, wants_events) {
+            Effects::Stream(verdict) => {
+                self.with_stream(env, outbox, raft, |stream, cx| stream.applied(cx, index, change, verdict))
+            }
+            effects => {
+                self.clock.applied(self.state.stream.append_time);
+                self.start_service(false);
+                self.with_service(env, outbox, raft, |service, leader| service.applied(leader, index, change, effects));
+            }
+        }
+    }
+
+    fn deliveries(&mut self) -> Option<&mut dyn Deliveries> {
+        self.service.as_mut()?.deliveries()
+    }
+
+    /// The session has taken a subscription's last delivery.
+    pub(crate) fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId) {
+        self.readers.slot_free(ReaderId::Subscription(session, subscription));
+        self.deliveries().into_iter().for_each(|service| service.delivery_taken(session, subscription));
+    }
+
+    /// Ends what these sessions have here. Publishes that were taken go on.
+    pub(crate) fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
+        self.service.iter_mut().for_each(|service| service.sessions_detached(env, outbox, departures));
+        self.readers.sessions_detached(outbox, departures);
+    }
+
+    /// Ends a subscription that its session has already removed.
+    pub(crate) fn unsubscribe(&mut self, outbox: &mut Outbox, session: SessionRef, subscription: SubscriptionId) {
+        self.readers.unsubscribe(outbox, session, subscription);
+        self.deliveries().into_iter().for_each(|service| service.unsubscribe(session, subscription));
+    }
+
+    /// Completes the long polls of these sessions with what there is.
+    pub(crate) fn stop_waiting(&mut self, env: &Env, outbox: &mut Outbox, shard: ShardId, sessions: &AccessChanges) {
+        let is_theirs = |origin: &Origin| origin.shard == shard && sessions.contains_key(&origin.key());
+        self.readers.stop_waiting(env.now.mono, is_theirs);
+        self.service.iter_mut().for_each(|service| service.stop_waiting(outbox, &is_theirs));
+    }
+
+    pub(crate) fn rpc_done(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        ticket: Ticket,
+        outcome: &Outcome,
+    ) {
+        self.with_service(env, outbox, raft, |service, leader| service.rpc_done(leader, ticket, outcome));
+    }
+
+    /// A read for a reader ended.
+    pub(crate) fn read_done(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        read: (ReaderId, FileToken),
+        result: DiskResult<bytes::Bytes>,
+    ) {
+        if let Err((segment, error)) = self.readers.read_done(&self.log, read, result) {
+            let error = self.read_failed(env, outbox, raft, segment, &error);
+            self.readers.fail(outbox, read.0, &error);
+        }
+    }
+
+    /// A read for the service has ended.
+    pub(crate) fn service_read_done(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        token: FileToken,
+        result: DiskResult<Bytes>,
+    ) {
+        let Some(service) = self.service.as_mut().and_then(|service| service.deliveries()) else { return };
+        if let Err((reader, segment, error)) = service.read_done(env.now.mono, &self.log, token, result) {
+            let error = self.read_failed(env, outbox, raft, segment, &error);
+            self.deliveries().into_iter().for_each(|service| service.fail_reader(outbox, reader, &error));
+        }
+    }
+
+    /// Reports a failed read, and returns the error for its client.
+    fn read_failed(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        segment: Option<Offset>,
+        error: &SegmentError,
+    ) -> Error {
+        let has_fallback = self.replica.has_fallback(env, raft);
+        let (error, damage) = self.readers.diagnose(outbox, self.id, (segment, error), has_fallback);
+        if let Some((place, description)) = damage {
+            self.damaged.met(place, description);
+            self.replica.leave_for_damage(env, raft, has_fallback);
+        }
+        error
+    }
+}

@@ -1,0 +1,224 @@
+//! A partition's share of a round: proposals, deliveries, maintenance, and the completions that advance them.
+
+use bytes::Bytes;
+use lockgate_consensus::Base;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::journal::Sequence;
+use lockgate_wire::{LogIndex, NodeId, ReplicaId, proto};
+
+use super::Partition;
+use super::files::FileEvent;
+use super::snapshot_transfer::{Fault, Source, Target};
+use super::write_ahead::{Ahead, rides_along, write_ahead};
+use crate::api::output::Level;
+use crate::config::limits::FLUSH_BYTES;
+use crate::log::readers::Inspection;
+use crate::runtime::{Env, Outbox, Raft};
+use crate::service::Round;
+use crate::service::stream::StreamService;
+
+impl Partition {
+    /// Proposes what the round has brought.
+    pub(crate) fn begin_round(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        self.with_stream(env, outbox, raft, StreamService::begin_round);
+        self.start_service(false);
+        if self.service.as_ref().is_some_and(|service| service.is_storing()) {
+            self.with_stream(env, outbox, raft, |stream, cx| stream.loss.record(cx));
+        }
+        self.with_service(env, outbox, raft, |service, leader| service.propose(leader));
+    }
+
+    /// Serves the readers for which something has changed. Without a lease they wait until the leadership is certain.
+    pub(crate) fn run_readers(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, inspection: &mut Inspection) {
+        self.lacks_lease = self.replica.is_serving() && !self.replica.may_be_read(env, raft);
+        if self.lacks_lease {
+            // Lagging replicas still get their chunks: no other replica may be able to lead with a lease.
+            self.readers.run_copies(outbox, self.id, &self.log);
+        } else {
+            // A record behind the fence shows that its version is open, and the fence shows that of the previous one, even
+            // before the view does.
+            let fence = self.state.stream.fence;
+            let open = if self.log.end() > fence.offset { fence.version } else { fence.version.saturating_sub(1) };
+            self.readers.raise_partitioning_version(open);
+            let epoch = self.replica.leads_in().unwrap_or(self.state.term).0 as u32;
+            self.readers.run(env, outbox, inspection, self.id, &self.log, epoch);
+        }
+        let source = Source { replica: &self.replica, log: &self.log, state: &self.state };
+        self.sender.send_chunks(env, outbox, raft, source, &mut self.readers);
+        if self.lacks_lease {
+            self.replica.yield_for_lease(env, raft);
+        }
+    }
+
+    pub(crate) fn run_service(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {
+        self.start_service(false);
+        let delivers = self.service.as_mut().is_some_and(|service| service.deliveries().is_some());
+        if delivers || (self.replica.placed.is_some() && self.state.has_deadlines()) {
+            self.clock.keep_steady(env.now);
+        }
+        let round = Round { is_stopping, has_lease: !self.lacks_lease };
+        self.with_service(env, outbox, raft, |service, leader| service.run(leader, round));
+    }
+
+    /// Does the background work that is due. During a shutdown, that is everything that shortens the next start.
+    pub(crate) fn maintain(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        tail_bytes: u64,
+        is_stopping: bool,
+    ) {
+        if is_stopping {
+            self.readers.stop_waiting(env.now.mono, |_| true);
+        }
+        self.files.check_mark(raft, &self.replica);
+        self.staging.maintain(env, raft, &self.replica, &mut self.log, &mut self.files);
+        // Less than that is flushed late in any case.
+        let rides_along = self.log.unflushed_bytes() >= FLUSH_BYTES && self.rides_along(env, raft);
+        self.files.flush(env, &mut self.log, is_stopping, rides_along);
+        self.log.trim(tail_bytes);
+        if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
+            self.run_periodic_tasks(env, outbox, raft, is_stopping);
+        }
+        self.replica.advance_move(env, outbox, raft, self.damaged.is_of_log(&self.log));
+        self.sender.maintain(env, raft, self.replica.group);
+        self.maintain_receiver(env, outbox, raft);
+        self.files.run(env, outbox, raft, &self.replica, &mut self.log, &self.state);
+    }
+
+    fn run_periodic_tasks(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {
+        self.replica.durability.choose_journal(raft, self.replica.group);
+        self.files.retain(env, outbox, raft, &self.replica, &mut self.log, &mut self.clock);
+        let rides_along = self.rides_along(env, raft);
+        self.files.seal(env, raft, &self.replica, &mut self.log, rides_along);
+        // During a shutdown, other replicas may have stopped already and would miss the entry.
+        if !is_stopping {
+            self.with_stream(env, outbox, raft, |stream, cx| stream.producer_expiry.propose(cx));
+        }
+        self.files.checkpoints.checkpoint(raft, &self.replica, &self.state, is_stopping);
+        self.replica.follow_assignment(env, raft, self.damaged.is_of_log(&self.log));
+        let avoids_leadership = self.avoids_leadership(env);
+        raft.host.set_avoids_leadership(self.replica.group, avoids_leadership);
+        self.replica.return_lead(env, raft);
+    }
+
+    fn rides_along(&self, env: &Env, raft: &Raft) -> bool {
+        rides_along(env, raft, &self.replica, &self.log, &self.files, &self.stream.pipeline)
+    }
+
+    fn maintain_receiver(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
+        self.receiver.maintain(env, outbox, raft, &self.replica, &self.log, &self.state, &mut self.files);
+    }
+
+    /// Whether new batches can wait for the flush that is already scheduled. Memory is released at once.
+    pub(crate) fn defer_to_flush(&mut self, env: &Env, raft: &Raft, tail_bytes: u64) -> bool {
+        let can_wait = self.files.has_nothing_planned()
+            && self.files.checkpoints.is_idle()
+            && self.log.unflushed_bytes() < FLUSH_BYTES
+            && self.stream.fencing.deadline(&self.replica).is_none()
+            && !self.is_held_up(env, raft);
+        if can_wait {
+            self.log.trim(tail_bytes);
+        }
+        can_wait
+    }
+
+    /// Diverts the batches of the next journal write to the segments. `None`: they go into the journal.
+    pub(crate) fn write_ahead(
+        &mut self,
+        env: &Env,
+        raft: &Raft,
+        entries: Vec<(Sequence, Vec<Bytes>)>,
+    ) -> Option<Ahead> {
+        if raft.host.is_sole(self.replica.group) {
+            write_ahead(env, &self.replica, &mut self.log, &self.files, entries)
+        } else if self.receiver.is_unfinished() {
+            // While the transfer's marker file exists, a restart takes every frame for committed.
+            None
+        } else {
+            self.staging.stage(env, raft, &self.replica, &mut self.log, &self.files, entries)
+        }
+    }
+
+    /// A background file operation has ended.
+    pub(crate) fn file_done(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, result: DiskResult<Bytes>) {
+        match self.files.done(env, outbox, raft, &self.replica, &mut self.log, result) {
+            None => {}
+            Some(FileEvent::Marked) => self.receiver.marked(outbox, &self.replica),
+            Some(FileEvent::Flushed) => self.maintain_receiver(env, outbox, raft),
+            Some(FileEvent::Discarded(result)) => {
+                if let Err(why) = self.staging.discarded(env, &mut self.log, result) {
+                    self.fail(env, outbox, raft, why);
+                }
+            }
+            Some(FileEvent::Durable(base)) => self.reached(env, outbox, raft, base),
+        }
+    }
+
+    /// Segments and checkpoints have everything up to here, durably.
+    fn reached(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, base: Base) {
+        // What is copied has its place in the journal when the Raft log begins behind it: with the configuration of that place, which this
+        // replica does not know yet. Should the copy's source be lost, the log gets there entry by entry. So what it has applied must not
+        // keep the journal at its bound, which has no room for the next ones then.
+        let in_raft = raft.host.status(self.replica.group).map_or(LogIndex(0), |status| status.applied);
+        // A journal that refuses it has failed or ends, and says so itself.
+        let _ = if !self.receiver.is_unfinished() || base.index <= in_raft {
+            raft.host.mark_base(self.replica.group, base, &mut raft.journals)
+        } else {
+            raft.host.mark_applied(self.replica.group, base.next_offset, &mut raft.journals)
+        };
+        self.receiver.checkpointed(env, outbox, &self.replica, &self.log, base);
+    }
+
+    /// A leader reports that a replica lags. Returns whether a snapshot transfer has started.
+    pub(crate) fn start_transfer(&mut self, env: &Env, raft: &mut Raft, node: NodeId, replica: ReplicaId) -> bool {
+        // The leader repeats its message, so the transfer starts once the stage is empty.
+        let starts = self.receiver.should_start(&self.replica, node, replica)
+            && self.staging.empty(env, raft, &self.replica, &mut self.log, &mut self.files);
+        if starts {
+            self.receiver.start(&mut self.files, self.id, node);
+        }
+        starts
+    }
+
+    /// Adds the chunk that this follower has requested.
+    pub(crate) fn take_chunk(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        from: NodeId,
+        chunk: proto::CopyLogOk,
+        payload: Bytes,
+    ) {
+        let to = Target { log: &mut self.log, state: &mut self.state, clock: &mut self.clock, files: &mut self.files };
+        match self.receiver.add_chunk(env, to, chunk, payload) {
+            Ok(true) => self.stream.fencing.put_up(self.state.stream.fence),
+            Ok(false) => self.maintain_receiver(env, outbox, raft),
+            Err(Fault::Discarded(why)) => {
+                outbox.log(
+                    Level::Warn,
+                    format!("partition {}: discarding a snapshot chunk from node {from}: {why}", self.id),
+                );
+                self.receiver.end();
+            }
+            Err(Fault::Diverged(why)) => {
+                self.receiver.end();
+                raft.host.retire_as_lost(self.replica.group);
+                self.fail_permanently(env, outbox, raft, why);
+            }
+        }
+    }
+
+    /// The Raft log continues after the transferred snapshot.
+    pub(crate) fn restored(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, base: Base) {
+        if self.state.index < base.index || self.log.end() < base.next_offset {
+            let (state, end) = (self.state.index, self.log.end());
+            // It had reported all of that as durable, so the disk has lost some since, and the journal does not have it.
+            let why = format!("it is at entry {state} and offset {end}, but was expected to continue after {base:?}");
+            return self.fail_permanently(env, outbox, raft, why);
+        }
+        self.receiver.end();
+    }
+}

@@ -1,0 +1,233 @@
+//! The leader's side of a snapshot transfer.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use lockgate_storage::segment::StoredBatch;
+use lockgate_wire::proto::{self, copy_log_ok};
+use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, OutFrame, ReplicaId};
+
+use super::state::{Outgoing, StatePiece};
+use crate::api::output::{About, Level};
+use crate::api::{CopyRequest, Origin, Response};
+use crate::config::limits::{BOUND_TOLD_EVERY_MS, LAGGING_TOLD_EVERY_MS, PIECE_BYTES_MAX};
+use crate::log::Log;
+use crate::log::readers::{Piece, Readers};
+use crate::replica::Replica;
+use crate::runtime::{Env, Outbox, Raft};
+use crate::service::State;
+
+/// What is transferred.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub(crate) replica: &'a Replica,
+    pub(crate) log: &'a Log,
+    pub(crate) state: &'a State,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Sender {
+    /// When each follower may be notified again that it lags.
+    told: BTreeMap<ReplicaId, MonoTime>,
+    outgoing: Outgoing,
+}
+
+impl Sender {
+    /// A follower needs what this leader's log does not have any more.
+    pub(crate) fn snapshot_wanted(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &Raft,
+        own: &Replica,
+        to: ReplicaId,
+    ) {
+        let now = env.now.mono;
+        // Also one whose place was given away, which the assignment does not have any more: it may be needed for the majority that lets it go.
+        let Some(node) = raft.host.node_of(own.group, to) else { return };
+        if self.told.get(&to).is_some_and(|at| *at > now) {
+            return;
+        }
+        self.told.insert(to, now.plus_ms(LAGGING_TOLD_EVERY_MS));
+        let body =
+            proto::Lagging { topic_id: own.partition.topic.0, partition: own.partition.partition, replica: to.0 };
+        outbox.to_nodes.push((node, OutFrame::push(&body)));
+    }
+
+    /// Another replica asks for a piece of this leader's log, or has all of it.
+    pub(crate) fn handle(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        source: Source<'_>,
+        readers: &mut Readers,
+        origin: Origin,
+        request: CopyRequest,
+    ) {
+        if let Some(base) = request.settled {
+            self.told.remove(&request.replica);
+            if raft.host.offer_snapshot(source.replica.group, request.replica, base, &Bytes::new()) {
+                return outbox.done(origin);
+            }
+            let message = "the leader's log has advanced too far or starts with a different configuration; the \
+                 snapshot transfer must restart";
+            return outbox.reject(origin, &Error::new(ErrorKind::LeaderUnknown, message));
+        }
+        if let Some(at) = request.state {
+            return match self.outgoing.next_piece(env, request.replica, at) {
+                Some(piece) => self.send_chunk(
+                    env,
+                    outbox,
+                    raft,
+                    source,
+                    Piece { origin, replica: request.replica, batches: Vec::new() },
+                    Some(piece),
+                ),
+                None => {
+                    let message = "the leader no longer has that snapshot; the snapshot transfer must restart";
+                    outbox.reject(origin, &Error::new(ErrorKind::LeaderUnknown, message));
+                }
+            };
+        }
+        let from = request.from.max(source.log.start());
+        readers.copy(origin, request.replica, from);
+    }
+
+    /// Gives out pieces that were read. Whoever gets the last one gets the state of this moment too, and the entries from here
+    /// on are kept for it.
+    pub(crate) fn send_chunks(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        source: Source<'_>,
+        readers: &mut Readers,
+    ) {
+        for Piece { origin, replica, batches } in readers.take_pieces() {
+            let end = batches.last().map(StoredBatch::end_offset);
+            let is_last = is_last_piece(end, source.log.end(), source.state.next_offset);
+            // What does not fit goes with the next piece, without these batches.
+            let state = is_last.then(|| self.outgoing.first_piece(env, replica, source.state));
+            let state = state.filter(|(_, chunks)| fit_a_frame(&batches, chunks));
+            if is_last && state.is_none() && batches.is_empty() {
+                self.refuse_state(env, outbox, source.replica, origin, replica);
+                continue;
+            }
+            self.send_chunk(env, outbox, raft, source, Piece { origin, replica, batches }, state);
+        }
+    }
+
+    fn send_chunk(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        source: Source<'_>,
+        Piece { origin, replica, batches }: Piece,
+        state: Option<StatePiece>,
+    ) {
+        let meta = |batch: &StoredBatch| copy_log_ok::Batch {
+            index: batch.index.0,
+            term: batch.term.0,
+            append_time_ms: batch.append_time.0,
+            base_offset: batch.base_offset.0,
+            count: batch.count,
+            bytes: batch.batch.len() as u32,
+        };
+        let (state, chunks) = state.unzip();
+        if let Some(state) = &state {
+            let (index, bytes) = (LogIndex(state.index), source.state.data_bytes());
+            raft.host.retain_for_snapshot(source.replica.group, index, bytes as usize);
+            self.outgoing.retain_entries(env.now.mono, replica, (index, bytes));
+        }
+        let (topic_id, partition) = (source.replica.partition.topic.0, source.replica.partition.partition);
+        let body = proto::CopyLogOk {
+            topic_id,
+            partition,
+            replica: replica.0,
+            batches: batches.iter().map(meta).collect(),
+            state,
+        };
+        let payload = batches.into_iter().map(|batch| batch.batch).chain(chunks.into_iter().flatten()).collect();
+        outbox.respond(origin, Response::CopyLog(body, payload));
+    }
+
+    /// A replica has all batches, and the state behind them does not fit a frame. After a while it is told again that it lags.
+    fn refuse_state(&mut self, env: &Env, outbox: &mut Outbox, own: &Replica, origin: Origin, replica: ReplicaId) {
+        self.told.insert(replica, env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS));
+        let message = format!(
+            "replica {replica} of partition {} is lagging and cannot be sent the partition's cursors and producers: \
+             at most {PIECE_BYTES_MAX} bytes can be sent; delete unused cursors (idle producers expire automatically)",
+            own.partition
+        );
+        outbox.log_about(Level::Error, About::default().of(own.partition), message.as_str());
+        outbox.reject(origin, &Error::new(ErrorKind::LimitReached, message));
+    }
+
+    pub(crate) fn maintain(&mut self, env: &Env, raft: &mut Raft, group: GroupId) {
+        self.outgoing.look_after(env, raft, group);
+    }
+}
+
+/// Whether a piece that ends there, or has nothing, is the last one: the leader's state comes with it. That may end before the log. A leader
+/// that was brought its log by another one has applied only what it knows to be committed, and may need who asks to commit the rest.
+fn is_last_piece(end: Option<Offset>, log_end: Offset, state_end: Offset) -> bool {
+    end.unwrap_or(log_end) >= state_end
+}
+
+/// Whether these batches and the state behind them go together.
+fn fit_a_frame(batches: &[StoredBatch], chunks: &[Bytes]) -> bool {
+    let batches = batches.iter().map(|batch| batch.batch.len());
+    batches.chain(chunks.iter().map(Bytes::len)).sum::<usize>() <= PIECE_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_wire::FrameKind;
+    use lockgate_wire::batch::HEADER_BYTES;
+    use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
+
+    use super::*;
+    use crate::limits::COPY_BYTES;
+
+    #[test]
+    fn a_piece_is_never_larger_than_a_frame() {
+        let mut chunks = vec![Bytes::from(vec![0; 1 << 20]); PIECE_BYTES_MAX >> 20];
+        assert!(fit_a_frame(&[], &chunks));
+        // The most batches that there can be, with the largest numbers.
+        let batch = copy_log_ok::Batch {
+            index: u64::MAX,
+            term: u64::MAX,
+            append_time_ms: i64::MAX,
+            base_offset: u64::MAX,
+            count: u32::MAX,
+            bytes: u32::MAX,
+        };
+        let body = proto::CopyLogOk { batches: vec![batch; COPY_BYTES / HEADER_BYTES], ..Default::default() };
+        let frame = OutFrame::new(FrameKind::Response, 1, &body, chunks.clone());
+        assert!(frame.size() <= HARD_MAX_FRAME_BYTES as usize);
+        chunks.push(Bytes::from_static(b"x"));
+        assert!(!fit_a_frame(&[], &chunks));
+    }
+
+    #[test]
+    fn the_state_comes_with_the_piece_that_reaches_it_wherever_the_log_ends() {
+        for (end, log_end, state_end, is_last) in [
+            (Some(5), 10, 10, false),
+            (Some(10), 10, 10, true),
+            (None, 10, 10, true),
+            // The log was brought by another leader, which had applied more.
+            (Some(4), 8, 5, false),
+            (Some(8), 8, 5, true),
+            (None, 8, 5, true),
+            // A start replays the log up to its checkpoint.
+            (Some(8), 8, 10, false),
+            (None, 8, 10, false),
+        ] {
+            let found = is_last_piece(end.map(Offset), Offset(log_end), Offset(state_end));
+            assert_eq!(found, is_last, "a piece to {end:?} of a log to {log_end}, with a state to {state_end}");
+        }
+    }
+}

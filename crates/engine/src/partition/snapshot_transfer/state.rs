@@ -1,0 +1,111 @@
+//! The state's part in a snapshot transfer. It is frozen at one log index and travels in pieces, one per request, so
+//! neither side encodes or decodes much at once.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use lockgate_catalog::features::GROUPS;
+use lockgate_consensus::Base;
+use lockgate_wire::proto::copy_log_ok;
+use lockgate_wire::{GroupId, LogIndex, MonoTime, ReplicaId};
+
+use crate::config::limits::{COPY_PIECE_MS, STATE_PIECE_BYTES};
+use crate::runtime::{Env, Raft};
+use crate::service::{Snapshot, State};
+
+/// A follower is expected to checkpoint a state, and then catch up, at least this fast.
+const SETTLED_BYTES_PER_MS: u64 = 8 << 10;
+
+/// A leader's transfers.
+#[derive(Default)]
+pub(super) struct Outgoing {
+    /// The snapshots that replicas have only partly received, each with the time of its last piece.
+    snapshots: BTreeMap<ReplicaId, (Snapshot, MonoTime)>,
+    /// The index and size of each large snapshot, and until when the entries after it are kept.
+    retained: BTreeMap<ReplicaId, (LogIndex, u64, MonoTime)>,
+}
+
+/// A part of the state, as described in the response and as its payload.
+pub(super) type StatePiece = (copy_log_ok::State, Vec<Bytes>);
+
+impl Outgoing {
+    pub(super) fn first_piece(&mut self, env: &Env, replica: ReplicaId, state: &State) -> StatePiece {
+        self.piece(env, replica, state.snapshot())
+    }
+
+    /// `None`: this leader does not have that snapshot at that chunk.
+    pub(super) fn next_piece(&mut self, env: &Env, replica: ReplicaId, at: (LogIndex, u64)) -> Option<StatePiece> {
+        let (snapshot, _) = self.snapshots.remove(&replica).filter(|(one, _)| (one.base.index, one.taken) == at)?;
+        Some(self.piece(env, replica, snapshot))
+    }
+
+    fn piece(&mut self, env: &Env, replica: ReplicaId, mut snapshot: Snapshot) -> StatePiece {
+        let (base, first_chunk) = (snapshot.base, snapshot.taken);
+        // An older build would take the first piece for the whole state.
+        let chunks = snapshot.take(if env.has_features(GROUPS) { STATE_PIECE_BYTES } else { usize::MAX });
+        let description = copy_log_ok::State {
+            index: base.index.0,
+            term: base.term.0,
+            next_offset: base.next_offset.0,
+            chunk_bytes: chunks.iter().map(|chunk| chunk.len() as u32).collect(),
+            first_chunk,
+            more: !snapshot.is_done(),
+        };
+        self.snapshots.remove(&replica);
+        self.snapshots.extend(description.more.then_some((replica, (snapshot, env.now.mono))));
+        (description, chunks)
+    }
+
+    /// A large state takes longer to checkpoint than the log keeps entries for a transfer by itself.
+    pub(super) fn retain_entries(&mut self, now: MonoTime, replica: ReplicaId, (index, bytes): (LogIndex, u64)) {
+        if bytes > STATE_PIECE_BYTES as u64 {
+            self.retained.insert(replica, (index, bytes, now.plus_ms(COPY_PIECE_MS + bytes / SETTLED_BYTES_PER_MS)));
+        }
+    }
+
+    /// Keeps entries for the replicas that have not caught up, and releases the snapshots of those that stopped asking.
+    pub(super) fn look_after(&mut self, env: &Env, raft: &mut Raft, group: GroupId) {
+        let now = env.now.mono;
+        self.retained.retain(|replica, (.., until)| {
+            now < *until && raft.host.followers(group).any(|other| other.replica == *replica && !other.is_in_sync)
+        });
+        self.retained
+            .values()
+            .for_each(|(index, bytes, _)| raft.host.retain_for_snapshot(group, *index, *bytes as usize));
+        self.snapshots.retain(|_, (_, used)| now.ms_since(*used) < 2 * COPY_PIECE_MS);
+    }
+}
+
+/// On a follower: a state that is being received.
+pub(super) struct Incoming {
+    pub(super) state: State,
+    chunks: u64,
+}
+
+impl Incoming {
+    /// Adds a piece to the earlier ones.
+    pub(super) fn add(
+        earlier: Option<Self>,
+        base: Base,
+        piece: &copy_log_ok::State,
+        mut payload: Bytes,
+    ) -> Result<Self, &'static str> {
+        let mut this = earlier.filter(|_| piece.first_chunk > 0).unwrap_or(Self { state: State::at(base), chunks: 0 });
+        if this.next() != (base.index, piece.first_chunk) {
+            return Err("it does not continue the state received so far");
+        }
+        for &bytes in &piece.chunk_bytes {
+            if payload.len() < bytes as usize {
+                return Err("its state is truncated");
+            }
+            this.state.restore(&payload.split_to(bytes as usize)).ok_or("its state cannot be decoded")?;
+            this.chunks += 1;
+        }
+        Ok(this)
+    }
+
+    /// The snapshot's index, and the chunk to request next.
+    pub(super) fn next(&self) -> (LogIndex, u64) {
+        (self.state.index, self.chunks)
+    }
+}

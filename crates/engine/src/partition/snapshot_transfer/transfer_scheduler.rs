@@ -1,0 +1,119 @@
+//! Whose turn it is to get a piece of its log, of the partitions here that lag behind one and the same leader's node.
+//!
+//! However many there are, only so many pieces are on their way from there, or wait here for the disk. Each node has turns of its
+//! own: one that does not answer holds up nobody who asks another one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use lockgate_wire::{MonoTime, NodeId, PartitionId};
+
+use super::pacer::Pacer;
+use crate::api::output::Level;
+use crate::config::limits::{BOUND_TOLD_EVERY_MS, COPIES_AT_ONCE};
+use crate::runtime::{Env, Outbox};
+
+/// Schedules the chunk requests of a shard's snapshot transfers.
+#[derive(Default)]
+pub(crate) struct TransferScheduler {
+    by_leader: BTreeMap<NodeId, Turns>,
+    pub(crate) pacer: Pacer,
+    next_log: MonoTime,
+}
+
+impl TransferScheduler {
+    /// Queues the partitions that want a chunk, and returns the leaders that have a queue.
+    pub(crate) fn collect(&mut self, env: &Env, outbox: &mut Outbox) -> Vec<NodeId> {
+        let paced = self.pacer.release(&env.node, env.now.mono).map(|(id, leader)| (leader, id));
+        for (leader, id) in outbox.chunk_requests.drain(..).chain(paced) {
+            self.by_leader.entry(leader).or_default().wait(id);
+        }
+        self.by_leader.keys().copied().collect()
+    }
+
+    /// The next partition that may request a chunk from this leader.
+    pub(crate) fn next(&mut self, leader: NodeId, has_turn: impl Fn(PartitionId) -> bool) -> Option<PartitionId> {
+        self.by_leader.get_mut(&leader)?.give(has_turn)
+    }
+
+    /// Logs the start of a transfer, at a bounded rate: after an hour of downtime, thousands start.
+    pub(crate) fn log_start(&mut self, env: &Env, outbox: &mut Outbox, id: PartitionId, node: NodeId) {
+        if self.next_log <= env.now.mono {
+            self.next_log = env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+            let message = format!(
+                "partitions of shard {} lag beyond their leaders' in-memory logs and are catching up by snapshot \
+                 transfer; one is {id}, led by node {node}",
+                env.shard
+            );
+            outbox.log(Level::Info, message);
+        }
+    }
+}
+
+/// The round-robin queue of one leader's node.
+#[derive(Default)]
+struct Turns {
+    waiting: BTreeSet<PartitionId>,
+    in_flight: BTreeSet<PartitionId>,
+    /// Who got the last one: the next one is for who comes behind it, so that everybody's turn comes.
+    last: PartitionId,
+}
+
+impl Turns {
+    /// A partition wants one more piece.
+    fn wait(&mut self, id: PartitionId) {
+        self.waiting.insert(id);
+    }
+
+    /// Gives the next turn, if one is free. Nobody has to say that a turn is over, as partitions are also lost and deleted: those
+    /// that have one are asked.
+    fn give(&mut self, has_turn: impl Fn(PartitionId) -> bool) -> Option<PartitionId> {
+        self.in_flight.retain(|id| has_turn(*id));
+        if self.in_flight.len() >= COPIES_AT_ONCE {
+            return None;
+        }
+        let mut behind = self.waiting.range((Bound::Excluded(self.last), Bound::Unbounded));
+        let next = behind.next().or_else(|| self.waiting.first()).copied()?;
+        self.waiting.remove(&next);
+        self.in_flight.insert(next);
+        self.last = next;
+        Some(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(partition: u32) -> PartitionId {
+        PartitionId { partition, ..PartitionId::default() }
+    }
+
+    fn wanted_by(partitions: u32) -> Turns {
+        let mut turns = Turns::default();
+        (0..partitions).for_each(|partition| turns.wait(id(partition)));
+        turns
+    }
+
+    #[test]
+    fn everybodys_turn_comes_though_all_want_another_one_at_once() {
+        let mut turns = wanted_by(10);
+        let mut given = Vec::new();
+        for _ in 0..30 {
+            let next = turns.give(|_| false).expect("all of them wait");
+            turns.wait(next);
+            given.push(next.partition);
+        }
+        given.sort_unstable();
+        assert!(given.into_iter().eq((0..10).flat_map(|partition| [partition; 3])));
+    }
+
+    #[test]
+    fn a_turn_is_free_as_soon_as_its_partition_does_not_have_it_any_more() {
+        let mut turns = wanted_by(10);
+        let given: Vec<PartitionId> = std::iter::from_fn(|| turns.give(|_| true)).collect();
+        assert_eq!(given.len(), COPIES_AT_ONCE);
+        assert!(turns.give(|id| id != given[0]).is_some_and(|next| !given.contains(&next)));
+        assert_eq!(turns.give(|_| true), None);
+    }
+}

@@ -1,0 +1,169 @@
+//! What a partition reports: to the round's scheduler, to the controller and to operators.
+
+use lockgate_storage::journal::Purpose;
+use lockgate_wire::{Error, LogIndex, MonoTime, Now, Offset, ReplicaId, WallMs, proto};
+
+use super::Partition;
+use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::config::limits::COPY_ANEW_MS;
+use crate::recovery::set_aside::Applied;
+use crate::replica::{Phase, is_placed};
+use crate::runtime::{Env, Raft};
+use crate::service::stream::{PossibleLoss, storage_refusal};
+
+impl Partition {
+    /// Whether it stays in the round.
+    pub(crate) fn has_work(&self, raft: &Raft) -> bool {
+        self.stream.may_propose(raft, &self.replica)
+            || self.lacks_lease
+            || self.readers.is_runnable()
+            || self.has_runnable_service()
+            || self.stream.waits_for_sync()
+            || self.stream.fencing.is_wanted(&self.replica, &self.state)
+    }
+
+    pub(crate) fn has_runnable_service(&self) -> bool {
+        self.service.as_ref().is_some_and(|service| service.is_runnable())
+    }
+
+    /// Whether a publish needs a visit: it could not be proposed, or the leadership is uncertain.
+    pub(crate) fn is_held_up(&self, env: &Env, raft: &Raft) -> bool {
+        self.has_work(raft) || !self.replica.may_be_read(env, raft)
+    }
+
+    pub(crate) fn waits_for_journal(&self, raft: &Raft) -> bool {
+        self.stream.waits_for_journal(raft, &self.replica)
+    }
+
+    /// When it needs its next visit.
+    pub(crate) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        let is_busy = self.log.unflushed_bytes() > 0
+            || self.files.is_busy()
+            || self.staging.has_work(&self.replica, &self.log)
+            || self.receiver.is_unfinished()
+            || self.replica.is_unsettled()
+            || self.stream.fencing.is_wanted(&self.replica, &self.state);
+        // Even without records, producers expire.
+        let was_used = self.log.end() > Offset(0) || self.state.index > LogIndex(0);
+        let service = self.service.as_ref().and_then(|service| service.deadline(now));
+        let deadlines = [
+            (is_busy || was_used).then(|| self.schedule.deadline(is_busy)),
+            self.readers.deadline().into_iter().chain(service).min().filter(|_| !self.lacks_lease),
+            self.files.deadline(&self.log, now),
+            self.receiver.deadline(),
+            self.stream.fencing.deadline(&self.replica),
+            self.replica.mover.deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Whether no write is waiting for its response.
+    pub(crate) fn has_no_requests(&self) -> bool {
+        !self.stream.has_requests() && self.service.as_ref().is_none_or(|service| !service.has_requests())
+    }
+
+    /// Whether a shutdown has nothing more to wait for.
+    pub(crate) fn is_settled(&self) -> bool {
+        let is_saved = self.files.has_nothing_planned() && self.files.checkpoints.is_saved();
+        let is_stuck =
+            self.files.error().is_some() || !matches!(self.replica.phase, Phase::Serving(_) | Phase::Following);
+        self.has_no_requests() && (is_saved || is_stuck)
+    }
+
+    /// The error that a publish would get for lack of storage.
+    pub(crate) fn storage_refusal(&self, env: &Env, raft: &Raft) -> Option<Error> {
+        storage_refusal(env, raft, &self.replica, &self.log, self.files.error(), Purpose::Publish)
+    }
+
+    /// The number of places that are known to be damaged, and a description of the first.
+    pub(crate) fn damaged_places(&self) -> (usize, Option<&str>) {
+        self.damaged.places(&self.log)
+    }
+
+    /// For how long publishes have waited because the segments are not written.
+    pub(crate) fn segment_wait_ms(&self, env: &Env) -> u64 {
+        let is_behind = self.log.unflushed_bytes() >= env.node.limits.unflushed_bytes_per_partition;
+        self.replica.out_of_space_since.filter(|_| is_behind).map_or(0, |since| env.now.mono.ms_since(since))
+    }
+
+    /// Whether this replica has lost data that the others have. After a failed segment sync, the journal still has it
+    /// until the journal needs space; a snapshot transfer in progress is in no journal.
+    pub(crate) fn is_to_be_replaced(&self, now: MonoTime, journal_wants_room: bool) -> bool {
+        let Some((assignment, _)) = &self.replica.placed else { return false };
+        let has_tried = self.files.begun_at.is_some_and(|at| now.ms_since(at) < COPY_ANEW_MS);
+        let is_placed = is_placed(&assignment.replicas, self.replica.id);
+        let is_damaged = self.replica.has_lost_data()
+            || self.damaged.is_of_log(&self.log)
+            || (self.needs_restart() && (journal_wants_room || (self.receiver.is_unfinished() && !has_tried)))
+            || (journal_wants_room && self.files.is_given_up());
+        is_placed && self.replica.can_be_replaced() && is_damaged
+    }
+
+    pub(crate) fn applied(&self) -> Applied<'_> {
+        Applied { group: self.replica.group, log: &self.log, state: &self.state }
+    }
+
+    /// Whether it is unfit to lead: its log is damaged, its disk does not keep up, or it is being moved away.
+    pub(super) fn avoids_leadership(&self, env: &Env) -> bool {
+        let bound = env.node.limits.unflushed_bytes_per_partition;
+        self.damaged.is_of_log(&self.log) || self.log.unflushed_bytes() >= bound || self.replica.is_leaving()
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.log.size_bytes() + self.state.data_bytes()
+    }
+
+    /// Adds this replica to the gauges of its shard and its topic.
+    pub(crate) fn gauge(&self, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
+        self.service.iter().for_each(|service| service.gauge(&self.state, shard, topic));
+        topic.size_bytes += self.size_bytes();
+        if self.replica.is_serving() {
+            topic.leaders += 1;
+
+            topic.end_offsets += self.log.end().0;
+            topic.records += self.log.end().0.saturating_sub(self.log.start().0);
+        }
+    }
+
+    /// Whether a sync of its segments failed, so that only a restart brings them and the journal together again.
+    pub(crate) fn needs_restart(&self) -> bool {
+        self.log.segments.has_failed_sync()
+    }
+
+    /// The newest append time, if the log ever had one.
+    pub(crate) fn last_append_time(&self) -> Option<WallMs> {
+        Some(self.log.last_append_time()).filter(|time| *time > WallMs::default())
+    }
+
+    /// How far the partition time is ahead of this node's wall clock; 0 unless it leads.
+    pub(crate) fn clock_skew_ms(&self, now: Now) -> i64 {
+        if self.replica.is_serving() { self.clock.skew_ms(now) } else { 0 }
+    }
+
+    /// The partition as `topic describe` shows it.
+    pub(crate) fn describe(&self, env: &Env, raft: &Raft) -> proto::PartitionDescription {
+        let (leader, epoch) = match self.replica.phase {
+            Phase::Serving(term) if self.replica.may_be_read(env, raft) => (env.node.node.0, term.0 as u32),
+            _ => (0, 0),
+        };
+        let placed = self.replica.placed.iter().flat_map(|(a, _)| &a.replicas);
+        let is_in_sync = |replica: ReplicaId| {
+            let mut followers = raft.host.followers(self.replica.group);
+            replica == self.replica.id || followers.any(|other| other.replica == replica && other.is_in_sync)
+        };
+        let in_sync = placed.clone().filter(|placed| leader != 0 && is_in_sync(placed.replica));
+        proto::PartitionDescription {
+            partition: self.id.partition,
+            leader_node: leader,
+            leader_epoch: epoch,
+            in_sync_nodes: in_sync.map(|placed| placed.node.0).collect(),
+            replica_nodes: placed.map(|placed| placed.node.0).collect(),
+            generation: self.replica.placed.as_ref().map_or(0, |(a, _)| a.generation.0),
+            earliest_offset: self.log.start().0,
+            high_watermark: self.log.end().0,
+            size_bytes: self.size_bytes(),
+            error: if leader == 0 { Some(self.replica.refusal().to_proto()) } else { None },
+            last_possible_loss: self.state.stream.loss.map(PossibleLoss::to_proto),
+        }
+    }
+}

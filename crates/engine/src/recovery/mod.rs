@@ -1,0 +1,408 @@
+//! From a disk to what a shard starts with: straight-line code, run once before the loop.
+//!
+//! The journal is the authority. Segments and checkpoints may be behind it, and are then caught up by replaying; they are
+//! never trusted beyond it.
+
+mod catalog;
+mod files;
+mod follower;
+mod journals;
+mod offline;
+mod refusals;
+pub(crate) mod repair;
+pub(crate) mod resharding;
+pub mod set_aside;
+mod staged;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use lockgate_catalog::view::CATALOG;
+use lockgate_consensus::{Configuration, ConsensusError, RecoveredGroup, SuspectGroup};
+use lockgate_storage::checkpoint;
+use lockgate_storage::disk::{Disk, DiskError, FileOp};
+use lockgate_storage::journal::{self, Position, SuspectGroups};
+use lockgate_storage::segment::{self, LogPoint, SegmentError, Segments};
+use lockgate_wire::{Generation, GroupId, LogIndex, PartitionId, ReplicaId, ShardId, Term, TopicId};
+
+pub(crate) use self::catalog::{LostCatalog, Presumed, RecoveredMetadata};
+use self::catalog::{check_nothing_is_known, lose_catalog, recover_metadata, remove_demoted};
+pub(crate) use self::files::segment_config;
+use self::files::{Beyond, is_being_copied, is_unreadable, recover_files, taken_for_damage};
+pub(crate) use self::follower::{CHANGES_PREFIX, Copy, Recovered};
+use self::journals::{ReadJournals, read_journals};
+pub(crate) use self::refusals::{UNLESS_OTHERS_HAVE_IT, files_do_not_go_with, not_in_journal};
+use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
+use crate::config::{
+    METADATA_DIRECTORY, NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory,
+};
+use crate::service::State;
+use crate::service::stream::Found;
+
+/// What a shard starts with.
+pub struct RecoveredShard {
+    pub(crate) synced: Position,
+    pub(crate) buffered: Position,
+    pub(crate) metadata: Option<RecoveredMetadata>,
+    /// What there was of the catalog cannot be relied on, and others have it.
+    pub(crate) lost_catalog: Option<LostCatalog>,
+    /// `None`: this node has never followed the catalog without voting.
+    pub(crate) followed: Option<follower::Recovered>,
+    pub(crate) partitions: Vec<RecoveredPartition>,
+    pub(crate) suspects: Vec<RecoveredSuspect>,
+    /// Replicas that were here and are not to come back.
+    pub(crate) removed: BTreeSet<(GroupId, ReplicaId)>,
+    /// What the synced journal lost, and of whom that may have been.
+    pub(crate) suspect_groups: SuspectGroups,
+    /// Partition directories of this shard that no replica belongs to, and whether they have data.
+    pub(crate) leftover: BTreeMap<PartitionId, bool>,
+    /// The contradicted data of this shard's partitions.
+    pub(crate) set_aside: Vec<set_aside::Report>,
+    /// What was found and decided, for the log.
+    pub report: RecoveryReport,
+}
+
+impl RecoveredShard {
+    /// Partitions that will not serve, each with the reason.
+    pub fn refused(&self) -> impl Iterator<Item = (PartitionId, &RecoveryError)> {
+        let suspects = self.suspects.iter().filter_map(|suspect| Some((suspect.partition?, &suspect.why)));
+        let partitions = self.partitions.iter();
+        partitions.filter_map(|found| Some((found.tag.partition, found.files.as_ref().err()?))).chain(suspects)
+    }
+
+    /// Whether the journals are lost: they hold nothing at all, and there are partitions with data.
+    pub fn has_lost_journals(&self) -> bool {
+        self.report.journal_records == 0 && self.unknown().next().is_some()
+    }
+
+    /// Partitions with data of which the journals know nothing: left of a deleted topic, or of a journal that is lost.
+    pub fn unknown(&self) -> impl Iterator<Item = PartitionId> {
+        self.leftover.iter().filter(|(_, has_data)| **has_data).map(|(id, _)| *id)
+    }
+}
+
+pub(crate) struct RecoveredPartition {
+    pub(crate) tag: Tag,
+    pub(crate) group: RecoveredGroup,
+    /// What its files hold, or why they cannot be used. Other partitions are not concerned.
+    pub(crate) files: Result<RecoveredFiles, RecoveryError>,
+    /// Whether its entries may have gone to the buffered journal.
+    pub(crate) is_marked: bool,
+    /// Whether it may be ahead of the journal, as its log was being copied from another node.
+    pub(crate) is_copied: bool,
+    /// What may be lost of it.
+    pub(crate) found: Found,
+}
+
+/// A replica of which something may be lost.
+pub(crate) struct RecoveredSuspect {
+    pub(crate) group: GroupId,
+    pub(crate) replica: ReplicaId,
+    /// `None` if what says so is among what is lost.
+    pub(crate) partition: Option<PartitionId>,
+    pub(crate) why: RecoveryError,
+}
+
+impl RecoveredSuspect {
+    fn new(SuspectGroup { group, replica, left }: SuspectGroup, read: &ReadJournals) -> Self {
+        let partition = left.and_then(|left| Tag::decode(left.tag)).map(|tag| tag.partition);
+        Self { group, replica, partition, why: RecoveryError::Suspect(group, read.why(group)) }
+    }
+}
+
+pub(crate) struct RecoveredFiles {
+    pub(crate) segments: Segments,
+    pub(crate) state: State,
+    pub(crate) checkpoints: Vec<LogIndex>,
+    /// What the disk had no room for and has to be made first.
+    pub(crate) make: Vec<FileOp>,
+    /// The entry up to which both segments and state are.
+    pub(crate) applied: (LogIndex, Term),
+}
+
+/// What a recovery found and decided.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct RecoveryReport {
+    /// Records in the journals.
+    pub journal_records: u64,
+    /// Their bytes.
+    pub journal_bytes: u64,
+    /// Whether both journals ended with an orderly stop.
+    pub ended_cleanly: bool,
+    /// Everything that was not as an orderly stop leaves it, a line each.
+    pub findings: Vec<String>,
+    /// What no crash leaves, in the journals, a line each. What it costs is told of whom it may concern.
+    pub damage: Vec<String>,
+}
+
+/// Why a shard cannot start.
+#[derive(Clone, PartialEq, Debug)]
+pub enum RecoveryError {
+    /// A journal cannot be recovered.
+    Journal(journal::RecoveryError),
+    /// What the journals hold of a group does not fit together.
+    Consensus(ConsensusError),
+    /// A partition's segments cannot be opened.
+    Segments(PartitionId, SegmentError),
+    /// The catalog's checkpoints have less than the journal needs them to have.
+    CatalogBehind(ConsensusError),
+    /// Records of this replica may be lost, which were confirmed, as this shows.
+    Suspect(GroupId, String),
+    /// Before this start a leader's log has shown that a replica here lost something.
+    Lost,
+    /// The disk failed.
+    Disk(DiskError),
+    /// A replica's record says something that no build wrote.
+    Malformed(String),
+    /// There are partitions or a catalog's checkpoint, and no journal that knows of them.
+    JournalMissing,
+    /// A partition's files have more than its journal, which was synced: the journal lost something.
+    JournalBehind {
+        /// The partition.
+        partition: PartitionId,
+        /// The last entry of its segments or checkpoint.
+        files: LogIndex,
+        /// The last entry of its journal.
+        journal: LogIndex,
+    },
+}
+
+impl RecoveryError {
+    /// The failure of the disk that it is, if it is one: another start may succeed.
+    pub fn disk(&self) -> Option<&DiskError> {
+        match self {
+            Self::Disk(error)
+            | Self::Journal(journal::RecoveryError::Disk(error))
+            | Self::Segments(_, SegmentError::Disk(error)) => Some(error),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for RecoveryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Journal(error) => error.fmt(f),
+            Self::Consensus(error) => error.fmt(f),
+            Self::Segments(partition, error) => write!(f, "partition {partition}: {error}"),
+            Self::CatalogBehind(error) => write!(
+                f,
+                "the catalog checkpoints in {METADATA_DIRECTORY} are older than the journal requires; the newest is \
+                 missing or damaged: {error}; restore the data directory from a backup"
+            ),
+            Self::Suspect(group, why) => write!(
+                f,
+                "durable records of its group {group} may be lost: {why}; {UNLESS_OTHERS_HAVE_IT} restore the data \
+                 directory from a backup, discard the lost data (`lockgate storage repair`), or delete the topic"
+            ),
+            Self::Lost => {
+                f.write_str("before this start, the leader's log showed that part of the local log is missing")
+            }
+            Self::Disk(error) => error.fmt(f),
+            Self::Malformed(what) => f.write_str(what),
+            Self::JournalMissing => f.write_str(
+                "the journal of shard 0 has no catalog, but there are partitions or checkpoints: the directory \
+                 `shards` was lost or emptied; restore it from a backup, or start with a new data directory (a \
+                 cluster node is rebuilt from its peers after `lockgate node replace` is run against one of them)",
+            ),
+            Self::JournalBehind { partition, files, journal } => write!(
+                f,
+                "partition {partition}: its files go up to entry {files}, its journal only to {journal}; the journal \
+                 lost synced entries: {UNLESS_OTHERS_HAVE_IT} restore the data directory from a backup, or delete the \
+                 topic"
+            ),
+        }
+    }
+}
+
+impl From<journal::RecoveryError> for RecoveryError {
+    fn from(error: journal::RecoveryError) -> Self {
+        Self::Journal(error)
+    }
+}
+impl From<ConsensusError> for RecoveryError {
+    fn from(error: ConsensusError) -> Self {
+        Self::Consensus(error)
+    }
+}
+impl From<DiskError> for RecoveryError {
+    fn from(error: DiskError) -> Self {
+        Self::Disk(error)
+    }
+}
+
+/// What a replica's bootstrap record says it is: topic u64, partition u32, generation u64, little endian.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Tag {
+    pub(crate) partition: PartitionId,
+    pub(crate) generation: Generation,
+}
+
+impl Tag {
+    const BYTES: usize = 20;
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut bytes = BytesMut::with_capacity(Self::BYTES);
+        bytes.put_u64_le(self.partition.topic.0);
+        bytes.put_u32_le(self.partition.partition);
+        bytes.put_u64_le(self.generation.0);
+        bytes.freeze()
+    }
+
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
+        if bytes.len() != Self::BYTES {
+            return None;
+        }
+        let partition = PartitionId { topic: TopicId(bytes.get_u64_le()), partition: bytes.get_u32_le() };
+        Some(Self { partition, generation: Generation(bytes.get_u64_le()) })
+    }
+}
+
+/// Reads what `disk` has of a shard and decides what it starts with.
+pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<RecoveredShard, RecoveryError> {
+    let home = |id| if id == CATALOG { METADATA_SHARD } else { shard_of(id, node.shards) };
+    let set_aside = set_aside::recover(disk, |id| home(id) == shard)?;
+    let mut read = read_journals(disk, node, shard)?;
+    let (of_catalog, suspects): (Vec<_>, Vec<_>) =
+        read.take_suspects().into_iter().partition(|suspect| suspect.group == METADATA_GROUP);
+    let (mut metadata, mut lost_catalog) = (None, None);
+    let followed = if shard == METADATA_SHARD { follower::recover(disk, &mut read.report.findings)? } else { None };
+    let has_peers = |members: &Configuration| node.peers.is_some() && members.voters.len() > 2;
+    let mut configurations = of_catalog.iter().filter_map(|suspect| suspect.left.as_ref());
+    let can_be_replaced =
+        node.can_be_replaced() || followed.is_some() || configurations.any(|left| has_peers(&left.configuration));
+    let is_damaged = read.is_suspect(METADATA_GROUP);
+    if shard == METADATA_SHARD && (is_damaged || !of_catalog.is_empty()) {
+        let replicas = of_catalog.iter().map(|suspect| suspect.replica).collect();
+        let why = if is_damaged { journal::RecoveryError::Damage(read.damage()).into() } else { RecoveryError::Lost };
+        lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, replicas, why)?);
+    }
+    let suspects: Vec<_> = suspects.into_iter().map(|suspect| RecoveredSuspect::new(suspect, &read)).collect();
+    let removed = read.groups.removed();
+    let mut partitions = Vec::new();
+    for group in std::mem::take(&mut read.groups).finish()? {
+        if group.group == METADATA_GROUP {
+            let (replica, can_be_replaced) = (group.replica, can_be_replaced || has_peers(&group.configuration));
+            match recover_metadata(disk, group, &mut read.report) {
+                Ok(recovered) => metadata = Some(recovered),
+                Err(why) => lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, [replica].into(), why)?),
+            }
+        } else {
+            partitions.push(recover_partition(disk, group, &mut read)?);
+        }
+    }
+    if followed.is_some() && metadata.is_none() && lost_catalog.is_none() {
+        remove_demoted(disk, &removed)?;
+    }
+    let mut leftover = directories(disk)?;
+    // A follower's journal has no catalog, and nothing at all unless this shard has partitions.
+    let has_partitions = match followed {
+        Some(_) => {
+            read.synced.files == 0
+                && leftover.iter().any(|(id, has_data)| *has_data && shard_of(*id, node.shards) == shard)
+        }
+        None => !leftover.is_empty(),
+    };
+    if shard == METADATA_SHARD
+        && metadata.is_none()
+        && lost_catalog.is_none()
+        && let Err(why) = check_nothing_is_known(disk, has_partitions)
+    {
+        // Without a journal nobody knows what else was promised here. With one, the catalog was about to begin anew.
+        if read.synced.records == 0 {
+            return Err(why);
+        }
+        lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, BTreeSet::new(), why)?);
+    }
+    leftover.retain(|id, _| shard_of(*id, node.shards) == shard);
+    let recovered = partitions.iter().map(|partition| partition.tag.partition);
+    for owned in recovered.chain(suspects.iter().filter_map(|suspect| suspect.partition)) {
+        leftover.remove(&owned);
+    }
+    // Retention may have removed all segments. The offsets before the log's start were given out all the same. And a checkpoint is of a replica
+    // that has applied something, and may have voted, also where there never was a record.
+    for (id, has_data) in leftover.iter_mut().filter(|(_, has_data)| !**has_data) {
+        let directory = partition_directory(*id);
+        *has_data = segment::sealed_end(disk, &directory) != Ok(LogPoint::default())
+            || checkpoint::load_newest(disk, &directory) != Ok(checkpoint::Loaded::default());
+    }
+    Ok(RecoveredShard {
+        synced: read.synced.position,
+        buffered: read.buffered.position,
+        metadata,
+        lost_catalog,
+        followed,
+        partitions,
+        suspects,
+        removed,
+        suspect_groups: read.synced.suspects,
+        leftover,
+        set_aside,
+        report: read.report,
+    })
+}
+
+/// A partition of which the journals have lost nothing, with what its files hold.
+fn recover_partition(
+    disk: &dyn Disk,
+    mut group: RecoveredGroup,
+    read: &mut ReadJournals,
+) -> Result<RecoveredPartition, RecoveryError> {
+    let tag = Tag::decode(group.tag.clone()).ok_or_else(|| {
+        RecoveryError::Malformed(format!("group {}: its bootstrap record names no partition", group.group))
+    })?;
+    let is_marked = read.marked.contains(&group.group);
+    let surveyed = read.surveyed.remove(&group.group).filter(|_| !is_marked);
+    let beyond = is_being_copied(disk, &partition_directory(tag.partition)).map(|is_copied| match is_copied {
+        true => Beyond::Copied,
+        // A buffered journal without a file never had one, or lost them all: then what the files have beyond it proves that.
+        false if is_marked && read.buffered.files > 0 => Beyond::Cut,
+        false => Beyond::Damage,
+    });
+    let is_copied = matches!(beyond, Ok(Beyond::Copied));
+    let files =
+        beyond.and_then(|beyond| recover_files(disk, tag.partition, &mut group, beyond, surveyed, &mut read.report));
+    let can_be_replaced = group.configuration.members().count() > 2;
+    let files = files.map_err(|why| if can_be_replaced { taken_for_damage(tag.partition, why) } else { why });
+    // A log with other replicas gets only what is committed. A leader that knows how far that goes can bring it to who lacks
+    // it, also where it needs them to commit anything new.
+    if let Ok(RecoveredFiles { segments, state, .. }) = &files
+        && !group.configuration.is_only(group.replica)
+    {
+        group.was_applied(segments.end().index, segments.end().term);
+        group.was_applied(state.index, state.term);
+    }
+    // A buffered journal without a file had nothing to lose.
+    let is_cut_off = read.buffered.files > 0 && !read.buffered.ended_cleanly;
+    let found = Found { is_cut_off, repaired_in: group.accepted_in };
+    Ok(RecoveredPartition { tag, group, files, is_marked, is_copied, found })
+}
+
+/// The partitions that have a directory, and whether there is data in it.
+fn directories(disk: &dyn Disk) -> Result<BTreeMap<PartitionId, bool>, RecoveryError> {
+    let entries = match disk.list(PARTITIONS_DIRECTORY) {
+        Ok(entries) => entries,
+        Err(error) if error.is_missing() => return Ok(BTreeMap::new()),
+        Err(error) => return Err(error.into()),
+    };
+    let mut found = BTreeMap::new();
+    for id in entries.iter().filter_map(|entry| partition_of_directory(&entry.name)) {
+        let has_data = match disk.list(&partition_directory(id)) {
+            // A shard that has started has removed what a deleted topic had left, while this one still looks around.
+            Err(error) if error.is_missing() => continue,
+            // There may be some.
+            Err(error) if is_unreadable(&error) => true,
+            files => files?.iter().any(|file| file.name.ends_with(".log")),
+        };
+        found.insert(id, has_data);
+    }
+    Ok(found)
+}
+
+fn load(disk: &dyn Disk, directory: &str, report: &mut RecoveryReport) -> Result<checkpoint::Loaded, RecoveryError> {
+    let loaded = checkpoint::load_newest(disk, directory)?;
+    let rejected = loaded.rejected.iter();
+    report.findings.extend(rejected.map(|(file, why)| format!("{directory}/{file} is not used: {why}")));
+    Ok(loaded)
+}

@@ -1,0 +1,61 @@
+//! What of the catalog a shard will not serve: known only when what its journals and files hold is held against the catalog.
+
+use std::collections::BTreeSet;
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_consensus::ConsensusError;
+use lockgate_wire::{GroupId, PartitionId, ShardId};
+
+use super::RecoveredShard;
+use crate::config::NodeConfig;
+use crate::config::placement::shard_of;
+
+/// What is said first of what to do about a partition that lost something: nobody shall delete a topic that other nodes have whole.
+pub(crate) const UNLESS_OTHERS_HAVE_IT: &str =
+    "with three or more replicas it is rebuilt automatically from its peers; otherwise";
+
+/// Why a partition is refused that a damaged journal should have.
+pub(crate) fn not_in_journal() -> String {
+    format!(
+        "the journal is damaged and no longer contains it: all of its data may be lost; {UNLESS_OTHERS_HAVE_IT} \
+         restore the data directory from a backup, or delete the topic"
+    )
+}
+
+/// Why a partition is refused whose journal does not go on from its files.
+pub(crate) fn files_do_not_go_with(error: &ConsensusError) -> String {
+    format!(
+        "its files do not match its journal; a file is missing or damaged: {error}; {UNLESS_OTHERS_HAVE_IT} restore \
+         the data directory from a backup, or delete the topic"
+    )
+}
+
+/// The partitions that the catalog has this shard serve, by group.
+pub(crate) fn assigned<'a>(
+    view: &'a ClusterView,
+    node: &'a NodeConfig,
+    shard: ShardId,
+) -> impl Iterator<Item = (GroupId, PartitionId)> + 'a {
+    let here = view.assignments().filter(move |assignment| {
+        assignment.replica_on(node.node).is_some() && shard_of(assignment.partition, node.shards) == shard
+    });
+    here.map(|assignment| (assignment.group, assignment.partition))
+}
+
+impl RecoveredShard {
+    /// Partitions that will not serve once the shard has started and has the catalog: those whose files their journal does not
+    /// go on from, and those that a damaged journal does not have any more.
+    pub fn refused_with(&self, node: &NodeConfig, shard: ShardId, view: &ClusterView) -> Vec<(PartitionId, String)> {
+        let checked = self.partitions.iter().filter_map(|found| {
+            let (index, term) = found.files.as_ref().ok()?.applied;
+            Some((found.tag.partition, files_do_not_go_with(&found.group.check(index, term).err()?)))
+        });
+        let found: BTreeSet<PartitionId> = (self.partitions.iter().map(|found| found.tag.partition))
+            .chain(self.suspects.iter().filter_map(|suspect| suspect.partition))
+            .collect();
+        let lost = assigned(view, node, shard)
+            .filter(|(group, id)| !found.contains(id) && self.suspect_groups.is_suspect(*group))
+            .map(|(_, id)| (id, not_in_journal()));
+        checked.chain(lost).collect()
+    }
+}

@@ -1,0 +1,403 @@
+//! Giving up what is lost: every partition that a start refuses, as its journal is damaged or says that something is gone, goes on
+//! with what is left, durably.
+//!
+//! Straight-line code, run while no shard runs, at an operator's word. On a disk that keeps its changes to itself it tells
+//! what it would do. What is left of a partition is its files and the entries that follow them without a hole. Everything is
+//! decided before anything is changed, by the code that a start decides with. Then what the segments have behind the end is
+//! cut, and one record says what the log is and ends the doubt: a crash leaves the partition refused, and to be repaired
+//! with the same outcome, or repaired.
+//!
+//! A replica that forgot something may not vote as if it had not: a majority with it could choose a log without what was
+//! acknowledged. So a partition with more replicas is left to them, unless the operator says that too few of them are left.
+//!
+//! A catalog is not repaired. It gives ids to topics, groups and producers, and says what was deleted; partitions remember
+//! both. A catalog that went back would give the same ids again, and take data of one topic for another's.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use lockgate_catalog::Catalog;
+use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
+use lockgate_catalog::view::ClusterView;
+use lockgate_consensus::{Base, RecoveredGroup, SuspectGroup};
+use lockgate_storage::checkpoint;
+use lockgate_storage::disk::dry_run::DryRun;
+use lockgate_storage::disk::{Disk, DiskError};
+use lockgate_storage::journal::{self, AppendRefused, Damage, Draft, JournalKind, Position, Sequence};
+use lockgate_storage::segment::{Limit, Segments, Survey};
+use lockgate_wire::{GroupId, LogIndex, Offset, PartitionId, ShardId};
+
+use super::catalog::RecoveredMetadata;
+use super::files::{Beyond, recover_files, replay_from, segment_config};
+use super::journals::read_journals;
+use super::offline::{OfflineJournal, WriteError};
+use super::refusals::assigned;
+use super::staged::{drop_stale, forget_replaced};
+use super::{RecoveryError, RecoveryReport, Tag, recover};
+use crate::config::placement::METADATA_SHARD;
+use crate::config::{NodeConfig, partition_directory};
+
+/// Of which partitions something may be given up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// Those that nobody else can have more of.
+    Alone,
+    /// Also those with more than two replicas: a majority of them is lost.
+    Replicated,
+    /// This one, and no other, however many replicas it has: of the others a majority may have everything.
+    Only(PartitionId),
+}
+
+impl Scope {
+    fn has(self, id: Option<PartitionId>) -> bool {
+        match self {
+            Self::Alone | Self::Replicated => true,
+            Self::Only(wanted) => id == Some(wanted),
+        }
+    }
+}
+
+/// What a repair comes to in one shard.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Repairs {
+    /// Every partition that a start refuses as something of it may be lost.
+    pub partitions: Vec<Repair>,
+    /// What is damaged in the journals, a line each, whether that costs anybody anything or not.
+    pub damage: Vec<String>,
+}
+
+/// A partition that a start refuses, as something of it may be lost.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Repair {
+    /// Which.
+    pub of: Subject,
+    /// What is damaged, or else shows that something is lost.
+    pub damage: String,
+    /// What is kept of it and what is given up; or why it cannot go on.
+    pub outcome: Result<Kept, String>,
+}
+
+impl Repair {
+    /// Whether it was left alone because other nodes have what is lost here: nobody shall delete its topic.
+    pub fn is_left_to_others(&self) -> bool {
+        self.outcome.as_ref().is_err_and(|why| why == OTHERS_HAVE_IT)
+    }
+}
+
+/// Whom a repair concerns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Subject {
+    /// A partition.
+    Partition(PartitionId),
+    /// A partition of which not even the number is left.
+    Group(GroupId),
+}
+
+/// What is left of a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Kept {
+    /// The last entry of its log that is kept.
+    pub up_to: LogIndex,
+    /// Entries that are there and do not follow it: they are given up, with all that nobody knows of.
+    pub given_up: u64,
+    /// What goes out of its segments although it is there.
+    pub cut: Option<Cut>,
+}
+
+/// The end of a log that is given up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Cut {
+    /// The first record that goes.
+    pub first: Offset,
+    /// The last one.
+    pub last: Offset,
+    /// Their bytes in the segments.
+    pub bytes: u64,
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Partition(id) => write!(f, "partition {id}"),
+            Self::Group(group) => write!(f, "the partition of group {group}"),
+        }
+    }
+}
+
+impl fmt::Display for Kept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "keeps its log up to entry {}, and discards the lost entries", self.up_to)?;
+        if self.given_up > 0 {
+            write!(f, " and {} surviving entries after them", self.given_up)?;
+        }
+        match self.cut {
+            Some(Cut { first, last, bytes }) => {
+                write!(f, "; removes records {first} to {last}, {bytes} bytes, from its segments")
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Why nothing was repaired.
+#[derive(Clone, PartialEq, Debug)]
+pub enum RepairError {
+    /// The journals cannot be read at all.
+    Recovery(RecoveryError),
+    /// The catalog may have lost something.
+    Catalog(Damage),
+    /// The journal does not take a record: one of its settings is smaller than it was.
+    Append(AppendRefused),
+    /// The disk failed, or is full.
+    Disk(DiskError),
+}
+
+impl fmt::Display for RepairError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Recovery(error) => error.fmt(f),
+            Self::Catalog(damage) => write!(
+                f,
+                "the catalog may have lost records, and without them it would reuse the ids of partitions that still \
+                 have data: {damage}. Restore the data directory from a backup"
+            ),
+            Self::Append(error) => error.fmt(f),
+            Self::Disk(error) => error.fmt(f),
+        }
+    }
+}
+
+impl<E: Into<RecoveryError>> From<E> for RepairError {
+    fn from(error: E) -> Self {
+        Self::Recovery(error.into())
+    }
+}
+
+impl From<WriteError> for RepairError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Append(error) => Self::Append(error),
+            WriteError::Disk(error) => Self::Disk(error),
+        }
+    }
+}
+
+/// Why a partition is not repaired.
+enum Obstacle {
+    /// It cannot go on with what is left.
+    Hopeless(String),
+    /// Nobody knows: the disk failed, and with it the whole repair.
+    Failed(RecoveryError),
+}
+
+impl<E: Into<RecoveryError>> From<E> for Obstacle {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        if error.disk().is_some() { Self::Failed(error) } else { Self::Hopeless(error.to_string()) }
+    }
+}
+
+/// What is to be done for a partition.
+struct Plan {
+    id: PartitionId,
+    kept: Kept,
+    /// Its segments, if something is to be cut.
+    cut: Option<Survey>,
+    /// For the synced journal, and for the buffered one.
+    accepted: Draft,
+    accepted_buffered: Option<Draft>,
+}
+
+/// Repairs what a start would refuse of a shard because its journals are damaged. Gives every partition that is concerned;
+/// those that cannot go on are left as they are.
+pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) -> Result<Repairs, RepairError> {
+    let mut read = read_journals(disk, node, shard)?;
+    let suspects = read.take_suspects();
+    let damage = read.report.damage.clone();
+    if suspects.is_empty() && !read.synced.suspects.has_gap() {
+        return Ok(Repairs { partitions: Vec::new(), damage });
+    }
+    let view = catalog_view(disk, node)?;
+    let mut known: BTreeMap<GroupId, PartitionId> = assigned(&view, node, shard).collect();
+    let trial = DryRun::new(disk)?;
+    let mut partitions = Vec::new();
+    let mut plans = Vec::new();
+    // The next start removes those of a topic that was deleted.
+    for SuspectGroup { group, left, .. } in suspects.into_iter().filter(|suspect| !view.is_deleted(suspect.group)) {
+        let named = left.as_ref().and_then(|left| Tag::decode(left.tag.clone())).map(|tag| tag.partition);
+        let id = known.remove(&group).or(named);
+        if !scope.has(id) {
+            continue;
+        }
+        let needs_buffered = read.buffered.suspects.is_suspect(group);
+        let planned = match (id, left) {
+            (Some(_), Some(left)) if scope == Scope::Alone && left.configuration.members().count() > 2 => {
+                Err(Obstacle::Hopeless(OTHERS_HAVE_IT.into()))
+            }
+            (Some(id), Some(left)) => plan(disk, &trial, id, left, needs_buffered),
+            (_, None) => Err(Obstacle::Hopeless(NOTHING_LEFT.into())),
+            (None, Some(_)) => Err(Obstacle::Hopeless("its bootstrap record names no partition".into())),
+        };
+        let outcome = match planned {
+            Ok(plan) => {
+                let kept = plan.kept;
+                plans.push(plan);
+                Ok(kept)
+            }
+            Err(Obstacle::Hopeless(why)) => Err(why),
+            Err(Obstacle::Failed(error)) => return Err(error.into()),
+        };
+        let of = id.map_or(Subject::Group(group), Subject::Partition);
+        partitions.push(Repair { of, damage: read.why(group), outcome });
+    }
+    // Of these the journals have no record at all.
+    let unseen =
+        known.into_iter().filter(|(group, id)| scope.has(Some(*id)) && read.synced.suspects.is_suspect(*group));
+    partitions.extend(unseen.map(|(group, id)| Repair {
+        of: Subject::Partition(id),
+        damage: read.why(group),
+        outcome: Err(NOTHING_LEFT.into()),
+    }));
+    let (synced, buffered) = (read.synced.position, read.buffered.position);
+    carry_out(disk, node, shard, plans, (synced, buffered))?;
+    Ok(Repairs { partitions, damage })
+}
+
+const OTHERS_HAVE_IT: &str = "its other replicas have the lost data: start the broker, which rebuilds it from them. \
+     Only if it then has no leader, because a majority is also lost or damaged, use `--replicated` with its id";
+const NOTHING_LEFT: &str =
+    "nothing is left of it in the journal; delete its topic, or restore the data directory from a backup";
+
+/// Each step only takes away what the next repair would take away too, until the last record ends the doubt.
+fn carry_out(
+    disk: &dyn Disk,
+    node: &NodeConfig,
+    shard: ShardId,
+    plans: Vec<Plan>,
+    (synced, buffered): (Position, Position),
+) -> Result<(), RepairError> {
+    let (mut in_synced, mut in_buffered) = (Vec::new(), Vec::new());
+    for plan in plans {
+        if let Some(survey) = plan.cut {
+            survey.settle(disk).map_err(|error| RecoveryError::Segments(plan.id, error))?;
+        }
+        in_synced.push(plan.accepted);
+        in_buffered.extend(plan.accepted_buffered);
+    }
+    // The buffered journal's doubt alone may keep a partition refused: it ends when everything else is durable.
+    for (kind, position, drafts) in
+        [(JournalKind::Synced, synced, in_synced), (JournalKind::Buffered, buffered, in_buffered)]
+    {
+        if drafts.is_empty() {
+            continue;
+        }
+        let before = Sequence(position.next_sequence().0 - 1);
+        let mut journal = OfflineJournal::open(disk, node, shard, kind, position)?;
+        drafts.into_iter().try_for_each(|draft| journal.append(draft))?;
+        journal.end(before)?;
+    }
+    Ok(())
+}
+
+/// What is left of a partition: up to where its files have everything, and the last entry that follows without a hole.
+/// Changes nothing.
+fn plan(
+    disk: &dyn Disk,
+    trial: &DryRun<'_>,
+    id: PartitionId,
+    mut left: RecoveredGroup,
+    needs_buffered: bool,
+) -> Result<Plan, Obstacle> {
+    let hopeless = |why: String| Err(Obstacle::Hopeless(why));
+    let survey = |limit| {
+        let surveyed = Segments::survey(disk, segment_config(id, SEGMENT_BYTES_DEFAULT), limit);
+        surveyed.map_err(|error| RecoveryError::Segments(id, error))
+    };
+    let mut segments = survey(Limit::None)?;
+    forget_replaced(&segments, &mut left);
+    let has_stale = drop_stale(&mut segments, &left, LogIndex::MAX);
+    let (checkpoint, rejected) = newest_checkpoint(disk, id)?;
+    // The segments have everything that the checkpoint knows of, or replay has to begin before it.
+    let from = replay_from(checkpoint.index, segments.end(), &checkpoint).max(Base::default().index);
+    let base = if from == checkpoint.index {
+        checkpoint
+    } else if from == left.base.index {
+        left.base
+    } else {
+        match left.entries.iter().find(|entry| entry.index == from) {
+            Some(entry) => Base { index: from, term: entry.term, next_offset: Offset(0) },
+            None => return hopeless(format!("entry {from}, from which its files would be completed, is lost")),
+        }
+    };
+    let (mut up_to, mut given_up) = (from, 0);
+    for entry in left.entries.iter().filter(|entry| entry.index > from) {
+        if entry.index.0 == up_to.0 + 1 { up_to = entry.index } else { given_up += 1 }
+    }
+    if up_to < left.base.index {
+        let checkpointed = left.base.index;
+        return hopeless(format!(
+            "its files are complete only up to entry {from}, and the journal has freed the following entries up to \
+             {checkpointed}{rejected}"
+        ));
+    }
+    if up_to < checkpoint.index {
+        let index = checkpoint.index;
+        return hopeless(format!(
+            "its checkpoint is at entry {index}, but the journal has lost the entries after {up_to}"
+        ));
+    }
+    // What the segments have beyond that goes too: there is no entry for it any more.
+    let mut beyond = if segments.end_index() > up_to { Some(survey(Limit::UpTo(up_to))?) } else { None };
+    if let Some(kept) = &mut beyond {
+        drop_stale(kept, &left, LogIndex::MAX);
+    }
+    if let Some(sealed) = beyond.as_ref().map(Survey::end_index).filter(|end| *end > up_to) {
+        return hopeless(format!("its segments go up to entry {sealed}, but the entries after {up_to} are lost"));
+    }
+    let cut = beyond.as_ref().map(|kept| Cut {
+        first: kept.end().offset,
+        last: Offset(segments.end().offset.0 - 1),
+        bytes: segments.bytes() - kept.bytes(),
+    });
+    let accepted = left.accept(base, up_to);
+    // As the next start has it.
+    let files = recover_files(trial, id, &mut left, Beyond::Cut, None, &mut RecoveryReport::default())?;
+    left.check(files.applied.0, files.applied.1)?;
+    let accepted_buffered = (needs_buffered && left.is_marked()).then(|| left.accept_buffered());
+    // Below the accepted base, no start could tell that frames are stale.
+    let beyond = beyond.or(has_stale.then_some(segments));
+    Ok(Plan { id, kept: Kept { up_to, given_up, cut }, cut: beyond, accepted, accepted_buffered })
+}
+
+/// What a partition's newest checkpoint has, as a base, and in words which others cannot be used.
+fn newest_checkpoint(disk: &dyn Disk, id: PartitionId) -> Result<(Base, String), DiskError> {
+    let loaded = match checkpoint::load_newest(disk, &partition_directory(id)) {
+        Err(error) if error.is_missing() => return Ok((Base::default(), String::new())),
+        loaded => loaded?,
+    };
+    let rejected = loaded.rejected.iter().map(|(file, why)| format!("; {file} is not used: {why}")).collect();
+    let base = loaded.checkpoint.map_or(Base::default(), |(header, _)| Base {
+        index: header.index,
+        term: header.term,
+        next_offset: header.next_offset,
+    });
+    Ok((base, rejected))
+}
+
+/// The catalog, if it has lost nothing. If it has, no shard is repaired: the node would not start.
+/// The catalog as a start would have it. Changes nothing.
+pub fn catalog_view(disk: &dyn Disk, node: &NodeConfig) -> Result<ClusterView, RepairError> {
+    let recovered = recover(&DryRun::new(disk)?, node, METADATA_SHARD);
+    let recovered = recovered
+        .and_then(|found| found.lost_catalog.as_ref().map_or(Ok(()), |lost| Err(lost.why.clone())).map(|()| found));
+    let recovered = recovered.map_err(|error| match error {
+        RecoveryError::Journal(journal::RecoveryError::Damage(damage)) => RepairError::Catalog(damage),
+        error => RepairError::Recovery(error),
+    })?;
+    if let Some(followed) =
+        recovered.followed.filter(|one| one.is_newest(node.node, recovered.metadata.as_ref(), false))
+    {
+        return Ok(followed.copy.unwrap_or_default().catalog.view());
+    }
+    Ok(recovered.metadata.map_or(Ok(Catalog::default()), RecoveredMetadata::into_catalog)?.view())
+}

@@ -1,0 +1,182 @@
+//! Preserves committed data that a leader contradicts, and reports it until the operator removes it.
+//!
+//! The group continues with the leader's log, and the contradicted replica is rebuilt like a damaged one. But it may have
+//! the only copy of acknowledged records, so its files first move to a directory that nothing deletes.
+
+mod contradiction;
+mod rebuilt;
+mod stored;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use lockgate_catalog::view::CATALOG;
+use lockgate_catalog::{Catalog, TopicKind};
+use lockgate_storage::disk::{DiskResult, FileOp};
+use lockgate_wire::{LogIndex, PartitionId};
+
+pub(crate) use self::contradiction::{Applied, check_catalog};
+use self::stored::{Tail, TailBatch};
+use crate::api::output::{About, EventKind, Lane, Level};
+use crate::config::limits::NAMED_MAX;
+use crate::runtime::{Background, Env, FileOwner, Outbox, Raft};
+use crate::service::entry;
+
+pub(crate) use self::stored::recover;
+pub use self::stored::{DIRECTORY, Report, list};
+
+/// A shard's contradicted replicas.
+pub(crate) struct SetAside {
+    /// Those whose own file operations have yet to end, each with what showed the contradiction.
+    waiting: BTreeMap<PartitionId, String>,
+    /// Those whose files are being moved.
+    moving: BTreeSet<PartitionId>,
+    background: Background<Report>,
+    /// What is on the disk. The first is the next to be checked for its removal.
+    kept: VecDeque<Report>,
+    is_checking: bool,
+}
+
+impl Default for SetAside {
+    fn default() -> Self {
+        Self::new(Vec::new())
+    }
+}
+
+impl SetAside {
+    pub(crate) fn new(kept: Vec<Report>) -> Self {
+        let (waiting, moving) = Default::default();
+        Self {
+            waiting,
+            moving,
+            background: Background::new(FileOwner::SetAside),
+            kept: kept.into(),
+            is_checking: false,
+        }
+    }
+
+    /// Notes a contradiction. Returns why the replica has failed.
+    pub(crate) fn begin(&mut self, id: PartitionId, reason: String) -> String {
+        let why = format!("{reason}; its data is being set aside");
+        self.waiting.insert(id, reason);
+        why
+    }
+
+    /// Whether a replica's files are not safe yet, and must not be deleted.
+    pub(crate) fn is_busy_with(&self, id: PartitionId) -> bool {
+        self.waiting.contains_key(&id) || self.moving.contains(&id)
+    }
+
+    pub(crate) fn waiting(&self) -> Vec<PartitionId> {
+        self.waiting.keys().copied().collect()
+    }
+
+    /// The topic was deleted, and its data with it.
+    pub(crate) fn forget(&mut self, id: PartitionId) {
+        self.waiting.remove(&id);
+    }
+
+    /// Plans to move a waiting replica's files. It must write no more of them.
+    pub(crate) fn keep_replica(
+        &mut self,
+        env: &Env,
+        raft: &Raft,
+        id: PartitionId,
+        Applied { group, log, state }: Applied<'_>,
+    ) {
+        let Some(reason) = self.waiting.remove(&id) else { return };
+        let (topic, segments_end) = (env.view.topic(id.topic), log.segments.written_offset().min(log.end()));
+        let report = Report {
+            topic: topic.map(|topic| topic.name.clone()).unwrap_or_default(),
+            is_cache: topic.is_some_and(|topic| topic.kind == TopicKind::Cache) || state.has_data(),
+            segments_end: segments_end.0,
+            ..Self::report(env, id, reason)
+        };
+        // Entries that are not known to be committed may have been acknowledged too.
+        let unapplied = raft.host.entries_from(group, LogIndex(0)).flat_map(entry::stored_batches);
+        let unapplied = unapplied.filter(|batch| batch.base_offset >= log.end());
+        let batches = log.in_memory(segments_end).cloned().chain(unapplied).map(TailBatch::from).collect();
+        self.moving.insert(id);
+        self.background.plan(report.plan(&Tail { batches, ..Tail::default() }), report);
+    }
+
+    /// Plans to store a contradicted catalog.
+    pub(crate) fn keep_catalog(&mut self, env: &Env, catalog: &Catalog, reason: String) {
+        let report = Self::report(env, CATALOG, reason);
+        self.moving.insert(CATALOG);
+        self.background.plan(report.plan(&Tail { catalog: catalog.snapshot(), ..Tail::default() }), report);
+    }
+
+    fn report(env: &Env, id: PartitionId, reason: String) -> Report {
+        let what = if id == CATALOG { "catalog".to_owned() } else { id.to_string() };
+        // The time keeps names unique, also on a disk that was itself rolled back.
+        let (found_ms, topic_id, partition) = (env.now.wall.0, id.topic.0, id.partition);
+        Report { name: format!("{what}.{found_ms}"), topic_id, partition, found_ms, reason, ..Report::default() }
+    }
+
+    /// Peers' pings cause rounds often enough that a retry needs no deadline.
+    pub(crate) fn run(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
+        self.background.run(env, outbox, raft);
+    }
+
+    /// A file operation has ended. Returns the partition whose data is safe now.
+    pub(crate) fn file_done(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        raft: &mut Raft,
+        result: DiskResult<Bytes>,
+    ) -> Option<PartitionId> {
+        let (report, _) = self.background.finished(env, outbox, raft, result)?;
+        let (id, about) = (report.id(), About::event(EventKind::PossibleLoss));
+        outbox.log_about(Level::Error, if id == CATALOG { about } else { about.of(id) }, describe(&report));
+        self.kept.push_back(report);
+        self.moving.take(&id)
+    }
+
+    /// Checks whether the operator has removed a directory. They take turns.
+    pub(crate) fn check_removal(&mut self, outbox: &mut Outbox) {
+        if let Some(first) = self.kept.front().filter(|_| !self.is_checking) {
+            outbox.file(Lane::Read, FileOwner::SetAsideCheck, FileOp::Exists { path: first.path() });
+            self.is_checking = true;
+        }
+    }
+
+    pub(crate) fn removal_checked(&mut self, outbox: &mut Outbox, result: &DiskResult<Bytes>) {
+        self.is_checking = false;
+        let Some(report) = self.kept.pop_front() else { return };
+        if result.as_ref().is_err_and(|error| error.is_missing()) {
+            outbox.log(Level::Info, format!("{} was removed", report.directory()));
+            self.check_removal(outbox);
+        } else {
+            self.kept.push_back(report);
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.kept.len()
+    }
+
+    pub(crate) fn impairments(&self) -> impl Iterator<Item = String> {
+        let mut kept: Vec<&Report> = self.kept.iter().collect();
+        kept.sort_by_key(|report| &report.name);
+        let more = kept.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
+        let more = more.map(|more| format!("{more} more replicas are set aside; `lockgate storage export` lists them"));
+        kept.into_iter().take(NAMED_MAX).map(describe).chain(more)
+    }
+}
+
+fn describe(report: &Report) -> String {
+    let Report { name, topic, reason, .. } = report;
+    let partition = format!("partition {}{}{topic}", report.id(), if topic.is_empty() { "" } else { " of topic " });
+    let loss = match (report.is_catalog(), report.is_cache) {
+        (true, _) => "the catalog may have lost acknowledged changes".to_owned(),
+        (false, true) => format!("{partition} may have lost acknowledged writes"),
+        (false, false) => format!("{partition} may have lost acknowledged records"),
+    };
+    format!(
+        "{loss}, because other replicas were rolled back or lost data ({reason}); this node's copy is set aside: save it \
+         with `lockgate storage export {name}`, then remove {} from the data directory",
+        report.directory()
+    )
+}

@@ -1,0 +1,124 @@
+//! Which journal carries a partition's entries, and when they count as durable.
+
+use lockgate_catalog::settings::Fsync;
+use lockgate_catalog::view::{Assignment, TopicView};
+use lockgate_storage::journal::{JournalKind, Sequence};
+use lockgate_wire::GroupId;
+
+use crate::runtime::{Env, Raft};
+
+/// A batch below this part of `journal.external_min_bytes` is small, whatever accompanies it.
+pub(crate) const SMALL_PART: u64 = 4;
+
+/// See the module.
+pub(crate) struct Durability {
+    fsync: Fsync,
+    /// How many more large batches than small ones have arrived since the journal was last chosen.
+    large_surplus: i64,
+    /// Most batches are large enough to be written ahead of the journal.
+    has_large_batches: bool,
+    /// The record in the synced journal that says that the buffered journal is in use.
+    mark: Option<Sequence>,
+}
+
+impl Default for Durability {
+    fn default() -> Self {
+        Self { fsync: Fsync::Always, large_surplus: 0, has_large_batches: false, mark: None }
+    }
+}
+
+impl Durability {
+    /// The journal that carries the partition's entries.
+    pub(crate) fn journal(&self) -> JournalKind {
+        match self.fsync {
+            Fsync::Interval { .. } if !self.has_large_batches => JournalKind::Buffered,
+            Fsync::Always | Fsync::Interval { .. } => JournalKind::Synced,
+        }
+    }
+
+    /// How soon the buffered journal has to be synced for this partition, if it uses it.
+    pub(crate) fn sync_interval_ms(&self) -> Option<u64> {
+        match self.fsync {
+            Fsync::Always => None,
+            Fsync::Interval { ms } => Some(ms.into()),
+        }
+    }
+
+    /// Counts a new batch. One that merely reaches the threshold on an idle partition is not large: with
+    /// `fsync = interval`, its producer gains more from a quick response than from the saved write.
+    pub(crate) fn note_batch_size(&mut self, env: &Env, bytes: u64, in_flight_bytes: u64) {
+        let min_bytes = env.node.journal.external_min_bytes;
+        let backlog = bytes + in_flight_bytes;
+        let is_large = bytes >= min_bytes / SMALL_PART && backlog >= min_bytes.saturating_mul(2);
+        self.large_surplus += if is_large { 1 } else { -1 };
+    }
+
+    /// While most batches are large, a partition with `fsync = interval` writes them as if that was `always`: once.
+    /// Chosen at each look and not for each batch: the buffered journal is synced before a partition leaves it.
+    pub(crate) fn choose_journal(&mut self, raft: &mut Raft, group: GroupId) {
+        // Entries may be held until that sync, which begins at once only as long as somebody wants to leave.
+        if raft.host.waits_to_leave_buffered() {
+            return;
+        }
+        let before = self.journal();
+        let surplus = std::mem::take(&mut self.large_surplus);
+        if surplus != 0 {
+            self.has_large_batches = surplus > 0;
+        }
+        if self.journal() != before {
+            raft.host.set_durability(group, self.journal());
+        }
+    }
+
+    /// The partition's entries may go to the buffered journal: a record that says so has to be durable before its files
+    /// get anything, so that a recovery knows that they may have more than the journal.
+    pub(crate) fn mark_buffered(&mut self, raft: &mut Raft, group: GroupId) -> Result<(), String> {
+        if self.sync_interval_ms().is_some() && self.mark.is_none() {
+            let mark = raft.host.mark_buffered(group, &mut raft.journals);
+            self.mark = mark.map_err(|error| format!("its journal refused a mark: {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Recovery found such a record.
+    pub(crate) fn found_mark(&mut self) {
+        self.mark = Some(Sequence(0));
+    }
+
+    /// What the buffered journal has to make durable before files may say that they have all of the log. Also for a topic
+    /// that left it: some of what was applied may be there alone, and not be synced yet.
+    pub(crate) fn durable_after(&self, raft: &Raft) -> Sequence {
+        match self.mark {
+            None => Sequence(0), // What was applied is durable already.
+            Some(_) => raft.journals.buffered.written_sequence(),
+        }
+    }
+
+    /// Whether entries may be in the buffered journal.
+    pub(crate) fn is_marked(&self) -> bool {
+        self.mark.is_some()
+    }
+
+    /// Whether the partition's files may be written.
+    pub(crate) fn is_mark_durable(&self, raft: &Raft) -> bool {
+        self.mark.is_none_or(|mark| mark <= raft.journals.synced.synced_sequence())
+    }
+
+    pub(super) fn configure(&mut self, env: &Env, topic: &TopicView, assignment: &Assignment) {
+        self.fsync = fsync_of(env, topic, assignment);
+    }
+
+    pub(super) fn matches(&self, env: &Env, topic: &TopicView, assignment: &Assignment) -> bool {
+        self.fsync == fsync_of(env, topic, assignment)
+    }
+}
+
+/// When a batch of the topic counts as durable. As long as it may have become `always` without this node, it is.
+fn fsync_of(env: &Env, topic: &TopicView, assignment: &Assignment) -> Fsync {
+    if env.is_behind { Fsync::Always } else { wanted_fsync(topic, assignment) }
+}
+
+/// An interval applies only to a sole replica, so not during a move.
+pub(crate) fn wanted_fsync(topic: &TopicView, assignment: &Assignment) -> Fsync {
+    topic.config.fsync_with(topic.replication_factor.max(assignment.replicas.len() as u32))
+}

@@ -1,0 +1,67 @@
+//! What a shard knows about its node, its cluster and the time. Only the shard changes it, between calls to components.
+
+use std::sync::Arc;
+
+use lockgate_catalog::view::ClusterView;
+use lockgate_wire::{Now, ShardId};
+
+use crate::api::{SessionKey, SessionRef};
+use crate::config::NodeConfig;
+use crate::config::limits::{CATCH_UP_BYTES_MIN, CATCH_UP_READS, READ_AHEAD_BYTES};
+
+/// See the module.
+pub(crate) struct Env {
+    /// The effective configuration: the node's own, overridden by the catalog's runtime settings.
+    pub(crate) node: Arc<NodeConfig>,
+    /// The node's own configuration.
+    pub(crate) own: Arc<NodeConfig>,
+    /// Whether this node's view of topic settings may be stale: it may have used a newer view before it restarted, or
+    /// it cannot decode later catalog entries.
+    pub(crate) is_behind: bool,
+    /// The finalized cluster features.
+    pub(crate) features: u64,
+    /// The shard's current view.
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) shard: ShardId,
+    /// Read before the input that is being handled.
+    pub(crate) now: Now,
+    /// The operator has drained this node, or is removing it.
+    pub(crate) is_drained: bool,
+    /// Counts the subscriptions that read from segments; each holds a clone.
+    pub(crate) catching_up: Arc<()>,
+    /// Likewise counts the partitions that cache records for work groups.
+    pub(crate) caching: Arc<()>,
+}
+
+impl Env {
+    pub(crate) fn new(node: Arc<NodeConfig>, shard: ShardId, now: Now) -> Self {
+        Self {
+            own: node.clone(),
+            node,
+            is_behind: false,
+            features: 0,
+            view: Arc::default(),
+            shard,
+            now,
+            is_drained: false,
+            catching_up: Arc::default(),
+            caching: Arc::default(),
+        }
+    }
+
+    /// Whether these features may be used.
+    pub(crate) fn has_features(&self, features: u64) -> bool {
+        self.node.uses_all_features() || self.features & features == features
+    }
+
+    /// The read size for each subscription that reads from segments.
+    pub(crate) fn catch_up_share(&self) -> usize {
+        let readers = Arc::strong_count(&self.catching_up);
+        let share = self.node.limits.catch_up_bytes_per_shard as usize / (CATCH_UP_READS * readers);
+        share.clamp(CATCH_UP_BYTES_MIN, READ_AHEAD_BYTES)
+    }
+
+    pub(crate) fn session(&self, key: SessionKey) -> SessionRef {
+        SessionRef { shard: self.shard, key }
+    }
+}

@@ -1,0 +1,66 @@
+//! Requests that one partition's leader sends to another's, such as the publish of dead letters. The shard routes them.
+//! Each gets exactly one outcome, and the sender decides whether to repeat it.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::{MonoTime, NodeId, PartitionId};
+
+use crate::api::Request;
+
+/// How long a request waits for its response.
+const TIMEOUT_MS: u64 = 10_000;
+
+/// Identifies a request to its sender.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Ticket(pub(crate) u64);
+
+/// The requests of one shard. Senders bound their number.
+#[derive(Default)]
+pub(crate) struct LeaderRpc {
+    unrouted: Vec<(Ticket, PartitionId, Request)>,
+    /// In the order of their deadlines.
+    in_flight: BTreeMap<Ticket, InFlight>,
+    last: u64,
+}
+
+struct InFlight {
+    from: PartitionId,
+    deadline: MonoTime,
+    node: Option<NodeId>,
+}
+
+impl LeaderRpc {
+    pub(crate) fn send(&mut self, now: MonoTime, (from, to): (PartitionId, PartitionId), request: Request) -> Ticket {
+        self.last += 1;
+        let ticket = Ticket(self.last);
+        self.in_flight.insert(ticket, InFlight { from, deadline: now.plus_ms(TIMEOUT_MS), node: None });
+        self.unrouted.push((ticket, to, request));
+        ticket
+    }
+
+    pub(crate) fn take_unrouted(&mut self) -> Vec<(Ticket, PartitionId, Request)> {
+        std::mem::take(&mut self.unrouted)
+    }
+
+    pub(crate) fn sent_to(&mut self, ticket: Ticket, node: NodeId) {
+        self.in_flight.entry(ticket).and_modify(|request| request.node = Some(node));
+    }
+
+    /// Returns the sender, unless the request already has its outcome.
+    pub(crate) fn complete(&mut self, ticket: Ticket) -> Option<PartitionId> {
+        self.in_flight.remove(&ticket).map(|request| request.from)
+    }
+
+    pub(crate) fn in_flight_to(&self, node: NodeId) -> Vec<Ticket> {
+        self.in_flight.iter().filter(|(_, request)| request.node == Some(node)).map(|(ticket, _)| *ticket).collect()
+    }
+
+    pub(crate) fn overdue(&self, now: MonoTime) -> Option<Ticket> {
+        self.in_flight.first_key_value().filter(|(_, request)| request.deadline <= now).map(|(ticket, _)| *ticket)
+    }
+
+    pub(crate) fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        let first = self.in_flight.first_key_value().map(|(_, request)| request.deadline);
+        if self.unrouted.is_empty() { first } else { Some(now) }
+    }
+}

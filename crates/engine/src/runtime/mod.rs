@@ -1,0 +1,16 @@
+//! What every component of a shard works with: the environment, the outbox, and the Raft host with its journals.
+//!
+//! A function takes only the ones that it uses. Components never call each other through them: they queue replies and
+//! outputs, and the shard dispatches those.
+
+mod background;
+mod env;
+mod leader_rpc;
+mod outbox;
+mod raft;
+
+pub(crate) use self::background::Background;
+pub(crate) use self::env::Env;
+pub(crate) use self::leader_rpc::Ticket;
+pub(crate) use self::outbox::{FileOwner, Outbox};
+pub(crate) use self::raft::{Raft, journal_slot};

@@ -1,0 +1,173 @@
+//! Everything that components produce: replies, outputs for the server, messages, logs and metrics.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use lockgate_catalog::Command;
+use lockgate_storage::disk::{DiskError, FileOp};
+use lockgate_storage::journal::JournalKind;
+use lockgate_wire::{Error, ErrorKind, MonoTime, NodeId, OutFrame, PartitionId, ShardId};
+
+use super::Env;
+use super::leader_rpc::LeaderRpc;
+use crate::api::mesh::{MeshFrame, Message};
+use crate::api::metrics::ShardMetrics;
+use crate::api::output::{About, FileToken, Lane, Level, Output};
+use crate::api::{Closed, Origin, Outcome, ReaderId, Reply, Response};
+use crate::config::limits::BOUND_TOLD_EVERY_MS;
+
+/// See the module. The shard drains it after every input.
+#[derive(Default)]
+pub(crate) struct Outbox {
+    shard: ShardId,
+    shards: u16,
+    /// Replies for sessions on any shard.
+    pub(crate) replies: VecDeque<Reply>,
+    pub(crate) outputs: Vec<Output>,
+    /// Frames from partitions to other nodes.
+    pub(crate) to_nodes: Vec<(NodeId, OutFrame)>,
+    /// The partitions that want their next snapshot chunk, each with its leader's node.
+    pub(crate) chunk_requests: Vec<(NodeId, PartitionId)>,
+    /// The partitions' reports for the controller, until the end of the round.
+    pub(crate) reports: Vec<Command>,
+    pub(crate) leader_rpc: LeaderRpc,
+    pub(crate) metrics: ShardMetrics,
+    /// In-flight file operations and their owners.
+    pub(crate) files: BTreeMap<FileToken, FileOwner>,
+    next_token: u64,
+    /// Per errno that affects all files, when it may be logged again.
+    next_errno_log: BTreeMap<i32, MonoTime>,
+    /// The node was removed, and is shutting down.
+    pub(crate) is_removed: bool,
+}
+
+impl Outbox {
+    pub(crate) fn new(env: &Env) -> Self {
+        Self { shard: env.shard, shards: env.node.shards, ..Self::default() }
+    }
+
+    /// Ends the process, because this node was removed from the cluster.
+    pub(crate) fn removed(&mut self, reason: String) {
+        if !std::mem::replace(&mut self.is_removed, true) {
+            self.outputs.push(Output::Removed(reason));
+        }
+    }
+
+    /// Completes a request successfully.
+    pub(crate) fn respond(&mut self, origin: Origin, response: impl Into<Response>) {
+        self.reply(origin, Ok(response.into()));
+    }
+
+    /// Rejects a request.
+    pub(crate) fn reject(&mut self, origin: Origin, error: &Error) {
+        self.count_refusal(origin, error);
+        self.reply(origin, Err(error.clone()));
+    }
+
+    /// Completes a request without counting it.
+    pub(crate) fn reply(&mut self, origin: Origin, outcome: Outcome) {
+        // No subscription ends silently, not even one that wanted no response.
+        if let (0, Some(subscription), Err(error)) = (origin.request_id, origin.subscription, &outcome) {
+            self.replies
+                .push_back(Reply::Closed { session: origin.session(), closed: Closed::by(subscription, error) });
+        }
+        self.replies.push_back(Reply::Response { origin, outcome: (origin.request_id != 0).then_some(outcome) });
+    }
+
+    /// Counts a rejection, for callers that send the response later.
+    pub(crate) fn count_refusal(&mut self, origin: Origin, error: &Error) {
+        self.metrics.refused(error.kind, origin.publish);
+        self.metrics.publish_lost += u64::from(origin.publish && origin.request_id == 0);
+    }
+
+    /// Completes a request that wants no response, only releasing its charge.
+    pub(crate) fn done(&mut self, origin: Origin) {
+        self.replies.push_back(Reply::Response { origin, outcome: None });
+    }
+
+    /// Marks a request as waiting for data or its turn, which releases its mesh slot.
+    pub(crate) fn waits(&mut self, origin: &mut Origin) {
+        if origin.shard != self.shard && !std::mem::replace(&mut origin.has_waited, true) {
+            self.replies.push_back(Reply::Waiting { shard: origin.shard });
+        }
+    }
+
+    pub(crate) fn send_mesh(&mut self, to: ShardId, message: Message) {
+        self.metrics.mesh_frames += 1;
+        self.outputs.push(Output::Mesh { to, frame: MeshFrame(message) });
+    }
+
+    /// Sends a message to every other shard.
+    pub(crate) fn broadcast(&mut self, message: impl Fn() -> Message) {
+        let own = self.shard;
+        (0..self.shards).map(ShardId).filter(|to| *to != own).for_each(|to| self.send_mesh(to, message()));
+    }
+
+    /// Reports a bug that the shard survives: counted, logged, and fatal in tests.
+    pub(crate) fn bug(&mut self, what: &str) {
+        debug_assert!(false, "{what}");
+        self.metrics.refused(ErrorKind::Internal, false);
+        self.log(Level::Error, format!("internal error, please report it: {what}"));
+    }
+
+    /// Starts a file operation.
+    pub(crate) fn file(&mut self, lane: Lane, owner: FileOwner, op: FileOp) -> FileToken {
+        self.next_token += 1;
+        let token = FileToken(self.next_token);
+        self.files.insert(token, owner);
+        self.outputs.push(Output::File { lane, token, op });
+        token
+    }
+
+    /// Logs a line.
+    pub(crate) fn log(&mut self, level: Level, message: impl Into<String>) {
+        self.log_about(level, About::default(), message);
+    }
+
+    /// Logs a line with structured context.
+    pub(crate) fn log_about(&mut self, level: Level, about: About, message: impl Into<String>) {
+        self.outputs.push(Output::Log { level, about, message: message.into() });
+    }
+
+    /// Whether to log a failed file operation. Errors that affect all files are rate-limited: on a full disk that
+    /// occasionally gains a little space, thousands of partitions would repeat them.
+    pub(crate) fn should_log(&mut self, env: &Env, error: &DiskError) -> bool {
+        if !error.is_systemic() {
+            return true;
+        }
+        let next = self.next_errno_log.entry(error.errno).or_default();
+        let is_due = *next <= env.now.mono;
+        if is_due {
+            *next = env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+        }
+        is_due
+    }
+}
+
+/// The component that waits for a file operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum FileOwner {
+    /// Creation of a journal's next file.
+    Prepare(JournalKind),
+    /// Removal of a journal's oldest file, which is obsolete.
+    Remove(JournalKind),
+    /// The buffered journal's sync.
+    SyncBuffered,
+    /// The background work of a partition.
+    Background(PartitionId),
+    /// A read for a reader of a partition.
+    Read(PartitionId, ReaderId),
+    /// A read for the work groups of a partition.
+    Messages(PartitionId),
+    /// The shard's scrub.
+    Scrub,
+    /// The background work of the catalog.
+    Catalog,
+    /// The stored view of the catalog's follower.
+    Follower,
+    /// Moving contradicted data aside.
+    SetAside,
+    /// Checking whether the operator has removed such data.
+    SetAsideCheck,
+    /// A deleted partition's directory.
+    Deletion,
+}

@@ -1,0 +1,115 @@
+//! The shard's Raft groups and the journals that they append to.
+
+use lockgate_consensus::{Event, Host};
+use lockgate_storage::journal::{JournalKind, Journals, Poison, Purpose};
+use lockgate_wire::replication::Envelope;
+use lockgate_wire::{Error, ErrorKind, GroupId, MonoTime, ReplicaId};
+
+use super::{Env, Outbox};
+
+/// See the module.
+pub(crate) struct Raft {
+    pub(crate) host: Host,
+    /// Events of the Raft groups that are not handled yet.
+    pub(crate) events: Vec<Event>,
+    pub(crate) journals: Journals,
+    /// When the in-flight write of the (synced, buffered) journal started, if any.
+    pub(crate) writing: [Option<MonoTime>; 2],
+    /// When the last round ran.
+    pub(crate) last_round: MonoTime,
+    /// Since when records have been waiting for the next file of the (synced, buffered) journal, if any are.
+    pub(crate) without_file: [Option<MonoTime>; 2],
+    /// Bytes that were proposed in this round and are not in the (synced, buffered) journal yet.
+    pub(crate) proposed_bytes: [u64; 2],
+}
+
+impl Raft {
+    pub(crate) fn new(host: Host, journals: Journals, now: MonoTime) -> Self {
+        Self {
+            host,
+            events: Vec::new(),
+            journals,
+            writing: [None; 2],
+            last_round: now,
+            without_file: [None; 2],
+            proposed_bytes: [0; 2],
+        }
+    }
+
+    /// Transfers a group's leadership if a follower is in sync and willing to take it.
+    pub(crate) fn shed_leadership(&mut self, group: GroupId, is_fit: impl Fn(ReplicaId) -> bool) {
+        let willing =
+            self.host.followers(group).filter(|other| other.is_in_sync && other.would_lead && is_fit(other.replica));
+        // The choice differs by group, so that no single node inherits all.
+        if let Some(other) = willing.min_by_key(|other| (other.replica.0 ^ group.0).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+        {
+            let _ = self.host.transfer_leadership(group, other.replica);
+        }
+    }
+
+    /// The disk is full, so both journals give back their old files.
+    pub(crate) fn shrink_journals(&mut self) {
+        self.journals.synced.shrink();
+        self.journals.buffered.shrink();
+    }
+
+    /// Lets the Raft groups append what is new, and collects their events.
+    pub(crate) fn advance_groups(&mut self, outbox: &mut Outbox) {
+        let was_poisoned = self.host.is_poisoned();
+        self.host.advance(&mut self.journals, &mut self.events);
+        self.proposed_bytes = [0; 2];
+        if self.host.is_poisoned() && !was_poisoned && self.poison().is_none() {
+            outbox.bug("a journal rejected a record that was proposed within its size limit");
+        }
+    }
+
+    /// Why a journal has failed, if one has.
+    pub(crate) fn poison(&self) -> Option<&Poison> {
+        self.journals.synced.poison().or(self.journals.buffered.poison())
+    }
+
+    /// The error to return if a journal has no space left for this purpose.
+    pub(crate) fn space_error(&self, env: &Env, kind: JournalKind, purpose: Purpose) -> Option<Error> {
+        let journal = self.journals.get(kind);
+        let proposed = self.proposed_bytes[journal_slot(kind)];
+        if journal.capacity_for(purpose).is_some_and(|room| room > proposed) {
+            return None;
+        }
+        if journal.is_full() {
+            let message = "no disk space for the next journal file; publishes resume automatically once space is freed";
+            return Some(Error::new(ErrorKind::StorageFull, message));
+        }
+        let (shard, max) = (env.shard, env.node.journal.max_bytes);
+        let message = format!(
+            "the {kind} journal of shard {shard} is at its limit, journal.max_bytes = {max}; publishes resume \
+             automatically once partitions are flushed; if this persists, check for failed partitions or raise the \
+             limit"
+        );
+        Some(Error::new(ErrorKind::StorageFull, message).with_limit(max))
+    }
+
+    /// Reports Raft messages that could not be sent, so that their senders retransmit what is still needed.
+    pub(crate) fn undelivered(&mut self, outbox: &mut Outbox, envelopes: &[Envelope]) {
+        outbox.metrics.peer_messages_lost += envelopes.len() as u64;
+        self.host.undelivered(envelopes);
+    }
+
+    /// Whether a write of this journal is in flight.
+    pub(crate) fn is_writing(&self, journal: JournalKind) -> bool {
+        self.writing[journal_slot(journal)].is_some()
+    }
+
+    /// The age of the oldest journal write that is in flight or waiting for a file.
+    pub(crate) fn writing_ms(&self, env: &Env) -> u64 {
+        let since = self.writing.iter().chain(&self.without_file).flatten().min();
+        since.map_or(0, |since| env.now.mono.ms_since(*since))
+    }
+}
+
+/// A journal's index in per-journal arrays such as [`Raft::writing`].
+pub(crate) fn journal_slot(journal: JournalKind) -> usize {
+    match journal {
+        JournalKind::Synced => 0,
+        JournalKind::Buffered => 1,
+    }
+}

@@ -1,0 +1,224 @@
+//! What a cache partition's leader adds to the [replicated state](super::state): it serves reads under its
+//! lease, groups a round's writes into one entry, proposes expiry and eviction, and notifies watchers.
+
+mod removals;
+mod scan;
+mod wall_time;
+mod watch;
+
+use std::collections::VecDeque;
+
+use lockgate_catalog::settings::Eviction;
+use lockgate_wire::proto::{CacheOp, CloseReason};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
+use prost::Message;
+
+use self::removals::Sweeper;
+use self::wall_time::{to_partition_time, to_wall_time};
+use self::watch::Watchers;
+use super::state::{Batch, CacheChange};
+use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::{CacheRequest, Origin, ServiceRequest};
+use crate::config::limits::SHARED_ENTRY_BYTES;
+use crate::runtime::Outbox;
+use crate::service::leader::{Leader, PROPOSE_AGAIN_MS, Round, Service};
+use crate::service::{Change, Effects, State};
+
+/// The shortest time between two searches for expired keys.
+const SWEEP_EVERY_MS: u64 = 100;
+/// The longest, which bounds the effect of a clock correction.
+const SWEEP_AT_LEAST_EVERY_MS: u64 = 60_000;
+/// Writes wait for eviction while the partition exceeds its limit by more than this fraction.
+const OVERSHOOT_PART: u64 = 8;
+
+/// An entry in flight, with the origins of its batches.
+struct Proposed {
+    index: LogIndex,
+    origins: Vec<Origin>,
+}
+
+/// See the module. It exists while its replica is a serving leader.
+#[derive(Default)]
+pub(crate) struct CacheLeader {
+    /// Bounded by the sessions' credit.
+    waiting: VecDeque<(Origin, Batch)>,
+    proposed: VecDeque<Proposed>,
+    /// The entry in flight that has removals. There is at most one, so that no key is chosen twice.
+    removing: Option<LogIndex>,
+    sweeper: Sweeper,
+    next_sweep: MonoTime,
+    /// When a proposal is needed without a new request.
+    due: Option<MonoTime>,
+    is_stopping: bool,
+    watchers: Watchers,
+}
+
+impl CacheLeader {
+    fn propose_removals(&mut self, cx: &mut Leader<'_>, max_bytes: usize) {
+        let (table, now, mut change) = (&cx.state.cache.table, cx.now(), entry(cx));
+        if now >= self.next_sweep {
+            let earliest = self.sweeper.expired(table, cx.time, max_bytes, &mut change.removals);
+            self.next_sweep = if earliest <= cx.time { now } else { now.plus_ms(SWEEP_EVERY_MS) };
+            let wait_ms = earliest.saturating_sub(cx.time).max(0).cast_unsigned().min(SWEEP_AT_LEAST_EVERY_MS);
+            self.sweeper.next_expiry = (earliest != i64::MAX).then(|| now.plus_ms(wait_ms));
+        }
+        if change.removals.is_empty() && excess_bytes(cx) > 0 {
+            // A margin saves an eviction per write.
+            let wanted = excess_bytes(cx) + (change.max_bytes / 64).min(1 << 20);
+            self.sweeper.least_recently_used(table, wanted, max_bytes, &mut change.removals);
+        }
+        if !change.removals.is_empty() {
+            self.removing = cx.propose(Change::Cache(change)).ok();
+            if self.removing.is_none() {
+                self.next_sweep = now.plus_ms(PROPOSE_AGAIN_MS);
+                (self.due, self.sweeper.next_expiry) = (Some(self.next_sweep), Some(self.next_sweep));
+            }
+        }
+    }
+
+    /// Whether requests wait for eviction, or for the partition to change its journal.
+    fn is_held(&self, cx: &Leader<'_>) -> bool {
+        let is_far_over = self.removing.is_some() && excess_bytes(cx) > max_bytes(cx) / OVERSHOOT_PART;
+        is_far_over || cx.holds_proposals()
+    }
+}
+
+fn max_bytes(cx: &Leader<'_>) -> u64 {
+    cx.topic.config.max_bytes.unwrap_or(DEFAULT_CACHE_BYTES)
+}
+
+/// A node whose view may be stale rejects writes instead, since the limit may have been raised.
+fn evicts(cx: &Leader<'_>) -> bool {
+    cx.topic.config.eviction == Eviction::EvictLru && !cx.env.is_behind
+}
+
+/// How much has to be evicted.
+fn excess_bytes(cx: &Leader<'_>) -> u64 {
+    if evicts(cx) { cx.state.cache.table.bytes().saturating_sub(max_bytes(cx)) } else { 0 }
+}
+
+/// An empty entry with the current time and settings.
+fn entry(cx: &Leader<'_>) -> CacheChange {
+    let (evicts, default_ttl_ms) = (evicts(cx), cx.topic.config.ttl_ms);
+    CacheChange { time_ms: cx.time, max_bytes: max_bytes(cx), evicts, default_ttl_ms, ..CacheChange::default() }
+}
+
+/// What a cache partition without `max_bytes` holds.
+const DEFAULT_CACHE_BYTES: u64 = 4 << 30;
+
+impl Service for CacheLeader {
+    fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: ServiceRequest) {
+        let ServiceRequest::Cache(request) = request else { return cx.misrouted(origin) };
+        match request {
+            CacheRequest::Execute(mut ops, writer) => {
+                let offset_ms = cx.clock_offset_ms();
+                to_partition_time(&mut ops, offset_ms);
+                let batch = Batch { ops, writer };
+                let is_write = batch.ops.iter().any(CacheOp::is_write);
+                if !is_write && let Some(response) = cx.state.cache.read(&batch.ops, cx.time) {
+                    cx.outbox.metrics.cache.count(&batch.ops, &response);
+                    return cx.outbox.respond(origin, to_wall_time(response, offset_ms));
+                }
+                self.waiting.push_back((origin, batch));
+            }
+            CacheRequest::Scan(request) => {
+                cx.outbox.respond(origin, scan::scan(&cx.state.cache.table, &request, cx.time))
+            }
+            CacheRequest::Watch(request) => self.watchers.add(cx, origin, request),
+        }
+    }
+
+    fn propose(&mut self, cx: &mut Leader<'_>) {
+        // Half a write of the journal leaves room for everything that goes with an entry.
+        let shared_bytes = SHARED_ENTRY_BYTES.min(cx.max_entry_bytes()) - 1024;
+        self.due = None;
+        if self.removing.is_none() && !self.is_stopping {
+            self.propose_removals(cx, shared_bytes);
+        }
+        while !self.waiting.is_empty() && !self.is_held(cx) {
+            let (mut change, mut origins, mut bytes) = (entry(cx), Vec::new(), 0);
+            while let Some((origin, batch)) = self.waiting.pop_front_if(|(_, batch)| {
+                bytes += batch.encoded_len() + 8;
+                origins.is_empty() || bytes <= shared_bytes
+            }) {
+                origins.push(origin);
+                change.batches.push(batch);
+            }
+            match cx.propose(Change::Cache(change)) {
+                Ok(index) => self.proposed.push_back(Proposed { index, origins }),
+                Err(error) => origins.into_iter().for_each(|origin| cx.outbox.reject(origin, &error)),
+            }
+        }
+    }
+
+    fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, _: &Change, effects: Effects) {
+        let Effects::Cache(effects) = effects else { return };
+        let origins = self.proposed.pop_front_if(|proposed| proposed.index == index).map(|proposed| proposed.origins);
+        for (origin, outcome) in origins.into_iter().flatten().zip(effects.outcomes) {
+            match outcome {
+                Ok(response) => cx.outbox.respond(origin, to_wall_time(response, cx.clock_offset_ms())),
+                Err(error) => cx.outbox.reject(origin, &error),
+            }
+        }
+        cx.outbox.metrics.cache.add(&effects.counts);
+        self.watchers.record(cx, effects.events.unwrap_or_default());
+        self.removing.take_if(|removing| *removing <= index);
+        // The entry may have brought an earlier expiry.
+        self.sweeper.next_expiry = Some(self.next_sweep);
+        if self.removing.is_none() && (!self.waiting.is_empty() || excess_bytes(cx) > 0) {
+            self.due = Some(cx.now());
+        }
+    }
+
+    fn run(&mut self, cx: &mut Leader<'_>, Round { is_stopping, .. }: Round) {
+        self.is_stopping = is_stopping;
+        if is_stopping {
+            self.watchers.stop_waiting(cx.outbox, |_| true);
+        }
+        self.watchers.run(cx);
+        // Requests can arrive after the round's proposals.
+        if !self.waiting.is_empty() && !self.is_held(cx) {
+            self.due = Some(cx.now());
+        }
+    }
+
+    fn deadline(&self, _now: MonoTime) -> Option<MonoTime> {
+        let may_sweep = self.removing.is_none() && !self.is_stopping;
+        let sweep = self.sweeper.next_expiry.map(|at| at.max(self.next_sweep)).filter(|_| may_sweep);
+        [self.due, sweep, self.watchers.deadline()].into_iter().flatten().min()
+    }
+
+    fn has_requests(&self) -> bool {
+        !self.waiting.is_empty() || !self.proposed.is_empty()
+    }
+
+    fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
+        self.watchers.stop_waiting(outbox, matches);
+    }
+
+    fn step_down(self: Box<Self>, outbox: &mut Outbox, _: CloseReason, error: &Error) {
+        let message = "the partition's leader stopped before the write was committed; it may or may not be applied";
+        let unknown = Error::new(ErrorKind::OutcomeUnknown, message);
+        self.proposed
+            .into_iter()
+            .flat_map(|proposed| proposed.origins)
+            .for_each(|origin| outbox.reject(origin, &unknown));
+        let waiting = self.waiting.into_iter().map(|(origin, _)| origin);
+        waiting.chain(self.watchers.into_origins()).for_each(|origin| outbox.reject(origin, error));
+    }
+
+    fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
+        let table = &state.cache.table;
+        shard.cache.keys += table.len();
+        shard.cache.bytes += table.bytes();
+        topic.cache_keys += table.len();
+    }
+
+    fn wants_events(&self) -> bool {
+        self.watchers.are_present()
+    }
+
+    fn is_storing(&self) -> bool {
+        self.has_requests()
+    }
+}

@@ -1,0 +1,9 @@
+//! Caches: keys and values in the replicated state, with expiry, eviction and watchers on the leader.
+
+pub(crate) mod admission;
+mod leader;
+mod metrics;
+mod state;
+
+pub(crate) use self::leader::CacheLeader;
+pub(crate) use self::state::{Cache, CacheChange, CacheItem};

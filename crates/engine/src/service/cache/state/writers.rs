@@ -1,0 +1,86 @@
+//! Each writer's last request and its results, so that a request resent after a failover is applied once.
+
+use bytes::Bytes;
+use lockgate_wire::proto::{CacheOk, CacheWriter};
+use lockgate_wire::{Error, ErrorKind};
+use prost::Message;
+
+use crate::service::map::PagedMap;
+
+/// At either limit, the older half of the writers is forgotten. Replicas must agree on all of these.
+const MAX_WRITERS: usize = 16_384;
+const MAX_BYTES: usize = 16 << 20;
+/// Larger results are not kept. They fit a snapshot chunk.
+const MAX_RESULT_BYTES: usize = 32 << 10;
+/// How far the partition time may have advanced beyond the time that a writer has waited.
+const CLOCK_MARGIN_MS: i64 = 60_000;
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LastWrite {
+    #[prost(fixed64, tag = "1")]
+    writer: u64,
+    #[prost(uint64, tag = "2")]
+    sequence: u64,
+    #[prost(int64, tag = "3")]
+    time_ms: i64,
+    /// An encoded [`CacheOk`]; empty if it was too large.
+    #[prost(bytes = "vec", tag = "4")]
+    response: Vec<u8>,
+}
+
+#[derive(Default)]
+pub(super) struct Writers {
+    by_id: PagedMap<u64, LastWrite>,
+    bytes: usize,
+    /// Writes up to this time may have been forgotten.
+    pub(super) forgotten_ms: Option<i64>,
+}
+
+impl Writers {
+    /// The outcome of a request that must not be executed, since it was or may have been before.
+    pub(super) fn earlier_outcome(&self, writer: &CacheWriter, time: i64) -> Option<Result<CacheOk, Error>> {
+        let forgotten = || {
+            let message = "the write was resent, and the result of its first attempt is no longer known; read the key";
+            Error::new(ErrorKind::ResultForgotten, message)
+        };
+        match self.by_id.get(&writer.id) {
+            Some(last) if last.sequence < writer.sequence => None,
+            Some(last) if last.sequence == writer.sequence && !last.response.is_empty() => {
+                Some(CacheOk::decode(Bytes::copy_from_slice(&last.response)).map_err(|_| forgotten()))
+            }
+            Some(_) => Some(Err(forgotten())),
+            None => {
+                let first_sent = time.saturating_sub(i64::from(writer.resent_after_ms?) + CLOCK_MARGIN_MS);
+                (self.forgotten_ms >= Some(first_sent)).then(|| Err(forgotten()))
+            }
+        }
+    }
+
+    pub(super) fn remember(&mut self, writer: &CacheWriter, time_ms: i64, response: &CacheOk) {
+        let response = if response.encoded_len() <= MAX_RESULT_BYTES { response.encode_to_vec() } else { Vec::new() };
+        self.insert(LastWrite { writer: writer.id, sequence: writer.sequence, time_ms, response });
+        if self.by_id.len() > MAX_WRITERS || self.bytes > MAX_BYTES {
+            self.forget_older_half();
+        }
+    }
+
+    pub(super) fn insert(&mut self, write: LastWrite) {
+        self.bytes += write.response.len();
+        let slot = self.by_id.get_or_insert_with(write.writer, LastWrite::default);
+        self.bytes -= std::mem::replace(slot, write).response.len();
+    }
+
+    fn forget_older_half(&mut self) {
+        let mut writes: Vec<(i64, u64)> = self.by_id.iter().map(|(id, write)| (write.time_ms, *id)).collect();
+        let middle = writes.len() / 2;
+        let (older, &mut (median_ms, _), _) = writes.select_nth_unstable(middle);
+        for (_, id) in older {
+            self.bytes -= self.by_id.remove(id).map_or(0, |write| write.response.len());
+        }
+        self.forgotten_ms = Some(median_ms);
+    }
+
+    pub(super) fn frozen(&self) -> impl Iterator<Item = LastWrite> + use<> {
+        self.by_id.frozen().map(|(_, write)| write)
+    }
+}

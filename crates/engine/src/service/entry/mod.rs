@@ -1,0 +1,200 @@
+//! What a partition puts into a Raft entry: batches with their stamps, or a command to the partition's state.
+//!
+//! The batches are the entry's data, by reference; the stamps are its context. Stamp: base offset u64, append time i64,
+//! record count u32, bytes u32, little endian.
+//!
+//! Batches that went straight into the segments leave in the journal, for each, where it is and its header: what a replay
+//! needs of a batch that the log has. If they were staged, the replica's applied index (u64) precedes the stamps.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use lockgate_consensus::{Entry, EntryKind};
+use lockgate_storage::segment::{FrameLocation, StoredBatch};
+use lockgate_wire::batch::HEADER_BYTES;
+use lockgate_wire::{LogIndex, Offset, Term, WallMs};
+
+use super::{Change, Command};
+
+const BATCHES: u8 = 1;
+const COMMAND: u8 = 2;
+const EXTERNAL: u8 = 3;
+/// Needs the feature [`WRITE_ONCE`](lockgate_catalog::features::WRITE_ONCE).
+const STAGED: u8 = 4;
+/// What an external batch leaves in its entry.
+const EXTERNAL_BYTES: usize = FrameLocation::ENCODED_BYTES + HEADER_BYTES;
+/// What a batch costs in its entry beside its own bytes.
+pub(crate) const STAMP_BYTES: usize = 24;
+
+/// What the leader gave a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Stamp {
+    pub(crate) base_offset: Offset,
+    pub(crate) append_time: WallMs,
+    pub(crate) count: u32,
+    pub(crate) bytes: u32,
+}
+
+impl Stamp {
+    /// The stamped batch as a log stores it.
+    pub(crate) fn stored(self, index: LogIndex, term: Term, batch: Bytes) -> StoredBatch {
+        let Self { base_offset, append_time, count, .. } = self;
+        StoredBatch { index, term, append_time, base_offset, count, batch }
+    }
+}
+
+/// An entry, decoded.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Content {
+    Batches(Vec<(Stamp, Bytes)>),
+    Command(Change),
+    External(Vec<External>),
+}
+
+/// A batch whose data is in the segments.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct External {
+    pub(crate) stamp: Stamp,
+    pub(crate) place: FrameLocation,
+    /// The batch's own header.
+    pub(crate) header: Bytes,
+}
+
+/// Context and data for batches that are in the segments.
+pub(crate) fn external(batches: &[External]) -> (Bytes, Bytes) {
+    let mut data = BytesMut::with_capacity(batches.len() * EXTERNAL_BYTES);
+    for batch in batches {
+        batch.place.encode(&mut data);
+        data.put_slice(&batch.header[..HEADER_BYTES]);
+    }
+    (context(EXTERNAL, batches.iter().map(|batch| batch.stamp)), data.freeze())
+}
+
+/// The same for batches that were staged when everything up to `applied` was applied.
+pub(crate) fn staged(applied: LogIndex, batches: &[External]) -> (Bytes, Bytes) {
+    let (context, data) = external(batches);
+    ([&[STAGED][..], &applied.0.to_le_bytes(), &context[1..]].concat().into(), data)
+}
+
+/// The applied index in the context of a staged entry.
+pub(crate) fn applied_before(context: &[u8]) -> Option<LogIndex> {
+    Some(LogIndex(u64::from_le_bytes(*context.strip_prefix(&[STAGED])?.first_chunk()?)))
+}
+
+/// The batches that an entry carries.
+pub(crate) fn stored_batches(entry: Entry) -> impl Iterator<Item = StoredBatch> {
+    let batches = match (entry.kind == EntryKind::Normal).then(|| decode(entry.context, entry.data)) {
+        Some(Ok(Content::Batches(batches))) => batches,
+        _ => Vec::new(),
+    };
+    batches.into_iter().map(move |(stamp, batch)| stamp.stored(entry.index, entry.term, batch))
+}
+
+/// The stamp of an entry's first batch, if it has one.
+pub(crate) fn first_stamp(context: Bytes, data: Bytes) -> Option<Stamp> {
+    match decode(context, data).ok()? {
+        Content::Batches(batches) => batches.first().map(|(stamp, _)| *stamp),
+        Content::External(batches) => batches.first().map(|batch| batch.stamp),
+        Content::Command(_) => None,
+    }
+}
+
+/// The context for batches with these stamps.
+pub(crate) fn batches_context(stamps: &[Stamp]) -> Bytes {
+    context(BATCHES, stamps.iter().copied())
+}
+
+/// Context and data of an entry with copies of these batches, both in one allocation.
+pub(crate) fn copied<'a>(
+    stamps: impl ExactSizeIterator<Item = Stamp>,
+    batches: impl Iterator<Item = &'a Bytes> + Clone,
+) -> (Bytes, Bytes) {
+    let context_bytes = context_bytes(stamps.len());
+    let mut entry = BytesMut::with_capacity(context_bytes + batches.clone().map(Bytes::len).sum::<usize>());
+    put_context(&mut entry, BATCHES, stamps);
+    batches.for_each(|batch| entry.extend_from_slice(batch));
+    let mut data = entry.freeze();
+    let context = data.split_to(context_bytes);
+    (context, data)
+}
+
+fn context(kind: u8, stamps: impl ExactSizeIterator<Item = Stamp>) -> Bytes {
+    let mut context = BytesMut::with_capacity(context_bytes(stamps.len()));
+    put_context(&mut context, kind, stamps);
+    context.freeze()
+}
+
+fn context_bytes(stamps: usize) -> usize {
+    1 + stamps * STAMP_BYTES
+}
+
+fn put_context(context: &mut BytesMut, kind: u8, stamps: impl Iterator<Item = Stamp>) {
+    context.put_u8(kind);
+    for stamp in stamps {
+        context.put_u64_le(stamp.base_offset.0);
+        context.put_i64_le(stamp.append_time.0);
+        context.put_u32_le(stamp.count);
+        context.put_u32_le(stamp.bytes);
+    }
+}
+
+/// Context and data for a command.
+pub(crate) fn command(change: Change) -> (Bytes, Bytes) {
+    let command = Command { change: Some(change) };
+    (Bytes::from_static(&[COMMAND]), prost::Message::encode_to_vec(&command).into())
+}
+
+/// Reads an entry back. The text says what is wrong with one that no build of ours wrote.
+pub(crate) fn decode(mut context: Bytes, mut data: Bytes) -> Result<Content, &'static str> {
+    if context.is_empty() {
+        return Err("an entry without its kind");
+    }
+    match context.get_u8() {
+        BATCHES => {
+            let stamps = stamps(context)?;
+            let mut batches = Vec::with_capacity(stamps.len());
+            for stamp in stamps {
+                if stamp.bytes as usize > data.len() {
+                    return Err("a stamp beyond the data");
+                }
+                batches.push((stamp, data.split_to(stamp.bytes as usize)));
+            }
+            if data.is_empty() { Ok(Content::Batches(batches)) } else { Err("data without a stamp") }
+        }
+        kind @ (EXTERNAL | STAGED) => {
+            if kind == STAGED && context.try_get_u64_le().is_err() {
+                return Err("a staged entry without its applied index");
+            }
+            let stamps = stamps(context)?;
+            if stamps.len() * EXTERNAL_BYTES != data.len() {
+                return Err("data locations of an invalid size");
+            }
+            let batches = stamps.map(|stamp| {
+                let mut item = data.split_to(EXTERNAL_BYTES);
+                let header = item.split_off(FrameLocation::ENCODED_BYTES);
+                let place = FrameLocation::decode(item.first_chunk().expect("it was split there"));
+                External { stamp, place, header }
+            });
+            Ok(Content::External(batches.collect()))
+        }
+        COMMAND => match prost::Message::decode(data) {
+            Ok(Command { change: Some(change) }) => Ok(Content::Command(change)),
+            _ => Err("a command that cannot be decoded"),
+        },
+        _ => Err("an entry of an unknown kind"),
+    }
+}
+
+/// Read one by one: they are wanted once, and every entry is decoded more than once.
+fn stamps(mut context: Bytes) -> Result<impl ExactSizeIterator<Item = Stamp>, &'static str> {
+    if !context.len().is_multiple_of(STAMP_BYTES) {
+        return Err("stamps of an invalid size");
+    }
+    Ok((0..context.len() / STAMP_BYTES).map(move |_| Stamp {
+        base_offset: Offset(context.get_u64_le()),
+        append_time: WallMs(context.get_i64_le()),
+        count: context.get_u32_le(),
+        bytes: context.get_u32_le(),
+    }))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,182 @@
+//! Admission of requests about consumer groups. The topics that a request names are authorized here. Those that only
+//! the group's state names are authorized by the coordinator.
+
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::access::Action;
+use lockgate_catalog::features::KAFKA;
+use lockgate_catalog::view::TopicView;
+use lockgate_wire::group::{
+    DEFAULT_RELEASE_TIMEOUT_MS, DEFAULT_SESSION_TIMEOUT_MS, GROUPS_TOPIC, MAX_CLASSIC_TOPICS, MAX_HEARTBEAT_WAIT_MS,
+    MAX_METADATA_BYTES, MAX_TOPICS, TIMEOUT_MS, coordinator_of,
+};
+use lockgate_wire::name::{TopicName, check_member_id};
+use lockgate_wire::proto::classic_group::Step;
+use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId, proto};
+
+use crate::admission::{Admission, Admitted, at_most, check_feature, find_partition, invalid, page};
+use crate::api::{GroupOp, GroupRequest, Heartbeat, PartitionRequest, ServiceRequest};
+
+/// The protocols that a member of a classic group offers.
+const MAX_PROTOCOLS: u64 = 32;
+
+type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
+
+fn group_name(name: &str) -> Result<TopicName> {
+    TopicName::parse(name)
+        .map_err(|error| Error::new(error.kind, error.message.replacen("topic name", "group name", 1)))
+}
+
+/// `at` is the partition of `__groups` that the client has named.
+fn admit(admission: &Admission<'_>, at: (u64, u32), group: String, op: GroupOp) -> Result {
+    let Some(topic) = admission.view.topic_by_name(GROUPS_TOPIC).filter(|topic| topic.id.0 == at.0) else {
+        let message = format!("topic {} is not {GROUPS_TOPIC}; OpenGroups creates that", at.0);
+        return Err(Error::new(ErrorKind::TopicNotFound, message));
+    };
+    let request = GroupRequest { group, principal: admission.identity.principal().cloned(), op };
+    Ok(Admitted::Partition(
+        find_partition(topic, at.1)?,
+        PartitionRequest::Service(ServiceRequest::Group(Box::new(request))),
+    ))
+}
+
+fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: GroupOp) -> Result {
+    if let Some(principal) = admission.identity.principal().filter(|own| own.is_foreign_to(&group.to_string())) {
+        let message = format!("{principal} cannot use group {group} of another tenant; use TENANT/NAMESPACE/GROUP");
+        return Err(Error::new(ErrorKind::Forbidden, message));
+    }
+    // Checked before the group's existence, which would otherwise show in the response.
+    if let Some(principal) = admission.identity.principal().filter(|own| !own.has_topics_beside(group)) {
+        let message = format!("{principal} has no permission on any topic in the namespace of group {group}");
+        return Err(Error::new(ErrorKind::Forbidden, message));
+    }
+    if coordinator_of(group) != at.1 {
+        return Err(invalid(format!(
+            "group {group} is coordinated by partition {}, not {}",
+            coordinator_of(group),
+            at.1
+        )));
+    }
+    admit(admission, at, group.to_string(), op)
+}
+
+/// A stream of the group's namespace that the session may read.
+fn topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64) -> Result<&'a TopicView> {
+    let topic = admission.identity.topic(admission.view, id, Action::Subscribe)?;
+    let name = TopicName::parse(&topic.name)?;
+    if (name.tenant(), name.namespace()) != (group.tenant(), group.namespace()) {
+        let namespace = format!("{}/{}", name.tenant(), name.namespace());
+        return Err(invalid(format!(
+            "group {group} cannot read topic {name} of another namespace; use a group in {namespace}"
+        )));
+    }
+    if topic.kind != TopicKind::Stream {
+        return Err(invalid(format!(
+            "topic {name} is a queue; read it with a work group, such as by `lockgate queue take`"
+        )));
+    }
+    Ok(topic)
+}
+
+fn timeout(name: &str, ms: u32, default: u32) -> Result<u32> {
+    let (ms, (min, max)) = (if ms == 0 { default } else { ms }, TIMEOUT_MS.into_inner());
+    if TIMEOUT_MS.contains(&ms) {
+        return Ok(ms);
+    }
+    Err(invalid(format!("a {name} timeout of {ms} ms is not between {min} and {max}")).with_limit(max.into()))
+}
+
+pub(crate) fn heartbeat(admission: &mut Admission<'_>, body: &proto::GroupHeartbeat) -> Result {
+    let group = group_name(&body.group)?;
+    check_member_id(&body.member)?;
+    if body.instance == 0 || body.topics.is_empty() {
+        return Err(invalid("a heartbeat needs a random instance other than 0, and at least one topic"));
+    }
+    at_most("topics of one member", body.topics.len() as u64, MAX_TOPICS as u64)?;
+    body.topics.iter().try_for_each(|id| topic(admission, &group, *id).map(drop))?;
+    let mut topics = body.topics.clone();
+    topics.sort_unstable();
+    topics.dedup();
+    let owned = body.owned.iter().flat_map(|owned| {
+        owned.partitions.iter().map(|&partition| PartitionId { topic: TopicId(owned.topic_id), partition })
+    });
+    let heartbeat = Heartbeat {
+        member: body.member.clone(),
+        instance: body.instance,
+        epoch: body.epoch,
+        topics,
+        owned: owned.collect(),
+        session_timeout_ms: timeout("session", body.session_timeout_ms, DEFAULT_SESSION_TIMEOUT_MS)?,
+        release_timeout_ms: timeout("release", body.release_timeout_ms, DEFAULT_RELEASE_TIMEOUT_MS)?,
+        max_wait_ms: body.max_wait_ms.min(MAX_HEARTBEAT_WAIT_MS),
+    };
+    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::Heartbeat(heartbeat))
+}
+
+/// The secret instance authorizes it.
+pub(crate) fn leave(admission: &Admission<'_>, body: &proto::LeaveGroup) -> Result {
+    check_member_id(&body.member)?;
+    let op = GroupOp::Leave { member: body.member.clone(), instance: body.instance };
+    admit_for(admission, (body.topic_id, body.partition), &group_name(&body.group)?, op)
+}
+
+pub(crate) fn commit(admission: &mut Admission<'_>, body: &proto::CommitOffsets) -> Result {
+    let group = group_name(&body.group)?;
+    if !body.member.is_empty() {
+        check_member_id(&body.member)?;
+    }
+    if body.offsets.is_empty() {
+        return Err(invalid("a commit needs at least one offset"));
+    }
+    for offset in &body.offsets {
+        find_partition(topic(admission, &group, offset.topic_id)?, offset.partition)?;
+        at_most("bytes of offset metadata", offset.metadata.len() as u64, MAX_METADATA_BYTES as u64)?;
+        at_most("as an offset", offset.offset, i64::MAX.cast_unsigned())?;
+    }
+    let proto::CommitOffsets { member, instance, epoch, offsets, .. } = body.clone();
+    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::Commit { member, instance, epoch, offsets })
+}
+
+pub(crate) fn describe(admission: &Admission<'_>, body: &proto::DescribeGroup) -> Result {
+    admit_for(admission, (body.topic_id, body.partition), &group_name(&body.group)?, GroupOp::Describe)
+}
+
+pub(crate) fn delete(admission: &Admission<'_>, body: &proto::DeleteGroup) -> Result {
+    admission.identity.check_any_topic(Action::Subscribe)?;
+    admit_for(admission, (body.topic_id, body.partition), &group_name(&body.group)?, GroupOp::Delete)
+}
+
+pub(crate) fn list(admission: &Admission<'_>, body: &proto::ListGroups) -> Result {
+    admit(admission, (body.topic_id, body.partition), body.after.clone(), GroupOp::List { limit: page(body.limit) })
+}
+
+pub(crate) fn delete_offsets(admission: &mut Admission<'_>, body: &proto::DeleteOffsets) -> Result {
+    let group = group_name(&body.group)?;
+    admission.identity.check_any_topic(Action::Subscribe)?;
+    body.offsets.iter().try_for_each(|offsets| topic(admission, &group, offsets.topic_id).map(drop))?;
+    check_feature(admission, KAFKA)?;
+    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::DeleteOffsets(body.offsets.clone()))
+}
+
+pub(crate) fn classic(admission: &mut Admission<'_>, body: &proto::ClassicGroup) -> Result {
+    let (group, mut request) = (group_name(&body.group)?, body.clone());
+    admission.identity.check_any_topic(Action::Subscribe)?;
+    check_feature(admission, KAFKA)?;
+    match request.step.as_mut().ok_or_else(|| invalid("the request has no step"))? {
+        Step::Join(join) => {
+            check_member_id(&body.member)?;
+            at_most("topics of one member", join.topics.len() as u64, MAX_CLASSIC_TOPICS as u64)?;
+            join.topics.iter().try_for_each(|id| topic(admission, &group, *id).map(drop))?;
+            join.topics.sort_unstable();
+            join.topics.dedup();
+            join.session_timeout_ms = timeout("session", join.session_timeout_ms, DEFAULT_SESSION_TIMEOUT_MS)?;
+            let profile = join.profile.get_or_insert_default();
+            at_most("protocols", profile.protocols.len() as u64, MAX_PROTOCOLS)?;
+            if profile.protocols.len() != profile.metadata.len() {
+                return Err(invalid("a member needs metadata for each of its protocols"));
+            }
+            profile.instance_id.clone_from(&body.instance_id);
+        }
+        Step::Sync(_) | Step::Heartbeat(_) | Step::Leave(_) => {}
+    }
+    admit_for(admission, (body.topic_id, body.partition), &group, GroupOp::Classic(request))
+}

@@ -1,0 +1,227 @@
+//! The coordinator of consumer groups, on the leader of a partition of `__groups`.
+//!
+//! Members, ownership and offsets are [replicated](super::state), and a member is told only what is
+//! committed. Heartbeats are not replicated: a new leader gives every member a full session timeout, which starts after
+//! the last heartbeat that the previous leader can have accepted.
+
+mod assignor;
+mod classic;
+mod live;
+mod membership;
+mod queries;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use lockgate_wire::proto::classic_group::Step;
+use lockgate_wire::proto::{self, ClassicOutcome, CloseReason, GroupState};
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
+
+use self::live::{LiveGroup, Protocol};
+use self::queries::Access;
+use super::state::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
+use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::{GroupOp, GroupRequest, Origin, Response, ServiceRequest};
+use crate::runtime::Outbox;
+use crate::service::leader::{Leader, Round, Service};
+use crate::service::{Change, Effects, State};
+
+/// The metadata and assignments of all classic groups of one coordinator.
+const MAX_CLASSIC_BYTES: usize = 128 << 20;
+
+/// Groups that one round visits.
+const STEP_GROUPS: usize = 256;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Coordinator {
+    /// The groups that have members, or a change in flight.
+    rosters: BTreeMap<String, LiveGroup>,
+    /// Groups by the time of their next visit.
+    visits: BTreeSet<(MonoTime, String)>,
+    /// The view version for which all groups were last scheduled.
+    view_version: u64,
+    /// Commits and deletions in flight.
+    proposed: VecDeque<(LogIndex, Origin)>,
+    /// An entry was proposed late in the round, so another round has to write it.
+    has_unwritten: bool,
+}
+
+impl Coordinator {
+    fn try_handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: GroupRequest) -> Result<(), Error> {
+        let (name, view, groups) = (request.group, cx.env.view.clone(), &cx.state.groups);
+        let access = Access { view: &view, principal: request.principal.as_deref() };
+        // Otherwise a stranger could add a topic to the group, and so lock its owners out.
+        let needs_all_topics = match &request.op {
+            GroupOp::Heartbeat(heartbeat) => heartbeat.epoch == 0,
+            // A classic member's id is no secret.
+            GroupOp::Commit { member, instance, .. } => member.is_empty() || *instance == 0,
+            GroupOp::Classic(request) => !matches!(request.step, Some(Step::Heartbeat(_))),
+            op => matches!(op, GroupOp::Delete | GroupOp::DeleteOffsets(_)),
+        };
+        if let Some(group) = groups.get(&name).filter(|_| needs_all_topics) {
+            access.check_subscribe(&name, queries::topics_of(group))?;
+        }
+        let action = match request.op {
+            GroupOp::Describe => {
+                let mut body = queries::describe(&access, groups, &name)?;
+                if self.rosters.get(&name).is_some_and(LiveGroup::is_rebalancing) {
+                    body.summary.get_or_insert_default().set_state(GroupState::Rebalancing);
+                }
+                cx.outbox.respond(origin, body);
+                return Ok(());
+            }
+            GroupOp::List { limit } => {
+                cx.outbox.respond(origin, queries::list(&access, groups, &name, limit));
+                return Ok(());
+            }
+            GroupOp::Heartbeat(heartbeat) => {
+                self.check_capacity(cx, &name)?;
+                return self.visit(cx, &name, false).native(&name)?.heartbeat(cx, &access, origin, heartbeat);
+            }
+            GroupOp::Leave { member, instance } => {
+                return self.visit(cx, &name, false).native(&name)?.leave(cx, origin, &member, instance);
+            }
+            GroupOp::Classic(request) => {
+                self.check_capacity(cx, &name)?;
+                if matches!(request.step, Some(Step::Join(_) | Step::Sync(_))) {
+                    self.check_classic_bytes(prost::Message::encoded_len(&request))?;
+                }
+                let group = self.visit(cx, &name, true);
+                return match (group.members(), &mut group.protocol) {
+                    (_, Protocol::Classic(roster)) => roster.handle(cx, origin, request),
+                    (0, Protocol::Native(_)) => Err(live::changing_protocol(&name)),
+                    (_, Protocol::Native(_)) => {
+                        let outcome = ClassicOutcome::InconsistentProtocol as i32;
+                        cx.outbox.respond(origin, proto::ClassicGroupOk { outcome, ..Default::default() });
+                        Ok(())
+                    }
+                };
+            }
+            GroupOp::DeleteOffsets(topics) => Action::DeleteOffsets(Partitions { topics }),
+            GroupOp::Commit { member, instance, epoch, mut offsets } => {
+                if let Some(Protocol::Classic(roster)) = self.rosters.get(&name).map(|group| &group.protocol) {
+                    roster.check_commit(cx, &member, epoch)?;
+                }
+                offsets.iter_mut().for_each(|offset| offset.committed_ms = cx.time);
+                Action::Commit(Commit { member, instance, epoch, offsets })
+            }
+            GroupOp::Delete => Action::Delete(()),
+        };
+        let index = cx.propose(Change::Group(GroupChange { name, action: Some(action) }))?;
+        self.proposed.push_back((index, origin));
+        Ok(())
+    }
+
+    fn check_capacity(&self, cx: &Leader<'_>, name: &str) -> Result<(), Error> {
+        let groups = &cx.state.groups;
+        let is_full = groups.by_name.len().max(self.rosters.len()) >= MAX_GROUPS;
+        if is_full && groups.get(name).is_none() { Err(too_many_groups()) } else { Ok(()) }
+    }
+
+    fn check_classic_bytes(&self, added: usize) -> Result<(), Error> {
+        let bytes = self.rosters.values().map(LiveGroup::classic_bytes).sum::<usize>() + added;
+        if bytes <= MAX_CLASSIC_BYTES {
+            return Ok(());
+        }
+        let message = format!(
+            "this coordinator would hold {bytes} bytes of member metadata; at most {MAX_CLASSIC_BYTES} are allowed; \
+             stop unused consumers"
+        );
+        Err(Error::new(ErrorKind::Overloaded, message).with_limit(MAX_CLASSIC_BYTES as u64))
+    }
+
+    /// The group's roster, which is visited in this round. A group without members takes the requester's protocol.
+    fn visit(&mut self, cx: &Leader<'_>, name: &str, is_classic: bool) -> &mut LiveGroup {
+        let roster = self.rosters.entry(name.to_owned()).or_insert_with(|| LiveGroup::new(cx, name, is_classic));
+        if let Some(at) = roster.visit_at.replace(cx.now()) {
+            self.visits.remove(&(at, name.to_owned()));
+        }
+        self.visits.insert((cx.now(), name.to_owned()));
+        roster
+    }
+}
+
+impl Service for Coordinator {
+    fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: ServiceRequest) {
+        let ServiceRequest::Group(request) = request else { return cx.misrouted(origin) };
+        if let Err(error) = self.try_handle(cx, origin, *request) {
+            cx.outbox.reject(origin, &error);
+        }
+    }
+
+    fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, effects: Effects) {
+        let (Change::Group(GroupChange { name, .. }), Effects::Verdict(result)) = (change, effects) else { return };
+        match (self.proposed.pop_front_if(|(at, _)| *at == index), result) {
+            (Some((_, origin)), Ok(Some(response))) => {
+                cx.outbox.metrics.groups.commits += u64::from(matches!(response, Response::CommitOffsets(_)));
+                cx.outbox.respond(origin, response);
+            }
+            (Some((_, origin)), Err(error)) => cx.outbox.reject(origin, &error),
+            _ => {}
+        }
+        if self.rosters.contains_key(name) {
+            self.visit(cx, name, false).applied(cx.outbox, index);
+        }
+    }
+
+    fn run(&mut self, cx: &mut Leader<'_>, Round { is_stopping, has_lease }: Round) {
+        if !has_lease {
+            return;
+        }
+        self.has_unwritten = false;
+        // Topics may have been expanded or deleted. A new leader also finds its groups here.
+        if std::mem::replace(&mut self.view_version, cx.env.view.version) != self.view_version {
+            let view = &cx.env.view;
+            for (name, group) in cx.state.groups.by_name.iter() {
+                if !group.members.is_empty() || group.committed_topics().any(|id| view.deleted_topics().contains(id)) {
+                    self.visit(cx, name, false).view_changed();
+                }
+            }
+        }
+        for _ in 0..STEP_GROUPS {
+            if self.visits.first().is_none_or(|(at, _)| *at > cx.now()) {
+                break;
+            }
+            let Some((_, name)) = self.visits.pop_first() else { break };
+            let Some(roster) = self.rosters.get_mut(&name) else { continue };
+            self.has_unwritten |= roster.run(cx);
+            roster.visit_at = roster.deadline();
+            if roster.is_unused() {
+                self.rosters.remove(&name);
+            } else if let Some(at) = roster.visit_at {
+                self.visits.insert((at, name));
+            }
+        }
+        if is_stopping {
+            let error = Error::new(ErrorKind::ShuttingDown, "the group's coordinator is shutting down; retry");
+            self.rosters.values_mut().for_each(|roster| roster.reject_heartbeats(cx.outbox, &error));
+        }
+    }
+
+    fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        if self.has_unwritten { Some(now) } else { self.visits.first().map(|(at, _)| *at) }
+    }
+
+    fn has_requests(&self) -> bool {
+        !self.proposed.is_empty() || self.rosters.values().any(LiveGroup::has_requests)
+    }
+
+    fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
+        self.rosters.values_mut().for_each(|roster| roster.stop_waiting(outbox, matches));
+    }
+
+    fn step_down(self: Box<Self>, outbox: &mut Outbox, _: CloseReason, error: &Error) {
+        let Self { rosters, proposed, .. } = *self;
+        let unknown = Error::new(ErrorKind::OutcomeUnknown, "the coordinator stopped before the change was committed");
+        proposed.into_iter().for_each(|(_, origin)| outbox.reject(origin, &unknown));
+        rosters.into_values().for_each(|roster| roster.end(outbox, error, &unknown));
+    }
+
+    fn gauge(&self, _: &State, metrics: &mut ShardMetrics, _: &mut TopicMetrics) {
+        for roster in self.rosters.values() {
+            metrics.groups.active += u64::from(roster.members() > 0);
+            metrics.groups.members += roster.members() as u64;
+            metrics.groups.unowned_partitions += roster.unowned() as u64;
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! What a coordinator reports about its groups, and to whom.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_catalog::access::{Action, Principal};
+use lockgate_catalog::view::{ClusterView, Growth};
+use lockgate_wire::proto::{self, GroupState};
+use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
+
+use crate::service::group::state::{Group, Groups, Member, not_found};
+
+/// The metadata strings in one description. Further offsets are listed without theirs, so that it fits a frame.
+const DESCRIBED_METADATA_BYTES: usize = 1 << 20;
+
+/// A group has no permissions of its own: those on its topics apply.
+pub(super) struct Access<'a> {
+    pub(super) view: &'a ClusterView,
+    pub(super) principal: Option<&'a Principal>,
+}
+
+impl Access<'_> {
+    /// A topic that this node's view does not have yet is not allowed.
+    fn allows(&self, action: Action, topics: &BTreeSet<u64>) -> bool {
+        let Some(principal) = self.principal else { return true };
+        topics.iter().all(|id| match self.view.topic(TopicId(*id)) {
+            Some(topic) => principal.topic_rights(&topic.name).allow(action),
+            None => self.view.deleted_topics().contains(*id),
+        })
+    }
+
+    fn check(&self, action: Action, group: &str, topics: &BTreeSet<u64>) -> Result<(), Error> {
+        self.principal.filter(|_| !self.allows(action, topics)).map_or(Ok(()), |principal| {
+            let is_known =
+                |id: &u64| self.view.topic(TopicId(*id)).is_some() || self.view.deleted_topics().contains(*id);
+            if !topics.iter().all(is_known) {
+                return Err(Error::new(ErrorKind::Recovering, "the coordinator's metadata is stale; retry shortly"));
+            }
+            let message = format!("{principal} has no permission to {action} every topic of group {group}");
+            Err(Error::new(ErrorKind::Forbidden, message))
+        })
+    }
+
+    pub(super) fn check_subscribe(&self, group: &str, topics: BTreeSet<u64>) -> Result<(), Error> {
+        self.check(Action::Subscribe, group, &topics)
+    }
+}
+
+pub(super) fn topics_of(group: &Group) -> BTreeSet<u64> {
+    group.members.values().flat_map(|member| member.topics.iter().copied()).chain(group.committed_topics()).collect()
+}
+
+/// Whether a classic group's stored assignment is complete: no member has left since.
+pub(super) fn is_assigned(group: &Group) -> bool {
+    group.members.values().all(|member| member.epoch == group.generation)
+}
+
+pub(super) fn with_selected_protocol(member: &proto::ClassicMember) -> proto::ClassicMember {
+    let selected = member.protocols.iter().zip(&member.metadata).filter(|(name, _)| **name == member.protocol).take(1);
+    let (protocols, metadata) = selected.map(|(name, metadata)| (name.clone(), metadata.clone())).unzip();
+    proto::ClassicMember { protocols, metadata, ..member.clone() }
+}
+
+fn summary(name: &str, group: &Group) -> proto::GroupSummary {
+    let is_revoking = group.members.values().any(|member| member.owned.iter().any(|owned| owned.is_revoked));
+    let state = match group.members.len() {
+        0 => GroupState::Empty,
+        _ if is_revoking || (group.is_classic() && !is_assigned(group)) => GroupState::Rebalancing,
+        _ => GroupState::Stable,
+    };
+    let (generation, members) = (group.generation, group.members.len() as u32);
+    let classic = group.members.values().next().and_then(|member| member.classic.as_ref());
+    let protocol_type = classic.map(|member| member.protocol_type.clone()).unwrap_or_default();
+    proto::GroupSummary { name: name.to_owned(), generation, members, state: state as i32, protocol_type }
+}
+
+pub(super) fn list(access: &Access<'_>, groups: &Groups, after: &str, limit: usize) -> proto::ListGroupsOk {
+    let mut visible = groups.by_name.after(after).filter(|(name, group)| {
+        access.principal.is_none_or(|own| !own.is_foreign_to(name)) && access.allows(Action::View, &topics_of(group))
+    });
+    let page = visible.by_ref().take(limit).map(|(name, group)| summary(name, group)).collect();
+    proto::ListGroupsOk { groups: page, more: visible.next().is_some() }
+}
+
+pub(super) fn describe(access: &Access<'_>, groups: &Groups, name: &str) -> Result<proto::DescribeGroupOk, Error> {
+    let group = groups.get(name).ok_or_else(|| not_found(name))?;
+    let topics = topics_of(group);
+    access.check(Action::View, name, &topics)?;
+    let named = topics.into_iter().filter_map(|id| Some((id, access.view.topic(TopicId(id))?.name.clone())));
+    let topic_names: BTreeMap<u64, String> = named.collect();
+    let member = |(id, member): (&String, &Member)| proto::GroupMember {
+        member: id.clone(),
+        topics: member.topics.clone(),
+        assigned: by_topic(member, false),
+        revoking: by_topic(member, true),
+        classic: member.classic.as_ref().map(with_selected_protocol),
+    };
+    let mut metadata_bytes = 0;
+    let offsets = group.offsets.iter().filter(|(id, _)| topic_names.contains_key(&id.topic.0)).map(|(_, offset)| {
+        metadata_bytes += offset.metadata.len();
+        let metadata = if metadata_bytes <= DESCRIBED_METADATA_BYTES { offset.metadata.clone() } else { String::new() };
+        proto::GroupOffset { metadata, ..*offset }
+    });
+    Ok(proto::DescribeGroupOk {
+        summary: Some(summary(name, group)),
+        members: group.members.iter().map(|(id, one)| member((id, one))).collect(),
+        offsets: offsets.collect(),
+        topic_names,
+    })
+}
+
+fn by_topic(member: &Member, is_revoked: bool) -> Vec<proto::TopicPartitions> {
+    let topics = member.owned.chunk_by(|one, other| one.topic == other.topic).map(|owned| proto::TopicPartitions {
+        topic_id: owned[0].topic,
+        partitions: owned.iter().filter(|one| one.is_revoked == is_revoked).map(|one| one.partition).collect(),
+    });
+    topics.filter(|topic| !topic.partitions.is_empty()).collect()
+}
+
+fn committed(group: Option<&Group>, topic: u64, partition: u32) -> Option<u64> {
+    Some(group?.offsets.get(&PartitionId { topic: TopicId(topic), partition })?.offset)
+}
+
+/// The newest partitioning version before which the group has committed everything.
+fn open_version(view: &ClusterView, group: Option<&Group>, topic: u64) -> u32 {
+    let is_passed = |growth: &&Growth| {
+        let mut fences = (0..).zip(&growth.fences);
+        !growth.fences.is_empty()
+            && fences.all(|(partition, fence)| committed(group, topic, partition).unwrap_or(0) >= fence.0)
+    };
+    let growths = view.topic(TopicId(topic)).into_iter().flat_map(|topic| &topic.growths);
+    growths.take_while(is_passed).last().map_or(1, |growth| growth.version)
+}
+
+/// A number that changes when one of a member's topics opens another version.
+pub(super) fn open_versions(view: &ClusterView, group: Option<&Group>, member: &Member) -> u64 {
+    member.topics.iter().map(|topic| u64::from(open_version(view, group, *topic))).sum()
+}
+
+pub(super) fn assignment(view: &ClusterView, group: &Group, member: &Member) -> proto::GroupHeartbeatOk {
+    let topic = |&topic_id: &u64| {
+        let assigned = member.owned.iter().filter(|owned| owned.topic == topic_id && !owned.is_revoked);
+        let partitions = assigned.map(|owned| proto::AssignedPartition {
+            partition: owned.partition,
+            committed: committed(Some(group), topic_id, owned.partition),
+        });
+        proto::AssignedTopic {
+            topic_id,
+            partitions: partitions.collect(),
+            open_version: open_version(view, Some(group), topic_id),
+        }
+    };
+    proto::GroupHeartbeatOk { epoch: member.epoch, topics: member.topics.iter().map(topic).collect() }
+}

@@ -1,0 +1,368 @@
+//! The replicated state of the consumer groups that one partition coordinates: members, ownership and offsets.
+//!
+//! A commit is checked against the ownership at its place in the log, so the check and the write are atomic.
+
+use std::collections::BTreeMap;
+use std::iter::once;
+use std::sync::Arc;
+
+use lockgate_wire::proto::{self, GroupOffset};
+use lockgate_wire::{Error, ErrorKind, PartitionId, TopicId};
+use prost::Message;
+
+use crate::api::Response;
+use crate::service::machine::{Applying, Items, Machine, PER_ITEM, Verdict};
+use crate::service::map::PagedMap;
+
+/// Groups per coordinator. Replicas have to agree on it, so it is no setting.
+pub(crate) const MAX_GROUPS: usize = 25_000;
+/// The memory of one coordinator's committed offsets: some three million without metadata.
+const MAX_OFFSET_BYTES: usize = 256 << 20;
+
+/// A member of a group. This is also its stored form.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Member {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) instance: u64,
+    /// Sorted.
+    #[prost(uint64, repeated, tag = "2")]
+    pub(crate) topics: Vec<u64>,
+    #[prost(uint32, tag = "3")]
+    pub(crate) session_timeout_ms: u32,
+    #[prost(uint32, tag = "4")]
+    pub(crate) release_timeout_ms: u32,
+    /// The generation in which its assignment last changed.
+    #[prost(uint64, tag = "5")]
+    pub(crate) epoch: u64,
+    /// Sorted by partition.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) owned: Vec<Ownership>,
+    /// Set in a classic group, where `instance` is 0, `epoch` is the generation, and `owned` only describes.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) classic: Option<proto::ClassicMember>,
+}
+
+/// A partition that no other member may get until its owner has released it or left.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Ownership {
+    #[prost(uint64, tag = "1")]
+    pub(crate) topic: u64,
+    #[prost(uint32, tag = "2")]
+    pub(crate) partition: u32,
+    /// The generation in which it was assigned.
+    #[prost(uint64, tag = "3")]
+    pub(crate) since: u64,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_revoked: bool,
+}
+
+impl Ownership {
+    pub(crate) fn id(&self) -> PartitionId {
+        PartitionId { topic: TopicId(self.topic), partition: self.partition }
+    }
+}
+
+/// A log entry that changes one group.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct GroupChange {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5")]
+    pub(crate) action: Option<Action>,
+}
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum Action {
+    #[prost(message, tag = "2")]
+    Membership(Membership),
+    #[prost(message, tag = "3")]
+    Commit(Commit),
+    #[prost(message, tag = "4")]
+    Delete(()),
+    #[prost(message, tag = "5")]
+    DeleteOffsets(Partitions),
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Partitions {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) topics: Vec<proto::TopicPartitions>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Membership {
+    #[prost(uint64, tag = "1")]
+    pub(crate) generation: u64,
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub(crate) changed: BTreeMap<String, Member>,
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) removed: Vec<String>,
+    /// Their offsets are removed.
+    #[prost(uint64, repeated, tag = "4")]
+    pub(crate) deleted_topics: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Commit {
+    /// Empty: an administrator's commit, which needs an empty group.
+    #[prost(string, tag = "1")]
+    pub(crate) member: String,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) instance: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) epoch: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) offsets: Vec<GroupOffset>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Group {
+    pub(crate) generation: u64,
+    pub(crate) members: BTreeMap<String, Arc<Member>>,
+    pub(crate) offsets: PagedMap<PartitionId, GroupOffset>,
+}
+
+/// The memory that an offset is charged. Replicas have to agree on it.
+fn charge(offset: &GroupOffset) -> usize {
+    80 + offset.metadata.len()
+}
+
+pub(crate) fn partition_of(offset: &GroupOffset) -> PartitionId {
+    PartitionId { topic: TopicId(offset.topic_id), partition: offset.partition }
+}
+
+/// Checks that a request comes from the current instance of a member.
+pub(crate) fn check_instance(group: &str, id: &str, member: Option<&Member>, instance: u64) -> Result<(), Error> {
+    match member {
+        Some(member) if member.instance == instance => Ok(()),
+        Some(_) => {
+            let message = format!("another instance of member {id} has joined group {group}; use a unique member id");
+            Err(Error::new(ErrorKind::MemberFenced, message))
+        }
+        None => Err(unknown_member(group, id)),
+    }
+}
+
+pub(crate) fn unknown_member(group: &str, id: &str) -> Error {
+    Error::new(ErrorKind::MemberUnknown, format!("member {id} has left group {group} or timed out; join again"))
+}
+
+pub(crate) fn not_found(group: &str) -> Error {
+    Error::new(ErrorKind::GroupNotFound, format!("consumer group {group} does not exist"))
+}
+
+pub(crate) fn too_many_groups() -> Error {
+    let message = format!("the group's coordinator is at its limit of {MAX_GROUPS} groups; delete unused groups");
+    Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_GROUPS as u64)
+}
+
+impl Group {
+    pub(crate) fn is_classic(&self) -> bool {
+        self.members.values().next().is_some_and(|member| member.classic.is_some())
+    }
+
+    /// The topics that have a committed offset.
+    pub(crate) fn committed_topics(&self) -> impl Iterator<Item = u64> {
+        let next = |topic: &TopicId| self.offsets.after(&PartitionId { topic: *topic, partition: u32::MAX }).next();
+        let first = self.offsets.first_key().map(|partition| partition.topic);
+        std::iter::successors(first, move |topic| Some(next(topic)?.0.topic)).map(|topic| topic.0)
+    }
+
+    fn check_empty(&self, name: &str) -> Result<(), Error> {
+        if self.members.is_empty() {
+            return Ok(());
+        }
+        let message = format!("group {name} has {} members; stop them first", self.members.len());
+        Err(Error::new(ErrorKind::GroupNotEmpty, message))
+    }
+
+    fn check_commit(&self, name: &str, commit: &Commit) -> Result<(), Error> {
+        if commit.member.is_empty() {
+            return self.check_empty(name);
+        }
+        let member = self.members.get(&commit.member).map(Arc::as_ref);
+        check_instance(name, &commit.member, member, commit.instance)?;
+        if let Some(member) = member.filter(|member| member.classic.is_some()) {
+            let (id, generation) = (&commit.member, commit.epoch);
+            let message =
+                format!("member {id} of group {name} is not in generation {generation}; nothing was committed");
+            return if member.epoch == generation {
+                Ok(())
+            } else {
+                Err(Error::new(ErrorKind::PartitionNotOwned, message))
+            };
+        }
+        let owned = member.map_or(&[][..], |member| &member.owned);
+        // A commit from an earlier ownership of the same partition must not overwrite a later member's.
+        let owns = |id: &PartitionId| {
+            owned.binary_search_by_key(id, Ownership::id).is_ok_and(|at| owned[at].since <= commit.epoch)
+        };
+        commit.offsets.iter().map(partition_of).find(|id| !owns(id)).map_or(Ok(()), |id| {
+            let (member, epoch) = (&commit.member, commit.epoch);
+            let message = format!(
+                "member {member} of group {name} has not owned partition {id} since epoch {epoch}; nothing was committed"
+            );
+            Err(Error::new(ErrorKind::PartitionNotOwned, message))
+        })
+    }
+
+    /// Returns the charge of the offsets that it removes.
+    fn change_members(&mut self, change: &Membership) -> usize {
+        let mut released = 0;
+        self.generation = change.generation;
+        self.members.retain(|id, _| !change.removed.contains(id));
+        self.members.extend(change.changed.iter().map(|(id, member)| (id.clone(), Arc::new(member.clone()))));
+        if !change.deleted_topics.is_empty() {
+            for (id, _) in self.offsets.frozen().filter(|(id, _)| change.deleted_topics.contains(&id.topic.0)) {
+                released += self.offsets.remove(&id).as_ref().map_or(0, charge);
+            }
+        }
+        released
+    }
+}
+
+/// A coordinator's groups by full name. A group exists while it has a member or an offset.
+#[derive(Default)]
+pub(crate) struct Groups {
+    pub(crate) by_name: PagedMap<String, Arc<Group>>,
+    offset_bytes: usize,
+}
+
+impl Groups {
+    pub(crate) fn get(&self, name: &str) -> Option<&Group> {
+        self.by_name.get(name).map(Arc::as_ref)
+    }
+
+    fn entry(&mut self, name: &str) -> &mut Group {
+        Arc::make_mut(self.by_name.get_or_insert_with(name.to_owned(), Arc::default))
+    }
+
+    fn put_offset(&mut self, name: &str, offset: GroupOffset) {
+        let (id, added) = (partition_of(&offset), charge(&offset));
+        let offsets = &mut self.entry(name).offsets;
+        let replaced = offsets.get(&id).map_or(0, charge);
+        offsets.insert(id, offset);
+        self.offset_bytes = self.offset_bytes + added - replaced;
+    }
+
+    /// At the limit, groups can still commit what they have committed before.
+    fn check_growth(&self, name: &str, commit: &Commit) -> Result<(), Error> {
+        let previous = |offset| self.get(name)?.offsets.get(&partition_of(offset));
+        let growth: usize =
+            commit.offsets.iter().map(|new| charge(new).saturating_sub(previous(new).map_or(0, charge))).sum();
+        if self.offset_bytes + growth <= MAX_OFFSET_BYTES {
+            return Ok(());
+        }
+        let message = format!(
+            "the group's coordinator is at its limit of {MAX_OFFSET_BYTES} bytes of offsets; delete unused groups"
+        );
+        Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_OFFSET_BYTES as u64))
+    }
+
+    fn delete_offsets(&mut self, name: &str, topics: &[proto::TopicPartitions]) -> Result<Response, Error> {
+        let members = &self.get(name).ok_or_else(|| not_found(name))?.members;
+        let is_read = |topic: &&proto::TopicPartitions| {
+            members.values().any(|one| one.topics.binary_search(&topic.topic_id).is_ok())
+        };
+        if let Some(topic) = topics.iter().find(is_read) {
+            let message = format!("a member of group {name} reads topic {}; stop it first", topic.topic_id);
+            return Err(Error::new(ErrorKind::GroupNotEmpty, message));
+        }
+        let (group, mut released) = (self.entry(name), 0);
+        for proto::TopicPartitions { topic_id, partitions } in topics {
+            for &partition in partitions {
+                released += group
+                    .offsets
+                    .remove(&PartitionId { topic: TopicId(*topic_id), partition })
+                    .as_ref()
+                    .map_or(0, charge);
+            }
+        }
+        if group.members.is_empty() && group.offsets.is_empty() {
+            self.by_name.remove(name);
+        }
+        self.offset_bytes -= released;
+        Ok(proto::DeleteOffsetsOk {}.into())
+    }
+}
+
+impl Machine for Groups {
+    type Change = GroupChange;
+    type Effects = Verdict;
+    type Item = GroupItem;
+
+    fn apply(&mut self, GroupChange { name, action }: &GroupChange, _: Applying) -> Verdict {
+        match action {
+            Some(Action::Membership(change)) => {
+                let group = self.entry(name);
+                let released = group.change_members(change);
+                if group.members.is_empty() && group.offsets.is_empty() {
+                    self.by_name.remove(name);
+                }
+                self.offset_bytes -= released;
+                Ok(None)
+            }
+            Some(Action::Commit(commit)) => {
+                self.get(name).unwrap_or(&Group::default()).check_commit(name, commit)?;
+                if self.get(name).is_none() && self.by_name.len() >= MAX_GROUPS {
+                    return Err(too_many_groups());
+                }
+                self.check_growth(name, commit)?;
+                commit.offsets.iter().for_each(|offset| self.put_offset(name, offset.clone()));
+                Ok(Some(proto::CommitOffsetsOk {}.into()))
+            }
+            Some(Action::Delete(())) => {
+                let group = self.get(name).ok_or_else(|| not_found(name))?;
+                group.check_empty(name)?;
+                self.offset_bytes -= group.offsets.iter().map(|(_, offset)| charge(offset)).sum::<usize>();
+                self.by_name.remove(name);
+                Ok(Some(proto::DeleteGroupOk {}.into()))
+            }
+            Some(Action::DeleteOffsets(partitions)) => self.delete_offsets(name, &partitions.topics).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    fn snapshot(&self) -> Items<GroupItem> {
+        Box::new(self.by_name.frozen().flat_map(|(name, group)| group_items(name, &group)))
+    }
+
+    fn restore(&mut self, item: GroupItem) -> Option<()> {
+        let group = self.entry(&item.name);
+        group.generation = item.generation;
+        for (id, member) in item.members {
+            match group.members.get_mut(&id) {
+                Some(known) => Arc::make_mut(known).owned.extend(member.owned),
+                None => drop(group.members.insert(id, Arc::new(member))),
+            }
+        }
+        item.offsets.into_iter().for_each(|offset| self.put_offset(&item.name, offset));
+        Some(())
+    }
+}
+
+/// A part of a consumer group.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct GroupItem {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(uint64, tag = "2")]
+    generation: u64,
+    /// A member that appears again has further partitions.
+    #[prost(btree_map = "string, message", tag = "3")]
+    members: BTreeMap<String, Member>,
+    #[prost(message, repeated, tag = "4")]
+    offsets: Vec<GroupOffset>,
+}
+
+fn group_items(name: String, group: &Group) -> impl Iterator<Item = GroupItem> + use<> {
+    let item = GroupItem { name, generation: group.generation, ..GroupItem::default() };
+    let members = group.members.clone().into_iter().flat_map(|(id, member)| {
+        let bare = Member { owned: Vec::new(), ..Member::clone(&member) };
+        let parts: Vec<_> = member.owned.chunks(PER_ITEM).map(<[_]>::to_vec).collect();
+        once(Vec::new()).chain(parts).map(move |owned| [(id.clone(), Member { owned, ..bare.clone() })].into())
+    });
+    let offsets = group.offsets.frozen().map(|(_, offset)| (BTreeMap::new(), vec![offset]));
+    let parts = members.map(|members| (members, Vec::new())).chain(offsets);
+    parts.map(move |(members, offsets)| GroupItem { members, offsets, ..item.clone() })
+}

@@ -1,0 +1,207 @@
+//! The interface of the services that run on a partition's leader, and the handle that they work through.
+
+use bytes::Bytes;
+use lockgate_catalog::view::TopicView;
+use lockgate_consensus::ProposeError;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::journal::Purpose;
+use lockgate_storage::segment::SegmentError;
+use lockgate_wire::proto::CloseReason;
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, PartitionId, SubscriptionId, Term, WallMs};
+
+use super::clock::offset_ms;
+use super::{Change, Effects, State, entry};
+use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::output::FileToken;
+use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
+use crate::log::Log;
+use crate::replica::Replica;
+use crate::runtime::{Env, Outbox, Raft, Ticket, journal_slot};
+
+/// How soon a rejected proposal is repeated.
+pub(crate) const PROPOSE_AGAIN_MS: u64 = 20;
+
+/// What a partition's leader adds to a replicated machine: leases, heartbeats, timers and waiting requests.
+///
+/// A service exists only while its replica is the serving leader. It reads the state, and changes it only by proposing
+/// entries, so each new leader rebuilds it from the state.
+pub(crate) trait Service: Send {
+    /// Handles an admitted request. The replica holds the leader lease.
+    fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: ServiceRequest);
+
+    /// Proposes what has been decided, at the start of a round.
+    fn propose(&mut self, _cx: &mut Leader<'_>) {}
+
+    /// A command of its machine was applied. An earlier leader may have proposed it.
+    fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, effects: Effects);
+
+    /// Does what is due, at the end of a round.
+    fn run(&mut self, cx: &mut Leader<'_>, round: Round);
+
+    /// When it needs a round without any input.
+    fn deadline(&self, now: MonoTime) -> Option<MonoTime>;
+
+    /// Whether a request is waiting for a commit.
+    fn has_requests(&self) -> bool;
+
+    /// Completes the long polls that match.
+    fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool);
+
+    /// The leadership has ended. Every request that it holds gets its response.
+    fn step_down(self: Box<Self>, outbox: &mut Outbox, reason: CloseReason, error: &Error);
+
+    /// Adds its gauges to those of the shard and the topic.
+    fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics);
+
+    /// Ends what these sessions had.
+    fn sessions_detached(&mut self, _env: &Env, outbox: &mut Outbox, departures: &Departures) {
+        self.stop_waiting(outbox, &|origin| departures.contains_key(&origin.session()));
+    }
+
+    /// See [`Applying::wants_events`](super::machine::Applying).
+    fn wants_events(&self) -> bool {
+        false
+    }
+
+    /// Whether it has clients' data to write, which the log's boot marker has to precede.
+    fn is_storing(&self) -> bool {
+        false
+    }
+
+    /// Set for a service that delivers the log's records.
+    fn deliveries(&mut self) -> Option<&mut dyn Deliveries> {
+        None
+    }
+
+    /// Whether it has to stay in the round.
+    fn is_runnable(&self) -> bool {
+        false
+    }
+
+    /// A request that it sent to another partition's leader has its outcome.
+    fn rpc_done(&mut self, _cx: &mut Leader<'_>, _ticket: Ticket, _outcome: &Outcome) {}
+}
+
+/// The part of a [`Service`] that reads the log and delivers to subscriptions.
+pub(crate) trait Deliveries {
+    /// The log has grown.
+    fn wake(&mut self);
+
+    /// The session has taken a subscription's last delivery.
+    fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId);
+
+    fn unsubscribe(&mut self, session: SessionRef, subscription: SubscriptionId);
+
+    /// A read from a segment has ended. An error comes with the reader that needs it, and with the segment.
+    fn read_done(
+        &mut self,
+        now: MonoTime,
+        log: &Log,
+        token: FileToken,
+        result: DiskResult<Bytes>,
+    ) -> Result<(), (u64, Option<Offset>, SegmentError)>;
+
+    /// Ends a reader's subscriptions because its records cannot be read.
+    fn fail_reader(&mut self, outbox: &mut Outbox, reader: u64, error: &Error);
+}
+
+/// The conditions of a round.
+#[derive(Clone, Copy)]
+pub(crate) struct Round {
+    pub(crate) is_stopping: bool,
+    /// Without the lease, another replica may lead, and nothing may be delivered.
+    pub(crate) has_lease: bool,
+}
+
+/// Keeps the Raft host from services, which reach it only through [`Leader`]'s methods.
+pub(crate) struct RaftAccess<'a>(&'a mut Raft);
+
+impl<'a> From<&'a mut Raft> for RaftAccess<'a> {
+    fn from(raft: &'a mut Raft) -> Self {
+        Self(raft)
+    }
+}
+
+/// A serving leader, as its service sees it.
+pub(crate) struct Leader<'a> {
+    pub(crate) env: &'a Env,
+    pub(crate) outbox: &'a mut Outbox,
+    pub(crate) raft: RaftAccess<'a>,
+    pub(crate) id: PartitionId,
+    pub(crate) replica: &'a Replica,
+    pub(crate) term: Term,
+    pub(crate) topic: &'a TopicView,
+    pub(crate) log: &'a Log,
+    pub(crate) state: &'a State,
+    /// The partition time, in Unix milliseconds.
+    pub(crate) time: i64,
+}
+
+impl Leader<'_> {
+    pub(crate) fn now(&self) -> MonoTime {
+        self.env.now.mono
+    }
+
+    /// When the partition time is expected to reach `time`.
+    pub(crate) fn when(&self, time: i64) -> MonoTime {
+        self.now().plus_ms(time.saturating_sub(self.time).max(0).cast_unsigned())
+    }
+
+    /// What converts a client's wall-clock time to partition time now.
+    pub(crate) fn clock_offset_ms(&self) -> i64 {
+        offset_ms(WallMs(self.time), self.env.now.wall)
+    }
+
+    /// The offset after the last applied record.
+    pub(crate) fn end(&self) -> u64 {
+        Offset::min(self.log.end(), self.state.next_offset).0
+    }
+
+    /// Half a journal write leaves space for everything that accompanies an entry.
+    pub(crate) fn max_entry_bytes(&self) -> usize {
+        self.env.node.journal.max_write_bytes as usize / 2
+    }
+
+    /// Changes use the journal's reserve, so they continue for a while after publishes are rejected.
+    pub(crate) fn check_space(&self) -> Result<(), Error> {
+        self.raft.0.space_error(self.env, self.replica.journal(), Purpose::Change).map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn propose(&mut self, change: Change) -> Result<LogIndex, Error> {
+        // A purge frees space, so it may use the last reserve.
+        let purpose = if matches!(change, Change::Purge(_)) { Purpose::Deletion } else { Purpose::Change };
+        self.raft.0.space_error(self.env, self.replica.journal(), purpose).map_or(Ok(()), Err)?;
+        let (context, data) = entry::command(change);
+        let (bytes, max) = (data.len(), self.max_entry_bytes());
+        if bytes > max {
+            let message = format!(
+                "the change needs {bytes} bytes in the log, at most {max} are allowed (half of journal.max_write_bytes)"
+            );
+            return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64));
+        }
+        match self.raft.0.host.propose(self.replica.group, context, data) {
+            Ok(proposed) => {
+                self.raft.0.proposed_bytes[journal_slot(self.replica.journal())] += bytes as u64;
+                Ok(proposed.index)
+            }
+            Err(ProposeError::TooManyUncommitted { .. }) => {
+                let message = format!("partition {} is at its limit of in-flight work; retry shortly", self.id);
+                Err(Error::new(ErrorKind::Overloaded, message))
+            }
+            Err(_) => {
+                Err(Error::new(ErrorKind::LeaderUnknown, format!("partition {} is changing its leader", self.id)))
+            }
+        }
+    }
+
+    /// Whether proposals would be held until the partition has changed its journal.
+    pub(crate) fn holds_proposals(&self) -> bool {
+        self.raft.0.host.holds_proposals(self.replica.group)
+    }
+
+    /// Rejects a request for another service, which admission rules out.
+    pub(crate) fn misrouted(&mut self, origin: Origin) {
+        self.outbox.bug("a request reached the service of another topic kind");
+        self.outbox.reject(origin, &Error::new(ErrorKind::Internal, "the request does not match the topic's kind"));
+    }
+}

@@ -1,0 +1,195 @@
+//! The state machines of a partition, and the services that its leader runs on them.
+//!
+//! Each kind has a folder with its admission, its replicated [`Machine`] and its leader's [`Service`]. This file
+//! registers them, and holds the protobuf tags of their commands and snapshot items, which are stored formats.
+
+pub(crate) mod cache;
+mod clock;
+pub(crate) mod entry;
+pub(crate) mod group;
+mod leader;
+mod machine;
+mod map;
+pub(crate) mod queue;
+mod snapshot;
+pub(crate) mod stream;
+
+use bytes::Bytes;
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::view::TopicView;
+use lockgate_consensus::Base;
+use lockgate_wire::batch::BatchHeader;
+use lockgate_wire::{LogIndex, Offset, Term, WallMs};
+use prost::Message;
+
+use self::cache::{Cache, CacheChange, CacheItem, CacheLeader};
+pub(crate) use self::clock::AppendClock;
+use self::entry::Stamp;
+use self::group::{Coordinator, GroupChange, GroupItem, Groups};
+pub(crate) use self::leader::{Deliveries, Leader, Round, Service};
+use self::machine::{Applying, Machine, Verdict};
+use self::queue::{LedgerItem, Ledgers, WorkChange, WorkGroups};
+pub(crate) use self::snapshot::Snapshot;
+use self::stream::{Boot, ClockChange, CommitCursor, DeleteCursor, EvictProducers, Remembered, Stream};
+
+/// All machines of a partition, and the entry up to which they are applied.
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) index: LogIndex,
+    pub(crate) term: Term,
+    /// The offset after the last applied record.
+    pub(crate) next_offset: Offset,
+    pub(crate) stream: Stream,
+    pub(crate) work: Ledgers,
+    pub(crate) groups: Groups,
+    pub(crate) cache: Cache,
+}
+
+/// A change of a partition's state that is no record. Conditions are checked when it is applied.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Command {
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    pub(crate) change: Option<Change>,
+}
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum Change {
+    #[prost(message, tag = "1")]
+    CommitCursor(CommitCursor),
+    #[prost(message, tag = "2")]
+    DeleteCursor(DeleteCursor),
+    /// Idle producers last seen before this time are forgotten.
+    #[prost(int64, tag = "3")]
+    ExpireProducers(i64),
+    /// Records below this offset are deleted.
+    #[prost(uint64, tag = "4")]
+    Purge(u64),
+    /// Here begins this version of the topic's partitioning.
+    #[prost(uint32, tag = "5")]
+    Fence(u32),
+    #[prost(message, tag = "6")]
+    Boot(Boot),
+    /// Needs the feature [`PRODUCER_EVICTION`](lockgate_catalog::features::PRODUCER_EVICTION).
+    #[prost(message, tag = "7")]
+    EvictProducers(EvictProducers),
+    /// This and the next need the feature [`GROUPS`](lockgate_catalog::features::GROUPS).
+    #[prost(message, tag = "8")]
+    Work(WorkChange),
+    #[prost(message, tag = "9")]
+    Group(GroupChange),
+    /// Needs the feature [`CACHES`](lockgate_catalog::features::CACHES).
+    #[prost(message, tag = "10")]
+    Cache(CacheChange),
+    /// Needs the feature [`CLOCK_OFFSETS`](lockgate_catalog::features::CLOCK_OFFSETS).
+    #[prost(message, tag = "11")]
+    Clock(ClockChange),
+}
+
+impl Change {
+    /// The partition time that the command carries.
+    pub(crate) fn time(&self) -> Option<WallMs> {
+        match self {
+            Self::Work(WorkChange { time_ms, .. }) | Self::Cache(CacheChange { time_ms, .. }) => Some(WallMs(*time_ms)),
+            _ => None,
+        }
+    }
+}
+
+/// What applying a command has produced for the leader.
+pub(crate) enum Effects {
+    /// For the stream service.
+    Stream(Verdict),
+    Verdict(Verdict),
+    Cache(<Cache as Machine>::Effects),
+}
+
+/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9 and 13.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Chunk {
+    #[prost(message, repeated, tag = "10")]
+    ledgers: Vec<LedgerItem>,
+    #[prost(message, repeated, tag = "11")]
+    groups: Vec<GroupItem>,
+    #[prost(message, repeated, tag = "12")]
+    cache: Vec<CacheItem>,
+}
+
+impl State {
+    /// Applies a batch, of which only the header is needed. An error: it does not continue the log.
+    pub(crate) fn apply_batch(&mut self, stamp: &Stamp, batch: &Bytes) -> Result<(), String> {
+        let (base_offset, append_time) = (stamp.base_offset, stamp.append_time);
+        if base_offset != self.next_offset {
+            return Err(format!("it starts at offset {base_offset}, but the log ends at {}", self.next_offset));
+        }
+        self.next_offset = base_offset.plus(u64::from(stamp.count));
+        self.stream.append_time = self.stream.append_time.max(append_time);
+        let header = BatchHeader::parse(batch).map_err(|error| error.to_string())?;
+        if let Some(producer) = header.producer() {
+            let (first, last) = (producer.base_sequence, header.last_sequence());
+            self.stream.producers.apply(&producer, Remembered { first, last, base_offset, append_time });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn apply(&mut self, term: Term, change: &Change, wants_events: bool) -> Effects {
+        self.stream.append_time = self.stream.append_time.max(change.time().unwrap_or(self.stream.append_time));
+        let at = Applying { term, end: self.next_offset, time: self.stream.append_time, wants_events };
+        match change {
+            Change::Work(change) => {
+                self.work.apply(change, at);
+                Effects::Verdict(Ok(None))
+            }
+            Change::Group(change) => Effects::Verdict(self.groups.apply(change, at)),
+            Change::Cache(change) => Effects::Cache(self.cache.apply(change, at)),
+            change => Effects::Stream(self.stream.apply(change, at)),
+        }
+    }
+
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let work = self.work.snapshot().map(|item| Chunk { ledgers: vec![item], ..Chunk::default() });
+        let groups = self.groups.snapshot().map(|item| Chunk { groups: vec![item], ..Chunk::default() });
+        let cache = self.cache.snapshot().map(|item| Chunk { cache: vec![item], ..Chunk::default() });
+        let others = work.chain(groups).chain(cache).map(|chunk| chunk.encode_to_vec());
+        let items = self.stream.snapshot().map(|item| item.encode_to_vec()).chain(others);
+        Snapshot::new(Base { index: self.index, term: self.term, next_offset: self.next_offset }, Box::new(items))
+    }
+
+    /// Adds the next chunk of a snapshot. `None`: it cannot be decoded.
+    pub(crate) fn restore(&mut self, bytes: &[u8]) -> Option<()> {
+        self.stream.restore(Message::decode(bytes).ok()?)?;
+        let Chunk { ledgers, groups, cache } = Chunk::decode(bytes).ok()?;
+        ledgers.into_iter().try_for_each(|item| self.work.restore(item))?;
+        groups.into_iter().try_for_each(|item| self.groups.restore(item))?;
+        cache.into_iter().try_for_each(|item| self.cache.restore(item))
+    }
+
+    /// The size of the users' data that is in the state instead of in segments.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.cache.table.bytes()
+    }
+
+    /// Whether it has ever held such data.
+    pub(crate) fn has_data(&self) -> bool {
+        self.cache.version > 0
+    }
+
+    /// That data as keys and values.
+    pub(crate) fn data(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.cache.table.items_from(0).map(|item| (item.key(), item.value()))
+    }
+
+    /// Whether it holds deadlines in partition time, which must then advance steadily on every replica.
+    pub(crate) fn has_deadlines(&self) -> bool {
+        self.work.ids().next().is_some()
+    }
+}
+
+/// The service of a partition's kind. A stream has none until a work group uses it, so it pays nothing for them.
+pub(crate) fn start_service(topic: &TopicView, state: &State, is_requested: bool) -> Option<Box<dyn Service>> {
+    Some(match topic.kind {
+        _ if topic.is_system() => Box::new(Coordinator::default()),
+        TopicKind::Cache => Box::new(CacheLeader::default()),
+        TopicKind::Stream if !is_requested && state.work.ids().next().is_none() => return None,
+        TopicKind::Stream | TopicKind::Queue => Box::new(WorkGroups::default()),
+    })
+}

@@ -1,0 +1,185 @@
+//! Admission of requests about queues and work groups.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use lockgate_catalog::access::Action;
+use lockgate_catalog::work_group::WorkGroupChange;
+use lockgate_wire::batch::{BatchError, BatchHeader, Codec, MAX_DECOMPRESSED_BYTES, RecordRef, find_record};
+use lockgate_wire::name::{TopicName, check_work_group_name};
+use lockgate_wire::proto::start_position::At;
+use lockgate_wire::proto::{self, SettleAction};
+use lockgate_wire::queue::{
+    DEFAULT_GROUP, DEFAULT_PREFETCH_BYTES, MAX_DELAY_MS, MAX_LEASE_MS, MAX_PREFETCH, MAX_TAGS, Schedule,
+};
+use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId};
+
+use crate::admission::{
+    Admission, Admitted, at_most, decompression_budget, find_partition, invalid, page, with_records,
+};
+use crate::api::{ControllerRequest, PartitionRequest, ServiceRequest, WorkRequest, WorkSubscription};
+
+type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
+
+/// A topic id, a partition and a group.
+type Target<'a> = (u64, u32, &'a str);
+
+fn group_name(name: &str) -> Result<&str> {
+    if name.is_empty() { Ok(DEFAULT_GROUP) } else { check_work_group_name(name).map(|()| name) }
+}
+
+fn member(id: u64) -> Result<u64> {
+    if id == 0 { Err(invalid("member id 0 is invalid; choose a random one")) } else { Ok(id) }
+}
+
+fn tags(tags: &[u64]) -> Result<Vec<u64>> {
+    at_most("tags or offsets in one request", tags.len() as u64, MAX_TAGS as u64).map(|()| tags.to_vec())
+}
+
+fn locate(
+    admission: &mut Admission<'_>,
+    (topic_id, partition, group): Target<'_>,
+    action: Action,
+) -> Result<(PartitionId, String)> {
+    let topic = with_records(admission.identity.topic(admission.view, topic_id, action)?)?;
+    admission.check_groups_feature()?;
+    let (partition, group) = (find_partition(topic, partition)?, group_name(group)?);
+    topic.work_group(group).map(|_| (partition, group.to_owned()))
+}
+
+fn admit(admission: &mut Admission<'_>, target: Target<'_>, action: Action, request: WorkRequest) -> Result {
+    let (partition, group) = locate(admission, target, action)?;
+    Ok(Admitted::Partition(partition, PartitionRequest::Service(ServiceRequest::Work(group, request))))
+}
+
+/// A Subscribe, or an entry of a Reconcile.
+pub(crate) fn subscription(
+    admission: &mut Admission<'_>,
+    (subscription, topic_id, partition): (SubscriptionId, u64, u32),
+    work: &proto::WorkSubscription,
+    keep_below: u64,
+) -> Result<(PartitionId, PartitionRequest)> {
+    let (partition, group) = locate(admission, (topic_id, partition, &work.group), Action::Subscribe)?;
+    at_most("messages of prefetch", work.prefetch.into(), MAX_PREFETCH.into())?;
+    let prefetch_bytes = if work.prefetch_bytes == 0 { DEFAULT_PREFETCH_BYTES } else { work.prefetch_bytes };
+    let (member, prefetch) = (member(work.member)?, work.prefetch);
+    let request = WorkSubscription {
+        subscription,
+        member,
+        prefetch,
+        prefetch_bytes,
+        announces_starts: work.announces_starts,
+        keep_below,
+    };
+    Ok((partition, PartitionRequest::Service(ServiceRequest::Work(group, WorkRequest::Subscribe(request)))))
+}
+
+pub(crate) fn subscribe(
+    admission: &mut Admission<'_>,
+    body: &proto::Subscribe,
+    work: &proto::WorkSubscription,
+) -> Result {
+    let keep_below = match body.start.as_ref().and_then(|start| start.at.as_ref()) {
+        _ if !body.filter.is_empty() => return Err(invalid("a work subscription cannot have a filter")),
+        None => 0,
+        Some(At::Offset(tag)) => *tag,
+        Some(_) => return Err(invalid("a work subscription has no start position; its group keeps the progress")),
+    };
+    let id = admission.subscription_id(body.subscription_id)?;
+    let (partition, request) = subscription(admission, (id, body.topic_id, body.partition), work, keep_below)?;
+    Ok(Admitted::Partition(partition, request))
+}
+
+pub(crate) fn lease(admission: &mut Admission<'_>, body: &proto::Lease) -> Result {
+    at_most("messages", body.max_messages.into(), MAX_PREFETCH.into())?;
+    let request = WorkRequest::Lease {
+        member: member(body.member)?,
+        max_messages: body.max_messages.max(1),
+        max_bytes: admission.long_poll(body.max_bytes, body.max_wait_ms)?,
+        max_wait_ms: body.max_wait_ms,
+    };
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+}
+
+pub(crate) fn settle(admission: &mut Admission<'_>, body: &proto::Settle) -> Result {
+    let action = SettleAction::try_from(body.action).map_err(|_| {
+        invalid(format!("unknown settle action {}; expected ack (0), requeue (1), retry (2) or fail (3)", body.action))
+    })?;
+    if body.delay_ms.is_some() && action != SettleAction::Retry {
+        return Err(invalid("only a retry can have a delay"));
+    }
+    at_most("milliseconds of delay", body.delay_ms.unwrap_or(0), MAX_DELAY_MS)?;
+    let request =
+        WorkRequest::Settle { member: member(body.member)?, action, tags: tags(&body.tags)?, delay_ms: body.delay_ms };
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+}
+
+pub(crate) fn extend(admission: &mut Admission<'_>, body: &proto::Extend) -> Result {
+    at_most("milliseconds of lease", body.lease_ms.into(), MAX_LEASE_MS.into())?;
+    let request =
+        WorkRequest::Extend { member: member(body.member)?, tags: tags(&body.tags)?, lease_ms: body.lease_ms };
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+}
+
+pub(crate) fn describe(admission: &mut Admission<'_>, body: &proto::DescribeWork) -> Result {
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::View, WorkRequest::Describe)
+}
+
+pub(crate) fn list(admission: &mut Admission<'_>, body: &proto::ListMessages) -> Result {
+    let request = WorkRequest::List { from: body.from, limit: page(body.limit) };
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+}
+
+/// A subscriber could acknowledge any single message as well.
+pub(crate) fn discard(admission: &mut Admission<'_>, body: &proto::Discard) -> Result {
+    let (action, offsets) = match body.all {
+        true if !body.offsets.is_empty() => return Err(invalid("a discard names either offsets or all messages")),
+        true => (Action::Manage, None),
+        false => (Action::Subscribe, Some(tags(&body.offsets)?.into_iter().collect())),
+    };
+    admit(admission, (body.topic_id, body.partition, &body.group), action, WorkRequest::Discard(offsets))
+}
+
+pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGroup) -> Result {
+    let proto::ChangeWorkGroup { topic, group, create, set, paused, delete } = body.clone();
+    let only_creates = create && set.is_empty() && paused.is_none() && !delete;
+    admission.named(&topic, Action::Manage).or_else(|error| match only_creates {
+        true => admission.named(&topic, Action::Subscribe),
+        false => Err(error),
+    })?;
+    check_dead_letter(admission, &set)?;
+    let change = WorkGroupChange { topic, group: group_name(&group)?.to_owned(), create, set, paused, delete };
+    Ok(Admitted::Controller(ControllerRequest::ChangeWorkGroup(change)))
+}
+
+/// The broker publishes dead letters on behalf of the principal that chooses their topic.
+pub(crate) fn check_dead_letter(admission: &Admission<'_>, set: &BTreeMap<String, String>) -> Result<()> {
+    let target = set.get("dead_letter").filter(|name| !matches!(name.as_str(), "none" | "unlimited"));
+    // The catalog rejects a value that is no name.
+    match target.and_then(|name| TopicName::parse(name).ok()) {
+        Some(name) if name.is_system() => Err(Error::new(
+            ErrorKind::InvalidSetting,
+            format!("dead_letter = {name}: that name is reserved for the system"),
+        )),
+        Some(name) => {
+            admission.identity.check_name(&name, Action::Publish)?;
+            admission.view.topic_by_name(name.as_str()).map_or(Ok(()), |topic| with_records(topic).map(drop))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Rejects a queue's batch with an invalid delay or expiry, or with records that cannot be read. The work is bounded by
+/// the batch's size, and a batch that needs more passes.
+pub(crate) fn check_messages(header: &BatchHeader, batch: &Bytes) -> Result<()> {
+    let mut budget =
+        if header.codec() == Ok(Codec::None) { MAX_DECOMPRESSED_BYTES } else { decompression_budget(batch) };
+    let fault = |record: &RecordRef<'_>| {
+        record.headers().find_map(|(name, value)| Schedule::default().read(name, value, 0).err())
+    };
+    match find_record(batch, &mut budget, fault) {
+        Ok(None) | Err(BatchError::RecordsTooLarge { .. }) => Ok(()),
+        Ok(Some(error)) => Err(error),
+        Err(error) => Err(error.to_error()),
+    }
+}

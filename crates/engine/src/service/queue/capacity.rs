@@ -1,0 +1,114 @@
+//! What a queue's partition keeps: its limits, and the deletion of messages that every work group has settled.
+
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::settings::Overflow;
+use lockgate_catalog::view::TopicView;
+use lockgate_wire::{Error, ErrorKind, MonoTime, Offset};
+
+use super::state::Ledger;
+use crate::log::Log;
+use crate::service::leader::Leader;
+use crate::service::{Change, State};
+
+/// How often settled messages are deleted. Each time may replace the active segment, which costs several syncs.
+const RELEASE_EVERY_MS: u64 = 5_000;
+
+/// The lowest offset that some group has not settled. A queue without groups keeps everything.
+fn first_unsettled(topic: &TopicView, state: &State, log: &Log) -> Offset {
+    // The log may already have a group that this node's view lacks.
+    let groups =
+        topic.work_groups.values().map(|group| group.id).chain(state.work.ids().filter(|id| *id > topic.version));
+    let groups = groups.map(|id| state.work.of(id).next_unsettled(0));
+    Offset(groups.min().unwrap_or(0)).clamp(log.start().min(log.end()), log.end())
+}
+
+/// Rejects a batch for which a queue has no space. `pending` gives the records and bytes of earlier publishes in flight.
+pub(crate) fn check(
+    (topic, state, log): (&TopicView, &State, &Log),
+    (records, bytes): (u64, u64),
+    pending: impl FnOnce() -> (u64, u64),
+) -> Result<(), Error> {
+    let config = &topic.config;
+    if topic.kind != TopicKind::Queue
+        || config.overflow != Overflow::Reject
+        || config.max_messages.or(config.max_bytes).is_none()
+    {
+        return Ok(());
+    }
+    let full = |setting: &str, max: u64| {
+        let message = format!(
+            "a partition of queue {} is full, {setting} = {max}; publishes resume once workers have settled messages",
+            topic.name
+        );
+        Err(Error::new(ErrorKind::LimitReached, message).with_limit(max))
+    };
+    let ((pending_records, pending_bytes), start, end) = (pending(), log.start().0, log.end().0);
+    if let Some(max) = config.max_messages {
+        if records > max {
+            let message = format!("a batch of {records} records exceeds max_messages = {max}; send smaller batches");
+            return Err(Error::new(ErrorKind::BatchTooLarge, message).with_limit(max));
+        }
+        let groups = topic.work_groups.values().map(|group| state.work.of(group.id).unsettled(start, end));
+        if groups.max().unwrap_or(end.saturating_sub(start)) + pending_records + records > max {
+            return full("max_messages", max);
+        }
+    }
+    if let Some(max) = config.max_bytes {
+        // An empty queue accepts any batch.
+        let used = log.bytes_from(first_unsettled(topic, state, log)) + pending_bytes;
+        if used > 0 && used + bytes > max {
+            return full("max_bytes", max);
+        }
+    }
+    Ok(())
+}
+
+/// With `overflow = drop_oldest`, the offset below which a group has to drop messages. `first` is its lowest unsettled.
+pub(super) fn overflow_start(cx: &Leader<'_>, ledger: &Ledger, first: u64) -> u64 {
+    let (config, end) = (&cx.topic.config, cx.end());
+    // A stale view may have a lower limit.
+    if config.overflow != Overflow::DropOldest || cx.env.is_behind || first >= end {
+        return 0;
+    }
+    let max_messages = config.max_messages.filter(|max| ledger.unsettled(first, end) > *max);
+    let by_count = max_messages.map_or(0, |max| ledger.start_of_last(max, end));
+    let Some(max) = config.max_bytes.filter(|max| cx.log.bytes_from(Offset(first)) > *max) else { return by_count };
+    // The newest message always stays.
+    let (mut low, mut high) = (first, end - 1);
+    while low < high {
+        let middle = low.midpoint(high);
+        if cx.log.bytes_from(Offset(middle)) > max { low = middle + 1 } else { high = middle }
+    }
+    by_count.max(low)
+}
+
+/// Deletes settled messages by purge entries, so that all replicas keep the same.
+#[derive(Default)]
+pub(super) struct Retention {
+    proposed: Offset,
+    next: MonoTime,
+}
+
+impl Retention {
+    /// A stale view may lack a group.
+    fn releasable(&self, cx: &Leader<'_>) -> Option<Offset> {
+        let is_allowed = cx.topic.kind == TopicKind::Queue && !cx.env.is_behind;
+        let first = is_allowed.then(|| first_unsettled(cx.topic, cx.state, cx.log))?;
+        (first > self.proposed.max(cx.log.start())).then_some(first)
+    }
+
+    pub(super) fn propose(&mut self, cx: &mut Leader<'_>) {
+        if self.next <= cx.now()
+            && let Some(before) = self.releasable(cx)
+        {
+            self.next = cx.now().plus_ms(RELEASE_EVERY_MS);
+            if cx.propose(Change::Purge(before.0)).is_ok() {
+                self.proposed = before;
+            }
+        }
+    }
+
+    pub(super) fn deadline(&self, cx: &Leader<'_>) -> Option<MonoTime> {
+        self.releasable(cx).map(|_| self.next)
+    }
+}

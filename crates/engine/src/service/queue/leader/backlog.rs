@@ -1,0 +1,172 @@
+//! Where each unsettled message of a work group stands on the leader.
+//!
+//! Messages are indexed once, in log order, and only a little ahead of their delivery. An indexed message is in exactly
+//! one of five sets. The sets are compressed bitmaps, so only a delay or a key costs memory per message.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use lockgate_wire::proto::MessageState;
+use roaring::RoaringTreemap;
+
+use crate::service::map::PagedMap;
+
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// Messages below it are gone, even if the ledger does not show that yet.
+    pub(super) start: u64,
+    /// Messages from here on have not been indexed.
+    pub(super) indexed: u64,
+    pub(super) ready: RoaringTreemap,
+    pub(super) delayed: RoaringTreemap,
+    /// Waiting for an earlier message with the same key.
+    pub(super) blocked: RoaringTreemap,
+    /// Leased, or waiting for the commit of a settle.
+    pub(super) taken: RoaringTreemap,
+    /// Waiting to be published as dead letters.
+    pub(super) dead: RoaringTreemap,
+    /// Delayed messages by the partition time at which they are due. Entries of settled ones linger until then.
+    timers: PagedMap<(i64, u64), ()>,
+    /// Per key hash whose message is in progress, the later messages. A hash collision only orders more than needed.
+    keys: BTreeMap<u64, VecDeque<u64>>,
+    /// The key hash of each message in progress.
+    owners: BTreeMap<u64, u64>,
+    /// Delivered before, by this leader.
+    pub(super) returned: RoaringTreemap,
+    /// Held by a lost member together with others.
+    suspects: RoaringTreemap,
+    /// Suspects that were lost again, and are now delivered alone.
+    pub(super) isolated: RoaringTreemap,
+}
+
+impl Backlog {
+    pub(super) fn state(&self, offset: u64) -> MessageState {
+        let sets = [
+            (&self.dead, MessageState::Dead),
+            (&self.taken, MessageState::Leased),
+            (&self.delayed, MessageState::Delayed),
+            (&self.blocked, MessageState::Blocked),
+        ];
+        sets.into_iter().find(|(set, _)| set.contains(offset)).map_or(MessageState::Ready, |(_, state)| state)
+    }
+
+    /// Forgets the index, after the ordering has changed.
+    pub(super) fn reindex(&mut self) {
+        let Self { start, taken, dead, returned, .. } = std::mem::take(self);
+        *self = Self { start, indexed: start, taken, dead, returned, ..Self::default() };
+    }
+
+    /// Makes a message its key's message in progress. Returns false if there is one.
+    pub(super) fn claim_key(&mut self, key: u64, offset: u64) -> bool {
+        let is_free = !self.keys.contains_key(&key);
+        if is_free {
+            self.keys.insert(key, VecDeque::new());
+            self.owners.insert(offset, key);
+        }
+        is_free
+    }
+
+    pub(super) fn block(&mut self, key: u64, offset: u64) {
+        self.keys.entry(key).or_default().push_back(offset);
+        self.blocked.insert(offset);
+    }
+
+    /// Passes a message's key on to the next message that waits for it.
+    fn release_key(&mut self, offset: u64) {
+        let Some(key) = self.owners.remove(&offset) else { return };
+        while let Some(next) = self.keys.get_mut(&key).and_then(VecDeque::pop_front) {
+            if self.blocked.remove(next) {
+                self.owners.insert(next, key);
+                self.ready.insert(next);
+                return;
+            }
+        }
+        self.keys.remove(&key);
+    }
+
+    pub(super) fn delay(&mut self, offset: u64, until: i64) {
+        self.ready.remove(offset);
+        self.delayed.insert(offset);
+        self.timers.insert((until, offset), ());
+    }
+
+    pub(super) fn timers(&self) -> usize {
+        self.timers.len()
+    }
+
+    pub(super) fn next_due(&self) -> Option<i64> {
+        self.timers.first_key().map(|(time, _)| *time)
+    }
+
+    /// Makes up to `max` delayed messages ready.
+    pub(super) fn release_due(&mut self, time: i64, max: usize) {
+        if self.delayed.is_empty() {
+            self.timers = PagedMap::default();
+        }
+        for _ in 0..max {
+            let Some(((_, offset), ())) = self.timers.pop_first_if(|(due, _)| *due <= time) else { return };
+            if self.delayed.remove(offset) {
+                self.ready.insert(offset);
+            }
+        }
+    }
+
+    /// Takes a message out of circulation, for a lease or a settle.
+    pub(super) fn take(&mut self, offset: u64) {
+        self.ready.remove(offset);
+        self.taken.insert(offset);
+    }
+
+    /// Like [`Self::take`], for a message in any state.
+    pub(super) fn withdraw(&mut self, offset: u64) {
+        for set in [&mut self.delayed, &mut self.blocked, &mut self.dead] {
+            set.remove(offset);
+        }
+        self.take(offset);
+    }
+
+    /// Puts delivered messages back at their places in the order.
+    pub(super) fn requeue(&mut self, offsets: impl IntoIterator<Item = u64>) {
+        for offset in offsets {
+            // Otherwise it was discarded meanwhile.
+            if self.taken.remove(offset) {
+                self.returned.insert(offset);
+                if offset < self.indexed {
+                    self.ready.insert(offset);
+                }
+            }
+        }
+    }
+
+    /// Requeues the messages of a lost member. Any of them may have crashed it, so none counts a failure.
+    pub(super) fn requeue_lost(&mut self, offsets: Vec<u64>) {
+        for offset in &offsets {
+            if !self.suspects.insert(*offset) {
+                self.isolated.insert(*offset);
+            }
+        }
+        self.requeue(offsets);
+    }
+
+    /// A message is settled or dead.
+    pub(super) fn remove(&mut self, offset: u64) {
+        for set in self.sets().into_iter().filter(|set| !set.is_empty()) {
+            set.remove(offset);
+        }
+        self.release_key(offset);
+    }
+
+    pub(super) fn remove_below(&mut self, end: u64) {
+        (self.start, self.indexed) = (self.start.max(end), self.indexed.max(end));
+        for set in self.sets() {
+            set.remove_range(..end);
+        }
+        while let Some((&offset, _)) = self.owners.range(..end).next() {
+            self.release_key(offset);
+        }
+    }
+
+    fn sets(&mut self) -> [&mut RoaringTreemap; 8] {
+        let Self { ready, delayed, blocked, taken, dead, returned, suspects, isolated, .. } = self;
+        [ready, delayed, blocked, taken, dead, returned, suspects, isolated]
+    }
+}

@@ -1,0 +1,122 @@
+//! A work group's decisions on their way into the log, and the requests that wait for their commit.
+
+use std::collections::VecDeque;
+
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
+
+use crate::api::{Origin, Response};
+use crate::runtime::Outbox;
+use crate::service::Change;
+use crate::service::leader::{Leader, PROPOSE_AGAIN_MS};
+use crate::service::queue::state::{Failure, WorkChange};
+
+/// An upper bound on the encoded size of one decision.
+const DECISION_BYTES: usize = 48;
+/// Decisions in one entry, which bounds the time to apply it.
+const ENTRY_DECISIONS: usize = 16_384;
+/// Uncommitted decisions at which the leader stops making more of its own.
+const BACKLOG_DECISIONS: u64 = 100_000;
+
+/// A decision about an offset.
+#[derive(Clone, Copy)]
+pub(super) enum Decision {
+    Acked,
+    DeadLettered,
+    Dropped,
+    Skipped,
+    Failed(Failure),
+    StartAt,
+    DropBelow,
+    Horizon,
+}
+
+/// Decisions are numbered in order, from 1.
+#[derive(Default)]
+pub(super) struct Changes {
+    unproposed: VecDeque<(Decision, u64)>,
+    decided: u64,
+    /// Each entry in flight, with the number of its last decision.
+    proposed: VecDeque<(LogIndex, u64)>,
+    committed: u64,
+    /// Each with the number of the last decision that it depends on.
+    requests: VecDeque<(u64, Origin, Response)>,
+    propose_at: MonoTime,
+}
+
+impl Changes {
+    pub(super) fn push(&mut self, decision: Decision, offset: u64) {
+        self.unproposed.push_back((decision, offset));
+        self.decided += 1;
+    }
+
+    /// Responds once all decisions so far are committed.
+    pub(super) fn respond_when_committed(
+        &mut self,
+        outbox: &mut Outbox,
+        origin: Origin,
+        response: impl Into<Response>,
+    ) {
+        if self.committed == self.decided {
+            return outbox.respond(origin, response);
+        }
+        self.requests.push_back((self.decided, origin, response.into()));
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    pub(super) fn is_congested(&self) -> bool {
+        self.decided - self.committed >= BACKLOG_DECISIONS
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        (!self.unproposed.is_empty()).then_some(self.propose_at)
+    }
+
+    pub(super) fn propose(&mut self, cx: &mut Leader<'_>, group: u64) {
+        while !self.unproposed.is_empty() {
+            let count = self.unproposed.len().min(cx.max_entry_bytes() / DECISION_BYTES).min(ENTRY_DECISIONS);
+            let mut change = WorkChange { group, time_ms: cx.time, ..WorkChange::default() };
+            for &(decision, offset) in self.unproposed.range(..count) {
+                match decision {
+                    Decision::Acked => change.acked.push(offset),
+                    Decision::DeadLettered => change.dead_lettered.push(offset),
+                    Decision::Dropped => change.dropped.push(offset),
+                    Decision::Skipped => change.skipped.push(offset),
+                    Decision::Failed(failure) => drop(change.failed.insert(offset, failure)),
+                    Decision::StartAt => change.start_at = offset,
+                    Decision::DropBelow => change.drop_below = offset,
+                    Decision::Horizon => change.horizon = Some(offset),
+                }
+            }
+            let Ok(index) = cx.propose(Change::Work(change)) else {
+                self.propose_at = cx.now().plus_ms(PROPOSE_AGAIN_MS);
+                return;
+            };
+            self.unproposed.drain(..count);
+            self.proposed.push_back((index, self.decided - self.unproposed.len() as u64));
+        }
+        self.unproposed.shrink_to(1_024);
+        self.propose_at = cx.now();
+    }
+
+    pub(super) fn applied(&mut self, outbox: &mut Outbox, index: LogIndex) {
+        while let Some((_, last)) = self.proposed.pop_front_if(|(at, _)| *at <= index) {
+            self.committed = last;
+        }
+        while let Some((_, origin, response)) = self.requests.pop_front_if(|(last, ..)| *last <= self.committed) {
+            outbox.respond(origin, response);
+        }
+    }
+
+    /// Rejects the waiting requests. One of which a part may be in the log has an unknown outcome.
+    pub(super) fn end(self, outbox: &mut Outbox, error: &Error) {
+        let unknown = Error::new(ErrorKind::OutcomeUnknown, "the leader stopped before the settle was committed");
+        let (proposed, mut previous) = (self.decided - self.unproposed.len() as u64, self.committed);
+        for (last, origin, _) in self.requests {
+            outbox.reject(origin, if previous <= proposed { &unknown } else { error });
+            previous = last;
+        }
+    }
+}

@@ -1,0 +1,377 @@
+//! The members of a work group in one partition: their leases, their prefetch, and whose turn it is.
+//!
+//! A member is not a connection. It keeps its leases while it moves to another session, and one that uses Lease
+//! requests has no session at all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lockgate_wire::proto::{CloseReason, LeaseOk};
+use lockgate_wire::{Error, ErrorKind, MonoTime, SubscriptionId};
+
+use crate::api::{Closed, Departure, Departures, Origin, Reply, Response, SessionRef};
+use crate::runtime::{Env, Outbox};
+
+/// Members per group and partition.
+const MAX_MEMBERS: usize = 100_000;
+/// Leases per group and partition. At the limit, deliveries wait.
+const MAX_LEASES: usize = 1_000_000;
+
+pub(super) type Subscription = (SessionRef, SubscriptionId);
+
+/// How a member receives messages.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Link {
+    /// It only holds receipts.
+    #[default]
+    None,
+    /// After a delivery, the slot is occupied until the session has taken it.
+    Subscribed { subscription: Subscription, slot_is_free: bool },
+    /// Its connection broke, and it may return until then.
+    Dormant(MonoTime),
+    /// A Lease request is waiting.
+    Waiting { origin: Origin, until: MonoTime, max_bytes: usize },
+}
+
+#[derive(Default)]
+pub(super) struct Member {
+    pub(super) link: Link,
+    leases: BTreeMap<u64, Lease>,
+    leased_bytes: u64,
+    prefetch: usize,
+    prefetch_bytes: u64,
+    /// It holds an isolated message, and gets no other.
+    is_isolated: bool,
+    /// It extends a failed message's lease before it starts on the message.
+    announces_starts: bool,
+    joined: u64,
+    /// Its place among the members that can take a delivery.
+    turn: Option<u64>,
+}
+
+#[derive(Clone, Copy)]
+struct Lease {
+    offset: u64,
+    deadline: MonoTime,
+    bytes: u32,
+    is_extended: bool,
+}
+
+impl Member {
+    /// The messages and bytes that its prefetch still allows.
+    pub(super) fn capacity(&self) -> (usize, u64) {
+        (self.prefetch.saturating_sub(self.leases.len()), self.prefetch_bytes.saturating_sub(self.leased_bytes))
+    }
+
+    fn can_receive(&self) -> bool {
+        let is_linked = matches!(self.link, Link::Subscribed { slot_is_free: true, .. } | Link::Waiting { .. });
+        is_linked && !self.is_isolated && matches!(self.capacity(), (1.., 1..))
+    }
+}
+
+/// What a deadline has ended.
+pub(super) enum Overdue {
+    Lease(u64),
+    /// The offsets that a member held, which has not returned within the reconnect grace.
+    Member(Vec<u64>),
+    /// Such a member's only message, which it may not have started on.
+    Unannounced(u64),
+}
+
+#[derive(Default)]
+pub(super) struct Members {
+    by_id: BTreeMap<u64, Member>,
+    by_subscription: BTreeMap<Subscription, u64>,
+    /// In the order of joining. The first is an exclusive group's active member.
+    by_age: BTreeMap<u64, u64>,
+    /// The members that can take a delivery, longest wait first.
+    turns: BTreeMap<u64, u64>,
+    counter: u64,
+    /// Deadline, tag and member of every lease.
+    expiries: BTreeSet<(MonoTime, u64, u64)>,
+    dormant: BTreeSet<(MonoTime, u64)>,
+    waiting: BTreeSet<(MonoTime, u64)>,
+}
+
+impl Members {
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    pub(super) fn leases(&self) -> usize {
+        self.expiries.len()
+    }
+
+    /// The messages and bytes that a member holds.
+    pub(super) fn held(&self, id: u64) -> (usize, u64) {
+        self.by_id.get(&id).map_or((0, 0), |member| (member.leases.len(), member.leased_bytes))
+    }
+
+    /// Gives a member a new link and prefetch. Its previous subscription or request ends.
+    pub(super) fn attach(
+        &mut self,
+        outbox: &mut Outbox,
+        id: u64,
+        link: Link,
+        prefetch: (usize, u64),
+    ) -> Result<(), Error> {
+        if !self.by_id.contains_key(&id) {
+            if self.by_id.len() >= MAX_MEMBERS {
+                let message = format!("the work group is at its limit of {MAX_MEMBERS} members in this partition");
+                return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_MEMBERS as u64));
+            }
+            self.counter += 1;
+            self.by_age.insert(self.counter, id);
+        }
+        let member = self.by_id.entry(id).or_insert_with(|| Member { joined: self.counter, ..Member::default() });
+        (member.prefetch, member.prefetch_bytes) = prefetch;
+        match self.relink(id, link) {
+            Link::Subscribed { subscription: (session, subscription), .. } => {
+                let error =
+                    Error::new(ErrorKind::SubscriptionNotFound, "a newer request of the same member replaced it");
+                let closed = Closed::new(subscription, CloseReason::Superseded, &error);
+                outbox.replies.push_back(Reply::Closed { session, closed });
+            }
+            Link::Waiting { origin, .. } => respond_empty(outbox, origin),
+            Link::None | Link::Dormant(_) => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_announces_starts(&mut self, id: u64, announces: bool) {
+        self.by_id.entry(id).and_modify(|member| member.announces_starts = announces);
+    }
+
+    /// Replaces a member's link, and returns the previous one.
+    fn relink(&mut self, id: u64, link: Link) -> Link {
+        let Some(member) = self.by_id.get_mut(&id) else { return Link::None };
+        let previous = std::mem::replace(&mut member.link, link);
+        match previous {
+            Link::None => {}
+            Link::Subscribed { subscription, .. } => drop(self.by_subscription.remove(&subscription)),
+            Link::Dormant(until) => drop(self.dormant.remove(&(until, id))),
+            Link::Waiting { until, .. } => drop(self.waiting.remove(&(until, id))),
+        }
+        match link {
+            Link::None => {}
+            Link::Subscribed { subscription, .. } => drop(self.by_subscription.insert(subscription, id)),
+            Link::Dormant(until) => drop(self.dormant.insert((until, id))),
+            Link::Waiting { until, .. } => drop(self.waiting.insert((until, id))),
+        }
+        self.update(id);
+        previous
+    }
+
+    /// Gives a member a turn or takes it away, and removes a member that has neither a link nor a lease.
+    fn update(&mut self, id: u64) {
+        let Some(member) = self.by_id.get_mut(&id) else { return };
+        member.is_isolated &= !member.leases.is_empty();
+        match (member.can_receive(), member.turn) {
+            (true, None) => {
+                self.counter += 1;
+                member.turn = Some(self.counter);
+                self.turns.insert(self.counter, id);
+            }
+            (false, Some(turn)) => {
+                member.turn = None;
+                self.turns.remove(&turn);
+            }
+            _ => {}
+        }
+        if matches!(member.link, Link::None) && member.leases.is_empty() {
+            self.by_age.remove(&member.joined);
+            self.by_id.remove(&id);
+        }
+    }
+
+    /// Moves a member that holds nothing behind all others, so that a standby of an exclusive group takes over.
+    fn demote(&mut self, id: u64) {
+        if let Some(member) = self.by_id.get_mut(&id).filter(|member| member.leases.is_empty()) {
+            self.counter += 1;
+            self.by_age.remove(&std::mem::replace(&mut member.joined, self.counter));
+            self.by_age.insert(self.counter, id);
+        }
+    }
+
+    /// An exclusive group's active member is replaced if it wants no messages.
+    pub(super) fn replace_stopped(&mut self) {
+        let wants_none = |id: &&u64| self.by_id[*id].prefetch == 0 && self.by_id[*id].leases.is_empty();
+        for id in self.by_age.values().take_while(wants_none).copied().collect::<Vec<_>>() {
+            self.demote(id);
+        }
+    }
+
+    /// The member that gets the next delivery, and how many can take one. With `alone`, it must hold nothing.
+    pub(super) fn next(&self, is_exclusive: bool, alone: bool) -> Option<(u64, &Member, usize)> {
+        let (candidates, count) = if is_exclusive { (&self.by_age, 1) } else { (&self.turns, self.turns.len()) };
+        let mut candidates = candidates.values().take(count).map(|id| (*id, &self.by_id[id], count));
+        let found = candidates.find(|(_, member, _)| member.can_receive() && (!alone || member.leases.is_empty()));
+        found.filter(|_| self.leases() < MAX_LEASES)
+    }
+
+    /// Records a delivery of messages, each an offset and a size, with consecutive tags.
+    pub(super) fn grant(
+        &mut self,
+        id: u64,
+        first_tag: u64,
+        messages: &[(u64, u32)],
+        (deadline, alone): (MonoTime, bool),
+    ) {
+        let Some(member) = self.by_id.get_mut(&id) else { return };
+        for (tag, &(offset, bytes)) in (first_tag..).zip(messages) {
+            member.leases.insert(tag, Lease { offset, deadline, bytes, is_extended: false });
+            member.leased_bytes += u64::from(bytes);
+            self.expiries.insert((deadline, tag, id));
+        }
+        member.is_isolated = alone;
+        let link = match member.link {
+            Link::Subscribed { subscription, .. } => Link::Subscribed { subscription, slot_is_free: false },
+            _ => Link::None,
+        };
+        self.relink(id, link);
+    }
+
+    /// Returns whether the subscription is one of this group's.
+    pub(super) fn free_slot(&mut self, subscription: Subscription) -> bool {
+        let id = self.by_subscription.get(&subscription).copied();
+        id.map(|id| self.relink(id, Link::Subscribed { subscription, slot_is_free: true })).is_some()
+    }
+
+    /// Ends a member's leases. Returns their offsets, and the tags that are not the member's.
+    pub(super) fn take(&mut self, id: u64, tags: Vec<u64>) -> (Vec<u64>, Vec<u64>) {
+        let Some(member) = self.by_id.get_mut(&id) else { return (Vec::new(), tags) };
+        let (mut offsets, mut stale) = (Vec::with_capacity(tags.len()), Vec::new());
+        for tag in tags {
+            let Some(lease) = member.leases.remove(&tag) else {
+                stale.push(tag);
+                continue;
+            };
+            member.leased_bytes -= u64::from(lease.bytes);
+            self.expiries.remove(&(lease.deadline, tag, id));
+            offsets.push(lease.offset);
+        }
+        self.update(id);
+        (offsets, stale)
+    }
+
+    /// Ends a member's leases from a tag on, and returns their offsets.
+    pub(super) fn release(&mut self, id: u64, from_tag: u64) -> Vec<u64> {
+        let tags = self.by_id.get(&id).into_iter().flat_map(|member| member.leases.range(from_tag..));
+        self.take(id, tags.map(|(tag, _)| *tag).collect()).0
+    }
+
+    /// Ends the leases of messages that are gone.
+    pub(super) fn revoke(&mut self, is_gone: impl Fn(u64) -> bool) {
+        let tags = |member: &Member| {
+            member.leases.iter().filter(|(_, one)| is_gone(one.offset)).map(|(tag, _)| *tag).collect()
+        };
+        for (id, tags) in self.by_id.iter().map(|(id, member)| (*id, tags(member))).collect::<Vec<_>>() {
+            self.take(id, tags);
+        }
+    }
+
+    /// Returns false if the tag is not the member's.
+    pub(super) fn extend(&mut self, id: u64, tag: u64, deadline: MonoTime) -> bool {
+        let Some(lease) = self.by_id.get_mut(&id).and_then(|member| member.leases.get_mut(&tag)) else { return false };
+        self.expiries.remove(&(std::mem::replace(&mut lease.deadline, deadline), tag, id));
+        self.expiries.insert((deadline, tag, id));
+        lease.is_extended = true;
+        true
+    }
+
+    fn remove(&mut self, id: u64) -> Vec<u64> {
+        self.relink(id, Link::None);
+        self.release(id, 0)
+    }
+
+    /// Returns the offsets that the subscription's member held.
+    pub(super) fn unsubscribe(&mut self, subscription: Subscription) -> Vec<u64> {
+        self.by_subscription.get(&subscription).copied().map(|id| self.remove(id)).unwrap_or_default()
+    }
+
+    /// Returns the offsets to requeue at once, or `None` if no member is affected.
+    pub(super) fn sessions_detached(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        departures: &Departures,
+    ) -> Option<Vec<u64>> {
+        self.stop_waiting(outbox, |origin| departures.contains_key(&origin.session()));
+        let gone = self.by_subscription.iter().filter_map(|((session, _), id)| Some((*id, *departures.get(session)?)));
+        let gone = Some(gone.collect::<Vec<_>>()).filter(|gone| !gone.is_empty())?;
+        let until = env.now.mono.plus_ms(env.node.limits.reconnect_grace_ms);
+        let mut released = Vec::new();
+        for (id, departure) in gone {
+            match departure {
+                Departure::Closed => released.extend(self.remove(id)),
+                Departure::Broken => drop(self.relink(id, Link::Dormant(until))),
+            }
+        }
+        Some(released)
+    }
+
+    pub(super) fn pop_overdue(&mut self, now: MonoTime) -> Option<Overdue> {
+        if let Some(&(_, id)) = self.dormant.first().filter(|(until, _)| *until <= now) {
+            let member = &self.by_id[&id];
+            let is_unannounced = member.announces_starts && member.leases.values().all(|lease| !lease.is_extended);
+            let offsets = self.remove(id);
+            return Some(match offsets[..] {
+                [offset] if is_unannounced => Overdue::Unannounced(offset),
+                _ => Overdue::Member(offsets),
+            });
+        }
+        let &(_, tag, id) = self.expiries.first().filter(|(deadline, ..)| *deadline <= now)?;
+        let offset = self.take(id, vec![tag]).0.pop();
+        // It may hang.
+        self.demote(id);
+        offset.map(Overdue::Lease)
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        let lease = self.expiries.first().map(|(deadline, ..)| *deadline);
+        lease.into_iter().chain(self.dormant.first().map(|(until, _)| *until)).min()
+    }
+
+    /// Responds to the Lease requests whose wait ended `grace_ms` ago. Returns when the next one does.
+    pub(super) fn end_waits(&mut self, env: &Env, outbox: &mut Outbox, grace_ms: u64) -> Option<MonoTime> {
+        loop {
+            let &(until, id) = self.waiting.first()?;
+            if until.plus_ms(grace_ms) > env.now.mono {
+                return Some(until.plus_ms(grace_ms));
+            }
+            if let Link::Waiting { origin, .. } = self.relink(id, Link::None) {
+                respond_empty(outbox, origin);
+            }
+        }
+    }
+
+    pub(super) fn stop_waiting(&mut self, outbox: &mut Outbox, matches: impl Fn(&Origin) -> bool) {
+        let origin =
+            |id: u64| if let Link::Waiting { origin, .. } = self.by_id[&id].link { Some((id, origin)) } else { None };
+        let waiting = self.waiting.iter().filter_map(|(_, id)| origin(*id)).filter(|(_, origin)| matches(origin));
+        for (id, origin) in waiting.collect::<Vec<_>>() {
+            self.relink(id, Link::None);
+            respond_empty(outbox, origin);
+        }
+    }
+
+    /// Removes every member with an error, and returns the offsets that they held.
+    pub(super) fn close_all(&mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) -> Vec<u64> {
+        let members = std::mem::take(self).by_id;
+        for member in members.values() {
+            match member.link {
+                Link::Subscribed { subscription: (session, subscription), .. } => {
+                    outbox
+                        .replies
+                        .push_back(Reply::Closed { session, closed: Closed::new(subscription, reason, error) });
+                }
+                Link::Waiting { origin, .. } => outbox.reject(origin, error),
+                Link::None | Link::Dormant(_) => {}
+            }
+        }
+        members.into_values().flat_map(|member| member.leases.into_values()).map(|lease| lease.offset).collect()
+    }
+}
+
+fn respond_empty(outbox: &mut Outbox, origin: Origin) {
+    outbox.respond(origin, Response::Lease(LeaseOk::default(), Vec::new()));
+}

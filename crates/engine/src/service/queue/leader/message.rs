@@ -1,0 +1,68 @@
+//! What a record's key and reserved headers mean for a work group.
+
+use std::hash::{DefaultHasher, Hasher};
+
+use lockgate_catalog::TopicConfig;
+use lockgate_wire::batch::{BatchBuilder, Codec, Record};
+use lockgate_wire::queue::{Schedule, header};
+
+use crate::service::queue::state::Failure;
+
+/// An upper bound on what the encoding adds to a record, and to each of its headers.
+const RECORD_OVERHEAD_BYTES: usize = 36;
+const HEADER_OVERHEAD_BYTES: usize = 10;
+
+/// An upper bound on a record's encoded size.
+pub(super) fn record_bytes(record: &Record) -> usize {
+    let len = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
+    let headers = record.headers.iter().map(|header| header.name.len() + len(&header.value) + HEADER_OVERHEAD_BYTES);
+    len(&record.key) + len(&record.value) + headers.sum::<usize>() + RECORD_OVERHEAD_BYTES
+}
+
+/// A builder for a batch that starts with this record. A record above the limit arrived compressed, and may not fit a
+/// frame otherwise.
+pub(super) fn builder_for(first: &Record, max_batch_bytes: u64) -> BatchBuilder {
+    BatchBuilder::new(if record_bytes(first) as u64 > max_batch_bytes { Codec::Zstd } else { Codec::None })
+}
+
+pub(super) fn key_hash(record: &Record) -> Option<u64> {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(record.key.as_ref()?);
+    Some(hasher.finish())
+}
+
+/// Whether the record is addressed to another group.
+pub(super) fn is_for_another(record: &Record, group: &str) -> bool {
+    let addressee = record.headers.iter().find(|one| one.name == header::GROUP.as_bytes());
+    addressee.is_some_and(|one| one.value.as_deref() != Some(group.as_bytes()))
+}
+
+/// When a message may be delivered, in partition time. Only a queue's records carry a schedule of their own.
+/// `clock_offset_ms` converts its absolute times.
+pub(super) fn schedule(
+    record: &Record,
+    (append_time, clock_offset_ms): (i64, i64),
+    (config, is_queue): (&TopicConfig, bool),
+) -> Schedule {
+    // The headers are read in wall-clock time, as of the record's arrival.
+    let (append_time, mut schedule) = (append_time.saturating_sub(clock_offset_ms), Schedule::default());
+    if let Some(ttl_ms) = config.message_ttl_ms {
+        schedule.expires = append_time.saturating_add_unsigned(ttl_ms);
+    }
+    for header in record.headers.iter().filter(|_| is_queue) {
+        // Admission rejects an invalid value, unless the batch is too highly compressed to check. It is ignored then.
+        drop(schedule.read(&header.name, header.value.as_deref(), append_time));
+    }
+    let convert = |time: i64, unset: i64| if time == unset { time } else { time.saturating_add(clock_offset_ms) };
+    Schedule { not_before: convert(schedule.not_before, i64::MIN), expires: convert(schedule.expires, i64::MAX) }
+}
+
+/// The delay before the retry that follows a failure. The jitter is derived from the message, and only adds to it.
+pub(super) fn backoff_ms(config: &TopicConfig, offset: u64, failure: Failure) -> u64 {
+    let delay = config.retry_backoff_ms.saturating_mul(1 << failure.count.saturating_sub(1).min(32));
+    let mut hasher = DefaultHasher::new();
+    hasher.write_u64(offset);
+    hasher.write_u32(failure.count);
+    let max = config.retry_backoff_max_ms.max(config.retry_backoff_ms);
+    delay.saturating_add(hasher.finish() % (delay / 4 + 1)).min(max)
+}

@@ -1,0 +1,231 @@
+//! Work groups on a partition's leader: leases, delays, key order and dead letters.
+//!
+//! Settles and failures are replicated in the [ledger](super::state). Everything here is derived from the
+//! ledger and the log, and is rebuilt by each new leader, which therefore starts without leases.
+
+mod backlog;
+mod changes;
+mod dead_letters;
+mod delivery;
+mod dispatcher;
+mod expansion;
+mod horizon;
+mod members;
+mod message;
+mod records;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use lockgate_catalog::TopicKind;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::segment::SegmentError;
+use lockgate_wire::proto::CloseReason;
+use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, Offset, SubscriptionId};
+
+use self::dispatcher::Dispatcher;
+use self::records::Records;
+use super::capacity::Retention;
+use super::state::WorkChange;
+use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::output::FileToken;
+use crate::api::{Departures, Origin, Outcome, ServiceRequest, SessionRef};
+use crate::log::Log;
+use crate::runtime::{Env, Outbox, Ticket};
+use crate::service::leader::{Deliveries, Leader, Round, Service};
+use crate::service::{Change, Effects, State};
+
+/// A tag's low bits count the deliveries of a term, and its high bits are the term.
+const TAG_COUNTER_BITS: u32 = 40;
+
+/// The work groups of one partition under one leader. A stream's group runs only once it has been used.
+#[derive(Default)]
+pub(crate) struct WorkGroups {
+    /// By the group's id in the catalog.
+    dispatchers: BTreeMap<u64, Dispatcher>,
+    /// The topic version that the dispatchers follow.
+    topic_version: u64,
+    /// Ledgers of deleted groups, until their removal is proposed.
+    deleted: BTreeSet<u64>,
+    records: Records,
+    retention: Retention,
+    /// 0 before the first request.
+    next_tag: u64,
+    /// Whether the next round has something to do.
+    is_runnable: bool,
+    deadline: Option<MonoTime>,
+}
+
+impl WorkGroups {
+    fn is_in_use(&self, Leader { topic, state, .. }: &Leader<'_>) -> bool {
+        let is_busy = self.is_runnable || self.deadline.is_some() || !self.dispatchers.is_empty();
+        is_busy || topic.kind == TopicKind::Queue || state.work.ids().next().is_some()
+    }
+
+    /// Starts, reconfigures and ends dispatchers as the catalog says.
+    fn follow_topic(&mut self, cx: &mut Leader<'_>) {
+        if std::mem::replace(&mut self.topic_version, cx.topic.version) == cx.topic.version {
+            return;
+        }
+        self.next_tag = self.next_tag.max(cx.term.0 << TAG_COUNTER_BITS | 1);
+        let topic = cx.topic;
+        // A higher id belongs to a group that this node's view does not have yet.
+        let is_deleted = |id: &u64| *id <= topic.version && topic.work_groups.values().all(|group| group.id != *id);
+        for (id, dispatcher) in self.dispatchers.extract_if(.., |id, _| is_deleted(id)) {
+            let error = Error::new(ErrorKind::GroupNotFound, format!("work group {} was deleted", dispatcher.name));
+            dispatcher.end(cx.outbox, CloseReason::Error, &error);
+            self.deleted.insert(id);
+        }
+        self.deleted.extend(cx.state.work.ids().filter(is_deleted));
+        for (name, group) in topic.work_groups.iter() {
+            match self.dispatchers.get_mut(&group.id) {
+                Some(dispatcher) => dispatcher.configure(topic, group),
+                None if topic.kind == TopicKind::Queue || cx.state.work.contains(group.id) => {
+                    self.dispatchers.insert(group.id, Dispatcher::new(cx, name, group));
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// Does what is due and delivers what there is. The caller holds the leader lease.
+    fn dispatch(&mut self, cx: &mut Leader<'_>) {
+        self.follow_topic(cx);
+        let dispatchers = self.dispatchers.values_mut();
+        let deadline = dispatchers.filter_map(|one| one.run(cx, &mut self.records, &mut self.next_tag)).min();
+        self.deadline =
+            [deadline, self.records.expire(cx.now()), self.retention.deadline(cx)].into_iter().flatten().min();
+        self.is_runnable = self.deadline.is_some_and(|at| at <= cx.now());
+    }
+
+    /// Replaces [`Self::dispatch`] during a shutdown: nothing is delivered, and nobody waits for messages.
+    fn drain(&mut self, outbox: &mut Outbox) {
+        self.stop_waiting(outbox, &|_| true);
+        self.deadline = self.dispatchers.values().filter_map(|one| one.changes.deadline()).min();
+        self.is_runnable = false;
+    }
+}
+
+impl Service for WorkGroups {
+    fn handle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: ServiceRequest) {
+        let ServiceRequest::Work(group, request) = request else { return cx.misrouted(origin) };
+        self.follow_topic(cx);
+        self.is_runnable = true;
+        // Admission has found the group, so this shard's view differs from that one.
+        let Ok(definition) = cx.topic.work_group(&group) else {
+            let message = format!("work group {group} is being created or deleted; retry shortly");
+            return cx.outbox.reject(origin, &Error::new(ErrorKind::Recovering, message));
+        };
+        let dispatcher =
+            self.dispatchers.entry(definition.id).or_insert_with(|| Dispatcher::new(cx, &group, definition));
+        if let Err(error) = dispatcher.handle(cx, origin, request, self.next_tag) {
+            cx.outbox.reject(origin, &error);
+        }
+    }
+
+    fn propose(&mut self, cx: &mut Leader<'_>) {
+        for (id, dispatcher) in &mut self.dispatchers {
+            dispatcher.changes.propose(cx, *id);
+        }
+        let delete = |group| Change::Work(WorkChange { group, delete: true, ..WorkChange::default() });
+        self.deleted.retain(|id| cx.propose(delete(*id)).is_err());
+        self.retention.propose(cx);
+    }
+
+    fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, _: Effects) {
+        let Change::Work(change) = change else { return };
+        if let Some(dispatcher) = self.dispatchers.get_mut(&change.group) {
+            dispatcher.applied(cx, index, change);
+        }
+    }
+
+    fn run(&mut self, cx: &mut Leader<'_>, round: Round) {
+        if round.is_stopping {
+            self.drain(cx.outbox);
+        } else if round.has_lease && self.is_in_use(cx) {
+            self.dispatch(cx);
+        }
+    }
+
+    fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
+        if self.is_runnable { Some(now) } else { self.deadline }
+    }
+
+    fn has_requests(&self) -> bool {
+        self.dispatchers.values().any(|dispatcher| dispatcher.changes.has_requests())
+    }
+
+    fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
+        self.dispatchers.values_mut().for_each(|dispatcher| dispatcher.members.stop_waiting(outbox, matches));
+    }
+
+    fn step_down(self: Box<Self>, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
+        self.dispatchers.into_values().for_each(|dispatcher| dispatcher.end(outbox, reason, error));
+    }
+
+    fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
+        for gauges in self.dispatchers.values().map(|dispatcher| dispatcher.gauges(state)) {
+            (shard.work.gauges, topic.work) = (shard.work.gauges.plus(gauges), topic.work.plus(gauges));
+        }
+    }
+
+    fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
+        for dispatcher in self.dispatchers.values_mut() {
+            if let Some(released) = dispatcher.members.sessions_detached(env, outbox, departures) {
+                dispatcher.backlog.requeue(released);
+                self.is_runnable = true;
+            }
+        }
+    }
+
+    fn deliveries(&mut self) -> Option<&mut dyn Deliveries> {
+        Some(self)
+    }
+
+    fn is_runnable(&self) -> bool {
+        self.is_runnable
+    }
+
+    fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {
+        self.dispatchers.values_mut().for_each(|dispatcher| dispatcher.rpc_done(cx, ticket, outcome));
+        self.wake();
+    }
+}
+
+impl Deliveries for WorkGroups {
+    fn wake(&mut self) {
+        self.is_runnable |= !self.dispatchers.is_empty();
+    }
+
+    fn delivery_taken(&mut self, session: SessionRef, subscription: SubscriptionId) {
+        for dispatcher in self.dispatchers.values_mut() {
+            self.is_runnable |= dispatcher.members.free_slot((session, subscription));
+        }
+    }
+
+    fn unsubscribe(&mut self, session: SessionRef, subscription: SubscriptionId) {
+        for dispatcher in self.dispatchers.values_mut() {
+            let released = dispatcher.members.unsubscribe((session, subscription));
+            dispatcher.backlog.requeue(released);
+        }
+        self.wake();
+    }
+
+    fn read_done(
+        &mut self,
+        now: MonoTime,
+        log: &Log,
+        token: FileToken,
+        result: DiskResult<Bytes>,
+    ) -> Result<(), (u64, Option<Offset>, SegmentError)> {
+        self.wake();
+        self.records.read_done(now, log, token, result)
+    }
+
+    fn fail_reader(&mut self, outbox: &mut Outbox, group: u64, error: &Error) {
+        if let Some(dispatcher) = self.dispatchers.get_mut(&group) {
+            let released = dispatcher.members.close_all(outbox, CloseReason::Error, error);
+            dispatcher.backlog.requeue(released);
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Access to single records of the log, through a small cache of decoded batches that a partition's groups share.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lockgate_storage::disk::DiskResult;
+use lockgate_storage::segment::{SegmentError, StoredBatch};
+use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, Record, decode};
+use lockgate_wire::{MonoTime, Offset};
+
+use super::message::record_bytes;
+use crate::api::output::{FileToken, Lane};
+use crate::config::limits::{CATCH_UP_BYTES_MIN, RETRY_FILE_MS};
+use crate::log::{Found, Log, Scan};
+use crate::runtime::{Env, FileOwner};
+use crate::service::leader::Leader;
+
+/// What the caches of one shard share, and the least and the most that each gets.
+const SHARD_CACHE_BYTES: usize = 256 << 20;
+const CACHE_BYTES_MIN: usize = 256 << 10;
+const CACHE_BYTES_MAX: usize = 8 << 20;
+/// An unused cache is released after this long.
+const IDLE_MS: u64 = 1_000;
+
+/// Each stage of a group reads at its own place in the log.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Index,
+    Delivery,
+    DeadLetters,
+}
+
+pub(super) struct Batch {
+    base: u64,
+    end: u64,
+    pub(super) append_time: i64,
+    /// Empty if the batch cannot be decoded.
+    records: Vec<(Offset, Record)>,
+    bytes: usize,
+}
+
+impl Batch {
+    fn contains(&self, offset: u64) -> bool {
+        (self.base..self.end).contains(&offset)
+    }
+
+    /// `None`: the batch cannot be decoded.
+    pub(super) fn record(&self, offset: u64) -> Option<&Record> {
+        self.records.get(usize::try_from(offset - self.base).ok()?).map(|(_, record)| record)
+    }
+
+    fn decode(stored: StoredBatch) -> Self {
+        let (base, end, append_time) = (stored.base_offset.0, stored.end_offset().0, stored.append_time.0);
+        // The stored prefix is the producer's, and may hold any base offset.
+        let batch = match stored.batch.first().is_some_and(|byte| *byte >= 0x7f) {
+            true => [&[0][..], &stored.batch[1..]].concat().into(),
+            false => stored.batch,
+        };
+        let decoded = decode(batch, MAX_DECOMPRESSED_BYTES);
+        // A failure may have taken as long as the largest batch.
+        let failed_bytes = if decoded.is_err() { CACHE_BYTES_MAX / 2 } else { 0 };
+        let records = decoded.map(|batch| batch.records).unwrap_or_default();
+        let bytes =
+            records.iter().map(|(_, record)| record_bytes(record) + size_of::<(Offset, Record)>()).sum::<usize>();
+        Self { base, end, append_time, records, bytes: bytes + failed_bytes + size_of::<Self>() }
+    }
+}
+
+struct Cursor {
+    scan: Scan,
+    /// The batch that it used last stays, so cursors never evict each other's, however large they are.
+    current: Option<Arc<Batch>>,
+    /// It doubles while the cursor moves forward, so a single redelivery reads little.
+    read_bytes: usize,
+    /// After a failure, no read starts before then.
+    retry_at: Option<MonoTime>,
+}
+
+impl Cursor {
+    fn new(offset: u64) -> Self {
+        Self { scan: Scan::new(Offset(offset)), current: None, read_bytes: CATCH_UP_BYTES_MIN, retry_at: None }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Records {
+    /// By base offset.
+    batches: BTreeMap<u64, Arc<Batch>>,
+    /// Oldest first.
+    order: VecDeque<u64>,
+    bytes: usize,
+    /// The size of all batches decoded so far, by which a round bounds its work.
+    pub(super) decoded_bytes: usize,
+    cursors: BTreeMap<(u64, Stage), Cursor>,
+    last_used: MonoTime,
+    /// A clone of [`Env::caching`], while the cache is in use.
+    share: Option<Arc<()>>,
+}
+
+impl Records {
+    /// The size of one cache.
+    pub(super) fn capacity(env: &Env) -> usize {
+        (SHARD_CACHE_BYTES / Arc::strong_count(&env.caching)).clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
+    }
+
+    /// The batch with this offset, if it is decoded already.
+    pub(super) fn cached(&mut self, now: MonoTime, reader: (u64, Stage), offset: u64) -> Option<Arc<Batch>> {
+        self.last_used = now;
+        let pinned = |cursor: &Cursor| cursor.current.clone().filter(|batch| batch.contains(offset));
+        if let Some(batch) = self.cursors.get(&reader).and_then(pinned) {
+            return Some(batch);
+        }
+        let shared = self.batches.range(..=offset).next_back().map(|(_, batch)| batch.clone());
+        let batch = shared.filter(|batch| batch.contains(offset)).or_else(|| self.cursors.values().find_map(pinned))?;
+        self.cursors.entry(reader).or_insert_with(|| Cursor::new(offset)).current = Some(batch.clone());
+        Some(batch)
+    }
+
+    /// The batch with this offset. `None`: it is being read, or is no longer in the log.
+    pub(super) fn batch(&mut self, cx: &mut Leader<'_>, reader: (u64, Stage), offset: u64) -> Option<Arc<Batch>> {
+        if let Some(batch) = self.cached(cx.now(), reader, offset) {
+            return Some(batch);
+        }
+        self.share.get_or_insert_with(|| cx.env.caching.clone());
+        let capacity = Self::capacity(cx.env);
+        let batch = Arc::new(Batch::decode(self.read(cx, reader, Offset(offset), capacity / 8)?));
+        self.decoded_bytes = self.decoded_bytes.wrapping_add(batch.bytes);
+        self.bytes += batch.bytes;
+        while self.bytes > capacity
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.bytes -= self.batches.remove(&oldest).map_or(0, |evicted| evicted.bytes);
+        }
+        self.order.push_back(batch.base);
+        self.batches.insert(batch.base, batch);
+        self.cached(cx.now(), reader, offset)
+    }
+
+    fn read(&mut self, cx: &mut Leader<'_>, reader: (u64, Stage), offset: Offset, max: usize) -> Option<StoredBatch> {
+        let cursor = self.cursors.entry(reader).or_insert_with(|| Cursor::new(offset.0));
+        if cursor.retry_at.is_some_and(|at| at > cx.now()) {
+            return None;
+        }
+        if !cursor.scan.seek(offset) {
+            cursor.read_bytes = CATCH_UP_BYTES_MIN;
+        }
+        cursor.scan.read_at_once(cursor.read_bytes);
+        match cursor.scan.look(cx.log) {
+            Found::Batches => cursor.scan.take(cx.log, 0).pop(),
+            Found::Read(op) => {
+                cx.outbox.metrics.cold_reads += 1;
+                cursor.read_bytes = (cursor.read_bytes * 2).min(max.max(CATCH_UP_BYTES_MIN));
+                cursor.scan.started(cx.outbox.file(Lane::Read, FileOwner::Messages(cx.id), op));
+                None
+            }
+            Found::Reading | Found::End | Found::OutOfRange => None,
+        }
+    }
+
+    pub(super) fn is_reading(&self, group: u64) -> bool {
+        self.cursors.range((group, Stage::Index)..=(group, Stage::Delivery)).any(|(_, cursor)| cursor.scan.is_reading())
+    }
+
+    pub(super) fn read_done(
+        &mut self,
+        now: MonoTime,
+        log: &Log,
+        token: FileToken,
+        result: DiskResult<Bytes>,
+    ) -> Result<(), (u64, Option<Offset>, SegmentError)> {
+        let Some(((group, _), cursor)) = self.cursors.iter_mut().find(|(_, cursor)| cursor.scan.reads(token)) else {
+            return Ok(());
+        };
+        self.last_used = now;
+        let segment = cursor.scan.segment();
+        cursor.scan.arrived(log, result).map_err(|error| {
+            cursor.retry_at = Some(now.plus_ms(RETRY_FILE_MS));
+            (*group, segment, error)
+        })
+    }
+
+    /// Releases an unused cache. Returns when that or the retry of a failed read is due.
+    pub(super) fn expire(&mut self, now: MonoTime) -> Option<MonoTime> {
+        self.share.as_ref()?;
+        let retry = self.cursors.values().filter_map(|cursor| cursor.retry_at).filter(|at| *at > now).min();
+        if retry.is_some() || self.cursors.values().any(|cursor| cursor.scan.is_reading()) {
+            return retry;
+        }
+        let idle_at = self.last_used.plus_ms(IDLE_MS);
+        if idle_at > now {
+            return Some(idle_at);
+        }
+        *self = Self::default();
+        None
+    }
+}

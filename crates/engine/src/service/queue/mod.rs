@@ -1,0 +1,12 @@
+//! Queues, and work groups on streams: replicated ledgers of settled messages, and leases on the leader.
+
+pub(crate) mod admission;
+pub(crate) mod capacity;
+mod leader;
+mod state;
+
+pub(crate) use self::admission::check_messages;
+pub(crate) use self::leader::WorkGroups;
+#[cfg(test)]
+pub(crate) use self::state::Failure;
+pub(crate) use self::state::{LedgerItem, Ledgers, WorkChange};

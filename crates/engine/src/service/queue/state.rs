@@ -1,0 +1,302 @@
+//! The replicated progress of a partition's work groups: which messages are settled, and which have failed.
+//!
+//! A backlog costs no memory: everything from `next` on is unsettled. Delays are not stored either, since they are in
+//! the records. The leader makes every decision, so applying needs neither settings nor a clock.
+
+use std::collections::BTreeMap;
+use std::iter::{from_fn, once};
+
+use prost::{Enumeration, Message};
+use roaring::RoaringTreemap;
+
+use crate::service::machine::{Applying, Items, Machine, in_parts};
+use crate::service::map::PagedMap;
+
+/// Why a message is dead.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+#[repr(i32)]
+pub(crate) enum Death {
+    Rejected = 1,
+    MaxAttempts = 2,
+    Expired = 3,
+    /// Its batch cannot be decoded.
+    Malformed = 4,
+}
+
+/// The failures of one unsettled message.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Failure {
+    #[prost(uint32, tag = "1")]
+    pub(crate) count: u32,
+    /// The partition time before which it is not retried.
+    #[prost(int64, tag = "2")]
+    pub(crate) retry_at: i64,
+    /// A [`Death`]: it only waits to be published as a dead letter. As an enumeration, it would not default to 0.
+    #[prost(int32, tag = "3")]
+    pub(crate) death: i32,
+}
+
+impl Failure {
+    pub(crate) fn is_dead(&self) -> bool {
+        self.death != 0
+    }
+
+    pub(crate) fn death(&self) -> Death {
+        Death::try_from(self.death).unwrap_or_default()
+    }
+}
+
+/// A log entry that changes one work group.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct WorkChange {
+    /// The group's id in the catalog.
+    #[prost(uint64, tag = "1")]
+    pub(crate) group: u64,
+    #[prost(int64, tag = "2")]
+    pub(crate) time_ms: i64,
+    #[prost(btree_map = "uint64, message", tag = "3")]
+    pub(crate) failed: BTreeMap<u64, Failure>,
+    #[prost(uint64, repeated, tag = "4")]
+    pub(crate) acked: Vec<u64>,
+    #[prost(uint64, repeated, tag = "5")]
+    pub(crate) dead_lettered: Vec<u64>,
+    #[prost(uint64, repeated, tag = "6")]
+    pub(crate) dropped: Vec<u64>,
+    /// Messages that are addressed to another group.
+    #[prost(uint64, repeated, tag = "7")]
+    pub(crate) skipped: Vec<u64>,
+    /// The group starts here: earlier messages were never its own.
+    #[prost(uint64, tag = "8")]
+    pub(crate) start_at: u64,
+    #[prost(uint64, tag = "9")]
+    pub(crate) drop_below: u64,
+    #[prost(uint64, optional, tag = "10")]
+    pub(crate) horizon: Option<u64>,
+    #[prost(bool, tag = "11")]
+    pub(crate) delete: bool,
+}
+
+impl WorkChange {
+    /// The single offsets that it settles.
+    pub(crate) fn settled(&self) -> impl Iterator<Item = u64> {
+        [&self.acked, &self.dead_lettered, &self.dropped, &self.skipped].into_iter().flatten().copied()
+    }
+}
+
+/// The numbers of a [`Ledger`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Progress {
+    /// No message from here on is settled.
+    #[prost(uint64, tag = "1")]
+    pub(crate) next: u64,
+    /// No message from here on has been delivered, which lets a new leader set `redelivered`.
+    #[prost(uint64, tag = "2")]
+    pub(crate) horizon: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) acked: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) dead_lettered: u64,
+    #[prost(uint64, tag = "5")]
+    pub(crate) dropped: u64,
+}
+
+/// One work group in one partition.
+#[derive(Clone, Default)]
+pub(crate) struct Ledger {
+    pub(crate) progress: Progress,
+    /// The unsettled offsets below `progress.next`.
+    pub(crate) open: RoaringTreemap,
+    pub(crate) failures: PagedMap<u64, Failure>,
+}
+
+impl Ledger {
+    pub(crate) fn is_unsettled(&self, offset: u64) -> bool {
+        offset >= self.progress.next || self.open.contains(offset)
+    }
+
+    /// The lowest unsettled offset at or above `from`.
+    pub(crate) fn next_unsettled(&self, from: u64) -> u64 {
+        if self.is_unsettled(from) {
+            return from;
+        }
+        let mut open = self.open.iter();
+        open.advance_to(from);
+        open.next().unwrap_or(self.progress.next)
+    }
+
+    /// The number of unsettled messages from `from` to the log's end.
+    pub(crate) fn unsettled(&self, from: u64, end: u64) -> u64 {
+        self.open.range_cardinality(from..) + end.saturating_sub(self.progress.next.max(from))
+    }
+
+    /// The offset below which messages have to go so that `keep` unsettled ones remain.
+    pub(crate) fn start_of_last(&self, keep: u64, end: u64) -> u64 {
+        match keep.checked_sub(end.saturating_sub(self.progress.next)) {
+            None | Some(0) => end - keep,
+            Some(of_open) => self.open.len().checked_sub(of_open).and_then(|at| self.open.select(at)).unwrap_or(0),
+        }
+    }
+
+    pub(crate) fn failure(&self, offset: u64) -> Failure {
+        self.failures.get(&offset).copied().unwrap_or_default()
+    }
+
+    /// Returns how many of these were unsettled.
+    fn settle(&mut self, offsets: &[u64]) -> u64 {
+        let mut settled = 0;
+        for &offset in offsets {
+            if offset < self.progress.next {
+                settled += u64::from(self.open.remove(offset));
+            } else {
+                if offset > self.progress.next {
+                    self.open.insert_range(self.progress.next..offset);
+                }
+                (self.progress.next, settled) = (offset.saturating_add(1), settled + 1);
+            }
+            self.failures.remove(&offset);
+        }
+        settled
+    }
+
+    fn settle_below(&mut self, end: u64) -> u64 {
+        if end == 0 {
+            return 0;
+        }
+        let settled = self.open.remove_range(..end) + end.saturating_sub(self.progress.next);
+        self.progress.next = self.progress.next.max(end);
+        while self.failures.pop_first_if(|offset| *offset < end).is_some() {}
+        settled
+    }
+}
+
+/// The ledgers of a partition, by group id.
+#[derive(Default)]
+pub(crate) struct Ledgers {
+    pub(super) by_id: BTreeMap<u64, Ledger>,
+    /// Stands for a group that has no entry in the log yet.
+    unused: Ledger,
+}
+
+impl Ledgers {
+    pub(crate) fn of(&self, group: u64) -> &Ledger {
+        self.by_id.get(&group).unwrap_or(&self.unused)
+    }
+
+    pub(crate) fn contains(&self, group: u64) -> bool {
+        self.by_id.contains_key(&group)
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
+        self.by_id.keys().copied()
+    }
+}
+
+impl Machine for Ledgers {
+    type Change = WorkChange;
+    type Effects = ();
+    type Item = LedgerItem;
+
+    fn apply(&mut self, change: &WorkChange, _: Applying) {
+        if change.delete {
+            self.by_id.remove(&change.group);
+            return;
+        }
+        let ledger = self.by_id.entry(change.group).or_default();
+        ledger.settle_below(change.start_at);
+        for (offset, failure) in &change.failed {
+            if ledger.is_unsettled(*offset) {
+                ledger.failures.insert(*offset, *failure);
+            }
+        }
+        ledger.progress.acked += ledger.settle(&change.acked);
+        ledger.progress.dead_lettered += ledger.settle(&change.dead_lettered);
+        ledger.settle(&change.skipped);
+        ledger.progress.dropped += ledger.settle(&change.dropped) + ledger.settle_below(change.drop_below);
+        ledger.progress.horizon = change.horizon.unwrap_or(ledger.progress.horizon);
+    }
+
+    fn snapshot(&self) -> Items<LedgerItem> {
+        Box::new(self.by_id.clone().into_iter().flat_map(|(group, ledger)| ledger_items(group, ledger)))
+    }
+
+    fn restore(&mut self, item: LedgerItem) -> Option<()> {
+        restore_ledger(self.by_id.entry(item.group).or_default(), item)
+    }
+}
+
+/// A part of a ledger.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LedgerItem {
+    #[prost(uint64, tag = "1")]
+    group: u64,
+    #[prost(message, optional, tag = "2")]
+    progress: Option<Progress>,
+    /// Ranges of unsettled offsets, each as its distance from the end of the previous one, then its length.
+    #[prost(uint64, repeated, tag = "3")]
+    open: Vec<u64>,
+    #[prost(btree_map = "uint64, message", tag = "4")]
+    failures: BTreeMap<u64, Failure>,
+}
+
+fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> {
+    let item = move || LedgerItem { group, ..LedgerItem::default() };
+    let bitmaps: Vec<_> = ledger.open.bitmaps().map(|(high, low)| (u64::from(high) << 32, low.clone())).collect();
+    let ranges = bitmaps.into_iter().flat_map(|(high, low)| {
+        let mut low = low.into_iter();
+        from_fn(move || {
+            low.next_range().map(|range| (high + u64::from(*range.start()), high + u64::from(*range.end()) + 1))
+        })
+    });
+    let open = in_parts(ranges).map(move |ranges| {
+        let mut previous = 0;
+        let open =
+            ranges.into_iter().flat_map(|(start, end)| [start - std::mem::replace(&mut previous, end), end - start]);
+        LedgerItem { open: open.collect(), ..item() }
+    });
+    let failures = in_parts(ledger.failures.frozen());
+    let failures = failures.map(move |failures| LedgerItem { failures: failures.into_iter().collect(), ..item() });
+    once(LedgerItem { progress: Some(ledger.progress), ..item() }).chain(open).chain(failures)
+}
+
+fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
+    ledger.progress = item.progress.unwrap_or(ledger.progress);
+    let mut end = 0_u64;
+    for [distance, length] in item.open.as_chunks().0 {
+        let start = end.checked_add(*distance)?;
+        end = start.checked_add(*length).filter(|end| *end <= ledger.progress.next)?;
+        ledger.open.insert_range(start..end);
+    }
+    item.failures.into_iter().for_each(|(offset, failure)| ledger.failures.insert(offset, failure));
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_ledger_matches_a_set_of_unsettled_offsets(
+            steps in proptest::collection::vec((proptest::collection::vec(0..200_u64, 0..20), 0..60_u64), 0..12),
+        ) {
+            let (mut ledgers, mut model) = (Ledgers::default(), (0..200).collect::<BTreeSet<u64>>());
+            for (acked, drop_below) in steps {
+                model.retain(|offset| !acked.contains(offset) && *offset >= drop_below);
+                ledgers.apply(&WorkChange { acked, drop_below, ..WorkChange::default() }, Applying::default());
+                let ledger = ledgers.of(0);
+                for from in 0..200 {
+                    prop_assert_eq!(ledger.next_unsettled(from), model.range(from..).next().copied().unwrap_or(200));
+                    prop_assert_eq!(ledger.unsettled(from, 200), model.range(from..).count() as u64);
+                }
+                for keep in 1..=model.len() as u64 {
+                    prop_assert_eq!(model.range(ledger.start_of_last(keep, 200)..).count() as u64, keep);
+                }
+                prop_assert_eq!(ledger.progress.acked + ledger.progress.dropped, 200 - model.len() as u64);
+            }
+        }
+    }
+}

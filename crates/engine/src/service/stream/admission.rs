@@ -1,0 +1,166 @@
+//! Admission of requests about records, cursors and producers.
+
+use bytes::Bytes;
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::access::Action;
+use lockgate_catalog::features::KAFKA;
+use lockgate_catalog::settings::Timestamps;
+use lockgate_wire::batch::{BatchHeader, Codec, RecordRef, find_record, validate};
+use lockgate_wire::filter::Filter;
+use lockgate_wire::name::check_cursor_name;
+use lockgate_wire::proto::start_position::At;
+use lockgate_wire::proto::{self, Ack};
+use lockgate_wire::{Error, ErrorKind, Offset, PartitionId, ProducerId, WallMs};
+
+use crate::admission::{
+    Admission, Admitted, Source, check_feature, decompression_budget, find_partition, invalid, page, with_records,
+};
+use crate::api::{PartitionRequest, Start, StreamRequest};
+use crate::service::queue::check_messages;
+
+pub(crate) fn publish(
+    admission: &mut Admission<'_>,
+    body: &proto::Publish,
+    batch: &Bytes,
+) -> Result<Admitted<'static>, Error> {
+    let topic = with_records(admission.identity.topic(admission.view, body.topic_id, Action::Publish)?)?;
+    let partition = find_partition(topic, body.partition)?;
+    let ack = Ack::try_from(body.ack)
+        .map_err(|_| invalid(format!("unknown acknowledgement level {}; expected 0, 1 or 2", body.ack)))?;
+    // The node's limits may have been lowered since the topic was configured.
+    let max = admission.node.topic_limits().max_batch_bytes();
+    // A dead letter is larger than its original, and has nowhere else to go.
+    let max = if admission.source == Source::Broker { max } else { max.min(topic.config.max_batch_bytes) };
+    let header = validate(batch, u32::try_from(max).unwrap_or(u32::MAX)).map_err(|error| error.to_error())?;
+    // A field that was never filled in: every batch but the first would count as a duplicate.
+    if header.producer_id == 0 {
+        let message = "producer id 0 is invalid; use -1 for a non-idempotent batch, or the id from InitProducer";
+        return Err(Error::new(ErrorKind::BadBatch, message));
+    }
+    // A gateway has already checked a forwarded batch.
+    if admission.source == Source::Client && topic.config.timestamps != Timestamps::Append {
+        check_compressed_timestamps(&header, batch)?;
+    }
+    if admission.source == Source::Client && topic.kind == TopicKind::Queue {
+        check_messages(&header, batch)?;
+    }
+    if ack != Ack::Quorum && header.producer().is_some() {
+        return Err(invalid("a batch from an idempotent producer requires acknowledgement level quorum"));
+    }
+    let (partitioning_version, batch) = (body.partitioning_version, batch.clone());
+    Ok(stream(partition, StreamRequest::Publish { ack, partitioning_version, header, batch }))
+}
+
+pub(crate) fn subscribe(admission: &mut Admission<'_>, body: &proto::Subscribe) -> Result<Admitted<'static>, Error> {
+    let subscription = admission.subscription_id(body.subscription_id)?;
+    let partition = admission.locate(body.topic_id, body.partition, Action::Subscribe)?;
+    let (start, credit, filter) = (start(body.start.as_ref())?, body.credit_bytes, Filter::new(body.filter.clone())?);
+    Ok(stream(partition, StreamRequest::Subscribe { subscription, start, credit, filter }))
+}
+
+pub(crate) fn fetch(admission: &mut Admission<'_>, body: &proto::Fetch) -> Result<Admitted<'static>, Error> {
+    let partition = admission.locate(body.topic_id, body.partition, Action::Subscribe)?;
+    let (max_bytes, max_wait_ms) = (admission.long_poll(body.max_bytes, body.max_wait_ms)?, body.max_wait_ms);
+    Ok(stream(partition, StreamRequest::Fetch { offset: Offset(body.offset), max_bytes, max_wait_ms }))
+}
+
+pub(crate) fn adopt_producer(
+    admission: &mut Admission<'_>,
+    body: &proto::AdoptProducer,
+) -> Result<Admitted<'static>, Error> {
+    let partition = admission.locate(body.topic_id, body.partition, Action::Publish)?;
+    check_feature(admission, KAFKA)?;
+    let (producer, sequence) = (ProducerId(body.producer_id), body.sequence);
+    Ok(stream(partition, StreamRequest::AdoptProducer { producer, sequence }))
+}
+
+pub(crate) fn list_offsets(
+    admission: &mut Admission<'_>,
+    body: &proto::ListOffsets,
+) -> Result<Admitted<'static>, Error> {
+    let time = body.timestamp_ms.map(WallMs);
+    read(admission, body.topic_id, body.partition, StreamRequest::ListOffsets { time })
+}
+
+pub(crate) fn commit_cursor(
+    admission: &mut Admission<'_>,
+    body: &proto::CommitCursor,
+) -> Result<Admitted<'static>, Error> {
+    let (name, offset, force) = (cursor_name(&body.name)?, Offset(body.offset), body.force);
+    read(admission, body.topic_id, body.partition, StreamRequest::CommitCursor { name, offset, force })
+}
+
+pub(crate) fn get_cursor(admission: &mut Admission<'_>, body: &proto::GetCursor) -> Result<Admitted<'static>, Error> {
+    let name = cursor_name(&body.name)?;
+    read(admission, body.topic_id, body.partition, StreamRequest::GetCursor { name })
+}
+
+pub(crate) fn list_cursors(
+    admission: &mut Admission<'_>,
+    body: &proto::ListCursors,
+) -> Result<Admitted<'static>, Error> {
+    let (after, limit) = (body.after.clone(), page(body.limit));
+    read(admission, body.topic_id, body.partition, StreamRequest::ListCursors { after, limit })
+}
+
+pub(crate) fn delete_cursor(
+    admission: &mut Admission<'_>,
+    body: &proto::DeleteCursor,
+) -> Result<Admitted<'static>, Error> {
+    let name = cursor_name(&body.name)?;
+    read(admission, body.topic_id, body.partition, StreamRequest::DeleteCursor { name })
+}
+
+pub(crate) fn purge(admission: &mut Admission<'_>, body: &proto::Purge) -> Result<Admitted<'static>, Error> {
+    let partition = admission.locate(body.topic_id, body.partition, Action::Manage)?;
+    Ok(stream(partition, StreamRequest::Purge { before: body.before.map(Offset) }))
+}
+
+fn read(
+    admission: &mut Admission<'_>,
+    topic_id: u64,
+    partition: u32,
+    request: StreamRequest,
+) -> Result<Admitted<'static>, Error> {
+    Ok(stream(admission.locate(topic_id, partition, Action::Subscribe)?, request))
+}
+
+fn stream(partition: PartitionId, request: StreamRequest) -> Admitted<'static> {
+    Admitted::Partition(partition, PartitionRequest::Stream(request))
+}
+
+fn cursor_name(name: &str) -> Result<String, Error> {
+    check_cursor_name(name)?;
+    Ok(name.to_owned())
+}
+
+fn start(start: Option<&proto::StartPosition>) -> Result<Start, Error> {
+    Ok(match start.and_then(|start| start.at.as_ref()) {
+        None => return Err(invalid("a subscription needs a start position")),
+        Some(At::Earliest(_)) => Start::Earliest,
+        Some(At::Latest(_)) => Start::Latest,
+        Some(At::Offset(offset)) => Start::Offset(Offset(*offset)),
+        Some(At::TimestampMs(time)) => Start::Time(WallMs(*time)),
+        Some(At::Last(count)) => Start::Last(*count),
+        Some(At::Cursor(name)) => Start::Cursor(cursor_name(name)?),
+    })
+}
+
+/// A lookup by time trusts a batch's max timestamp, and would miss a later record. `validate` checks that only for
+/// uncompressed batches. The work here is bounded by the batch's size; what exceeds that, or cannot be decoded, passes.
+fn check_compressed_timestamps(header: &BatchHeader, batch: &Bytes) -> Result<(), Error> {
+    if header.codec() == Ok(Codec::None) {
+        return Ok(());
+    }
+    let mut budget = decompression_budget(batch);
+    let is_later = |record: &RecordRef<'_>| {
+        (record.timestamp_ms > header.max_timestamp).then_some((record.index, record.timestamp_ms))
+    };
+    let Ok(Some((index, timestamp))) = find_record(batch, &mut budget, is_later) else { return Ok(()) };
+    let message = format!(
+        "record {index} has the timestamp {timestamp}, above the batch's max timestamp {}; set that to the latest \
+         record's timestamp",
+        header.max_timestamp
+    );
+    Err(Error::new(ErrorKind::BadBatch, message))
+}

@@ -1,0 +1,76 @@
+//! What the stream service borrows from its partition.
+
+use lockgate_storage::disk::DiskError;
+use lockgate_storage::journal::Purpose;
+use lockgate_wire::{Error, ErrorKind, Term};
+
+use crate::api::Origin;
+use crate::log::Log;
+use crate::log::readers::Readers;
+use crate::replica::Replica;
+use crate::runtime::{Env, Outbox, Raft};
+use crate::service::State;
+use crate::service::clock::AppendClock;
+
+/// Unlike the other services, the stream service owns the order of the records, so it may change the log and the clock.
+pub(crate) struct StreamContext<'a> {
+    pub(crate) env: &'a Env,
+    pub(crate) outbox: &'a mut Outbox,
+    pub(crate) raft: &'a mut Raft,
+    pub(crate) replica: &'a mut Replica,
+    pub(crate) log: &'a mut Log,
+    pub(crate) readers: &'a mut Readers,
+    pub(crate) state: &'a mut State,
+    pub(crate) clock: &'a mut AppendClock,
+    /// Why the partition's files cannot be written, if so.
+    pub(crate) file_error: Option<&'a DiskError>,
+}
+
+impl StreamContext<'_> {
+    pub(super) fn term(&self) -> Term {
+        self.replica.leads_in().unwrap_or(self.state.term)
+    }
+
+    pub(super) fn storage_refusal(&self, purpose: Purpose) -> Option<Error> {
+        storage_refusal(self.env, self.raft, self.replica, self.log, self.file_error, purpose)
+    }
+
+    /// Refuses for what this log has or lacks. Who may have been replaced unawares cannot say that: the new leader may have what is asked
+    /// about, and a producer would send it again elsewhere.
+    pub(crate) fn refuse_by_log(&mut self, origin: Origin, error: &Error) {
+        if self.replica.may_be_read(self.env, self.raft) {
+            self.outbox.reject(origin, error);
+        } else {
+            self.outbox.reject(origin, &self.replica.refusal());
+        }
+    }
+}
+
+/// Why nothing can be written now, if so.
+pub(crate) fn storage_refusal(
+    env: &Env,
+    raft: &Raft,
+    replica: &Replica,
+    log: &Log,
+    file_error: Option<&DiskError>,
+    purpose: Purpose,
+) -> Option<Error> {
+    if let Some(error) = raft.space_error(env, replica.journal(), purpose) {
+        return Some(error);
+    }
+    if matches!(purpose, Purpose::Publish) && !raft.host.quorum_has_space(replica.group, true) {
+        let message = format!(
+            "a majority of the replicas of partition {} have no journal space: their disks are full, or they are \
+                 at journal.max_bytes; publishes resume automatically once space is available",
+            replica.partition
+        );
+        return Some(Error::new(ErrorKind::StorageFull, message));
+    }
+    let bound = env.node.limits.unflushed_bytes_per_partition;
+    let error = file_error.filter(|_| log.unflushed_bytes() >= bound)?;
+    let kind = if error.is_full() { ErrorKind::StorageFull } else { ErrorKind::StorageFailed };
+    Some(Error::new(
+        kind,
+        format!("partition {} cannot write its segments ({error}); publishes resume when it can", replica.partition),
+    ))
+}

@@ -1,0 +1,90 @@
+//! Changes that take effect, and are told, once they are on the device.
+//!
+//! With `fsync = interval` what was applied may still be lost with the machine's power. Where the log begins, and where a
+//! partitioning version does, is not taken back: whoever was told of it keeps to it.
+
+use std::collections::VecDeque;
+
+use lockgate_storage::journal::Sequence;
+use lockgate_wire::proto::PurgeOk;
+use lockgate_wire::{Error, ErrorKind, Offset, PartitionId};
+
+use super::context::StreamContext;
+use super::fence::Fencing;
+use crate::api::{Fence, Origin};
+use crate::log::Log;
+use crate::replica::Phase;
+use crate::runtime::{Outbox, Raft};
+
+/// Applied changes, in order, with what of the buffered journal has to be on the device before.
+#[derive(Default)]
+pub(super) struct Deferred(VecDeque<(Sequence, Effect)>);
+
+pub(super) enum Effect {
+    Purge { before: Offset, origin: Option<Origin> },
+    Fence(Fence),
+}
+
+impl Deferred {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Who waits for it is told that this replica does not lead any more. The effects stay, unless the journal failed: then only
+    /// the next start knows what of them lasts.
+    pub(super) fn lose(&mut self, outbox: &mut Outbox, raft: &Raft, unknown: &Error) {
+        for (_, effect) in &mut self.0 {
+            if let Effect::Purge { origin, .. } = effect
+                && let Some(origin) = origin.take()
+            {
+                outbox.reject(origin, unknown);
+            }
+        }
+        if raft.host.is_poisoned() {
+            self.0.clear();
+        }
+    }
+
+    /// Queues the effect of an applied change, and releases it at once if it is durable.
+    pub(super) fn once_durable(&mut self, cx: &mut StreamContext<'_>, fencing: &mut Fencing, effect: Effect) {
+        let after = match cx.replica.phase {
+            // A start has read it from the device, and earlier processes may have told of it.
+            Phase::Opening => Sequence(0),
+            _ => cx.replica.durability.durable_after(cx.raft),
+        };
+        self.0.push_back((after, effect));
+        self.take_effect(cx, fencing);
+    }
+
+    /// Lets what has become durable take effect.
+    pub(super) fn take_effect(&mut self, cx: &mut StreamContext<'_>, fencing: &mut Fencing) {
+        let synced = cx.raft.journals.buffered.synced_sequence();
+        while let Some((_, effect)) = self.0.pop_front_if(|(after, _)| *after <= synced) {
+            match effect {
+                Effect::Fence(fence) => fencing.put_up(fence),
+                Effect::Purge { before, origin } => {
+                    let purged = cx.log.purge(before);
+                    if let Some(origin) = origin {
+                        cx.outbox.metrics.purged_records += purged;
+                        cx.outbox.respond(origin, PurgeOk { earliest_offset: cx.log.start().0 });
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Why no purge can go up to there, if so.
+pub(super) fn purge_refusal(partition: PartitionId, log: &Log, before: Offset) -> Option<Error> {
+    let end = log.end();
+    (before > end).then(|| {
+        let message = format!(
+            "partition {} ends at {end}: cannot purge before offset {before}, which is beyond the end",
+            partition
+        );
+        let mut error = Error::new(ErrorKind::OffsetOutOfRange, message);
+        error.details.earliest_offset = Some(log.start().0);
+        error.details.high_watermark = Some(end.0);
+        error
+    })
+}

@@ -1,0 +1,109 @@
+//! The fence that a growth of the topic puts into this log: behind it is nothing that was partitioned under an older version.
+//!
+//! As soon as the view tells of a growth, publishes of older versions are refused. What was taken before is proposed, then the
+//! fence. The controller hears of it when it is durable, since readers go by it.
+//!
+//! In a cluster this log may be led where nobody has heard of the growth yet. So a fence that is in it counts by itself.
+
+use lockgate_storage::journal::Purpose;
+use lockgate_wire::{Error, ErrorKind, MonoTime};
+
+use super::context::StreamContext;
+use crate::api::Fence;
+use crate::config::limits::FENCE_TOLD_EVERY_MS;
+use crate::replica::{Phase, Replica};
+use crate::service::{Change, State, entry};
+
+/// How far the newest fence is.
+#[derive(Default)]
+pub(crate) struct Fencing {
+    /// The version whose fence was proposed last.
+    proposed: u32,
+    /// The newest one that is durable.
+    up: Fence,
+    /// When the controller may be told of that one (again).
+    next_tell: MonoTime,
+}
+
+impl Fencing {
+    /// What was proposed in an earlier term may be gone.
+    pub(super) fn lead(&mut self) {
+        self.proposed = 0;
+    }
+
+    /// Goes on where a checkpoint was.
+    pub(super) fn after(up: Fence) -> Self {
+        Self { up, ..Self::default() }
+    }
+
+    /// This fence is durable, of which the controller hears at once.
+    pub(crate) fn put_up(&mut self, fence: Fence) {
+        (self.up, self.next_tell) = (fence, MonoTime::default());
+    }
+
+    /// Whether a fence waits to be proposed.
+    pub(crate) fn is_wanted(&self, replica: &Replica, state: &State) -> bool {
+        let is_open = |version| version > self.proposed;
+        matches!(replica.phase, Phase::Serving(_)) && wanted_fence(replica, state).is_some_and(is_open)
+    }
+
+    /// The fence that the controller waits for, as far as the catalog shows.
+    fn awaited_fence(&self, replica: &Replica) -> Option<Fence> {
+        let wanted = replica.placed.as_ref()?.1.growing()?.version;
+        Some(self.up).filter(|up| up.version == wanted)
+    }
+
+    /// The fence that the controller is told of now. Any word of it may be lost, so it is told again until the growth is over.
+    pub(crate) fn next_report(&mut self, replica: &Replica, now: MonoTime) -> Option<Fence> {
+        let fence = self.awaited_fence(replica).filter(|_| self.next_tell <= now)?;
+        self.next_tell = now.plus_ms(FENCE_TOLD_EVERY_MS);
+        Some(fence)
+    }
+
+    /// When that is.
+    pub(crate) fn deadline(&self, replica: &Replica) -> Option<MonoTime> {
+        self.awaited_fence(replica).map(|_| self.next_tell)
+    }
+
+    /// Proposes the wanted fence. Without journal space, it is tried again in the next round.
+    pub(super) fn propose(&mut self, cx: &mut StreamContext<'_>) {
+        let Some(version) = wanted_fence(cx.replica, cx.state) else { return };
+        let (context, data) = entry::command(Change::Fence(version));
+        if cx.raft.space_error(cx.env, cx.replica.journal(), Purpose::Change).is_none()
+            && cx.raft.host.propose(cx.replica.group, context, data).is_ok()
+        {
+            self.proposed = version;
+        }
+    }
+}
+
+/// Why a publish of this partitioning version is not taken, if so.
+pub(super) fn partitioning_refusal(replica: &Replica, state: &State, version: u32) -> Option<Error> {
+    let Some((_, topic)) = &replica.placed else { return Some(not_known_here(replica, version)) };
+    let newest = topic.growing().map_or(topic.partitioning_version, |growth| growth.version);
+    let newest = newest.max(state.stream.fence.version);
+    if version >= newest {
+        return (version != topic.partitioning_version).then(|| not_known_here(replica, version));
+    }
+    let message = format!(
+        "the publish used partitioning version {version} of {}, but the current version is {newest}; refresh the \
+             topology and retry",
+        topic.name
+    );
+    let mut error = Error::new(ErrorKind::StalePartitioning, message);
+    error.details.version = Some(newest.into());
+    Some(error)
+}
+
+fn not_known_here(replica: &Replica, version: u32) -> Error {
+    let message =
+        format!("partition {} has not applied version {version} of its topic yet; retry shortly", replica.partition);
+    Error::new(ErrorKind::Recovering, message)
+}
+
+/// The version of a growth for which this log has no fence yet.
+fn wanted_fence(replica: &Replica, state: &State) -> Option<u32> {
+    let (_, topic) = replica.placed.as_ref()?;
+    let growth = topic.growing().filter(|growth| replica.partition.partition < growth.before)?;
+    Some(growth.version).filter(|version| *version > state.stream.fence.version)
+}

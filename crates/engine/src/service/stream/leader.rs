@@ -1,0 +1,333 @@
+//! The stream service: takes publishes and changes of cursors, proposes them in order, and responds when they commit.
+
+use std::collections::VecDeque;
+
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::features::CLOCK_OFFSETS;
+use lockgate_catalog::settings::Timestamps;
+use lockgate_consensus::ProposeError;
+use lockgate_storage::journal::Purpose;
+use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, proto};
+
+use super::clock_offsets::ClockChange;
+use super::context::StreamContext;
+use super::deferred::{Deferred, Effect, purge_refusal};
+use super::fence::{Fencing, partitioning_refusal};
+use super::loss::LossMarker;
+use super::pipeline::{Pipeline, Publish, answer_remembered};
+use super::producer_expiry::{ProducerExpiry, warn_of_first_eviction};
+use super::producers::Check;
+use super::reads::{list_cursors, list_offsets, subscribe};
+use super::state::{CommitCursor, DeleteCursor};
+use crate::api::{Origin, ReaderId, StreamRequest};
+use crate::config::limits::{LEAD_UNFLUSHED_MS, LEAD_WITHOUT_ROOM_MS, PROPOSE_EARLY_BYTES, SHARED_ENTRY_BYTES};
+use crate::log::readers::Subscribe;
+use crate::replica::{Phase, Replica};
+use crate::runtime::Raft;
+use crate::service::machine::Verdict;
+use crate::service::queue::capacity;
+use crate::service::{Change, State, entry};
+
+/// Every partition has one, since purges, fences and boot markers concern every kind.
+#[derive(Default)]
+pub(crate) struct StreamService {
+    pub(crate) pipeline: Pipeline,
+    /// Proposed changes of cursors and purges, with their requesters.
+    changes: VecDeque<(LogIndex, Origin)>,
+    deferred: Deferred,
+    pub(crate) fencing: Fencing,
+    pub(crate) producer_expiry: ProducerExpiry,
+    pub(crate) loss: LossMarker,
+}
+
+impl StreamService {
+    pub(crate) fn new(state: &State) -> Self {
+        Self { fencing: Fencing::after(state.stream.fence), ..Self::default() }
+    }
+
+    /// The replica has become the serving leader.
+    pub(crate) fn lead(&mut self, cx: &mut StreamContext<'_>) {
+        self.fencing.lead();
+        self.pipeline.lead_from(cx.log.end());
+        // The clock continues from the log, so a wall clock that has jumped here makes nothing old.
+        cx.clock.applied(cx.log.last_append_time().max(cx.state.stream.append_time));
+        cx.clock.proposed_offset_ms = None;
+        self.producer_expiry.leads_since = cx.env.now.mono;
+        // Another leader may have overwritten the last marker.
+        self.loss.logged_boot = None;
+        self.loss.record(cx);
+    }
+
+    /// What was proposed has an unknown outcome, and what waits is rejected.
+    pub(crate) fn step_down(&mut self, cx: &mut StreamContext<'_>, refusal: &Error) {
+        cx.state.stream.producers.forget_overlay();
+        self.pipeline.lose_proposed(cx.outbox);
+        self.pipeline.refuse_waiting(cx.outbox, refusal);
+        let unknown = Error::new(ErrorKind::OutcomeUnknown, "the leader stopped before the change was committed");
+        for (_, origin) in self.changes.drain(..) {
+            cx.outbox.reject(origin, &unknown);
+        }
+        self.deferred.lose(cx.outbox, cx.raft, &unknown);
+    }
+
+    /// Handles a request whose precondition holds.
+    pub(crate) fn handle(&mut self, cx: &mut StreamContext<'_>, origin: Origin, request: StreamRequest) {
+        let reader = |subscription| ReaderId::Subscription(origin.session(), subscription);
+        match request {
+            StreamRequest::Publish { ack, partitioning_version, header, batch, .. } => {
+                self.publish(cx, partitioning_version, Publish { origin, ack, header, batch });
+            }
+            StreamRequest::Subscribe { subscription, start, credit, filter, .. } => {
+                subscribe(cx, Subscribe { origin, subscription, credit, filter }, start);
+            }
+            StreamRequest::AdoptProducer { producer, sequence } => {
+                cx.state.stream.producers.adopt(producer, sequence);
+                cx.outbox.respond(origin, lockgate_wire::proto::AdoptProducerOk {});
+            }
+            StreamRequest::Credit { subscription, bytes } => {
+                cx.readers.credit(reader(subscription), bytes);
+                cx.outbox.done(origin);
+            }
+            StreamRequest::Unsubscribe { subscription } => {
+                cx.readers.unsubscribe(cx.outbox, origin.session(), subscription);
+                cx.outbox.respond(origin, proto::UnsubscribeOk {});
+            }
+            StreamRequest::Fetch { offset, max_bytes, max_wait_ms } => {
+                cx.readers.fetch(origin, offset, max_bytes, cx.env.now.mono.plus_ms(max_wait_ms.into()));
+            }
+            StreamRequest::ListOffsets { time } => list_offsets(cx, origin, time),
+            StreamRequest::CommitCursor { name, offset, force } => self.commit_cursor(cx, origin, name, offset, force),
+            StreamRequest::DeleteCursor { name } => {
+                self.change(cx, origin, Change::DeleteCursor(DeleteCursor { name }));
+            }
+            StreamRequest::GetCursor { name } => {
+                let offset = cx.state.stream.cursors.get(&name).map(|position| position.offset.0);
+                cx.outbox.respond(origin, proto::GetCursorOk { offset });
+            }
+            StreamRequest::Purge { before } => {
+                let before = before.unwrap_or(cx.log.end());
+                match purge_refusal(cx.replica.partition, cx.log, before) {
+                    Some(error) => cx.refuse_by_log(origin, &error),
+                    None => self.change(cx, origin, Change::Purge(before.0)),
+                }
+            }
+            StreamRequest::ListCursors { after, limit } => list_cursors(cx, origin, &after, limit),
+        }
+    }
+
+    /// A command of the stream machine is about to be applied.
+    pub(crate) fn applying(cx: &mut StreamContext<'_>, change: &Change) {
+        if matches!(change, Change::EvictProducers(_)) {
+            warn_of_first_eviction(cx);
+        }
+    }
+
+    pub(crate) fn applied(&mut self, cx: &mut StreamContext<'_>, index: LogIndex, change: &Change, verdict: Verdict) {
+        let origin = self.changes.pop_front_if(|(at, _)| *at == index).map(|(_, origin)| origin);
+        match (change, verdict, origin) {
+            (Change::Fence(_), ..) => {
+                self.deferred.once_durable(cx, &mut self.fencing, Effect::Fence(cx.state.stream.fence))
+            }
+            (Change::Purge(before), ..) => {
+                self.deferred.once_durable(cx, &mut self.fencing, Effect::Purge { before: Offset(*before), origin })
+            }
+            (_, Ok(Some(response)), Some(origin)) => cx.outbox.respond(origin, response),
+            (_, Err(error), Some(origin)) => cx.outbox.reject(origin, &error),
+            _ => {}
+        }
+    }
+
+    /// Releases the changes that have become durable, and proposes.
+    pub(crate) fn begin_round(&mut self, cx: &mut StreamContext<'_>) {
+        self.deferred.take_effect(cx, &mut self.fencing);
+        self.propose(cx);
+        self.propose_fence(cx);
+    }
+
+    /// Proposes a wanted fence behind every publish that was taken before it.
+    pub(crate) fn propose_fence(&mut self, cx: &mut StreamContext<'_>) {
+        if self.fencing.is_wanted(cx.replica, cx.state) {
+            self.propose_now(cx);
+            if !self.pipeline.has_waiting() {
+                self.fencing.propose(cx);
+            }
+        }
+    }
+
+    /// Whether a change waits for a sync of the buffered journal, which then need not wait out its interval.
+    pub(crate) fn waits_for_sync(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    /// Whether a write is waiting for its response.
+    pub(crate) fn has_requests(&self) -> bool {
+        !self.pipeline.is_empty() || !self.changes.is_empty() || self.waits_for_sync()
+    }
+
+    /// Whether publishes wait that could be proposed now.
+    pub(crate) fn may_propose(&self, raft: &Raft, replica: &Replica) -> bool {
+        self.pipeline.has_waiting() && !self.waits_for_journal(raft, replica)
+    }
+
+    /// Whether publishes wait that are not proposed before the journal's write under way has ended: they are few, and more may come to
+    /// share their entry. As in Nagle's algorithm (RFC 896) only behind others: where a publish comes alone, it is proposed while the device works.
+    pub(crate) fn waits_for_journal(&self, raft: &Raft, replica: &Replica) -> bool {
+        let is_little = self.pipeline.waiting_bytes() < SHARED_ENTRY_BYTES;
+        self.pipeline.has_waiting() && self.pipeline.has_proposed() && is_little && raft.is_writing(replica.journal())
+    }
+
+    /// Checks that a service may store data now, as for a publish.
+    pub(crate) fn check_space(cx: &mut StreamContext<'_>) -> Result<(), Error> {
+        if let Some(error) = cx.storage_refusal(Purpose::Publish) {
+            cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_ROOM_MS);
+            return Err(error);
+        }
+        cx.replica.out_of_space_since = None;
+        Ok(())
+    }
+
+    fn publish(&mut self, cx: &mut StreamContext<'_>, partitioning_version: u32, publish: Publish) {
+        cx.outbox.metrics.publish_requests[publish.ack as usize] += 1;
+        let origin = publish.origin;
+        if let Some(producer) = publish.header.producer() {
+            let max = cx.env.node.limits.producers_per_partition;
+            match cx.state.stream.producers.check(&producer, publish.header.last_sequence(), max) {
+                Check::Append => {}
+                Check::InFlight(serial) => return self.pipeline.join(serial, origin),
+                Check::Duplicate(batch) => {
+                    cx.outbox.metrics.publish_duplicates += 1;
+                    let term = cx.term();
+                    let at = (batch.base_offset, batch.append_time);
+                    return answer_remembered(cx.outbox, origin, cx.replica.partition.partition, at, term, true);
+                }
+                Check::Refused(error) => {
+                    cx.state.stream.producers.withdraw_later_adoption(&producer);
+                    return cx.refuse_by_log(origin, &error);
+                }
+            }
+        }
+        // The duplicate check comes before the fence: what was appended under an older version stays answered.
+        if let Some(error) = partitioning_refusal(cx.replica, cx.state, partitioning_version) {
+            return cx.refuse_by_log(origin, &error);
+        }
+        if let Some((_, topic)) = &cx.replica.placed
+            && let size = (publish.header.count as u64, publish.batch.len() as u64)
+            && let Err(error) = capacity::check((topic, cx.state, cx.log), size, || self.pipeline.pending())
+        {
+            publish.header.producer().into_iter().for_each(|producer| cx.state.stream.producers.rejected(&producer));
+            return cx.refuse_by_log(origin, &error);
+        }
+        if let Some(producer) = publish.header.producer() {
+            cx.state.stream.producers.take(&producer, publish.header.last_sequence(), self.pipeline.next_serial());
+        }
+        let in_flight_bytes = self.pipeline.waiting_bytes() as u64 + self.pipeline.proposed_bytes();
+        cx.replica.durability.note_batch_size(cx.env, publish.batch.len() as u64, in_flight_bytes);
+        self.pipeline.take(publish);
+        if self.pipeline.waiting_bytes() >= PROPOSE_EARLY_BYTES {
+            self.propose(cx);
+        }
+    }
+
+    /// Proposes what waits, if it may: at the end of a round when the journal is free, or earlier when there is much.
+    pub(crate) fn propose(&mut self, cx: &mut StreamContext<'_>) {
+        if !self.pipeline.has_waiting() || !matches!(cx.replica.phase, Phase::Serving(_)) {
+            return;
+        }
+        if !self.waits_for_journal(cx.raft, cx.replica) {
+            self.propose_now(cx);
+        }
+    }
+
+    /// Proposes what waits, as far as there is room for it.
+    fn propose_now(&mut self, cx: &mut StreamContext<'_>) {
+        if let Some(error) = cx.storage_refusal(Purpose::Publish) {
+            cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_ROOM_MS);
+            return self.refuse_waiting(cx, &error);
+        }
+        if cx.log.unflushed_bytes() >= cx.env.node.limits.unflushed_bytes_per_partition {
+            // They wait until segments have caught up. A disk that does not answer would have them wait for ever.
+            return cx.replica.yield_for_space(cx.env, cx.raft, LEAD_UNFLUSHED_MS);
+        }
+        cx.replica.out_of_space_since = None;
+        // Until the partition has changed its journal none would count them, and that could get more than it ever has room for.
+        if cx.raft.host.holds_proposals(cx.replica.group) {
+            return;
+        }
+        self.loss.record(cx);
+        if !self.log_clock_offset(cx) {
+            return;
+        }
+        let timestamps = cx.replica.placed.as_ref().map_or(Timestamps::Create, |(_, topic)| topic.config.timestamps);
+        if self
+            .pipeline
+            .propose(cx.env, cx.raft, (cx.replica.group, cx.replica.journal()), cx.clock, timestamps)
+            .is_err()
+        {
+            let error = cx.replica.refusal();
+            self.refuse_waiting(cx, &error);
+        }
+    }
+
+    /// Proposes a queue's offset from the wall clock if that has changed. Returns whether records may follow.
+    fn log_clock_offset(&mut self, cx: &mut StreamContext<'_>) -> bool {
+        let is_queue = cx.replica.placed.as_ref().is_some_and(|(_, topic)| topic.kind == TopicKind::Queue);
+        if !is_queue || !cx.env.has_features(CLOCK_OFFSETS) {
+            return true;
+        }
+        let logged_ms = cx.state.stream.clock_offsets.at(u64::MAX);
+        let Some(offset_ms) = cx.clock.offset_to_propose(cx.env.now, logged_ms) else { return true };
+        let (context, data) = entry::command(Change::Clock(ClockChange { offset_ms, log_start: cx.log.start().0 }));
+        let is_proposed = cx.raft.host.propose(cx.replica.group, context, data).is_ok();
+        if is_proposed {
+            cx.clock.proposed_offset_ms = Some(offset_ms);
+        }
+        is_proposed
+    }
+
+    fn refuse_waiting(&mut self, cx: &mut StreamContext<'_>, error: &Error) {
+        let first = self.pipeline.refuse_waiting(cx.outbox, error);
+        cx.state.stream.producers.untake_from(first);
+    }
+
+    fn commit_cursor(&mut self, cx: &mut StreamContext<'_>, origin: Origin, name: String, offset: Offset, force: bool) {
+        let max = cx.env.node.limits.cursors_per_partition;
+        if cx.state.stream.cursors.get(&name).is_none()
+            && cx.state.stream.cursors.len() + self.changes.len() >= max as usize
+        {
+            let message = format!(
+                "the partition is at its limit of {max} cursors; delete some or raise limits.cursors_per_partition"
+            );
+            return cx.outbox.reject(origin, &Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
+        }
+        let time_ms = cx.clock.stamp(cx.env.now).0;
+        self.change(cx, origin, Change::CommitCursor(CommitCursor { name, offset: offset.0, force, time_ms }));
+    }
+
+    fn change(&mut self, cx: &mut StreamContext<'_>, origin: Origin, change: Change) {
+        let refusal = match change {
+            // It makes room.
+            Change::Purge(_) => cx.raft.space_error(cx.env, cx.replica.journal(), Purpose::Deletion),
+            _ => cx.storage_refusal(Purpose::Change),
+        };
+        if let Some(error) = refusal {
+            return cx.outbox.reject(origin, &error);
+        }
+        // Publishes taken before it are proposed before it: requests of a partition are handled in order.
+        self.propose_now(cx);
+        let (context, data) = entry::command(change);
+        let proposed = if self.pipeline.has_waiting() {
+            None
+        } else {
+            Some(cx.raft.host.propose(cx.replica.group, context, data))
+        };
+        match proposed {
+            Some(Ok(proposed)) => self.changes.push_back((proposed.index, origin)),
+            None | Some(Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TransferInProgress)) => {
+                let message =
+                    format!("partition {} is at its limit of in-flight work; retry shortly", cx.replica.partition);
+                cx.outbox.reject(origin, &Error::new(ErrorKind::Overloaded, message));
+            }
+            Some(Err(_)) => cx.outbox.reject(origin, &cx.replica.refusal()),
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Streams: the records of a partition, with its producers and cursors.
+
+pub(crate) mod admission;
+mod clock_offsets;
+mod context;
+mod cursors;
+mod deferred;
+mod fence;
+mod leader;
+mod loss;
+mod pipeline;
+mod producer_expiry;
+mod producers;
+mod reads;
+mod state;
+
+pub(crate) use self::clock_offsets::ClockChange;
+pub(crate) use self::context::{StreamContext, storage_refusal};
+#[cfg(test)]
+pub(crate) use self::cursors::Position;
+pub(crate) use self::leader::StreamService;
+pub(crate) use self::loss::Found;
+pub(crate) use self::pipeline::Pipeline;
+pub(crate) use self::producer_expiry::crowded_out;
+pub(crate) use self::producers::Remembered;
+pub(crate) use self::reads::resubscribe;
+pub(crate) use self::state::{Boot, CommitCursor, DeleteCursor, EvictProducers, PossibleLoss, Stream};

@@ -1,0 +1,69 @@
+//! Requests that read records, offsets or cursors.
+
+use lockgate_wire::{Offset, proto};
+
+use super::context::StreamContext;
+use crate::api::{Closed, Origin, ReaderId, Reply, Resubscribe, SessionRef, Start};
+use crate::log::readers::{Goal, Search, Subscribe, out_of_range};
+
+pub(crate) fn subscribe(cx: &mut StreamContext<'_>, subscribe: Subscribe, start: Start) {
+    let (first, end) = (cx.log.start(), cx.log.end());
+    let next = match start {
+        Start::Earliest => first,
+        Start::Latest => end,
+        Start::Offset(offset) => offset,
+        Start::Last(count) => Offset(end.0.saturating_sub(count)).max(first),
+        Start::Cursor(name) => cx.state.stream.cursors.get(&name).map_or(first, |position| position.offset),
+        Start::Time(time) => {
+            return cx.readers.search(Search::new(cx.log, time, Goal::Subscribe(subscribe)));
+        }
+    };
+    if next < first || next > end {
+        return cx.outbox.reject(subscribe.origin, &out_of_range(cx.replica.partition, cx.log, next));
+    }
+    let epoch = cx.term().0 as u32;
+    cx.readers.subscribe(cx.outbox, cx.log, subscribe, next, epoch);
+}
+
+/// A subscription of a resumed session goes on where its client says.
+pub(crate) fn resubscribe(cx: &mut StreamContext<'_>, session: SessionRef, request: Resubscribe) {
+    let Resubscribe { subscription, next, credit, filter, .. } = request;
+    let error = match cx.replica.phase {
+        _ if !cx.replica.may_be_read(cx.env, cx.raft) => cx.replica.refusal(),
+        _ if next >= cx.log.start() && next <= cx.log.end() => {
+            let id = ReaderId::Subscription(session, subscription);
+            return cx.readers.begin(id, next, (credit, filter));
+        }
+        _ => out_of_range(cx.replica.partition, cx.log, next),
+    };
+    cx.outbox.replies.push_back(Reply::Closed { session, closed: Closed::by(subscription, &error) });
+}
+
+pub(crate) fn list_offsets(cx: &mut StreamContext<'_>, origin: Origin, time: Option<lockgate_wire::WallMs>) {
+    if let Some(time) = time {
+        return cx.readers.search(Search::new(cx.log, time, Goal::Offsets(origin)));
+    }
+    let body = proto::ListOffsetsOk {
+        earliest_offset: cx.log.start().0,
+        high_watermark: cx.log.end().0,
+        offset: None,
+        timestamp_ms: None,
+        leader_epoch: cx.term().0 as u32,
+    };
+    cx.outbox.respond(origin, body);
+}
+
+pub(crate) fn list_cursors(cx: &mut StreamContext<'_>, origin: Origin, after: &str, limit: usize) {
+    let mut items = cx.state.stream.cursors.after(after);
+    let cursors = items
+        .by_ref()
+        .take(limit)
+        .map(|(name, position)| proto::Cursor {
+            name: name.clone(),
+            offset: position.offset.0,
+            committed_ms: position.committed.0,
+        })
+        .collect();
+    let more = items.next().is_some();
+    cx.outbox.respond(origin, proto::ListCursorsOk { cursors, more });
+}

@@ -1,0 +1,300 @@
+//! The replicated state that accompanies the records: producers, cursors, the fence and possible losses.
+
+use lockgate_wire::{Offset, ProducerId, Term, WallMs, proto};
+use prost::Message;
+
+use super::clock_offsets::{ClockOffset, ClockOffsets};
+use super::cursors::{Cursors, Position};
+use super::producers::{Applied, Producers, Remembered};
+use crate::api::Fence;
+use crate::service::Change;
+use crate::service::machine::{Applying, Items, Machine, Verdict, in_parts};
+
+/// The state that accompanies the records.
+#[derive(Default)]
+pub(crate) struct Stream {
+    pub(crate) producers: Producers,
+    pub(crate) cursors: Cursors,
+    /// The latest partition time in the log, including what retention has removed.
+    pub(crate) append_time: WallMs,
+    /// Records below it are deleted.
+    pub(crate) purged: Offset,
+    /// Where the newest partitioning version starts.
+    pub(crate) fence: Fence,
+    /// The machine boot in which records were last acknowledged before they were synced; 0: none were.
+    pub(crate) boot: u64,
+    pub(crate) loss: Option<PossibleLoss>,
+    pub(crate) clock_offsets: ClockOffsets,
+}
+
+/// Acknowledged records may be missing, and later ones may have their offsets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PossibleLoss {
+    /// The first affected offset.
+    pub(crate) from: Offset,
+    /// When it was detected. Later records are not affected.
+    pub(crate) found: WallMs,
+    /// The term of the leader that detected it.
+    pub(crate) term: Term,
+}
+
+impl PossibleLoss {
+    pub(crate) fn to_proto(self) -> proto::PossibleLoss {
+        proto::PossibleLoss { from_offset: self.from.0, found_ms: self.found.0 }
+    }
+}
+
+/// Evicts the producers that were last seen before this time and have a lower id.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct EvictProducers {
+    #[prost(int64, tag = "1")]
+    pub(crate) before_ms: i64,
+    #[prost(int64, tag = "2")]
+    pub(crate) below_id: i64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct CommitCursor {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) offset: u64,
+    #[prost(bool, tag = "3")]
+    pub(crate) force: bool,
+    #[prost(int64, tag = "4")]
+    pub(crate) time_ms: i64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct DeleteCursor {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+}
+
+/// In which boot of the machine what follows is written, and what a start found.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Boot {
+    /// 0: what follows is synced before it is acknowledged.
+    #[prost(uint64, tag = "1")]
+    pub(crate) id: u64,
+    /// Set if acknowledged records may be missing from here on: when that was found.
+    #[prost(int64, optional, tag = "2")]
+    pub(crate) lost_ms: Option<i64>,
+}
+
+impl Machine for Stream {
+    type Change = Change;
+    type Effects = Verdict;
+    type Item = StreamItem;
+
+    fn apply(&mut self, change: &Change, Applying { term, end, .. }: Applying) -> Verdict {
+        match change {
+            Change::CommitCursor(commit) => {
+                let position = Position { offset: commit.offset.into(), committed: WallMs(commit.time_ms) };
+                self.cursors.commit(&commit.name, position, commit.force, end)?;
+                return Ok(Some(proto::CommitCursorOk {}.into()));
+            }
+            Change::DeleteCursor(delete) => {
+                return Ok(Some(proto::DeleteCursorOk { existed: self.cursors.delete(&delete.name) }.into()));
+            }
+            Change::ExpireProducers(before_ms) => self.producers.expire(WallMs(*before_ms)),
+            Change::EvictProducers(eviction) => {
+                self.producers.evict(WallMs(eviction.before_ms), ProducerId(eviction.below_id));
+            }
+            Change::Fence(version) => self.fence = Fence { version: *version, offset: end },
+            Change::Purge(before) => self.purged = self.purged.max(Offset(*before)),
+            Change::Boot(Boot { id, lost_ms }) => {
+                self.boot = *id;
+                self.loss = lost_ms.map(|ms| PossibleLoss { from: end, found: WallMs(ms), term }).or(self.loss);
+            }
+            Change::Clock(change) => self.clock_offsets.apply(end, *change),
+            // The other machines' commands.
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    fn snapshot(&self) -> Items<StreamItem> {
+        Box::new(stream_items(self))
+    }
+
+    fn restore(&mut self, chunk: StreamItem) -> Option<()> {
+        self.append_time = self.append_time.max(WallMs(chunk.append_time_ms));
+        self.purged = self.purged.max(Offset(chunk.purged));
+        if chunk.fence_version > self.fence.version {
+            self.fence = Fence { version: chunk.fence_version, offset: Offset(chunk.fence_offset) };
+        }
+        self.boot = self.boot.max(chunk.boot);
+        self.loss = chunk.loss.map(possible_loss).or(self.loss);
+        self.producers.evicted_up_to = self.producers.evicted_up_to.max(chunk.evicted_up_to.map(ProducerId));
+        self.clock_offsets.0.extend(chunk.clock_offsets);
+        for item in chunk.producers {
+            let epoch = i16::try_from(item.epoch).ok()?;
+            let batches = item.batches.into_iter().map(remembered).collect();
+            let applied = Applied { epoch, last_seen: WallMs(item.last_seen_ms), batches };
+            self.producers.restore(ProducerId(item.id), applied);
+        }
+        for item in chunk.cursors {
+            let position = Position { offset: Offset(item.offset), committed: WallMs(item.committed_ms) };
+            self.cursors.restore(item.name, position);
+        }
+        Some(())
+    }
+}
+
+/// Its fields are at the top level of a snapshot chunk.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct StreamItem {
+    #[prost(message, repeated, tag = "1")]
+    producers: Vec<ProducerItem>,
+    #[prost(message, repeated, tag = "2")]
+    cursors: Vec<CursorItem>,
+    #[prost(int64, tag = "3")]
+    append_time_ms: i64,
+    #[prost(uint64, tag = "4")]
+    purged: u64,
+    #[prost(uint32, tag = "5")]
+    fence_version: u32,
+    #[prost(uint64, tag = "6")]
+    fence_offset: u64,
+    #[prost(uint64, tag = "7")]
+    boot: u64,
+    #[prost(message, optional, tag = "8")]
+    loss: Option<LossItem>,
+    #[prost(int64, optional, tag = "9")]
+    evicted_up_to: Option<i64>,
+    #[prost(message, repeated, tag = "13")]
+    clock_offsets: Vec<ClockOffset>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct LossItem {
+    #[prost(uint64, tag = "1")]
+    from_offset: u64,
+    #[prost(int64, tag = "2")]
+    found_ms: i64,
+    #[prost(uint64, tag = "3")]
+    term: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ProducerItem {
+    #[prost(int64, tag = "1")]
+    id: i64,
+    #[prost(int32, tag = "2")]
+    epoch: i32,
+    #[prost(int64, tag = "3")]
+    last_seen_ms: i64,
+    #[prost(message, repeated, tag = "4")]
+    batches: Vec<BatchItem>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct BatchItem {
+    #[prost(int32, tag = "1")]
+    first: i32,
+    #[prost(int32, tag = "2")]
+    last: i32,
+    #[prost(uint64, tag = "3")]
+    base_offset: u64,
+    #[prost(int64, tag = "4")]
+    append_time_ms: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct CursorItem {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(uint64, tag = "2")]
+    offset: u64,
+    #[prost(int64, tag = "3")]
+    committed_ms: i64,
+}
+
+fn stream_items(stream: &Stream) -> impl Iterator<Item = StreamItem> + use<> {
+    let producers = stream.producers.frozen();
+    let producers =
+        producers.map(|(id, one)| StreamItem { producers: vec![producer_item(id, &one)], ..StreamItem::default() });
+    let cursors = stream.cursors.frozen().map(|(name, position)| {
+        let cursor = CursorItem { name, offset: position.offset.0, committed_ms: position.committed.0 };
+        StreamItem { cursors: vec![cursor], ..StreamItem::default() }
+    });
+    let offsets = in_parts(stream.clock_offsets.0.clone().into_iter());
+    let offsets = offsets.map(|clock_offsets| StreamItem { clock_offsets, ..StreamItem::default() });
+    producers.chain(cursors).chain(offsets).chain([StreamItem {
+        append_time_ms: stream.append_time.0,
+        purged: stream.purged.0,
+        fence_version: stream.fence.version,
+        fence_offset: stream.fence.offset.0,
+        boot: stream.boot,
+        loss: stream.loss.map(loss_item),
+        evicted_up_to: stream.producers.evicted_up_to.map(|id| id.0),
+        ..StreamItem::default()
+    }])
+}
+
+fn loss_item(loss: PossibleLoss) -> LossItem {
+    LossItem { from_offset: loss.from.0, found_ms: loss.found.0, term: loss.term.0 }
+}
+
+fn possible_loss(item: LossItem) -> PossibleLoss {
+    PossibleLoss { from: Offset(item.from_offset), found: WallMs(item.found_ms), term: Term(item.term) }
+}
+
+fn producer_item(id: ProducerId, applied: &Applied) -> ProducerItem {
+    ProducerItem {
+        id: id.0,
+        epoch: applied.epoch.into(),
+        last_seen_ms: applied.last_seen.0,
+        batches: applied
+            .batches
+            .iter()
+            .map(|b| BatchItem {
+                first: b.first,
+                last: b.last,
+                base_offset: b.base_offset.0,
+                append_time_ms: b.append_time.0,
+            })
+            .collect(),
+    }
+}
+
+fn remembered(item: BatchItem) -> Remembered {
+    Remembered {
+        first: item.first,
+        last: item.last,
+        base_offset: Offset(item.base_offset),
+        append_time: WallMs(item.append_time_ms),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_storage::checkpoint::MAX_CHUNK_BYTES;
+    use lockgate_wire::name::MAX_NAME_BYTES;
+
+    use super::*;
+    use crate::config::limits::{PIECE_BYTES_MAX, REMEMBERED_BATCHES};
+    use crate::config::settings::{Plain, SETTINGS};
+
+    #[test]
+    fn the_largest_state_that_the_settings_allow_can_be_copied() {
+        let most = |name: &str| match SETTINGS.iter().find(|setting| setting.name == name).unwrap().kind {
+            Plain::Count { max, .. } => max as usize,
+            kind => panic!("{kind:?}"),
+        };
+        let cursor = CursorItem { name: "x".repeat(MAX_NAME_BYTES), offset: u64::MAX, committed_ms: i64::MAX };
+        let batch = BatchItem { first: i32::MAX, last: i32::MAX, base_offset: u64::MAX, append_time_ms: i64::MAX };
+        let producer = ProducerItem {
+            id: i64::MAX,
+            epoch: i16::MAX.into(),
+            last_seen_ms: i64::MAX,
+            batches: vec![batch; REMEMBERED_BATCHES],
+        };
+        let cursor = StreamItem { cursors: vec![cursor], ..StreamItem::default() };
+        let producer = StreamItem { producers: vec![producer], ..StreamItem::default() };
+        let cursors = most("limits.cursors_per_partition") * cursor.encoded_len();
+        let producers = most("limits.producers_per_partition") * producer.encoded_len();
+        assert!(cursors + producers + MAX_CHUNK_BYTES <= PIECE_BYTES_MAX, "{cursors} and {producers}");
+    }
+}

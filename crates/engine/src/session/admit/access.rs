@@ -1,0 +1,85 @@
+//! Admission of requests about users, API keys and grants. They need the manage permission on the cluster or on the
+//! principal's tenant, except that users may change their own passwords.
+
+use std::collections::BTreeSet;
+
+use lockgate_catalog::Command;
+use lockgate_catalog::access::tenant::tenant_of;
+use lockgate_catalog::access::{Grant, PrincipalKind, check_grants};
+use lockgate_catalog::features::TENANTS;
+use lockgate_wire::name::check_principal_name;
+use lockgate_wire::{Error, proto};
+
+use crate::admission::{Admission, Admitted, Query, check_feature, invalid, page};
+use crate::api::secrets::Password;
+use crate::api::{ControllerRequest, SecretRequest};
+use crate::config::limits::PASSWORD_BYTES;
+
+type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
+
+pub(super) fn set_password(admission: &Admission<'_>, body: &proto::SetPassword) -> Result {
+    admission.identity.check_password_of(&body.user)?;
+    check_principal_name(&body.user)?;
+    Ok(Admitted::Secret(SecretRequest::SetPassword { user: body.user.clone(), password: password(&body.password)? }))
+}
+
+pub(super) fn create_user(admission: &Admission<'_>, body: &proto::CreateUser) -> Result {
+    let name = managed(admission, &body.name)?;
+    let (password, grants) = (password(&body.password)?, grants(admission, &body.grants)?);
+    Ok(Admitted::Secret(SecretRequest::CreateUser { name, password, grants }))
+}
+
+pub(super) fn create_api_key(admission: &Admission<'_>, body: &proto::CreateApiKey) -> Result {
+    let name = managed(admission, &body.name)?;
+    Ok(Admitted::Secret(SecretRequest::CreateApiKey { name, grants: grants(admission, &body.grants)? }))
+}
+
+pub(super) fn list<'r>(admission: &Admission<'_>, body: &'r proto::ListPrincipals) -> Result<Admitted<'r>> {
+    admission.identity.check_overseer()?;
+    Ok(Admitted::Query(Query::Principals { kind: kind(body.kind)?, after: &body.after, limit: page(body.limit) }))
+}
+
+pub(super) fn delete(admission: &Admission<'_>, body: &proto::DeletePrincipal) -> Result {
+    let name = managed(admission, &body.name)?;
+    Ok(change(Command::DeletePrincipal { kind: kind(body.kind)?, name, time: admission.time }))
+}
+
+pub(super) fn change_grants(admission: &Admission<'_>, body: &proto::ChangeGrants) -> Result {
+    let name = managed(admission, &body.name)?;
+    let (grant, revoke) = (grants(admission, &body.grant)?, grants(admission, &body.revoke)?);
+    Ok(change(Command::ChangeGrants { kind: kind(body.kind)?, name, grant, revoke, time: admission.time }))
+}
+
+/// The name of a principal that the session may manage.
+fn managed(admission: &Admission<'_>, name: &str) -> Result<String> {
+    admission.identity.check_manager_of(tenant_of(name))?;
+    check_principal_name(name)?;
+    Ok(name.to_owned())
+}
+
+fn change(command: Command) -> Admitted<'static> {
+    Admitted::Controller(ControllerRequest::ChangeAccess { command, made: None })
+}
+
+fn kind(number: i32) -> Result<PrincipalKind> {
+    PrincipalKind::try_from(number)
+        .map_err(|_| invalid(format!("unknown principal kind {number}; expected user (0) or API key (1)")))
+}
+
+fn grants(admission: &Admission<'_>, texts: &[String]) -> Result<BTreeSet<Grant>> {
+    let grants = texts.iter().map(|text| Grant::parse(text)).collect::<Result<_>>()?;
+    check_grants(&grants)?;
+    if grants.iter().any(Grant::needs_tenants) {
+        check_feature(admission, TENANTS)?;
+    }
+    Ok(grants)
+}
+
+/// The error never quotes the password, which would end up in logs.
+fn password(text: &str) -> Result<Password> {
+    if PASSWORD_BYTES.contains(&text.len()) {
+        return Ok(Password(text.to_owned()));
+    }
+    let (min, max) = PASSWORD_BYTES.into_inner();
+    Err(invalid(format!("a password of {} bytes; allowed: {min} to {max}", text.len())).with_limit(max as u64))
+}

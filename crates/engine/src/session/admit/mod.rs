@@ -1,0 +1,167 @@
+//! Dispatches every request to the function that validates and authorizes it.
+
+mod access;
+mod tenancy;
+
+use lockgate_catalog::access::Action;
+use lockgate_catalog::access::tenant::TenancyChange;
+use lockgate_wire::{Error, ErrorKind, NodeId, PartitionId, SubscriptionId, TopicId, proto};
+
+use crate::admission::{Admission, Admitted, Query, Source, at_most, find_topic, invalid, page};
+use crate::api::{ClusterRequest, ControllerRequest, Request, SecretRequest};
+use crate::config::limits::{Limits, PAGE};
+use crate::service::cache::admission as cache;
+use crate::service::group::admission as group;
+use crate::service::queue::admission as queue;
+use crate::service::stream::admission as stream;
+
+pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> Result<Admitted<'r>, Error> {
+    if admission.source == Source::Gateway && !request.properties().is_forwarded {
+        return Err(Error::new(ErrorKind::Forbidden, "a forwarded session carries only partition requests"));
+    }
+    Ok(match request {
+        Request::Publish(body, batch) => stream::publish(admission, body, batch)?,
+        Request::Hello(hello) => Admitted::Hello(hello),
+        Request::Reconcile(reconcile) => Admitted::Reconcile(reconcile),
+        Request::Auth(auth) => Admitted::Secret(SecretRequest::Authenticate(auth.clone())),
+        Request::Ping(_) => Admitted::Ping,
+        Request::Close(_) => Admitted::Close,
+        Request::Topology(body) => topology(body, &admission.node.limits)?,
+        Request::ListTopics(body) => Admitted::Query(Query::Topics { after: &body.after, limit: page(body.limit) }),
+        Request::DescribeTopic(body) => Admitted::Describe { name: admission.named(&body.name, Action::View)? },
+        Request::CreateTopic(body) => {
+            if proto::TopicKind::try_from(body.kind).is_err() {
+                return Err(invalid(format!(
+                    "unknown topic kind {}; expected stream (0), queue (1) or cache (2)",
+                    body.kind
+                )));
+            }
+            queue::check_dead_letter(admission, &body.settings)?;
+            admission.manage_topic(&body.name, ControllerRequest::CreateTopic(body.clone()))?
+        }
+        Request::DeleteTopic(proto::DeleteTopic { name }) => {
+            admission.manage_topic(name, ControllerRequest::DeleteTopic { name: name.clone() })?
+        }
+        Request::AlterTopic(body) => {
+            queue::check_dead_letter(admission, &body.set)?;
+            let proto::AlterTopic { name, set, if_version } = body.clone();
+            admission.manage_topic(&body.name, ControllerRequest::AlterTopic { name, set, if_version })?
+        }
+        Request::AddPartitions(body) => {
+            let proto::AddPartitions { name, partitions } = body.clone();
+            admission.manage_topic(&body.name, ControllerRequest::AddPartitions { name, partitions })?
+        }
+        Request::ListSettings(_) => admission.view_cluster(Query::Settings)?,
+        Request::ListNodes(_) => admission.view_cluster(Query::Nodes)?,
+        Request::ListReplicas(body) => {
+            let after = PartitionId { topic: TopicId(body.after_topic_id), partition: body.after_partition };
+            admission.view_cluster(Query::Replicas { node: NodeId(body.node_id), after, limit: page(body.limit) })?
+        }
+        Request::InspectNode(body) => {
+            admission.identity.check_cluster(Action::View)?;
+            at_most("connections", body.max_connections.into(), PAGE as u64)?;
+            Admitted::Inspect(*body)
+        }
+        Request::ReplaceNode(body) => admission.manage_cluster(ControllerRequest::ReplaceNode(NodeId(body.node_id)))?,
+        Request::DescribeCluster(body) => {
+            admission.identity.check_cluster(Action::View)?;
+            Admitted::Controller(ControllerRequest::Cluster(ClusterRequest::DescribeCluster(*body)))
+        }
+        Request::ChangeReplication(body) => admission
+            .manage_topic(&body.name, ControllerRequest::Cluster(ClusterRequest::ChangeReplication(body.clone())))?,
+        Request::ChangeNode(body) => {
+            admission.identity.check_node(NodeId(body.node_id))?;
+            Admitted::Controller(ControllerRequest::Cluster(ClusterRequest::ChangeNode(*body)))
+        }
+        Request::CancelMoves(body) => {
+            admission.manage_cluster(ControllerRequest::Cluster(ClusterRequest::CancelMoves(body.clone())))?
+        }
+        Request::RecoverPartition(body) => {
+            admission.manage_cluster(ControllerRequest::Cluster(ClusterRequest::RecoverPartition(body.clone())))?
+        }
+        Request::RecoverCatalog(body) => {
+            admission.manage_cluster(ControllerRequest::Cluster(ClusterRequest::RecoverCatalog(*body)))?
+        }
+        Request::ExportCatalog(_) => {
+            admission.manage_cluster(ControllerRequest::Cluster(ClusterRequest::ExportCatalog))?
+        }
+        Request::ImportCatalog(body, export) => admission
+            .manage_cluster(ControllerRequest::Cluster(ClusterRequest::ImportCatalog(*body, export.clone())))?,
+        Request::ChangeSettings(body) => {
+            let proto::ChangeSettings { set, if_version } = body.clone();
+            admission.manage_cluster(ControllerRequest::ChangeSettings { set, if_version })?
+        }
+        Request::InitProducer(_) => {
+            admission.identity.check_any_topic(Action::Publish)?;
+            Admitted::Controller(ControllerRequest::InitProducer)
+        }
+        Request::Subscribe(body @ proto::Subscribe { work: Some(work), .. }) => {
+            queue::subscribe(admission, body, work)?
+        }
+        Request::Subscribe(body) => stream::subscribe(admission, body)?,
+        Request::Credit(body) => {
+            Admitted::Credit { subscription: SubscriptionId(body.subscription_id), bytes: body.bytes }
+        }
+        Request::Unsubscribe(body) => Admitted::Unsubscribe { subscription: SubscriptionId(body.subscription_id) },
+        Request::Fetch(body) => stream::fetch(admission, body)?,
+        Request::AdoptProducer(body) => stream::adopt_producer(admission, body)?,
+        Request::ListOffsets(body) => stream::list_offsets(admission, body)?,
+        Request::CommitCursor(body) => stream::commit_cursor(admission, body)?,
+        Request::GetCursor(body) => stream::get_cursor(admission, body)?,
+        Request::ListCursors(body) => stream::list_cursors(admission, body)?,
+        Request::DeleteCursor(body) => stream::delete_cursor(admission, body)?,
+        Request::Purge(body) => stream::purge(admission, body)?,
+        Request::Lease(body) => queue::lease(admission, body)?,
+        Request::Settle(body) => queue::settle(admission, body)?,
+        Request::Extend(body) => queue::extend(admission, body)?,
+        Request::DescribeWork(body) => queue::describe(admission, body)?,
+        Request::ListMessages(body) => queue::list(admission, body)?,
+        Request::Discard(body) => queue::discard(admission, body)?,
+        Request::ChangeWorkGroup(body) => queue::change_group(admission, body)?,
+        Request::ListWorkGroups(body) => Admitted::Query(Query::WorkGroups(
+            find_topic(admission.view, &admission.named(&body.topic, Action::View)?)?.clone(),
+        )),
+        Request::OpenGroups(_) => Admitted::Controller(ControllerRequest::OpenGroups),
+        Request::GroupHeartbeat(body) => group::heartbeat(admission, body)?,
+        Request::LeaveGroup(body) => group::leave(admission, body)?,
+        Request::CommitOffsets(body) => group::commit(admission, body)?,
+        Request::DescribeGroup(body) => group::describe(admission, body)?,
+        Request::ListGroups(body) => group::list(admission, body)?,
+        Request::DeleteGroup(body) => group::delete(admission, body)?,
+        Request::DeleteOffsets(body) => group::delete_offsets(admission, body)?,
+        Request::ClassicGroup(body) => group::classic(admission, body)?,
+        Request::Cache(body) => cache::execute(admission, body)?,
+        Request::ScanCache(body) => cache::scan(admission, body)?,
+        Request::WatchCache(body) => cache::watch(admission, body)?,
+        Request::WhoAmI(_) => Admitted::Query(Query::OwnIdentity),
+        Request::ListTenants(body) => Admitted::Query(Query::Tenants { after: &body.after, limit: page(body.limit) }),
+        Request::ListRoles(body) => {
+            admission.identity.check_overseer()?;
+            Admitted::Query(Query::Roles { after: &body.after, limit: page(body.limit) })
+        }
+        Request::ListCertificateRules(body) => {
+            admission.view_cluster(Query::CertificateRules { after: &body.after, limit: page(body.limit) })?
+        }
+        Request::ChangeTenant(body) => tenancy::change(admission, TenancyChange::Tenant(body.clone()))?,
+        Request::ChangeNamespace(body) => tenancy::change(admission, TenancyChange::Namespace(body.clone()))?,
+        Request::ChangeRole(body) => tenancy::change(admission, TenancyChange::Role(body.clone()))?,
+        Request::ChangeCertificateRule(body) => tenancy::change(admission, TenancyChange::Certificate(body.clone()))?,
+        Request::ChangeIdentityProvider(body) => tenancy::change_provider(admission, body)?,
+        Request::ListIdentityProviders(body) => tenancy::list_providers(admission, body)?,
+        Request::RotateSigningKey(body) => tenancy::rotate_key(admission, body)?,
+        Request::SetPassword(body) => access::set_password(admission, body)?,
+        Request::CreateUser(body) => access::create_user(admission, body)?,
+        Request::CreateApiKey(body) => access::create_api_key(admission, body)?,
+        Request::ListPrincipals(body) => access::list(admission, body)?,
+        Request::DeletePrincipal(body) => access::delete(admission, body)?,
+        Request::ChangeGrants(body) => access::change_grants(admission, body)?,
+    })
+}
+
+fn topology<'r>(body: &'r proto::Topology, limits: &Limits) -> Result<Admitted<'r>, Error> {
+    if body.topics.len() > limits.topics_per_request as usize {
+        let message = format!("{} topics in one request, at most {}", body.topics.len(), limits.topics_per_request);
+        return Err(invalid(message).with_limit(limits.topics_per_request.into()));
+    }
+    Ok(Admitted::Topology(&body.topics))
+}

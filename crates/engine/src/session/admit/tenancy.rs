@@ -1,0 +1,44 @@
+//! Admission of requests about tenants, roles, certificate rules and identity providers. The catalog validates them.
+
+use lockgate_catalog::Command;
+use lockgate_catalog::access::tenant::TenancyChange;
+use lockgate_catalog::access::token::{KeyRotation, ProviderChange, Seed};
+use lockgate_catalog::limits::MAX_GRANTS;
+use lockgate_wire::name::shown;
+use lockgate_wire::{Error, ErrorKind, proto};
+
+use crate::admission::{Admission, Admitted, Query, at_most, check_feature};
+use crate::api::{ControllerRequest, SecretRequest};
+
+type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
+
+pub(super) fn change(admission: &Admission<'_>, mut change: TenancyChange) -> Result {
+    admission.identity.check_manager_of(change.scope())?;
+    check_feature(admission, change.feature())?;
+    if let TenancyChange::Role(role) = &change {
+        at_most("grants in one request", role.grant.len().max(role.revoke.len()) as u64, MAX_GRANTS as u64)?;
+    }
+    if change.seed_mut().is_some() {
+        return Ok(Admitted::Secret(SecretRequest::ChangeTenancy(change)));
+    }
+    let command = Command::ChangeTenancy { change, time: admission.time };
+    Ok(Admitted::Controller(ControllerRequest::ChangeAccess { command, made: None }))
+}
+
+pub(super) fn change_provider(admission: &Admission<'_>, body: &proto::ChangeIdentityProvider) -> Result {
+    change(admission, TenancyChange::Provider(ProviderChange { request: body.clone(), seed: Seed::default() }))
+}
+
+pub(super) fn rotate_key(admission: &Admission<'_>, body: &proto::RotateSigningKey) -> Result {
+    change(admission, TenancyChange::Key(KeyRotation { request: body.clone(), seed: Seed::default() }))
+}
+
+pub(super) fn list_providers(admission: &Admission<'_>, body: &proto::ListIdentityProviders) -> Result {
+    if !admission.identity.oversees(Some(&body.tenant)) {
+        admission.identity.check_manager_of(Some(&body.tenant))?;
+    }
+    let missing =
+        || Error::new(ErrorKind::PrincipalNotFound, format!("tenant {} is not registered", shown(&body.tenant)));
+    let tenant = admission.view.access.tenants.get(&body.tenant).ok_or_else(missing)?;
+    Ok(Admitted::Query(Query::Providers(tenant.clone())))
+}
