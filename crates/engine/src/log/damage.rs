@@ -1,5 +1,5 @@
-//! What a scrub or a reader found damaged in a partition's segments. It is told once for each place. The partition goes on, and whoever
-//! reads a damaged place is refused as before; one that has other replicas is replaced by what they have.
+//! Damage that the scrub or a reader found in a partition's segments. Each location is logged once. The partition keeps
+//! serving, and reads of a damaged location fail. If other replicas exist, this one is rebuilt from them.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +13,25 @@ use crate::api::output::{About, EventKind, Level};
 use crate::config::limits::DAMAGED_PLACES;
 use crate::runtime::Outbox;
 
-/// The places that are known to be damaged, until they are read without a fault or retention removes them.
+/// The known damaged locations, kept until they are read without error or retention removes them.
 #[derive(Default)]
 pub(crate) struct Damaged(BTreeMap<ScrubPosition, Place>);
 
 struct Place {
     words: String,
-    /// Readers meet it.
+    /// The damage affects readers.
     is_of_log: bool,
 }
 
 impl Damaged {
-    /// A reader met damage there before the scrub did.
+    /// Records damage that a reader found before the scrub did.
     pub(crate) fn met(&mut self, place: ScrubPosition, words: String) {
         if self.0.len() < DAMAGED_PLACES {
             self.0.entry(place).or_insert(Place { words, is_of_log: true });
         }
     }
 
-    /// Whether readers meet damage in this log.
+    /// Whether this log has damage that affects readers.
     pub(crate) fn is_of_log(&self, log: &Log) -> bool {
         self.0.range((log.segments.start_offset(), 0)..).any(|(_, place)| place.is_of_log)
     }
@@ -65,7 +65,7 @@ impl Damaged {
         }
     }
 
-    /// How many places are known to be damaged, and the first of them in words.
+    /// The number of known damaged locations, and a description of the first.
     pub(crate) fn places(&self, log: &Log) -> (usize, Option<&str>) {
         // Retention may have removed some since the last read.
         let kept = self.0.range((log.segments.start_offset(), 0)..);

@@ -24,7 +24,7 @@ use crate::config::limits::{
 /// The log of one partition.
 pub(crate) struct Log {
     pub(crate) segments: Segments,
-    /// What is below was deleted, whether its segment is still there or not.
+    /// Records below this offset are deleted, even if their segment still exists.
     purged: Offset,
     /// Applied batches, contiguous, up to the end of the log.
     tail: VecDeque<StoredBatch>,
@@ -34,37 +34,36 @@ pub(crate) struct Log {
     unflushed_bytes: u64,
     /// Since when the oldest unflushed batch waits.
     unflushed_since: Option<MonoTime>,
-    /// How much sooner than it has to be it is flushed after a pause: many partitions do not go to the disk at once.
+    /// How early the first flush after an idle period runs. This jitter keeps partitions from all flushing at once.
     early_ms: u64,
     /// When the last flush ended, if there was one.
     flushed_at: Option<MonoTime>,
-    /// The flush under way, up to an offset.
+    /// The flush in flight, with its end offset.
     flush: Option<(Offset, Vec<FileOp>)>,
-    /// What is on its way to the segments ahead of the journal, behind the flush if there is one, up to the end of what they
-    /// have planned.
+    /// The write ahead of the journal. It covers the range from the end of any flush to the segments' planned end.
     ahead: Option<Progress>,
     last_append_time: WallMs,
 }
 
-/// When a flush is worth while.
+/// The threshold for a flush.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flush {
-    /// Whatever there is.
+    /// Any unflushed data.
     All,
-    /// From a size on.
+    /// Only above a minimum size.
     Large,
-    /// Only what has waited too long: the rest is about to go with something else.
+    /// Only overdue data: the rest is about to join another write.
     Late,
 }
 
-/// How far batches are that the journal write under way refers to, and applied ones that waited before them.
+/// The progress of the batches that the in-flight journal write refers to, and of the unflushed ones before them.
 #[derive(Debug)]
 enum Progress {
-    /// They are being written. As appends, in case that there is no room for them.
+    /// They are being written. Holds the equivalent appends, in case the disk is full.
     Started(Vec<FileOp>),
     /// They are durable, and about to be applied.
     Landed,
-    /// There was no room for them: they are appended like all others, once they are applied.
+    /// The disk was full, so they are appended normally once they are applied.
     Refused(Vec<FileOp>),
 }
 
@@ -88,7 +87,7 @@ impl Log {
         }
     }
 
-    /// From the next segment on, they are divided as the topic wants it.
+    /// Applies the topic's segment limits, from the next segment on.
     pub(crate) fn divide(&mut self, group: GroupId, topic: &TopicConfig) {
         self.segments
             .set_roll_limits(topic.segment_bytes, topic.retention_ms.map(|kept_ms| segment_ms(group, kept_ms)));
@@ -99,14 +98,14 @@ impl Log {
         self.segments.start_offset().max(self.purged)
     }
 
-    /// Hides what is below an offset; its segments go with the next look at retention. Gives how many records that are.
+    /// Hides the records below an offset, and returns their number. The next retention pass removes their segments.
     pub(crate) fn purge(&mut self, before: Offset) -> u64 {
         let start = self.start();
         self.purged = self.purged.max(before);
         self.start().0 - start.0
     }
 
-    /// Below it nothing is readable by anybody's wish.
+    /// The offset below which records were explicitly purged.
     pub(crate) fn purged(&self) -> Offset {
         self.purged
     }
@@ -116,7 +115,7 @@ impl Log {
         self.end
     }
 
-    /// The first offset that memory has; the end when it has none.
+    /// The first offset in memory, or the log end if there is none.
     pub(crate) fn tail_start(&self) -> Offset {
         self.tail.front().map_or_else(|| self.end(), |batch| batch.base_offset)
     }
@@ -168,14 +167,14 @@ impl Log {
         }
     }
 
-    /// Whether the log can go on with this batch. With what was committed behind its end it always can.
+    /// Whether this batch can continue the log. A batch committed after the log's end always can.
     pub(crate) fn goes_on_with(&self, batch: &StoredBatch) -> bool {
         let end = self.segments.end();
         let (index, term) = self.tail.back().map_or((end.index, end.term), |last| (last.index, last.term));
         batch.base_offset == self.end && batch.index >= index && batch.term >= term
     }
 
-    /// Another log takes the place of this one and begins further on. Nothing is under way.
+    /// Resets the log to a later start. No write may be in flight.
     pub(crate) fn begin_anew(&mut self, start: LogPoint) -> Vec<FileOp> {
         (self.tail, self.tail_bytes) = (VecDeque::new(), 0);
         (self.unflushed_bytes, self.unflushed_since) = (0, None);
@@ -188,35 +187,36 @@ impl Log {
         behind(&self.tail, self.segments.end_offset())
     }
 
-    /// When the next flush is due by time, if something waits for one. The first after a pause is early, and none follows another
-    /// one sooner than it has to.
+    /// The deadline of the next flush, if there is unflushed data. The first flush after an idle period is early; later
+    /// ones wait the full interval.
     pub(crate) fn flush_deadline(&self) -> Option<MonoTime> {
         let since = self.unflushed_since.filter(|_| !self.is_in_flight())?;
         let early = since.plus_ms(FLUSH_AFTER_MS - self.early_ms);
         Some(self.flushed_at.map_or(early, |at| early.max(at.plus_ms(FLUSH_AFTER_MS))))
     }
 
-    /// Whether anything is on its way to the segments.
+    /// Whether a segment write is in flight.
     pub(crate) fn is_in_flight(&self) -> bool {
         self.flush.is_some() || self.ahead.is_some() || self.segments.is_stage_busy()
     }
 
-    /// Whether anything is on its way ahead of the journal.
+    /// Whether a write ahead of the journal is in progress.
     pub(crate) fn is_written_ahead(&self) -> bool {
         self.ahead.is_some()
     }
 
-    /// Whether the journal write under way relies on what is written ahead of it.
+    /// Whether the in-flight journal write relies on data written ahead of it.
     pub(crate) fn is_relied_on(&self) -> bool {
         matches!(self.ahead, Some(Progress::Started(_))) || self.segments.is_staging()
     }
 
-    /// Whether batches that are applied now were written ahead of the journal, so that no start will read them there.
+    /// Whether the batches being applied were written ahead of the journal, so that recovery will not replay them from
+    /// it.
     pub(crate) fn has_landed(&self) -> bool {
         matches!(self.ahead, Some(Progress::Landed))
     }
 
-    /// Plans to write what is not in segments yet, if there is enough of it for `how`, or it waited long enough.
+    /// Plans a flush if the unflushed data reaches the threshold `how`, or is overdue.
     pub(crate) fn plan_flush(&mut self, now: MonoTime, how: Flush) -> Vec<FileOp> {
         if self.flush.is_none()
             && self.end >= self.segments.end_offset()
@@ -239,8 +239,8 @@ impl Log {
         appends
     }
 
-    /// Plans to write batches ahead of the journal, behind all that waits. They continue the log, which is all in the
-    /// journal. What a flush is about to write is written here too: whichever is later changes nothing.
+    /// Plans to write batches ahead of the journal, after all unflushed ones. They continue the log, all of which is in
+    /// the journal. The data of a pending flush is included: both write the same bytes, so their order does not matter.
     pub(crate) fn plan_ahead(&mut self, batches: &[StoredBatch]) -> WriteAhead {
         let waiting: Vec<StoredBatch> = self.unplanned().cloned().collect();
         let ahead = self.segments.append_ahead(&self.unwritten_flush(), &waiting, batches);
@@ -259,7 +259,7 @@ impl Log {
         flush.map_or_else(Vec::new, |(_, appends)| appends.clone())
     }
 
-    /// What was planned ahead, or staged, is durable or had no room.
+    /// The write-ahead or staging write is durable, or has failed for lack of space.
     pub(crate) fn ahead_done(&mut self, has_room: bool, now: MonoTime) {
         if self.segments.is_staging() {
             self.segments.staged(has_room);
@@ -275,7 +275,7 @@ impl Log {
         });
     }
 
-    /// The planned flush is with the operating system.
+    /// The planned flush has reached the page cache.
     pub(crate) fn flush_done(&mut self, now: MonoTime) {
         if let Some((end, _)) = self.flush.take() {
             self.note_written(end, now);
@@ -290,7 +290,7 @@ impl Log {
         self.flushed_at = Some(now);
     }
 
-    /// Lets go of flushed batches above what memory may keep.
+    /// Evicts flushed batches from memory, down to `keep_bytes`.
     pub(crate) fn trim(&mut self, keep_bytes: u64) {
         let written = self.segments.written_offset();
         while self.tail_bytes > keep_bytes {
@@ -307,13 +307,13 @@ impl Log {
     }
 }
 
-/// How long a segment takes batches, in a partition that keeps them for so long: it goes when its newest one is old enough.
+/// How long a segment stays active for a given retention time. A segment expires only when its newest batch does.
 fn segment_ms(group: GroupId, retention_ms: u64) -> u64 {
     let most = (retention_ms / RETENTION_LATE_PART).max(RETENTION_LATE_MS);
     most - group.0.wrapping_mul(SEGMENTS_APART_MS) % (most / 2)
 }
 
-/// The batches that end behind an offset.
+/// The batches that end after an offset.
 fn behind(tail: &VecDeque<StoredBatch>, offset: Offset) -> impl Iterator<Item = &StoredBatch> {
     tail.range(tail.partition_point(|batch| batch.end_offset() <= offset)..)
 }

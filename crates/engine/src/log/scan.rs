@@ -11,38 +11,38 @@ use super::Log;
 use crate::api::output::FileToken;
 use crate::config::limits::READ_AHEAD_BYTES;
 
-/// A place in a log that moves forward. At most one read of it is under way.
+/// A forward cursor over a log, with at most one read in flight.
 #[derive(Debug)]
 pub(crate) struct Scan {
-    /// The next offset to be given out.
+    /// The next offset to return.
     next: Offset,
-    /// Where the segments go on, when the last read came from there.
+    /// The next position in the segments, if the last read came from there.
     at: Option<Position>,
-    /// Read and not given out yet.
+    /// Batches that were read but not yet returned.
     ahead: VecDeque<StoredBatch>,
-    /// The offset from which on the last read brought something.
+    /// The first offset that the last read returned.
     last_read: Offset,
-    /// The read under way: where, and how many bytes were asked for.
+    /// The read in flight: its position and requested size.
     reading: Option<(Position, usize)>,
     /// That read's token.
     token: Option<FileToken>,
     /// Bytes that the next batch needs, when a read was too short for it.
     need: usize,
-    /// Bytes that are read at once otherwise.
+    /// The default read size.
     at_once: usize,
 }
 
-/// What a scan finds at its place.
+/// The state of a scan at its position.
 pub(crate) enum Found {
     /// Batches can be taken.
     Batches,
     /// A read has to be started.
     Read(FileOp),
-    /// A read is under way.
+    /// A read is in flight.
     Reading,
     /// Nothing: this is the end of the log.
     End,
-    /// The place is not retained any more, or not there yet.
+    /// The offset is below the log start or beyond its end.
     OutOfRange,
 }
 
@@ -83,17 +83,17 @@ impl Scan {
         true
     }
 
-    /// From now on so much is read at once.
+    /// Sets the read size.
     pub(crate) fn read_at_once(&mut self, bytes: usize) {
         self.at_once = bytes;
     }
 
-    /// The read that was found to be needed is under way.
+    /// Records that the requested read is in flight.
     pub(crate) fn started(&mut self, token: FileToken) {
         self.token = Some(token);
     }
 
-    /// Whether this read is the one under way.
+    /// Whether this is the read in flight.
     pub(crate) fn reads(&self, token: FileToken) -> bool {
         self.is_reading() && self.token == Some(token)
     }
@@ -107,13 +107,13 @@ impl Scan {
         self.reading.map(|(position, _)| position.segment)
     }
 
-    /// The offset behind everything that was read.
+    /// The offset after the last batch read.
     fn end(&self) -> Offset {
         self.ahead.back().map_or(self.next, StoredBatch::end_offset)
     }
 
-    /// Goes on reading behind batches that are still to be taken, so that the disk works while they are delivered. Gives a
-    /// read that has to be started. What two reads brought is the most that waits.
+    /// Returns a read-ahead to start, so that the disk works while buffered batches are delivered. At most two reads'
+    /// worth is buffered.
     pub(crate) fn read_on(&mut self, log: &Log) -> Option<FileOp> {
         if self.is_reading() || self.next < self.last_read {
             return None;
@@ -126,7 +126,7 @@ impl Scan {
         if self.ahead.is_empty() && self.is_reading() {
             return Found::Reading;
         }
-        // What was read before it was deleted is not given out any more.
+        // Batches that were deleted after they were read are not returned.
         if self.next < log.start() {
             return Found::OutOfRange;
         }
@@ -143,7 +143,7 @@ impl Scan {
             next if next >= log.tail_start() => Found::Batches,
             next => match self.read(log, log.segments.locate(next)) {
                 Some(read) => Found::Read(read),
-                // Between the tail and what can be located there is nothing: retention just passed this place.
+                // The offset is neither in memory nor in a segment: retention has just removed it.
                 None => Found::OutOfRange,
             },
         }
@@ -160,9 +160,9 @@ impl Scan {
         Some(op)
     }
 
-    /// The read ended. A file that is gone is no error while the log has moved on: the next look says what that means.
-    /// One that is gone from where the log has it is lost. While there are batches to be taken, a failure waits: it is met again
-    /// when they are.
+    /// Completes the read. A missing file is no error if retention has removed it: the next [`Self::look`] handles
+    /// that. If the log still lists the file, it is lost. A failure is ignored while batches are buffered, since it
+    /// recurs once they are consumed.
     pub(crate) fn arrived(&mut self, log: &Log, result: DiskResult<Bytes>) -> Result<(), SegmentError> {
         let (position, asked) = self.reading.take().expect("one read is under way");
         let taken = self.take_in(log, position, asked, result);

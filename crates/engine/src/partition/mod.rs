@@ -53,7 +53,7 @@ pub(crate) struct Partition {
     sender: Sender,
     receiver: Receiver,
     schedule: MaintenanceSchedule,
-    /// At the last visit it led without a lease, so another leader may have been elected.
+    /// At the last visit it was the leader without a lease, so another leader may have been elected.
     lacks_lease: bool,
 }
 
@@ -163,7 +163,7 @@ impl Partition {
         self.with_stream(env, outbox, raft, StreamService::lead);
     }
 
-    /// The leadership has ended. What was proposed has an unknown outcome, and what waits is rejected.
+    /// The leadership has ended. Proposed requests have an unknown outcome, and queued ones are rejected.
     pub(crate) fn stepped_down(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         self.replica.step_down(raft);
         let refusal = self.replica.refusal();
@@ -174,12 +174,12 @@ impl Partition {
         }
     }
 
-    /// The replica cannot go on. Everyone who waits is told.
+    /// Fails the replica, and all pending requests with it.
     pub(crate) fn fail(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, why: String) {
         self.fail_as(env, outbox, raft, ErrorKind::StorageFailed, why);
     }
 
-    /// It cannot go on at this or any later start: something of it is lost.
+    /// Fails the replica after data loss, which no restart can repair.
     pub(crate) fn fail_permanently(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, why: String) {
         self.fail_as(env, outbox, raft, ErrorKind::LogDamaged, why);
     }
@@ -189,7 +189,7 @@ impl Partition {
         outbox.log_about(Level::Error, about, format!("partition {} failed: {why}", self.id));
         let error = Error::new(kind, format!("partition {} failed: {why}", self.id));
         self.replica.phase = Phase::Failed(error.clone());
-        // One that has others makes room for them: it neither leads nor votes any more.
+        // With other replicas, it withdraws from the group: it no longer leads or votes.
         raft.host.withdraw(self.replica.group);
         if raft.host.is_sole(self.replica.group) {
             self.stop_service(outbox, CloseReason::Error, &error);
@@ -198,7 +198,7 @@ impl Partition {
         self.readers.end_all(outbox, CloseReason::Error, &error);
     }
 
-    /// The topic was deleted: everyone who waits is told.
+    /// The topic was deleted: fails all pending requests and readers.
     pub(crate) fn deleted(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         let error = Error::new(ErrorKind::TopicNotFound, format!("the topic of partition {} was deleted", self.id));
         self.replica.phase = Phase::Failed(error.clone());

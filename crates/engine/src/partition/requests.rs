@@ -51,7 +51,9 @@ impl Partition {
             }
             PartitionRequest::Copy(request) => {
                 let source = Source { replica: &self.replica, log: &self.log, state: &self.state };
-                self.sender.handle(env, outbox, raft, source, &mut self.readers, origin, request);
+                if let Some(from) = self.sender.handle(env, outbox, raft, source, origin, request) {
+                    self.readers.copy(origin, request.replica, from);
+                }
             }
         }
     }
@@ -101,12 +103,12 @@ impl Partition {
         self.deliveries().into_iter().for_each(Deliveries::wake);
     }
 
-    /// Applies one entry. Log and state each take what they do not have yet: after a restart they may have come
-    /// different ways.
+    /// Applies one entry. Log and state each skip it if they already have it: after a restart they may be at different
+    /// indexes.
     fn apply(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, entry: Entry) -> Result<(), String> {
         check_stage(&mut self.log, entry.index, entry.term);
         let is_new = entry.index > self.state.index;
-        // What a start has to read in the journal, should there be no newer checkpoint.
+        // The bytes that recovery must replay from the journal unless a newer checkpoint is written.
         let bytes = if self.log.has_landed() { entry.context.len() } else { entry.data.len() } as u64;
         if entry.kind == EntryKind::Normal {
             match entry::decode(entry.context, entry.data)? {
@@ -189,7 +191,7 @@ impl Partition {
         self.deliveries().into_iter().for_each(|service| service.delivery_taken(session, subscription));
     }
 
-    /// Ends what these sessions have here. Publishes that were taken go on.
+    /// Ends these sessions' subscriptions and reads. Accepted publishes continue.
     pub(crate) fn sessions_detached(&mut self, env: &Env, outbox: &mut Outbox, departures: &Departures) {
         self.service.iter_mut().for_each(|service| service.sessions_detached(env, outbox, departures));
         self.readers.sessions_detached(outbox, departures);
@@ -201,7 +203,7 @@ impl Partition {
         self.deliveries().into_iter().for_each(|service| service.unsubscribe(session, subscription));
     }
 
-    /// Completes the long polls of these sessions with what there is.
+    /// Completes the long polls of these sessions with the data available.
     pub(crate) fn stop_waiting(&mut self, env: &Env, outbox: &mut Outbox, shard: ShardId, sessions: &AccessChanges) {
         let is_theirs = |origin: &Origin| origin.shard == shard && sessions.contains_key(&origin.key());
         self.readers.stop_waiting(env.now.mono, is_theirs);

@@ -18,7 +18,7 @@ use crate::service::Round;
 use crate::service::stream::StreamService;
 
 impl Partition {
-    /// Proposes what the round has brought.
+    /// Proposes the requests that arrived in this round.
     pub(crate) fn begin_round(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         self.with_stream(env, outbox, raft, StreamService::begin_round);
         self.start_service(false);
@@ -35,8 +35,8 @@ impl Partition {
             // Lagging replicas still get their chunks: no other replica may be able to lead with a lease.
             self.readers.run_copies(outbox, self.id, &self.log);
         } else {
-            // A record behind the fence shows that its version is open, and the fence shows that of the previous one, even
-            // before the view does.
+            // A record after the fence shows that its version is open, and the fence shows the same for the previous
+            // version, even before the view does.
             let fence = self.state.stream.fence;
             let open = if self.log.end() > fence.offset { fence.version } else { fence.version.saturating_sub(1) };
             self.readers.raise_partitioning_version(open);
@@ -108,7 +108,8 @@ impl Partition {
     }
 
     fn maintain_receiver(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
-        self.receiver.maintain(env, outbox, raft, &self.replica, &self.log, &self.state, &mut self.files);
+        self.receiver.maintain(env, outbox, &self.replica, &self.log, &self.files);
+        self.receiver.unmark(raft, &self.replica, &self.log, &self.state, &mut self.files);
     }
 
     /// Whether new batches can wait for the flush that is already scheduled. Memory is released at once.
@@ -158,11 +159,12 @@ impl Partition {
 
     /// Segments and checkpoints have everything up to here, durably.
     fn reached(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, base: Base) {
-        // What is copied has its place in the journal when the Raft log begins behind it: with the configuration of that place, which this
-        // replica does not know yet. Should the copy's source be lost, the log gets there entry by entry. So what it has applied must not
-        // keep the journal at its bound, which has no room for the next ones then.
+        // Transferred data gets its journal base only when the Raft log restarts after it, because that needs the
+        // membership at that index, which this replica does not know yet. If the source is lost, the Raft log catches
+        // up entry by entry. Applied entries must then not keep the journal full, or it would have no space for the
+        // next ones.
         let in_raft = raft.host.status(self.replica.group).map_or(LogIndex(0), |status| status.applied);
-        // A journal that refuses it has failed or ends, and says so itself.
+        // A journal that rejects this has failed or is closing, and reports that itself.
         let _ = if !self.receiver.is_unfinished() || base.index <= in_raft {
             raft.host.mark_base(self.replica.group, base, &mut raft.journals)
         } else {
@@ -215,7 +217,8 @@ impl Partition {
     pub(crate) fn restored(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, base: Base) {
         if self.state.index < base.index || self.log.end() < base.next_offset {
             let (state, end) = (self.state.index, self.log.end());
-            // It had reported all of that as durable, so the disk has lost some since, and the journal does not have it.
+            // The replica had reported all of it as durable, so the disk has since lost data that the journal does not
+            // have.
             let why = format!("it is at entry {state} and offset {end}, but was expected to continue after {base:?}");
             return self.fail_permanently(env, outbox, raft, why);
         }

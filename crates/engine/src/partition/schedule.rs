@@ -1,5 +1,5 @@
-//! When a partition is looked after in which nothing happens. Of thousands most are quiet, and a look at one of these costs as much as at a
-//! busy one. Time alone changes only what retention keeps and which producers are remembered, and that may be a little late.
+//! The maintenance schedule of idle partitions. Most of a shard's thousands are idle, and maintaining one costs as much
+//! as a busy one. Time alone affects only retention and producer expiry, which may run slightly late.
 
 use lockgate_wire::MonoTime;
 
@@ -9,25 +9,25 @@ use crate::runtime::Env;
 use crate::service::State;
 use crate::service::stream::crowded_out;
 
-/// When the next look is.
+/// When maintenance is next due.
 #[derive(Clone, Copy, Default)]
 pub(super) struct MaintenanceSchedule {
-    /// Not before this time…
+    /// The earliest time.
     next: MonoTime,
-    /// …and then at the latest, if nothing happens.
+    /// The latest time, which applies while the partition is idle.
     latest: MonoTime,
-    /// Whether something has happened since the last one.
+    /// Whether there has been activity since the last maintenance.
     has_activity: bool,
 }
 
 impl MaintenanceSchedule {
-    /// The next one of a partition that has something under way, or of one that has nothing.
+    /// The next maintenance time, depending on whether the partition has work in flight.
     pub(super) fn deadline(self, is_busy: bool) -> MonoTime {
         if is_busy { self.next } else { self.latest }
     }
 
-    /// Whether it is time for a look. To be asked whenever the partition is looked after: whatever that was for is followed by two looks, as the
-    /// first may only begin something.
+    /// Whether maintenance is due. Call it on every visit: any activity is followed by two maintenance passes, because
+    /// the first may only start an operation.
     pub(super) fn is_due(&mut self, env: &Env, replica: &Replica, state: &State) -> bool {
         let (now, MaintenanceSchedule { next, latest, has_activity }) = (env.now.mono, *self);
         if now < next {
@@ -41,9 +41,9 @@ impl MaintenanceSchedule {
     }
 }
 
-/// How late that may be which time alone does to it.
+/// How long purely time-driven work may be delayed.
 fn quiet_ms(env: &Env, replica: &Replica, state: &State) -> u64 {
-    // A new producer is refused until one of them has been silent for long enough.
+    // New producers are rejected until an existing one has been idle for long enough.
     if crowded_out(env, state).is_some() {
         return RETENTION_EVERY_MS;
     }

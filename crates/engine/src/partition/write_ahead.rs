@@ -1,7 +1,8 @@
 //! Large batches that go straight into the segments, ahead of the journal, which then only refers to them.
 //!
-//! The entries of one journal write: those before them are applied, so the log knows where they go. What waits for a flush
-//! goes with them. Nobody else may sync the logs meanwhile: a sync that failed would take along what this write relies on.
+//! This covers the entries of one journal write. All earlier entries are applied, so their segment positions are known.
+//! Unflushed batches are written with them. Nothing else may sync the segments meanwhile: a failed sync could drop
+//! pages that this write relies on.
 
 use bytes::Bytes;
 use lockgate_consensus::{entry_of, external_body};
@@ -16,18 +17,18 @@ use crate::runtime::{Env, Raft};
 use crate::service::entry::{self, Content, External, Stamp};
 use crate::service::stream::Pipeline;
 
-/// So many journal writes may wait for a flush and go along with what is written ahead: more than a partition has waiting
-/// at its bound, unless that was raised.
+/// How many journal writes' worth of unflushed data may join a write-ahead. It exceeds a partition's limit on unflushed
+/// data, unless that was raised.
 const MAY_WAIT_WRITES: u64 = 20;
 
 /// Entries of one journal write whose data goes ahead of it.
 pub(crate) struct Ahead {
-    /// What their records hold instead.
+    /// The journal record bodies that replace the data.
     pub(crate) bodies: Vec<(Sequence, Vec<Bytes>)>,
     pub(crate) data: Vec<DataWrite>,
 }
 
-/// An entry with batches, taken apart.
+/// A decoded entry with batches.
 pub(super) struct Large {
     pub(super) sequence: Sequence,
     pub(super) body: Vec<Bytes>,
@@ -53,8 +54,8 @@ impl Large {
     }
 }
 
-/// Has the batches of these entries, which the next journal write brings, written ahead of it. `None`: they go into
-/// the journal.
+/// Writes the batches of these entries to the segments, ahead of the next journal write. `None`: they go into the
+/// journal.
 pub(super) fn write_ahead(
     env: &Env,
     replica: &Replica,
@@ -103,7 +104,7 @@ pub(super) fn may_bypass_journal(env: &Env, replica: &Replica, log: &Log, files:
         && !log.segments.is_expiring_unsynced()
 }
 
-/// Whether what waits for a flush goes with what is written ahead next.
+/// Whether unflushed batches will join the next write-ahead.
 pub(super) fn rides_along(
     env: &Env,
     raft: &Raft,

@@ -53,10 +53,10 @@ impl Durability {
         self.large_surplus += if is_large { 1 } else { -1 };
     }
 
-    /// While most batches are large, a partition with `fsync = interval` writes them as if that was `always`: once.
-    /// Chosen at each look and not for each batch: the buffered journal is synced before a partition leaves it.
+    /// While most batches are large, a partition with `fsync = interval` writes them only once, as with `always`. The
+    /// journal is chosen at each maintenance, not per batch, because leaving the buffered journal requires a sync.
     pub(crate) fn choose_journal(&mut self, raft: &mut Raft, group: GroupId) {
-        // Entries may be held until that sync, which begins at once only as long as somebody wants to leave.
+        // Entries may be held until that sync, which starts at once only while a partition wants to leave.
         if raft.host.waits_to_leave_buffered() {
             return;
         }
@@ -70,8 +70,8 @@ impl Durability {
         }
     }
 
-    /// The partition's entries may go to the buffered journal: a record that says so has to be durable before its files
-    /// get anything, so that a recovery knows that they may have more than the journal.
+    /// The partition's entries may go to the buffered journal. A record of that must be durable before any file is
+    /// written, so that recovery knows that the files may be ahead of the journal.
     pub(crate) fn mark_buffered(&mut self, raft: &mut Raft, group: GroupId) -> Result<(), String> {
         if self.sync_interval_ms().is_some() && self.mark.is_none() {
             let mark = raft.host.mark_buffered(group, &mut raft.journals);
@@ -85,8 +85,8 @@ impl Durability {
         self.mark = Some(Sequence(0));
     }
 
-    /// What the buffered journal has to make durable before files may say that they have all of the log. Also for a topic
-    /// that left it: some of what was applied may be there alone, and not be synced yet.
+    /// The buffered journal's sequence that must be durable before the files may claim the whole log. This also applies
+    /// after leaving that journal: some applied entries may exist only there, unsynced.
     pub(crate) fn durable_after(&self, raft: &Raft) -> Sequence {
         match self.mark {
             None => Sequence(0), // What was applied is durable already.
@@ -113,7 +113,7 @@ impl Durability {
     }
 }
 
-/// When a batch of the topic counts as durable. As long as it may have become `always` without this node, it is.
+/// The topic's effective fsync policy. It is `always` while this node may have missed a change to `always`.
 fn fsync_of(env: &Env, topic: &TopicView, assignment: &Assignment) -> Fsync {
     if env.is_behind { Fsync::Always } else { wanted_fsync(topic, assignment) }
 }

@@ -1,8 +1,9 @@
-//! Who takes part in the partition's group: the catalog says it, and the partition's leader brings the group there, a change at a
-//! time.
+//! Membership of the partition's Raft group. The catalog sets the target, and the leader converges on it one change at
+//! a time.
 //!
-//! Where a replica takes the place of another one on the same node, the old one leaves first. So whoever holds it may forget it as
-//! soon as the new one is called: nothing depends on it any more. In a [move](super::movement) the new one joins first.
+//! When a replica replaces another on the same node, the old one leaves first. Its node may therefore discard it as
+//! soon as the leader addresses the new one: nothing depends on it any more. In a [move](super::movement) the new one
+//! joins first.
 
 use lockgate_catalog::features::MEMBERSHIP;
 use lockgate_catalog::view::ReplicaPlacement;
@@ -14,8 +15,8 @@ use crate::config::limits::{HELD_UP_MS, RETURN_APART_MS, RETURN_LEAD_MS};
 use crate::runtime::{Env, Raft};
 
 impl Replica {
-    /// The replica that is to take the place of another one, if this one leads and has seen that it votes; or that it has to wait, as the other
-    /// one is still needed. Who is missing for that may be lost, and has to be replaced before.
+    /// On the leader: a replacement that has become a voter, or that is blocked because the old replica is still
+    /// needed. The replica missing from that quorum may be lost, and has to be replaced first.
     pub(crate) fn joined_replacement(&self, env: &Env, raft: &Raft) -> Option<ReplicaId> {
         let (assignment, _) = self.placed.as_ref().filter(|_| self.is_serving())?;
         let joining = assignment.joining?;
@@ -25,7 +26,7 @@ impl Replica {
         (votes || is_held_up).then_some(joining)
     }
 
-    /// A replica that shall join and never can, if this one leads: ids grow, and one that was placed later took part first.
+    /// On the leader: an assigned replica that can never join, because ids must increase and a later one joined first.
     pub(crate) fn came_too_late(&self, env: &Env, raft: &Raft) -> Option<ReplicaId> {
         let (assignment, _) = self.placed.as_ref().filter(|_| self.is_serving())?;
         let members = raft.host.configuration(self.group)?;
@@ -37,14 +38,14 @@ impl Replica {
         wanted.find(|one| *one < newest && !members.members().any(|member| member == *one))
     }
 
-    /// The next change towards the members that the catalog wants, if this replica leads and one is due. One that cannot be made
-    /// now is tried again at the next look.
+    /// On the leader: the next change towards the catalog's membership, if one is due. A change that is impossible now
+    /// is retried at the next maintenance.
     pub(crate) fn follow_assignment(&mut self, env: &Env, raft: &mut Raft, is_damaged: bool) {
         let (Phase::Serving(_), Some((assignment, _))) = (&self.phase, &self.placed) else {
             self.is_changing = false;
             return;
         };
-        // A group that has shrunk to one member forgets where others are.
+        // A group that has shrunk to one member forgets the other replicas' nodes.
         for other in assignment.replicas.iter().filter(|other| other.replica != self.id) {
             if raft.host.node_of(self.group, other.replica).is_none() {
                 raft.host.locate(self.group, other.replica, other.node);
@@ -79,14 +80,15 @@ impl Replica {
         }
     }
 
-    /// The preferred replica, if this one leads in its place. One of two may be damaged, and is not replaced for it: it gets nothing back.
+    /// The preferred replica, if this one leads instead. With two replicas, a damaged one is not replaced, so the
+    /// leadership does not return to it.
     pub(crate) fn stands_in_for(&self) -> Option<ReplicaId> {
         let (assignment, _) = self.placed.as_ref().filter(|_| self.is_serving() && self.can_be_replaced())?;
         assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != self.id)
     }
 
-    /// Has the preferred replica lead again, once it could for a while: after a restart of all nodes, one after the other, the last one would
-    /// lead nothing until another one fails.
+    /// Transfers the leadership back to the preferred replica once it has been eligible for a while. Otherwise, after a
+    /// rolling restart, the last node would lead nothing until another one fails.
     pub(crate) fn return_lead(&mut self, env: &Env, raft: &mut Raft) {
         let can_lead = |replica: &ReplicaId| !self.is_changing && self.can_lead(raft, *replica);
         let Some(preferred) = self.stands_in_for().filter(can_lead) else {
@@ -96,7 +98,7 @@ impl Replica {
         let now = env.now.mono;
         let since = *self.may_return_since.get_or_insert(now);
         if now.ms_since(since) >= RETURN_LEAD_MS + returns_later_ms(self.group) {
-            // If it does not take over, the time begins anew.
+            // If the transfer fails, the delay starts again.
             self.may_return_since = None;
             let _ = raft.host.transfer_leadership(self.group, preferred);
         }
@@ -108,7 +110,7 @@ impl Replica {
         raft.host.followers(self.group).any(is_ready)
     }
 
-    /// Whether enough of these voters are there, with everything, to go on without others.
+    /// Whether enough of these voters are responsive and caught up to continue without the others.
     fn is_majority(&self, raft: &Raft, voters: &[ReplicaId]) -> bool {
         let in_sync = raft.host.followers(self.group).filter(|follower| follower.is_in_sync);
         let there = in_sync.map(|follower| follower.replica).chain([self.id]);
@@ -116,7 +118,7 @@ impl Replica {
     }
 }
 
-/// How much later than it could a partition's lead returns.
+/// A per-group jitter, added to the delay before the leadership returns to the preferred replica.
 fn returns_later_ms(group: GroupId) -> u64 {
     group.0 % RETURN_LEAD_MS * RETURN_APART_MS % RETURN_LEAD_MS
 }
@@ -130,8 +132,8 @@ pub(crate) fn is_placed(placed: &[ReplicaPlacement], replica: ReplicaId) -> bool
     placed.iter().any(|placed| placed.replica == replica)
 }
 
-/// Voters and learners after the next step towards where a partition's replicas are placed. None: they are there, or those who would be left
-/// cannot go on alone. Of several that have to leave one does at a time, and the others keep their places: nobody joins on their nodes.
+/// Voters and learners after the next step towards the assignment. `None`: it is reached, or the remaining voters would
+/// lack a quorum. Replicas leave one at a time, and no replica joins on the node of one that has yet to leave.
 fn next_step(
     members: &Configuration,
     placed: &[ReplicaPlacement],
@@ -140,7 +142,7 @@ fn next_step(
 ) -> Option<(Vec<ReplicaId>, Vec<ReplicaId>)> {
     let Configuration { voters, learners, .. } = members;
     let replaced: Vec<_> = voters.iter().copied().filter(|voter| !is_placed(placed, *voter)).collect();
-    // If none can leave now, somebody may join elsewhere first.
+    // If none can leave now, a replica may first join on another node.
     let mut leaving = replaced.iter().copied().map(Some).chain([None]);
     leaving.find_map(|leaves| {
         let mut wanted: Vec<_> = placed.iter().map(|placed| placed.replica).collect();
@@ -150,7 +152,7 @@ fn next_step(
             }
         }
         let next = next_members(voters, learners, &wanted)?;
-        // Who leaves may still be of use.
+        // A departing replica may still be needed.
         (next.0.len() >= voters.len() || is_majority(&next.0)).then_some(next)
     })
 }
@@ -170,7 +172,7 @@ pub(crate) fn next_members(
         return Some(([voters, learners].concat(), Vec::new()));
     }
     if staying.len() < voters.len() {
-        // Whoever stays has to have everything: at least half of what the partition is meant to have.
+        // The remaining voters must be caught up, and number at least half of the intended replicas.
         return (staying.len() * 2 >= wanted.len()).then_some((staying, Vec::new()));
     }
     let missing: Vec<_> = wanted.iter().copied().filter(|one| !voters.contains(one)).collect();
@@ -187,7 +189,7 @@ mod tests {
 
     #[test]
     fn leads_of_a_large_topic_return_to_their_node_a_few_in_a_second() {
-        // Made one after the other, and placed on five nodes in turn.
+        // Created in sequence, and placed round-robin on five nodes.
         let mut returns: Vec<u64> = (1..=1_024).step_by(5).map(|group| returns_later_ms(GroupId(group))).collect();
         returns.sort_unstable();
         assert!(returns.windows(2).all(|pair| pair[1] - pair[0] >= 100), "{returns:?}");
@@ -206,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_replica_whose_place_was_given_away_stays_until_one_that_is_lost_was_replaced() {
-        // The second one is lost, and the place of the third one was given away before.
+        // The second replica is lost, and the third was replaced earlier.
         let node_of = |one: ReplicaId| match one.0 {
             1 => Some(NodeId(1)),
             2 | 9 => Some(NodeId(2)),

@@ -280,7 +280,7 @@ impl Replica {
     }
 
     /// Whether another replica may have data that cannot be read here. Neither of two replicas can be replaced, but the
-    /// other one can lead. If that is damaged too, readers are told so.
+    /// other one can lead. If that is damaged too, readers get the error.
     pub(crate) fn has_fallback(&mut self, env: &Env, raft: &Raft) -> bool {
         let now = env.now.mono;
         self.relief_since.take_if(|since| now.ms_since(*since) >= RELIEF_EVERY_MS);

@@ -49,7 +49,7 @@ fn first_term(assignment: &Assignment) -> u64 {
 }
 
 impl Replica {
-    /// Whether this leader has its majority only with a replica that has to leave. A removal is never undone, so the move
+    /// Whether this leader's quorum depends on a replica that has to leave. A removal is never undone, so the move
     /// cannot end until a node returns or the operator recovers the partition.
     fn needs_leaving_replica(&self, env: &Env) -> bool {
         let Some((assignment, _)) = self.placed.as_ref().filter(|_| self.is_serving()) else { return false };

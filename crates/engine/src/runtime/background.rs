@@ -1,7 +1,7 @@
-//! File work that nobody waits for: one operation at a time and owner, tried again until it succeeds. In order, but for what makes
-//! room: that does not wait for work that has none.
+//! Background file operations: one at a time per owner, retried until they succeed. They run in order, except that
+//! operations which free space overtake those that are blocked on a full disk.
 //!
-//! Everything that goes through here is in the journal too, so a disk that fails delays it and loses nothing.
+//! The journal also has all of this data, so a disk error delays the work but loses nothing.
 
 use std::collections::VecDeque;
 
@@ -41,13 +41,13 @@ struct Planned<D> {
     op: FileOp,
     /// On the last operation of a plan.
     done: Option<D>,
-    /// Whether it may be tried again. A sync may not: one that succeeds after one that failed proves nothing.
+    /// Whether it may be retried. A sync may not: success after a failed sync proves nothing.
     again: bool,
-    /// It gives room back, and needs nothing of what is planned before it.
+    /// It frees disk space, and depends on no earlier operation.
     makes_room: bool,
-    /// Why it failed the last time it was tried.
+    /// The error of the last attempt.
     error: Option<DiskError>,
-    /// The log said so.
+    /// The error has been logged.
     is_told: bool,
 }
 
@@ -56,19 +56,19 @@ impl<D> Background<D> {
         Self { owner, queue: VecDeque::new(), in_flight: false, retry_at: None, barrier: None }
     }
 
-    /// Queues a plan; `done` comes back when all of it is carried out, however often it takes. An empty plan is not
-    /// allowed.
+    /// Queues a plan, which must not be empty. `done` is returned once all its operations have succeeded, after any
+    /// number of retries.
     pub(crate) fn plan(&mut self, ops: Vec<FileOp>, done: D) {
         self.queue_up(ops, done, (true, false));
     }
 
-    /// Starts no further operation until the journal durably records the removal of the owner's replica. That removal must
-    /// precede the next [`Self::run`].
+    /// Starts no further operation until the journal durably records the removal of the owner's replica. That removal
+    /// must precede the next [`Self::run`].
     pub(crate) fn wait_for_removal(&mut self) {
         self.barrier = Some(JournalBarrier::default());
     }
 
-    /// Queues an operation that makes room, and needs nothing of what was planned before it.
+    /// Queues an operation that frees space and depends on no earlier operation.
     pub(crate) fn plan_room(&mut self, op: FileOp, done: D) {
         self.queue_up(vec![op], done, (true, true));
     }
@@ -78,7 +78,8 @@ impl<D> Background<D> {
         self.queue_up(ops, done, (false, false));
     }
 
-    /// Queues an operation that makes room and is not tried again. It overtakes work without room only if it may.
+    /// Queues an operation that frees space and is not retried. With `may_overtake`, it overtakes operations that are
+    /// blocked on a full disk.
     pub(crate) fn plan_room_once(&mut self, op: FileOp, done: D, may_overtake: bool) {
         self.queue_up(vec![op], done, (false, may_overtake));
     }
@@ -92,7 +93,7 @@ impl<D> Background<D> {
         }
     }
 
-    /// Takes back the plan that completes this, if it waits behind another one. False: there is none, or it has begun.
+    /// Cancels the plan for `done` if it is queued behind another one. False: there is none, or it has started.
     pub(crate) fn take_back(&mut self, done: &D) -> bool
     where
         D: PartialEq,
@@ -105,7 +106,7 @@ impl<D> Background<D> {
         before.is_some_and(|before| self.queue.drain(before + 1..=last).count() > 0)
     }
 
-    /// Whether a plan that completes this is still to be carried out.
+    /// Whether a plan for `done` is still pending.
     pub(crate) fn has(&self, done: &D) -> bool
     where
         D: PartialEq,
@@ -127,7 +128,7 @@ impl<D> Background<D> {
         self.queue.iter().any(|planned| matches!(planned.op, FileOp::Sync { .. }))
     }
 
-    /// Why the work stands still, if it does.
+    /// The error that stalls the queue, if any.
     pub(crate) fn error(&self) -> Option<&DiskError> {
         self.queue.iter().find_map(|planned| planned.error.as_ref())
     }
@@ -144,7 +145,7 @@ impl<D> Background<D> {
         }
     }
 
-    /// Starts the front operation unless it is under way or waits for its next try.
+    /// Starts the front operation unless it is in flight or waiting for a retry.
     pub(crate) fn run(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft) {
         self.barrier.take_if(|barrier| barrier.is_passed(raft));
         if self.in_flight || self.barrier.is_some() {
@@ -172,7 +173,7 @@ impl<D> Background<D> {
         }
     }
 
-    /// The front operation ended. Gives what its plan completes, and whether it did.
+    /// The front operation has ended. Returns its plan's `done` value and result, if the plan has ended.
     pub(crate) fn finished(
         &mut self,
         env: &Env,

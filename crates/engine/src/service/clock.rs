@@ -21,8 +21,8 @@ const OFFSET_TOLERANCE_MS: u64 = 1_000;
 #[derive(Debug)]
 pub(crate) struct AppendClock {
     last: WallMs,
-    /// A wall clock that was followed, and when. `None` before this process followed any. While a jump is being
-    /// caught up with, it stays: otherwise every stamp would get the slack anew.
+    /// The last wall-clock reading that was followed, and when. `None` until this process has followed one. It is
+    /// frozen while catching up with a jump, or every stamp would get the slack again.
     followed: Option<(WallMs, MonoTime)>,
     /// For a steady clock: the last time that was not a correction, and when it was read.
     anchor: Option<(WallMs, MonoTime)>,
@@ -69,8 +69,8 @@ impl AppendClock {
         self.last = self.last.max(now.wall.min(ceiling));
         self.followed = Some(match self.followed {
             Some(jumped_from) if now.wall > ceiling => jumped_from,
-            // Other leaders' clocks are ahead, maybe for good. Were this one not followed meanwhile, it could jump by
-            // all the time that has passed.
+            // Other leaders' clocks are ahead, perhaps permanently. Unless the local clock is tracked meanwhile, it
+            // could later jump by all the elapsed time.
             Some((wall, at)) if later(now.wall, SLACK_MS) < self.last => {
                 (now.wall.max(later(wall, now.mono.ms_since(at))), now.mono)
             }
@@ -99,8 +99,9 @@ impl AppendClock {
         self.last
     }
 
-    /// The time by which records and producers grow old: the log's, so that a jump of this node's clock makes nothing old, and none that
-    /// has not come here yet. A leader whose clock is years ahead would have all replicas remove everything.
+    /// The time for retention and producer expiry. It is the log's, so a jump of this node's clock expires nothing, but
+    /// never later than this node's time: a leader whose clock is years ahead would make all replicas delete
+    /// everything.
     pub(crate) fn for_ages(&mut self, now: Now) -> WallMs {
         self.stamp(now).min(now.wall)
     }
@@ -121,7 +122,7 @@ impl AppendClock {
         }
     }
 
-    /// An append time of the log was applied: none before it is given from now on.
+    /// Records an applied append time. No earlier one is issued from now on.
     pub(crate) fn applied(&mut self, time: WallMs) {
         self.last = self.last.max(time);
     }

@@ -1,4 +1,4 @@
-//! What readers get in their turn: deliveries, the answers of fetches, and pieces of the log for other replicas.
+//! Serves readers: subscription deliveries, fetch responses and snapshot chunks.
 
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::StoredBatch;
@@ -22,7 +22,7 @@ pub(super) fn start_read(outbox: &mut Outbox, partition: PartitionId, id: Reader
     scan.started(token);
 }
 
-/// The refusal of an offset that is outside of the log.
+/// The error for an offset outside the log.
 pub(crate) fn out_of_range(partition: PartitionId, log: &Log, offset: Offset) -> Error {
     let message = format!(
         "offset {offset} of partition {partition} is outside the retained range, {} to {}",
@@ -48,7 +48,7 @@ pub(super) fn deliver(
     if !reader.slot_is_free {
         return Next::Keep;
     }
-    // Without credit nothing is read ahead either; but a place that is gone is told at once.
+    // Without credit there is no read-ahead either, but a deleted offset is reported at once.
     if reader.credit <= 0 && reader.scan.next() >= log.start() {
         outbox.metrics.credit_waits += u64::from(reader.scan.next() < log.end());
         return Next::Keep;
@@ -82,7 +82,7 @@ pub(super) fn deliver(
                 return Next::Later;
             }
             let most = credit.min(env.node.limits.delivery_bytes as usize);
-            // Also without a batch that fits it is told how far it came: that bounds the work of a round, too.
+            // Progress is reported even if no batch matches, which also bounds the work per round.
             let batches = take_fitting(outbox, inspection, log, reader, most);
             send(env, outbox, log, id, reader, &batches, partitioning_version);
             if reader.credit > 0
@@ -95,7 +95,7 @@ pub(super) fn deliver(
     }
 }
 
-/// The next batches, up to `most` bytes, without those of which the reader's filter wants nothing.
+/// The next batches, up to `most` bytes, omitting those with no record that matches the reader's filter.
 fn take_fitting(
     outbox: &mut Outbox,
     inspection: &mut Inspection,
@@ -195,7 +195,8 @@ pub(super) fn read_piece(
             return Next::Keep;
         }
         Found::End => Vec::new(),
-        // It got more from the last leader than this one has applied, which may need it for that: it lacks the state alone.
+        // The follower got more from the previous leader than this one has applied, and may be needed to commit it. It
+        // lacks only the state.
         Found::OutOfRange if copy.scan.next() > log.end() => Vec::new(),
         Found::OutOfRange => {
             outbox.reject(copy.origin, &out_of_range(partition, log, copy.scan.next()));

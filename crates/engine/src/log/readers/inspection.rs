@@ -1,26 +1,26 @@
-//! Whose turn it is to look into records, for a filter or to find a time.
+//! Fair scheduling of record inspection, for filters and timestamp searches.
 //!
-//! Little that is stored may unpack to much, and everybody else on the shard waits meanwhile. So a round looks at a bounded
-//! number of bytes, and the next one begins with the reader that came too late.
+//! A small batch may decompress to a large one, which blocks the whole shard. So each round has a byte budget, and the
+//! next round starts with the first reader that exceeded it.
 
 use lockgate_wire::{MonoTime, PartitionId};
 
 use crate::api::ReaderId;
 use crate::config::limits::{INSPECT_AGAIN_MS, INSPECTED_BYTES};
 
-/// A reader of a partition. A round looks after them in this order.
+/// A reader of a partition. A round serves readers in this order.
 type Place = (PartitionId, ReaderId);
 
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Inspection {
-    /// Bytes that may still be looked at in this round.
+    /// The remaining byte budget of this round.
     room: usize,
-    /// With whom this round begins; those before have had their turn.
+    /// The first reader of this round; earlier ones have had their turn.
     first: Option<Place>,
-    /// With whom the next one does.
+    /// The first reader of the next round.
     next: Option<Place>,
-    /// When the next one is due, if somebody waits for it.
+    /// When the next round is due, if a reader is waiting for it.
     again_at: Option<MonoTime>,
 }
 
@@ -29,7 +29,7 @@ impl Inspection {
         *self = Self { room: INSPECTED_BYTES, first: self.next.take(), next: None, again_at: None };
     }
 
-    /// Whether this reader may look into records now. If not, it is to ask in the next round.
+    /// Whether this reader may inspect records now. If not, it must retry in the next round.
     pub(crate) fn has_turn(&mut self, place: Place, now: MonoTime) -> bool {
         let had_turn = self.first.is_some_and(|first| place < first);
         if self.room > 0 && !had_turn {
@@ -42,7 +42,7 @@ impl Inspection {
         false
     }
 
-    /// Somebody whose turn it was has looked at so many bytes.
+    /// Charges inspected bytes to the round's budget.
     pub(crate) fn looked_at(&mut self, bytes: usize) {
         self.room = self.room.saturating_sub(bytes);
     }

@@ -1,9 +1,9 @@
-//! Who reads a partition: subscriptions, fetches that wait, and searches for a time.
+//! A partition's readers: subscriptions, long-polling fetches and timestamp searches.
 //!
 //! A subscription has one slot: after a delivery it gets nothing until its connection has taken that one. So a slow
-//! connection holds one delivery per subscription and delays nobody else. Deliveries stay within the credit that the
-//! reader granted; only when nothing at all is outstanding is one batch delivered that is larger than the credit, so
-//! that no batch is too big to be read.
+//! connection holds one delivery per subscription and delays no other reader. Deliveries stay within the credit that
+//! the reader granted. A batch larger than the credit is delivered only when nothing is outstanding, so that no batch
+//! is too big to be read.
 
 mod deliver;
 mod inspection;
@@ -43,7 +43,7 @@ enum Reader {
     Copy(Copy),
 }
 
-/// A replica on another node that gets a piece of the log.
+/// A follower's request for a snapshot chunk.
 struct Copy {
     scan: Scan,
     origin: Origin,
@@ -54,11 +54,11 @@ struct Subscription {
     scan: Scan,
     /// Bytes that may be delivered; below zero after a batch larger than the credit.
     credit: i64,
-    /// The most credit there was: with as much again, nothing is outstanding.
+    /// The highest credit so far. When the credit returns to it, nothing is outstanding.
     window: i64,
     slot_is_free: bool,
     filter: Option<Filter>,
-    /// Whether it came to the end of the log: what is delivered from then on is new.
+    /// Whether it has reached the log end, so that later deliveries are new records.
     has_caught_up: bool,
     /// While it reads from segments ([`Env::catching_up`]).
     catches_up: Option<Arc<()>>,
@@ -80,11 +80,11 @@ pub(crate) struct Subscribe {
     pub(crate) filter: Option<Filter>,
 }
 
-/// What became of a reader after it was looked after.
+/// The outcome of serving a reader.
 enum Next {
     Keep,
     Drop,
-    /// Its turn to look into records comes in a later round.
+    /// Its turn to inspect records comes in a later round.
     Later,
 }
 
@@ -92,14 +92,14 @@ enum Next {
 #[derive(Default)]
 pub(crate) struct Readers {
     readers: BTreeMap<ReaderId, Reader>,
-    /// Those for whom something changed since they were looked after.
+    /// The readers that were woken since they were last served.
     runnable: BTreeSet<ReaderId>,
     next_once: u64,
-    /// The newest that is known of the topic.
+    /// The topic's newest known partitioning version.
     partitioning_version: u32,
-    /// What was read for other replicas.
+    /// Snapshot chunks that are ready to be sent.
     pieces: Vec<Piece>,
-    /// Failures of reads that the log has a line about: one each until the restart, however often they are met.
+    /// Read failures that have been logged. Each is logged once per process, however often it recurs.
     told: BTreeSet<String>,
 }
 
@@ -108,33 +108,33 @@ impl Readers {
         !self.runnable.is_empty()
     }
 
-    /// What is delivered from now on may be partitioned under this version.
+    /// Records delivered from now on may be partitioned under this version.
     pub(crate) fn raise_partitioning_version(&mut self, version: u32) {
         self.partitioning_version = self.partitioning_version.max(version);
     }
 
-    /// When the first waiting fetch has to be answered.
+    /// The earliest deadline of a waiting fetch.
     pub(crate) fn deadline(&self) -> Option<MonoTime> {
         let deadline = |reader: &Reader| match reader {
-            // A read that is under way wakes it by itself.
+            // A read in flight wakes the fetch when it completes.
             Reader::Fetch(fetch) if !fetch.scan.is_reading() => Some(fetch.deadline),
             _ => None,
         };
         self.readers.range(ONCE).filter_map(|(_, reader)| deadline(reader)).min()
     }
 
-    /// The log moved: everyone is looked after.
+    /// Wakes all readers because the log has changed.
     pub(crate) fn wake_all(&mut self) {
         self.runnable.extend(self.readers.keys());
     }
 
-    /// Time passed: fetches that have waited long enough are answered.
+    /// Wakes the fetches whose deadline has passed.
     fn wake_due(&mut self, now: MonoTime) {
         let is_due = |reader: &Reader| matches!(reader, Reader::Fetch(fetch) if fetch.deadline <= now);
         self.runnable.extend(self.readers.range(ONCE).filter(|(_, reader)| is_due(reader)).map(|(id, _)| *id));
     }
 
-    /// Nothing more is waited for: fetches of these are answered with what there is.
+    /// Ends the long polls of the matching fetches, which respond with the data available.
     pub(crate) fn stop_waiting(&mut self, now: MonoTime, whose: impl Fn(&Origin) -> bool) {
         for (id, reader) in self.readers.range_mut(ONCE) {
             if let Reader::Fetch(fetch) = reader
@@ -147,7 +147,7 @@ impl Readers {
         }
     }
 
-    /// Starts a subscription and answers it.
+    /// Starts a subscription and responds to its request.
     pub(crate) fn subscribe(&mut self, outbox: &mut Outbox, log: &Log, subscribe: Subscribe, next: Offset, epoch: u32) {
         let Subscribe { origin, subscription, credit, filter } = subscribe;
         let body = proto::SubscribeOk {
@@ -178,7 +178,7 @@ impl Readers {
         self.runnable.insert(id);
     }
 
-    /// Starts a fetch; it is answered when there is something, or at the deadline.
+    /// Starts a fetch, which responds when data is available or at the deadline.
     pub(crate) fn fetch(&mut self, origin: Origin, offset: Offset, max_bytes: usize, deadline: MonoTime) {
         self.once(Reader::Fetch(Fetch { scan: Scan::new(offset), origin, max_bytes, deadline }));
     }
@@ -188,7 +188,7 @@ impl Readers {
         self.once(Reader::Search(search));
     }
 
-    /// Reads a piece of the log for another replica.
+    /// Reads a snapshot chunk for a follower.
     pub(crate) fn copy(&mut self, origin: Origin, replica: ReplicaId, from: Offset) {
         self.once(Reader::Copy(Copy { scan: Scan::new(from), origin, replica }));
     }
@@ -223,7 +223,7 @@ impl Readers {
         }
     }
 
-    /// Ends a subscription without a word; one that still searches for its start is refused.
+    /// Ends a subscription silently. One that is still searching for its start offset is rejected.
     pub(crate) fn unsubscribe(&mut self, outbox: &mut Outbox, session: SessionRef, subscription: SubscriptionId) {
         let id = ReaderId::Subscription(session, subscription);
         if self.readers.remove(&id).is_some() {
@@ -250,7 +250,7 @@ impl Readers {
         }
     }
 
-    /// Ends everyone with an error.
+    /// Ends all readers with an error.
     pub(crate) fn end_all(&mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
         for (id, reader) in std::mem::take(&mut self.readers) {
             end(outbox, id, &reader, reason, error);
@@ -258,14 +258,14 @@ impl Readers {
         self.runnable.clear();
     }
 
-    /// A read for one of them ended. An error comes with the segment that was being read.
+    /// Completes a reader's disk read. An error includes the segment that was being read.
     pub(crate) fn read_done(
         &mut self,
         log: &Log,
         (id, token): (ReaderId, FileToken),
         result: DiskResult<Bytes>,
     ) -> Result<(), (Option<Offset>, SegmentError)> {
-        // The one that began the read may be gone, and another one may have its name.
+        // The reader that started the read may be gone, and its id reused.
         let Some(reader) = self.readers.get_mut(&id).filter(|reader| reader.scan().reads(token)) else { return Ok(()) };
         let segment = reader.scan().segment();
         reader.scan_mut().arrived(log, result).map_err(|error| (segment, error))?;
@@ -289,7 +289,7 @@ impl Readers {
     ) -> (Error, Option<(ScrubPosition, String)>) {
         let message = format!("cannot read partition {partition} at this position: {error}");
         let (told, place) = match error {
-            // What a disk cannot read is as good as damaged, unless it was only for want of means.
+            // Unreadable data counts as damaged, unless the cause is resource exhaustion.
             SegmentError::Disk(error) if !have_others || error.is_resource_exhausted() => {
                 (Error::new(ErrorKind::StorageFailed, message.as_str()), None)
             }
@@ -316,7 +316,7 @@ impl Readers {
         (told, place.map(|place| (place, message)))
     }
 
-    /// Looks after everyone for whom something changed. `epoch` is the leader's.
+    /// Serves all runnable readers. `epoch` is the leader epoch.
     pub(crate) fn run(
         &mut self,
         env: &Env,
@@ -329,7 +329,7 @@ impl Readers {
         self.wake_due(env.now.mono);
         let version = self.partitioning_version;
         let mut later = Vec::new();
-        // A search that ends may begin a subscription, which is looked after at once.
+        // A completed search may start a subscription, which is served at once.
         while let Some(id) = self.runnable.pop_first() {
             let Some(reader) = self.readers.get_mut(&id) else { continue };
             let next = match reader {
@@ -365,7 +365,7 @@ impl Readers {
         self.runnable.extend(later);
     }
 
-    /// Looks after replicas that copy the log, and nobody else: what they get is committed, whoever leads by now.
+    /// Serves only snapshot transfers. Their data is committed, so it is valid even if the leader has changed.
     pub(crate) fn run_copies(&mut self, outbox: &mut Outbox, partition: PartitionId, log: &Log) {
         let is_copy = |id: &ReaderId| matches!(self.readers.get(id), Some(Reader::Copy(_)));
         let copies: Vec<ReaderId> = self.runnable.extract_if(.., is_copy).collect();
@@ -409,7 +409,7 @@ impl Reader {
         }
     }
 
-    /// The subscription of this name, if it still searches for its start.
+    /// The subscription with this id, if it is still searching for its start offset.
     fn begins(&mut self, id: ReaderId) -> Option<&mut Subscribe> {
         let Self::Search(Search { goal: Goal::Subscribe(wish), .. }) = self else { return None };
         (ReaderId::Subscription(wish.origin.session(), wish.subscription) == id).then_some(wish)
@@ -447,7 +447,7 @@ fn end(outbox: &mut Outbox, id: ReaderId, reader: &Reader, reason: CloseReason, 
     }
 }
 
-/// A piece of the leader's log, to be given to who asked.
+/// A snapshot chunk of the leader's log, ready to be sent to the follower.
 pub(crate) struct Piece {
     pub(crate) origin: Origin,
     pub(crate) replica: ReplicaId,

@@ -1,4 +1,4 @@
-//! Batches on their way out: the stored bytes by reference, base offset and leader epoch put in front.
+//! Outgoing batches: the stored bytes by reference, prefixed with base offset and leader epoch.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use lockgate_storage::segment::StoredBatch;
@@ -6,17 +6,17 @@ use lockgate_wire::batch::{PREFIX_BYTES, delivery_prefix};
 
 use crate::runtime::Outbox;
 
-/// Batches below this size are copied together: two pieces each would cost more than the copy.
+/// Batches below this size are copied into one buffer: two buffers each would cost more than the copy.
 const COPY_BELOW: usize = 1024;
 
-/// The pieces of a payload, and the append time of each batch.
+/// The buffers of a payload, and the append time of each batch.
 pub(crate) struct Payload {
     pub(crate) pieces: Vec<Bytes>,
     pub(crate) append_times: Vec<i64>,
     pub(crate) bytes: usize,
 }
 
-/// Makes the payload of a delivery or a fetch, and counts it.
+/// Builds the payload of a delivery or a fetch, and counts it.
 pub(crate) fn payload(outbox: &mut Outbox, batches: &[StoredBatch]) -> Payload {
     let copied: usize = batches.iter().map(|b| b.batch.len()).filter(|len| *len < COPY_BELOW).sum();
     let mut collected = BytesMut::with_capacity(copied + batches.len() * PREFIX_BYTES);

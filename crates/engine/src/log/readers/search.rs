@@ -17,7 +17,7 @@ use crate::log::scan::{Found, Scan};
 pub(crate) enum Goal {
     /// A subscription that starts there.
     Subscribe(Subscribe),
-    /// An answer to ListOffsets.
+    /// A ListOffsets response.
     Offsets(Origin),
 }
 
@@ -37,14 +37,14 @@ impl Goal {
     }
 }
 
-/// A search under way.
+/// A search in progress.
 pub(crate) struct Search {
     pub(crate) goal: Goal,
     time: WallMs,
     pub(super) scan: Scan,
 }
 
-/// How far a search came.
+/// The progress of a search.
 pub(super) enum Searched {
     Read(FileOp),
     Reading,
@@ -56,7 +56,7 @@ impl Search {
     pub(crate) fn new(log: &Log, time: WallMs, goal: Goal) -> Self {
         let scan = match log.segments.locate_time(time.0) {
             Some(position) if position.offset <= log.end() => Scan::at(position),
-            // Nothing that a segment has is late enough: what is left is in memory. What is written ahead does not count yet.
+            // No segment has a late enough timestamp, so only memory remains. Data written ahead does not count yet.
             _ => Scan::new(log.tail_start()),
         };
         Self { goal, time, scan }
@@ -69,8 +69,8 @@ impl Search {
                 Found::Read(op) => return Searched::Read(op),
                 Found::Reading => return Searched::Reading,
                 Found::End => return Searched::Ended(None),
-                // Retention passed the place: everything that is left is at or after the new start. Not there either,
-                // it is nowhere.
+                // Retention has removed this position, so the search restarts at the new log start. If that is out of
+                // range too, there is no match.
                 Found::OutOfRange if is_moved => return Searched::Ended(None),
                 Found::OutOfRange => {
                     is_moved = true;
@@ -86,8 +86,8 @@ impl Search {
         }
     }
 
-    /// The first record in the batch, from `start` on, that is late enough. A batch whose records cannot be read counts by
-    /// its header.
+    /// The first record in the batch, from `start` on, with a late enough timestamp. A batch whose records cannot be
+    /// decoded is judged by its header.
     fn find_in(&self, stored: &StoredBatch, start: Offset, inspection: &mut Inspection) -> Option<(Offset, i64)> {
         let header = BatchHeader::parse(&stored.batch).ok()?;
         if header.max_timestamp < self.time.0 {

@@ -26,26 +26,26 @@ pub(crate) struct Checkpointer {
     checkpoint: Option<Pending>,
     /// Checkpoints on the disk, oldest first.
     checkpoints: Vec<LogIndex>,
-    /// Set while everything is written down, so that journal files can go.
+    /// Set during a full flush, which lets the journal release files.
     full_flush: Option<FullFlush>,
-    /// The files have less than the base of the journal says, as a checkpoint was lost: until they are written down again,
-    /// the journal has to keep what is below its base.
+    /// The files are behind the journal's base because a checkpoint was lost. Until the next full flush, the journal
+    /// must keep the records below its base.
     is_behind_base: bool,
-    /// When that may begin, after it failed.
+    /// The earliest retry of a failed full flush.
     next_full_flush: MonoTime,
 }
 
-/// How far that is.
+/// The progress of a full flush.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FullFlush {
-    /// It begins as soon as nothing else of the partition is under way.
+    /// It starts once the partition has no other operation in flight.
     Wanted,
-    /// Logs are being synced, a checkpoint is being written, in this order.
+    /// The segments are being synced, and then a checkpoint is written.
     InFlight,
 }
 
-/// What may be written once the buffered journal is on the device up to `after`: files never know more than the
-/// journal after a loss of power.
+/// A checkpoint that may be written once the buffered journal is durable up to `after`, so that the files are never
+/// ahead of the journal after a power loss.
 struct Pending {
     after: Sequence,
     /// `None` once it is being written.
@@ -60,17 +60,17 @@ impl Checkpointer {
         self.checkpoints = indexes;
     }
 
-    /// Recovery found files that have less than the journal's base says.
+    /// Recovery found the files behind the journal's base.
     pub(crate) fn found_behind_base(&mut self) {
         self.is_behind_base = true;
     }
 
-    /// Whether the journal has to keep what is below its base.
+    /// Whether the journal must keep the records below its base.
     pub(crate) fn is_behind_base(&self) -> bool {
         self.is_behind_base
     }
 
-    /// What was copied is written down as soon as nothing else is under way.
+    /// Requests a full flush of the transferred data, which starts once nothing else is in flight.
     pub(crate) fn flush_transfer(&mut self) {
         self.full_flush = Some(FullFlush::Wanted);
     }
@@ -125,7 +125,8 @@ impl Checkpointer {
         self.checkpoint = Some(Pending { after: replica.durability.durable_after(raft), encoding, base });
     }
 
-    /// Has everything of the partition written down, so that the journal need not have it. False: it cannot be done now.
+    /// Requests a full flush and checkpoint, so that the journal can release the records. False: that is impossible
+    /// now.
     pub(super) fn flush_all(&mut self, replica: &Replica, log: &Log, now: MonoTime) -> bool {
         if self.full_flush.is_some() {
             return true;
@@ -147,7 +148,7 @@ impl Checkpointer {
         log: &mut Log,
         state: &State,
     ) {
-        // While entries are replayed, or the log is copied, one of log and state is ahead. The log may be.
+        // During replay or a snapshot transfer, log and state are at different positions. Only the log may be ahead.
         let is_between = log.is_in_flight() || self.checkpoint.is_some() || log.end() < state.next_offset;
         if self.full_flush != Some(FullFlush::Wanted) || is_between {
             return;
@@ -174,13 +175,13 @@ impl Checkpointer {
         result: DiskResult<()>,
     ) {
         let Err(error) = result else { return };
-        // The checkpoint is as good as any, but the journal keeps what the segments may not have.
+        // The checkpoint is still valid, but the journal keeps the records that the segments may lack.
         if let Some(checkpoint) = &mut self.checkpoint {
             checkpoint.base = None;
         }
         self.full_flush = None;
         self.next_full_flush = env.now.mono.plus_ms(RETRY_FILE_MS);
-        // Retention may have overtaken it, to make room.
+        // Retention may have removed the file first, to free space.
         let was_removed = error.is_missing() && !log.segments.has_log(&error.path);
         if error.is_sync() && !was_removed {
             log.segments.sync_failed();

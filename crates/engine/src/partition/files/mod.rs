@@ -11,7 +11,7 @@ use lockgate_storage::segment::LogPoint;
 use lockgate_wire::{LogIndex, MonoTime, PartitionId};
 
 use self::checkpoint::Checkpointer;
-use self::retention::SegmentLifecycle;
+use self::retention::{Queue, SegmentLifecycle};
 use crate::api::output::{About, Level};
 use crate::config::partition_directory;
 use crate::log::{Flush, Log};
@@ -30,9 +30,9 @@ enum Done {
     Expired,
     Checkpointed(LogIndex),
     Removed,
-    /// The file that says that the log is being copied is there, or gone.
+    /// The marker file of a snapshot transfer was created or removed.
     CopyingMarked,
-    /// The log begins anew further on.
+    /// The log was reset to a later start offset.
     LogReset,
     /// Stale staged frames are gone from the files.
     Discarded,
@@ -51,15 +51,15 @@ pub(crate) enum FileEvent {
 /// See the module. Operations run one at a time, in order.
 pub(crate) struct Files {
     background: Background<Done>,
-    /// Whether the directory and what says where the log begins are on their way.
+    /// Whether the directory and the record of the log's start are being created.
     is_being_created: bool,
-    /// When the replica began with nothing, if that was after the start.
+    /// When the replica was created empty, if this process created it.
     pub(crate) begun_at: Option<MonoTime>,
-    /// The directory goes, or is gone, as another replica takes the place of this one.
+    /// The directory is being removed, or is gone, because this replica is being replaced.
     is_clearing: bool,
     /// Why stale staged frames could not be removed. Nothing is flushed until they are.
     discard_error: Option<DiskError>,
-    /// The journal was at its bound as the disk refused the partition's files.
+    /// The journal filled up while the partition's file operations kept failing.
     is_given_up: bool,
     /// Whether the buffered journal's mark was durable at the last visit.
     may_flush: bool,
@@ -82,7 +82,7 @@ impl Files {
         }
     }
 
-    /// Why the partition's file work stands still, if it does.
+    /// The error that stalls the partition's file operations, if any.
     pub(crate) fn error(&self) -> Option<&DiskError> {
         self.background.error().or(self.discard_error.as_ref())
     }
@@ -92,17 +92,17 @@ impl Files {
         self.background.has(&Done::CopyingMarked)
     }
 
-    /// Whether the disk refuses the partition's files, and neither room nor other means would change that.
+    /// Whether file operations fail for a reason other than a lack of space or other resources.
     pub(crate) fn is_refused(&self) -> bool {
         self.error().is_some_and(|error| !error.is_full() && !error.is_resource_exhausted())
     }
 
-    /// The journal can wait no longer for what the disk refuses.
+    /// The journal can no longer wait for the failing file operations.
     pub(crate) fn give_up(&mut self) {
         self.is_given_up = self.is_refused();
     }
 
-    /// Whether that was said, and is still so.
+    /// Whether [`Self::give_up`] was called and still applies.
     pub(crate) fn is_given_up(&self) -> bool {
         self.is_given_up && self.is_refused()
     }
@@ -112,14 +112,14 @@ impl Files {
         self.background.is_idle()
     }
 
-    /// Whether nothing is planned or wanted that a write ahead of the journal could get in the way of.
+    /// Whether no planned or requested operation could conflict with a write ahead of the journal.
     pub(crate) fn leaves_logs_alone(&self) -> bool {
         let syncs = self.background.syncs_logs() && !self.segments.seals_durable;
         let is_busy = self.is_being_created || self.checkpoints.is_flushing_all() || syncs;
         self.may_flush && self.error().is_none() && !is_busy
     }
 
-    /// Whether a file operation of the partition is under way.
+    /// Whether a file operation of the partition is in flight.
     pub(crate) fn is_writing(&self) -> bool {
         self.background.is_in_flight()
     }
@@ -139,12 +139,12 @@ impl Files {
         self.background.run(env, outbox, raft);
     }
 
-    /// Whether that has begun.
+    /// Whether the removal of the files has started.
     pub(crate) fn is_clearing(&self) -> bool {
         self.is_clearing
     }
 
-    /// Whether they are gone.
+    /// Whether the files have been removed.
     pub(crate) fn is_cleared(&self) -> bool {
         self.is_clearing && self.has_nothing_planned()
     }
@@ -159,7 +159,7 @@ impl Files {
         self.background.plan(ops, Done::CopyingMarked);
     }
 
-    /// Another log takes the place of this one, which ends before it.
+    /// Resets the log to a start beyond its current end.
     pub(crate) fn reset_log(&mut self, log: &mut Log, start: LogPoint) -> Result<(), String> {
         if !self.background.is_idle() || log.is_in_flight() {
             return Err("its own files are being written; retrying".into());
@@ -169,17 +169,17 @@ impl Files {
         Ok(())
     }
 
-    /// Whether its files wait for room on the disk.
+    /// Whether its file operations are waiting for free disk space.
     pub(crate) fn is_out_of_space(&self) -> bool {
         self.error().is_some_and(DiskError::is_full)
     }
 
-    /// Why the disk refuses its files, if it does and room would not change that.
+    /// The error of a failing file operation, unless free space would resolve it.
     pub(crate) fn refused_file(&self) -> Option<&DiskError> {
         self.error().filter(|_| self.is_refused())
     }
 
-    /// Plans a flush of applied batches if one is due. `rides_along`: they can wait for the next write ahead of the journal.
+    /// Plans a flush of applied batches if one is due. `rides_along`: they can wait for the next write-ahead.
     pub(crate) fn flush(&mut self, env: &Env, log: &mut Log, is_stopping: bool, rides_along: bool) {
         let how = match is_stopping {
             true => Flush::All,
@@ -192,7 +192,7 @@ impl Files {
         }
     }
 
-    /// Files must not get anything before the journal says that they may be ahead of it.
+    /// No file may be written until the journal durably records that the files may be ahead of it.
     pub(crate) fn check_mark(&mut self, raft: &Raft, replica: &Replica) {
         self.may_flush = replica.durability.is_mark_durable(raft);
     }
@@ -211,22 +211,16 @@ impl Files {
         clock: &mut AppendClock,
     ) {
         let (now, is_disk_full) = (env.now, self.is_out_of_space());
-        self.segments.retain(
-            env,
-            outbox,
-            raft,
-            &mut self.background,
-            replica,
-            log,
-            || clock.for_ages(now),
-            is_disk_full,
-        );
+        let queue = Queue { queue: &mut self.background, is_disk_full };
+        let has_expired = self.segments.retain(env, raft, queue, replica, log, || clock.for_ages(now));
+        outbox.metrics.segments_expired += u64::from(has_expired);
     }
 
     /// The next write ahead of the journal syncs closed segments itself, so they are left to it if batches ride along.
     pub(crate) fn seal(&mut self, env: &Env, raft: &Raft, replica: &Replica, log: &mut Log, rides_along: bool) {
         let is_disk_full = self.is_out_of_space();
-        self.segments.seal(env, raft, &mut self.background, replica, log, !rides_along, is_disk_full);
+        let queue = Queue { queue: &mut self.background, is_disk_full };
+        self.segments.seal(env, raft, queue, replica, log, !rides_along);
     }
 
     /// Has everything flushed and checkpointed, so that the journal can release it. False: that is impossible now.

@@ -15,7 +15,7 @@ use crate::runtime::{Background, Env, Outbox, Raft};
 /// See the module.
 #[derive(Default)]
 pub(super) struct SegmentLifecycle {
-    /// Whether the seal under way syncs what is durable already: should that fail, it takes nothing along.
+    /// Whether the seal in flight syncs only data that is already durable, so that its failure loses nothing.
     pub(super) seals_durable: bool,
     /// Since when a rolled segment waits for its seal, and what the journal has to make durable first.
     rolled: Option<(MonoTime, Sequence)>,
@@ -23,43 +23,48 @@ pub(super) struct SegmentLifecycle {
     durable: (Offset, Offset, Sequence),
 }
 
+/// The partition's file operations.
+pub(super) struct Queue<'a> {
+    pub(super) queue: &'a mut Background<Done>,
+    /// They are waiting for disk space.
+    pub(super) is_disk_full: bool,
+}
+
 impl SegmentLifecycle {
+    /// Returns whether segments have expired.
     pub(super) fn retain(
         &mut self,
         env: &Env,
-        outbox: &mut Outbox,
         raft: &Raft,
-        queue: &mut Background<Done>,
+        Queue { queue, is_disk_full }: Queue<'_>,
         replica: &Replica,
         log: &mut Log,
         now: impl FnOnce() -> WallMs,
-        is_disk_full: bool,
     ) {
-        let Some((_, topic)) = &replica.placed else { return };
+        let Some((_, topic)) = &replica.placed else { return false };
         if !may_let_go(log) {
-            return;
+            return false;
         }
         // A queue keeps its messages until they are settled.
         let is_queue = topic.kind == TopicKind::Queue;
         let TopicConfig { retention_ms, retention_bytes, .. } = topic.config;
-        // What the topic keeps may have been made more: until that is known only what was purged goes.
+        // The retention limits may have been raised. Until the view is current, only purged records are removed.
         let (max_age_ms, max_bytes) =
             if env.is_behind || is_queue { (None, None) } else { (retention_ms, retention_bytes) };
         let policy = Retention { max_age_ms, max_bytes, purged: log.purged() };
         let durable = self.durable_offset(raft, replica, log);
-        // A seal that waits behind what has no room would keep retention from making some.
+        // A seal queued behind a write that lacks space would keep retention from freeing any.
         if is_disk_full && queue.take_back(&Done::Sealed) {
             self.seals_durable = false;
             log.segments.cancel_seal();
         }
 
-        if let Some(start) = log.segments.expire(now(), &policy, Some(durable)) {
-            outbox.metrics.segments_expired += 1;
-            queue.plan_room(start, Done::StartMoved);
-        }
+        let Some(start) = log.segments.expire(now(), &policy, Some(durable)) else { return false };
+        queue.plan_room(start, Done::StartMoved);
+        true
     }
 
-    /// Below it everything is durable in the partition's journal. Moves on with every call.
+    /// Advances and returns the offset below which all records are durable in the partition's journal.
     fn durable_offset(&mut self, raft: &Raft, replica: &Replica, log: &Log) -> Offset {
         let (durable, next, after) = self.durable;
         let reached = raft.journals.buffered.synced_sequence() >= after;
@@ -78,11 +83,10 @@ impl SegmentLifecycle {
         &mut self,
         env: &Env,
         raft: &Raft,
-        queue: &mut Background<Done>,
+        Queue { queue, is_disk_full }: Queue<'_>,
         replica: &Replica,
         log: &mut Log,
         may_sync: bool,
-        is_disk_full: bool,
     ) {
         if self.rolled.is_none() && log.segments.has_rolled() {
             self.rolled = Some((env.now.mono, replica.durability.durable_after(raft)));
@@ -92,9 +96,9 @@ impl SegmentLifecycle {
                 || env.now.mono.ms_since(since) >= env.node.limits.seal_after_ms)
             && raft.journals.buffered.synced_sequence() >= after
             && may_let_go(log) && (log.segments.closed_are_durable() || may_sync)
-            // Behind a sync of the logs that fails, the seal's own would prove nothing.
+            // After a failed segment sync, a successful sync by the seal would prove nothing.
             && !queue.syncs_logs()
-            // It would wait behind what has no room, and retention for it.
+            // The seal would queue behind a write that lacks space, and block retention.
             && !is_disk_full
         {
             self.rolled = None;

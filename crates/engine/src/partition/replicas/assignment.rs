@@ -73,7 +73,7 @@ impl Replicas {
         self.schedule.dirty.insert(id);
     }
 
-    /// Applies a view, visiting only the topics that have changed. After `has_drained`, the journals accept nothing more.
+    /// Applies a view, visiting only the changed topics. After `has_drained`, the journals accept nothing more.
     pub(crate) fn apply_view(
         &mut self,
         env: &Env,

@@ -1,5 +1,5 @@
-//! Takes a replica whose leader contradicts it out of service, has its data [set aside](crate::set_aside), and only then
-//! lets it be rebuilt.
+//! Takes a replica whose leader contradicts it out of service, has its data [set aside](crate::set_aside), and only
+//! then lets it be rebuilt.
 
 use lockgate_consensus::Damage;
 use lockgate_wire::replication::{Envelope, Message};

@@ -59,8 +59,8 @@ impl Replicas {
         discarded
     }
 
-    /// Removes what a crash or a damaged journal has left of replicas that are elsewhere now. The view must be as recent
-    /// as any that this node has used.
+    /// Removes what a crash or a damaged journal has left of replicas that are elsewhere now. The view must be as
+    /// recent as any that this node has used.
     pub(super) fn remove_strays(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, view: &ClusterView) {
         let own = env.node.node;
         let is_elsewhere = |assignment: &Assignment| assignment.replica_on(own).is_none();

@@ -29,7 +29,8 @@ pub(crate) struct Health<'a> {
 }
 
 impl Health<'_> {
-    /// `catalog`: the catalog's group and its wanted replicas, if it is led here. Only a leader knows its followers' lag.
+    /// `catalog`: the catalog's group and its wanted replicas, if it is led here. Only a leader knows its followers'
+    /// lag.
     pub(crate) fn gauge(
         &self,
         env: &Env,

@@ -97,12 +97,13 @@ impl Replicas {
         env: &Env,
         outbox: &mut Outbox,
         raft: &mut Raft,
-        view: &ClusterView,
         origin: Origin,
         id: PartitionId,
         request: PartitionRequest,
     ) {
-        let Some(partition) = self.partitions.get_mut(&id) else { return outbox.reject(origin, &not_here(view, id)) };
+        let Some(partition) = self.partitions.get_mut(&id) else {
+            return outbox.reject(origin, &not_here(&env.view, id));
+        };
         let is_publish = matches!(request, PartitionRequest::Stream(StreamRequest::Publish { .. }));
         partition.handle(env, outbox, raft, origin, request);
         let queue = match is_publish {
@@ -167,7 +168,7 @@ impl Replicas {
         self.schedule.collect_due(env.now.mono);
     }
 
-    /// Proposes what the round has brought.
+    /// Proposes the requests that arrived in this round.
     pub(crate) fn propose(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         for id in &self.schedule.dirty {
             self.partitions.get_mut(id).into_iter().for_each(|partition| partition.begin_round(env, outbox, raft));
@@ -236,7 +237,7 @@ impl Replicas {
         }
     }
 
-    /// The fences that the controller has to be told of.
+    /// The fences to report to the controller.
     pub(crate) fn fences_to_report(&mut self, now: MonoTime) -> Vec<(PartitionId, Fence)> {
         let fence = |id: &PartitionId| {
             let Partition { stream, replica, .. } = self.partitions.get_mut(id)?;

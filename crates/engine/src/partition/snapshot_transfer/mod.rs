@@ -1,11 +1,12 @@
-//! How a replica gets what its leader no longer has in memory.
+//! Snapshot transfer: catches up a follower that needs entries which its leader no longer has in memory.
 //!
-//! The leader says that it lags. The follower asks for the log from its own end on, a piece at a time, when it is its turn; what
-//! it gets is committed, so it goes into its log at once, ahead of its Raft log. With the last piece comes what the leader's state
-//! was at that moment. When all of that is durable here, the leader may put a snapshot of that place in the place of the Raft log.
+//! The leader notifies the follower that it lags. The follower requests the log from its own end, one chunk per turn.
+//! Chunks hold only committed data, so they are appended at once, ahead of the Raft log. The last chunk carries the
+//! leader's state at that moment. Once all of it is durable on the follower, the leader may replace the follower's Raft
+//! log with a snapshot at that position.
 //!
-//! Until the Raft log has all of that too, a file in the partition's directory says that the partition may be ahead of the
-//! journal: a start would take that for a journal that lost something.
+//! Until the Raft log has caught up, a marker file in the partition's directory records that the partition may be ahead
+//! of the journal. Without it, recovery would conclude that the journal has lost data.
 
 mod pacer;
 mod receiver;

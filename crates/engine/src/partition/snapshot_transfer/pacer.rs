@@ -7,7 +7,7 @@ use lockgate_wire::{MonoTime, NodeId, PartitionId};
 use crate::config::NodeConfig;
 use crate::config::limits::COPY_BYTES;
 
-/// A chunk's size is known only when it arrives. So a request reserves the time of a full one, and the rest is refunded.
+/// A chunk's size is known only on arrival, so a request reserves the time of a full one and the rest is refunded.
 #[derive(Default)]
 pub(crate) struct Pacer {
     /// When the next chunk may be requested.

@@ -51,7 +51,7 @@ impl From<String> for Fault {
 struct Source {
     node: NodeId,
     step: Step,
-    /// Nothing was heard by then: it is asked again, or given up. `None` while it waits for its disk or its turn, which come.
+    /// When to retry or abandon the transfer. `None` while it waits for the disk or its turn, which need no timeout.
     deadline: Option<MonoTime>,
     /// The part of the state that has arrived.
     state: Option<Box<Incoming>>,
@@ -60,7 +60,7 @@ struct Source {
 }
 
 impl Source {
-    /// Whether a piece of it is here, on its way to the disk.
+    /// Whether a received chunk is being written to disk.
     fn is_being_written(&self) -> bool {
         matches!(self.step, Step::Flushing | Step::Settling(_))
     }
@@ -68,17 +68,17 @@ impl Source {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
-    /// The file that says so is not there yet.
+    /// The marker file is not durable yet.
     Marking,
-    /// The next piece is asked for when it is this partition's turn.
+    /// Waiting for this partition's turn to request the next chunk.
     Waiting,
-    /// A piece was asked for.
+    /// A chunk request is in flight.
     Asking,
-    /// It is here, and not yet in the segments.
+    /// The chunk has arrived, but is not in the segments yet.
     Flushing,
-    /// The last piece is here, and is being made durable.
+    /// The last chunk has arrived, and is being made durable.
     Settling(Base),
-    /// The leader was told that it is.
+    /// The leader has been notified that the snapshot is durable.
     Settled(Base),
 }
 
@@ -116,29 +116,29 @@ impl Receiver {
         self.from = None;
     }
 
-    /// Whether it follows, and what it lacks is on its way.
+    /// Whether this replica is a follower that is receiving the data it lacks.
     pub(crate) fn is_catching_up(&self, raft: &Raft, own: &Replica) -> bool {
         own.phase == Phase::Following && (self.from.is_some() || raft.host.lacks_committed(own.group))
     }
 
-    /// A node cannot be reached, or does not lead: what was asked of it will not be answered. If it is still needed, who leads says
-    /// so again.
+    /// A node is unreachable or no longer the leader, so requests to it will get no response. If the transfer is still
+    /// needed, the leader repeats its notification.
     pub(crate) fn lost_source(&mut self, node: NodeId) {
         self.from.take_if(|source| source.node == node);
     }
 
-    /// Whether its turn goes on: a piece is on its way from this node, or here on its way to the disk.
+    /// Whether it still holds its turn: a chunk from this node is in flight or being written to disk.
     pub(crate) fn has_turn(&self, node: NodeId) -> bool {
         let source = self.from.as_ref().filter(|source| source.node == node);
         source.is_some_and(|source| source.step == Step::Asking || source.is_being_written())
     }
 
-    /// Recovery found the file that says that a copy was under way.
+    /// Recovery found the marker file of an unfinished transfer.
     pub(crate) fn found_copying(&mut self) {
         self.is_marked = true;
     }
 
-    /// The file that says that a copy is under way is durable, or gone.
+    /// The creation or removal of the marker file has completed.
     pub(crate) fn marked(&mut self, outbox: &mut Outbox, own: &Replica) {
         if self.from.as_ref().is_some_and(|source| source.step == Step::Marking) {
             self.wait_for_turn(outbox, own.partition);
@@ -208,7 +208,8 @@ impl Receiver {
                 let index = LogIndex(stored.index.0.saturating_sub(1));
                 to.files.reset_log(to.log, LogPoint { offset: stored.base_offset, index, term: stored.term })?;
             }
-            // Both logs have only what was committed, so somebody has forgotten some of it. Who leads counts.
+            // Both logs hold only committed data, so a mismatch means that a replica has lost some. The leader's log
+            // wins.
             if !to.log.goes_on_with(&stored) {
                 let (end, index, offset) = (to.log.end(), stored.index, stored.base_offset);
                 let why = format!(
@@ -241,7 +242,7 @@ impl Receiver {
         if next_offset > to.log.end() {
             to.files.reset_log(to.log, LogPoint { offset: next_offset, index, term })?;
         }
-        // A copy that broke off at its very end may have left more than this leader has applied.
+        // A transfer interrupted at its very end may have left a state newer than this leader's.
         let is_newer = index > to.state.index;
         if is_newer {
             *to.state = incoming.state;
@@ -255,7 +256,7 @@ impl Receiver {
         Ok(is_newer)
     }
 
-    /// Everything that was copied is durable: the leader may say so to the Raft log.
+    /// The transferred data is durable, so the leader may install the snapshot in the Raft log.
     pub(crate) fn checkpointed(&mut self, env: &Env, outbox: &mut Outbox, own: &Replica, log: &Log, base: Base) {
         if let Some(Source { step: Step::Settling(wanted), .. }) = self.from
             && wanted.index <= base.index
@@ -264,18 +265,9 @@ impl Receiver {
         }
     }
 
-    /// Ends its turn once the chunk is in the segments, and gives up a transfer that gets no response. A chunk that waits
-    /// for a slow or full disk keeps its turn: the next ones would only wait for the same disk, in memory.
-    pub(crate) fn maintain(
-        &mut self,
-        env: &Env,
-        outbox: &mut Outbox,
-        raft: &Raft,
-        own: &Replica,
-        log: &Log,
-        state: &State,
-        files: &mut Files,
-    ) {
+    /// Ends its turn once the chunk is in the segments, and abandons a transfer that gets no response. A chunk that
+    /// waits for a slow or full disk keeps its turn: the next ones would only wait for the same disk, in memory.
+    pub(crate) fn maintain(&mut self, env: &Env, outbox: &mut Outbox, own: &Replica, log: &Log, files: &Files) {
         let now = env.now.mono;
         let is_flushing = self.from.as_ref().is_some_and(|source| source.step == Step::Flushing);
         if is_flushing && log.unflushed_bytes() <= COPY_UNFLUSHED_BYTES {
@@ -289,16 +281,15 @@ impl Receiver {
                 source.deadline = Some(now.plus_ms(COPY_STALL_MS));
             }
         }
-        self.unmark(raft, own, log, state, files);
     }
 
-    /// Takes that file away as soon as the Raft log has all that the partition has.
-    fn unmark(&mut self, raft: &Raft, own: &Replica, log: &Log, state: &State, files: &mut Files) {
+    /// Removes the marker file once the Raft log has caught up with the partition's log and state.
+    pub(crate) fn unmark(&mut self, raft: &Raft, own: &Replica, log: &Log, state: &State, files: &mut Files) {
         if !self.is_marked || self.from.is_some() || own.is_failed() {
             return;
         }
         let in_raft = raft.host.status(own.group).map_or(LogIndex(0), |status| status.applied);
-        // A log that was begun anew names its leader's entry, also if the checkpoint of that was never written.
+        // A log that was reset refers to its leader's entry, even if the matching checkpoint was never written.
         let in_files = state.index.max(log.segments.end().index);
         if in_raft >= in_files && log.end() <= state.next_offset {
             self.is_marked = false;
@@ -311,7 +302,7 @@ impl Receiver {
     }
 }
 
-/// The next batch of a piece.
+/// Decodes the next batch of a chunk.
 fn take_batch(said: &copy_log_ok::Batch, payload: &mut Bytes) -> Result<StoredBatch, String> {
     let (index, term, count, bytes) = (LogIndex(said.index), Term(said.term), said.count, said.bytes as usize);
     check_place(index, term, said.base_offset.saturating_add(count.into()))?;
@@ -327,7 +318,7 @@ fn take_batch(said: &copy_log_ok::Batch, payload: &mut Bytes) -> Result<StoredBa
     Ok(StoredBatch { index, term, append_time, base_offset, count, batch })
 }
 
-/// Refuses what no log has: written down, every reader and every start would fail at it.
+/// Rejects an impossible log position. Once persisted, it would fail every read and every recovery.
 fn check_place(index: LogIndex, term: Term, end: u64) -> Result<(), String> {
     if index > LogIndex::MAX || term > Term::MAX || end > i64::MAX as u64 {
         return Err(format!("no log can have entry {index} of term {term} followed by offset {end}"));

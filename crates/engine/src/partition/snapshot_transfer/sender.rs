@@ -34,7 +34,7 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// A follower needs what this leader's log does not have any more.
+    /// A follower needs entries that the leader's Raft log no longer has.
     pub(crate) fn snapshot_wanted(
         &mut self,
         env: &Env,
@@ -44,7 +44,7 @@ impl Sender {
         to: ReplicaId,
     ) {
         let now = env.now.mono;
-        // Also one whose place was given away, which the assignment does not have any more: it may be needed for the majority that lets it go.
+        // Includes a replaced replica that is no longer in the assignment: the quorum that removes it may need it.
         let Some(node) = raft.host.node_of(own.group, to) else { return };
         if self.told.get(&to).is_some_and(|at| *at > now) {
             return;
@@ -55,28 +55,29 @@ impl Sender {
         outbox.to_nodes.push((node, OutFrame::push(&body)));
     }
 
-    /// Another replica asks for a piece of this leader's log, or has all of it.
+    /// Handles a follower's request for a chunk, or its report that the transfer is complete.
     pub(crate) fn handle(
         &mut self,
         env: &Env,
         outbox: &mut Outbox,
         raft: &mut Raft,
         source: Source<'_>,
-        readers: &mut Readers,
         origin: Origin,
         request: CopyRequest,
-    ) {
+    ) -> Option<Offset> {
         if let Some(base) = request.settled {
             self.told.remove(&request.replica);
             if raft.host.offer_snapshot(source.replica.group, request.replica, base, &Bytes::new()) {
-                return outbox.done(origin);
+                outbox.done(origin);
+                return None;
             }
             let message = "the leader's log has advanced too far or starts with a different configuration; the \
                  snapshot transfer must restart";
-            return outbox.reject(origin, &Error::new(ErrorKind::LeaderUnknown, message));
+            outbox.reject(origin, &Error::new(ErrorKind::LeaderUnknown, message));
+            return None;
         }
         if let Some(at) = request.state {
-            return match self.outgoing.next_piece(env, request.replica, at) {
+            match self.outgoing.next_piece(env, request.replica, at) {
                 Some(piece) => self.send_chunk(
                     env,
                     outbox,
@@ -89,14 +90,14 @@ impl Sender {
                     let message = "the leader no longer has that snapshot; the snapshot transfer must restart";
                     outbox.reject(origin, &Error::new(ErrorKind::LeaderUnknown, message));
                 }
-            };
+            }
+            return None;
         }
-        let from = request.from.max(source.log.start());
-        readers.copy(origin, request.replica, from);
+        Some(request.from.max(source.log.start()))
     }
 
-    /// Gives out pieces that were read. Whoever gets the last one gets the state of this moment too, and the entries from here
-    /// on are kept for it.
+    /// Sends the chunks that have been read. The last one carries the current state, and the leader retains all later
+    /// entries for that follower.
     pub(crate) fn send_chunks(
         &mut self,
         env: &Env,
@@ -108,7 +109,7 @@ impl Sender {
         for Piece { origin, replica, batches } in readers.take_pieces() {
             let end = batches.last().map(StoredBatch::end_offset);
             let is_last = is_last_piece(end, source.log.end(), source.state.next_offset);
-            // What does not fit goes with the next piece, without these batches.
+            // State that does not fit the frame goes in the next chunk, without these batches.
             let state = is_last.then(|| self.outgoing.first_piece(env, replica, source.state));
             let state = state.filter(|(_, chunks)| fit_a_frame(&batches, chunks));
             if is_last && state.is_none() && batches.is_empty() {
@@ -154,7 +155,8 @@ impl Sender {
         outbox.respond(origin, Response::CopyLog(body, payload));
     }
 
-    /// A replica has all batches, and the state behind them does not fit a frame. After a while it is told again that it lags.
+    /// The follower has all batches, but the state does not fit a frame. The lag notification is repeated after a
+    /// delay.
     fn refuse_state(&mut self, env: &Env, outbox: &mut Outbox, own: &Replica, origin: Origin, replica: ReplicaId) {
         self.told.insert(replica, env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS));
         let message = format!(
@@ -171,13 +173,14 @@ impl Sender {
     }
 }
 
-/// Whether a piece that ends there, or has nothing, is the last one: the leader's state comes with it. That may end before the log. A leader
-/// that was brought its log by another one has applied only what it knows to be committed, and may need who asks to commit the rest.
+/// Whether a chunk that ends at `end` (`None`: empty) is the last one, which carries the state. The state may end
+/// before the log: a leader that received its log by snapshot transfer has applied only the entries it knows to be
+/// committed, and may need the requesting follower to commit the rest.
 fn is_last_piece(end: Option<Offset>, log_end: Offset, state_end: Offset) -> bool {
     end.unwrap_or(log_end) >= state_end
 }
 
-/// Whether these batches and the state behind them go together.
+/// Whether these batches and the state fit one frame.
 fn fit_a_frame(batches: &[StoredBatch], chunks: &[Bytes]) -> bool {
     let batches = batches.iter().map(|batch| batch.batch.len());
     batches.chain(chunks.iter().map(Bytes::len)).sum::<usize>() <= PIECE_BYTES_MAX
@@ -196,7 +199,7 @@ mod tests {
     fn a_piece_is_never_larger_than_a_frame() {
         let mut chunks = vec![Bytes::from(vec![0; 1 << 20]); PIECE_BYTES_MAX >> 20];
         assert!(fit_a_frame(&[], &chunks));
-        // The most batches that there can be, with the largest numbers.
+        // The maximum number of batches, with the largest field values.
         let batch = copy_log_ok::Batch {
             index: u64::MAX,
             term: u64::MAX,
@@ -218,11 +221,11 @@ mod tests {
             (Some(5), 10, 10, false),
             (Some(10), 10, 10, true),
             (None, 10, 10, true),
-            // The log was brought by another leader, which had applied more.
+            // The log was transferred from another leader, which had applied more.
             (Some(4), 8, 5, false),
             (Some(8), 8, 5, true),
             (None, 8, 5, true),
-            // A start replays the log up to its checkpoint.
+            // Recovery replays the log up to its checkpoint.
             (Some(8), 8, 10, false),
             (None, 8, 10, false),
         ] {

@@ -1,4 +1,4 @@
-//! The state's part in a snapshot transfer. It is frozen at one log index and travels in pieces, one per request, so
+//! The state's part in a snapshot transfer. It is frozen at one log index and sent in chunks, one per request, so
 //! neither side encodes or decodes much at once.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ const SETTLED_BYTES_PER_MS: u64 = 8 << 10;
 /// A leader's transfers.
 #[derive(Default)]
 pub(super) struct Outgoing {
-    /// The snapshots that replicas have only partly received, each with the time of its last piece.
+    /// The snapshots that followers have only partly received, each with the time of its last chunk.
     snapshots: BTreeMap<ReplicaId, (Snapshot, MonoTime)>,
     /// The index and size of each large snapshot, and until when the entries after it are kept.
     retained: BTreeMap<ReplicaId, (LogIndex, u64, MonoTime)>,
@@ -41,7 +41,7 @@ impl Outgoing {
 
     fn piece(&mut self, env: &Env, replica: ReplicaId, mut snapshot: Snapshot) -> StatePiece {
         let (base, first_chunk) = (snapshot.base, snapshot.taken);
-        // An older build would take the first piece for the whole state.
+        // An older build would take the first chunk for the whole state.
         let chunks = snapshot.take(if env.has_features(GROUPS) { STATE_PIECE_BYTES } else { usize::MAX });
         let description = copy_log_ok::State {
             index: base.index.0,
@@ -83,7 +83,7 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    /// Adds a piece to the earlier ones.
+    /// Adds a chunk to the earlier ones.
     pub(super) fn add(
         earlier: Option<Self>,
         base: Base,

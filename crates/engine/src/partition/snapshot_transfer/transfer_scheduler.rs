@@ -1,7 +1,7 @@
-//! Whose turn it is to get a piece of its log, of the partitions here that lag behind one and the same leader's node.
+//! Round-robin scheduling of snapshot chunks among the partitions that are catching up from one node.
 //!
-//! However many there are, only so many pieces are on their way from there, or wait here for the disk. Each node has turns of its
-//! own: one that does not answer holds up nobody who asks another one.
+//! The number of chunks in flight or waiting for the disk is bounded per source node. Each node has its own queue, so
+//! an unresponsive node does not delay transfers from the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -55,18 +55,18 @@ impl TransferScheduler {
 struct Turns {
     waiting: BTreeSet<PartitionId>,
     in_flight: BTreeSet<PartitionId>,
-    /// Who got the last one: the next one is for who comes behind it, so that everybody's turn comes.
+    /// The partition that had the last turn. The next turn goes to its successor, so that none starves.
     last: PartitionId,
 }
 
 impl Turns {
-    /// A partition wants one more piece.
+    /// Queues a partition for its next chunk.
     fn wait(&mut self, id: PartitionId) {
         self.waiting.insert(id);
     }
 
-    /// Gives the next turn, if one is free. Nobody has to say that a turn is over, as partitions are also lost and deleted: those
-    /// that have one are asked.
+    /// Grants the next turn, if one is free. The holders are polled instead of releasing their turns, because a
+    /// partition can fail or be deleted while it holds one.
     fn give(&mut self, has_turn: impl Fn(PartitionId) -> bool) -> Option<PartitionId> {
         self.in_flight.retain(|id| has_turn(*id));
         if self.in_flight.len() >= COPIES_AT_ONCE {

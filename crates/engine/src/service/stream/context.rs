@@ -35,8 +35,8 @@ impl StreamContext<'_> {
         storage_refusal(self.env, self.raft, self.replica, self.log, self.file_error, purpose)
     }
 
-    /// Refuses for what this log has or lacks. Who may have been replaced unawares cannot say that: the new leader may have what is asked
-    /// about, and a producer would send it again elsewhere.
+    /// Rejects a request based on this log's contents. A leader that may have been deposed cannot do that: the new
+    /// leader may have the batch, and the producer would resend it elsewhere.
     pub(crate) fn refuse_by_log(&mut self, origin: Origin, error: &Error) {
         if self.replica.may_be_read(self.env, self.raft) {
             self.outbox.reject(origin, error);

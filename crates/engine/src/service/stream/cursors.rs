@@ -56,7 +56,7 @@ impl Cursors {
         self.by_name.len()
     }
 
-    /// Applies a deletion; says whether there was one.
+    /// Applies a deletion. Returns whether the cursor existed.
     pub(crate) fn delete(&mut self, name: &str) -> bool {
         self.by_name.remove(name).is_some()
     }

@@ -1,7 +1,7 @@
-//! Changes that take effect, and are told, once they are on the device.
+//! Changes that take effect, and are acknowledged, only once they are durable.
 //!
-//! With `fsync = interval` what was applied may still be lost with the machine's power. Where the log begins, and where a
-//! partitioning version does, is not taken back: whoever was told of it keeps to it.
+//! With `fsync = interval`, a power loss can undo applied entries. The log start and the start of a partitioning
+//! version must never be rolled back, because clients and the controller rely on them once notified.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ use crate::log::Log;
 use crate::replica::Phase;
 use crate::runtime::{Outbox, Raft};
 
-/// Applied changes, in order, with what of the buffered journal has to be on the device before.
+/// Applied changes in order, each with the buffered journal's sequence that must be durable first.
 #[derive(Default)]
 pub(super) struct Deferred(VecDeque<(Sequence, Effect)>);
 
@@ -30,8 +30,8 @@ impl Deferred {
         self.0.is_empty()
     }
 
-    /// Who waits for it is told that this replica does not lead any more. The effects stay, unless the journal failed: then only
-    /// the next start knows what of them lasts.
+    /// Fails the waiting requests because the leadership has ended. The effects are kept, unless the journal has
+    /// failed: then only recovery can tell which are durable.
     pub(super) fn lose(&mut self, outbox: &mut Outbox, raft: &Raft, unknown: &Error) {
         for (_, effect) in &mut self.0 {
             if let Effect::Purge { origin, .. } = effect
@@ -48,7 +48,7 @@ impl Deferred {
     /// Queues the effect of an applied change, and releases it at once if it is durable.
     pub(super) fn once_durable(&mut self, cx: &mut StreamContext<'_>, fencing: &mut Fencing, effect: Effect) {
         let after = match cx.replica.phase {
-            // A start has read it from the device, and earlier processes may have told of it.
+            // Recovery read it from disk, and an earlier process may have acknowledged it.
             Phase::Opening => Sequence(0),
             _ => cx.replica.durability.durable_after(cx.raft),
         };
@@ -56,7 +56,7 @@ impl Deferred {
         self.take_effect(cx, fencing);
     }
 
-    /// Lets what has become durable take effect.
+    /// Releases the effects that have become durable.
     pub(super) fn take_effect(&mut self, cx: &mut StreamContext<'_>, fencing: &mut Fencing) {
         let synced = cx.raft.journals.buffered.synced_sequence();
         while let Some((_, effect)) = self.0.pop_front_if(|(after, _)| *after <= synced) {
@@ -74,7 +74,7 @@ impl Deferred {
     }
 }
 
-/// Why no purge can go up to there, if so.
+/// The error for a purge up to this offset, if any.
 pub(super) fn purge_refusal(partition: PartitionId, log: &Log, before: Offset) -> Option<Error> {
     let end = log.end();
     (before > end).then(|| {

@@ -1,9 +1,9 @@
-//! The fence that a growth of the topic puts into this log: behind it is nothing that was partitioned under an older version.
+//! The fence that a partition expansion appends to the log. No record after it was partitioned under an older version.
 //!
-//! As soon as the view tells of a growth, publishes of older versions are refused. What was taken before is proposed, then the
-//! fence. The controller hears of it when it is durable, since readers go by it.
+//! Once the view shows an expansion, publishes with older versions are rejected. Publishes already accepted are
+//! proposed first, then the fence. The controller is notified only when the fence is durable, since readers rely on it.
 //!
-//! In a cluster this log may be led where nobody has heard of the growth yet. So a fence that is in it counts by itself.
+//! The leader's node may not know of the expansion yet, so a fence in the log applies regardless of the view.
 
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, MonoTime};
@@ -14,29 +14,29 @@ use crate::config::limits::FENCE_TOLD_EVERY_MS;
 use crate::replica::{Phase, Replica};
 use crate::service::{Change, State, entry};
 
-/// How far the newest fence is.
+/// The progress of the newest fence.
 #[derive(Default)]
 pub(crate) struct Fencing {
     /// The version whose fence was proposed last.
     proposed: u32,
     /// The newest one that is durable.
     up: Fence,
-    /// When the controller may be told of that one (again).
+    /// When that fence may next be reported to the controller.
     next_tell: MonoTime,
 }
 
 impl Fencing {
-    /// What was proposed in an earlier term may be gone.
+    /// Starts a term as leader. A proposal of an earlier term may be lost.
     pub(super) fn lead(&mut self) {
         self.proposed = 0;
     }
 
-    /// Goes on where a checkpoint was.
+    /// Resumes from a checkpoint.
     pub(super) fn after(up: Fence) -> Self {
         Self { up, ..Self::default() }
     }
 
-    /// This fence is durable, of which the controller hears at once.
+    /// Records a durable fence, which is reported to the controller at once.
     pub(crate) fn put_up(&mut self, fence: Fence) {
         (self.up, self.next_tell) = (fence, MonoTime::default());
     }
@@ -53,14 +53,14 @@ impl Fencing {
         Some(self.up).filter(|up| up.version == wanted)
     }
 
-    /// The fence that the controller is told of now. Any word of it may be lost, so it is told again until the growth is over.
+    /// The fence to report to the controller now. Reports may be lost, so they repeat until the expansion is complete.
     pub(crate) fn next_report(&mut self, replica: &Replica, now: MonoTime) -> Option<Fence> {
         let fence = self.awaited_fence(replica).filter(|_| self.next_tell <= now)?;
         self.next_tell = now.plus_ms(FENCE_TOLD_EVERY_MS);
         Some(fence)
     }
 
-    /// When that is.
+    /// When the next report is due.
     pub(crate) fn deadline(&self, replica: &Replica) -> Option<MonoTime> {
         self.awaited_fence(replica).map(|_| self.next_tell)
     }
@@ -77,7 +77,7 @@ impl Fencing {
     }
 }
 
-/// Why a publish of this partitioning version is not taken, if so.
+/// The error for a publish with this partitioning version, if any.
 pub(super) fn partitioning_refusal(replica: &Replica, state: &State, version: u32) -> Option<Error> {
     let Some((_, topic)) = &replica.placed else { return Some(not_known_here(replica, version)) };
     let newest = topic.growing().map_or(topic.partitioning_version, |growth| growth.version);
@@ -101,7 +101,7 @@ fn not_known_here(replica: &Replica, version: u32) -> Error {
     Error::new(ErrorKind::Recovering, message)
 }
 
-/// The version of a growth for which this log has no fence yet.
+/// The version of an expansion for which this log has no fence yet.
 fn wanted_fence(replica: &Replica, state: &State) -> Option<u32> {
     let (_, topic) = replica.placed.as_ref()?;
     let growth = topic.growing().filter(|growth| replica.partition.partition < growth.before)?;

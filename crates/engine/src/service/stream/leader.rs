@@ -58,7 +58,7 @@ impl StreamService {
         self.loss.record(cx);
     }
 
-    /// What was proposed has an unknown outcome, and what waits is rejected.
+    /// Proposed requests have an unknown outcome, and queued ones are rejected.
     pub(crate) fn step_down(&mut self, cx: &mut StreamContext<'_>, refusal: &Error) {
         cx.state.stream.producers.forget_overlay();
         self.pipeline.lose_proposed(cx.outbox);
@@ -169,8 +169,9 @@ impl StreamService {
         self.pipeline.has_waiting() && !self.waits_for_journal(raft, replica)
     }
 
-    /// Whether publishes wait that are not proposed before the journal's write under way has ended: they are few, and more may come to
-    /// share their entry. As in Nagle's algorithm (RFC 896) only behind others: where a publish comes alone, it is proposed while the device works.
+    /// Whether queued publishes are held until the in-flight journal write ends: they are few, and more may arrive to
+    /// share their entry. As in Nagle's algorithm (RFC 896), they wait only behind other publishes: a lone one is
+    /// proposed while the write is in flight.
     pub(crate) fn waits_for_journal(&self, raft: &Raft, replica: &Replica) -> bool {
         let is_little = self.pipeline.waiting_bytes() < SHARED_ENTRY_BYTES;
         self.pipeline.has_waiting() && self.pipeline.has_proposed() && is_little && raft.is_writing(replica.journal())
@@ -206,7 +207,8 @@ impl StreamService {
                 }
             }
         }
-        // The duplicate check comes before the fence: what was appended under an older version stays answered.
+        // The duplicate check precedes the fence check, so a resend of a batch appended under an older version still
+        // succeeds.
         if let Some(error) = partitioning_refusal(cx.replica, cx.state, partitioning_version) {
             return cx.refuse_by_log(origin, &error);
         }
@@ -228,7 +230,7 @@ impl StreamService {
         }
     }
 
-    /// Proposes what waits, if it may: at the end of a round when the journal is free, or earlier when there is much.
+    /// Proposes queued publishes: at the end of a round if the journal is idle, or earlier if many are queued.
     pub(crate) fn propose(&mut self, cx: &mut StreamContext<'_>) {
         if !self.pipeline.has_waiting() || !matches!(cx.replica.phase, Phase::Serving(_)) {
             return;
@@ -238,18 +240,19 @@ impl StreamService {
         }
     }
 
-    /// Proposes what waits, as far as there is room for it.
+    /// Proposes queued publishes, as far as capacity allows.
     fn propose_now(&mut self, cx: &mut StreamContext<'_>) {
         if let Some(error) = cx.storage_refusal(Purpose::Publish) {
             cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_ROOM_MS);
             return self.refuse_waiting(cx, &error);
         }
         if cx.log.unflushed_bytes() >= cx.env.node.limits.unflushed_bytes_per_partition {
-            // They wait until segments have caught up. A disk that does not answer would have them wait for ever.
+            // Publishes wait until the segments have caught up. A stalled disk would block them forever.
             return cx.replica.yield_for_space(cx.env, cx.raft, LEAD_UNFLUSHED_MS);
         }
         cx.replica.out_of_space_since = None;
-        // Until the partition has changed its journal none would count them, and that could get more than it ever has room for.
+        // Until the partition has switched journals, neither accounts for proposals, which could then exceed the new
+        // one's capacity.
         if cx.raft.host.holds_proposals(cx.replica.group) {
             return;
         }
@@ -305,7 +308,7 @@ impl StreamService {
 
     fn change(&mut self, cx: &mut StreamContext<'_>, origin: Origin, change: Change) {
         let refusal = match change {
-            // It makes room.
+            // A purge frees space.
             Change::Purge(_) => cx.raft.space_error(cx.env, cx.replica.journal(), Purpose::Deletion),
             _ => cx.storage_refusal(Purpose::Change),
         };

@@ -1,12 +1,12 @@
-//! What may be missing of a log although it was acknowledged. The log itself keeps that: an entry says when it was found, and
-//! stands where the loss begins.
+//! Detects the possible loss of acknowledged records. The log itself records it: an entry at the start of the loss
+//! holds the detection time.
 //!
-//! With `fsync = interval` a loss of power takes what was not synced, and leaves a log that is whole and ends earlier. Two things
-//! together tell of it: the buffered journal did not end in order, and the machine has started since. So a log says in which boot
-//! of the machine its records are written, ahead of all of them. If the journal loses that too, the start finds an earlier boot
-//! there, or none. What a repair gave up is in the journal's record of the repair.
+//! With `fsync = interval`, a power loss drops unsynced data and leaves a valid but shorter log. Two facts together
+//! reveal it: the buffered journal was not closed cleanly, and the machine has rebooted since. So the leader logs the
+//! machine's boot id before any records of that boot. If the journal loses that entry too, recovery finds an earlier
+//! boot id or none. Data discarded by a repair is noted in the journal's repair record.
 //!
-//! Until a leader has said what its start found, every further start finds the same.
+//! Until a leader has logged the finding, every later recovery finds it again.
 
 use lockgate_catalog::settings::Fsync;
 use lockgate_consensus::GroupStatus;
@@ -20,12 +20,12 @@ use crate::config::limits::RECOVERY_TERMS;
 use crate::replica::wanted_fsync;
 use crate::service::{Change, entry};
 
-/// What a start found, until the log says it.
+/// Recovery's findings, until they are in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Found {
-    /// The buffered journal did not end in order.
+    /// The buffered journal was not closed cleanly.
     pub(crate) is_cut_off: bool,
-    /// The term in which a repair gave up what was lost; 0: none did.
+    /// The term in which a repair discarded lost data; 0: none did.
     pub(crate) repaired_in: Term,
 }
 
@@ -38,12 +38,12 @@ pub(crate) struct LossMarker {
 }
 
 impl LossMarker {
-    /// Says in the log what the start found, and in which boot records are acknowledged before they are synced. Goes ahead of
-    /// all records that this leader takes.
+    /// Logs recovery's findings, and the boot in which records are acknowledged before they are synced. This precedes
+    /// all records that this leader accepts.
     pub(crate) fn record(&mut self, cx: &mut StreamContext<'_>) {
         let Some((assignment, topic)) = &cx.replica.placed else { return };
-        // By what the topic wants, though all is synced while this node may be behind the catalog. Were that said, and the power took all that
-        // came behind it, the next start would miss nothing.
+        // Uses the topic's setting, although everything is synced while this node's view may be stale. If the log
+        // recorded that instead, and a power loss dropped all later entries, recovery would detect no loss.
         let boot = match wanted_fsync(topic, assignment) {
             Fsync::Always => 0,
             Fsync::Interval { .. } => cx.env.node.boot,
@@ -59,16 +59,16 @@ impl LossMarker {
         if !has_news || !cx.replica.is_serving() {
             return;
         }
-        // Then no records are taken either.
+        // Publishes are rejected then too.
         if cx.raft.space_error(cx.env, cx.replica.journal(), Purpose::Change).is_some() {
             return;
         }
         let Found { is_cut_off, repaired_in } = self.found;
-        // Of a topic that has synced always, both are 0.
+        // Both are 0 for a topic that has always used `fsync = always`.
         let lost_power = is_cut_off && before != boot && before != cx.env.node.boot;
         // With several replicas the others may have what this one gave up.
         let is_repaired = is_recovered || (repaired_in > told_in && cx.raft.host.is_sole(cx.replica.group));
-        // A journal that gets nothing ends as it ended the last time. This has it end in order with the next stop, once it goes there.
+        // An unwritten journal keeps its unclean end. Writing this entry to it lets the next shutdown close it cleanly.
         let (says_again, is_buffered) = (is_cut_off && boot != 0, cx.replica.journal() == JournalKind::Buffered);
         let left = Found { is_cut_off: says_again && !is_buffered, repaired_in: Term(0) };
         if before == boot && !is_repaired && !(says_again && is_buffered) {
@@ -78,7 +78,7 @@ impl LossMarker {
         let lost_ms = (lost_power || is_repaired).then_some(cx.env.now.wall.0);
         let (context, data) = entry::command(Change::Boot(Boot { id: boot, lost_ms }));
         if cx.raft.host.propose(cx.replica.group, context, data).is_err() {
-            return; // It is said when it leads again, or the next start finds the same.
+            return; // It is logged in the next term as leader, or the next recovery finds it again.
         }
         (self.found, self.logged_boot) = (left, Some(boot));
         if lost_ms.is_some() {

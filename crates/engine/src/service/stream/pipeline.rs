@@ -1,8 +1,7 @@
-//! Publishes under way: taken, then proposed, then answered.
+//! Publishes in flight: accepted, then proposed, then acknowledged.
 //!
-//! Owns the order of a partition's publishes and the offsets it gives out. A publish is checked when it is taken; it is
-//! proposed when the journal has room for it, together with others, and answered when its entry is persisted (`leader`)
-//! or applied (`quorum`).
+//! Orders a partition's publishes and assigns their offsets. A publish is validated when it is accepted, proposed with
+//! others when the journal has space, and acknowledged when its entry is persisted (`leader`) or applied (`quorum`).
 
 use std::collections::VecDeque;
 
@@ -21,7 +20,7 @@ use crate::runtime::{Env, Outbox, Raft, journal_slot};
 use crate::service::clock::AppendClock;
 use crate::service::entry::{self, STAMP_BYTES, Stamp};
 
-/// A publish as it came through the door.
+/// A publish that has passed admission.
 pub(crate) struct Publish {
     pub(crate) origin: Origin,
     pub(crate) ack: Ack,
@@ -29,7 +28,7 @@ pub(crate) struct Publish {
     pub(crate) batch: Bytes,
 }
 
-/// Taken and not yet proposed.
+/// Accepted and not yet proposed.
 struct Taken {
     serial: Serial,
     publish: Publish,
@@ -44,7 +43,7 @@ struct Proposed {
     term: Term,
     stamp: Stamp,
     ack: Ack,
-    /// `None` once answered at level `leader`.
+    /// `None` once acknowledged at level `leader`.
     origin: Option<Origin>,
     resends: Vec<Origin>,
 }
@@ -56,7 +55,7 @@ pub(crate) struct Pipeline {
     waiting: VecDeque<Taken>,
     waiting_bytes: usize,
     proposed: VecDeque<Proposed>,
-    /// How many at the front of `proposed` were answered at level `leader` already.
+    /// How many at the front of `proposed` are already acknowledged at level `leader`.
     persisted: usize,
     /// The offset of the next record to be proposed.
     next_offset: Offset,
@@ -110,7 +109,7 @@ impl Pipeline {
         self.waiting.push_back(Taken { serial, publish, resends: Vec::new() });
     }
 
-    /// A resend of a publish that is under way: it is answered with it.
+    /// Attaches a resend to the publish in flight, so that both get the same response.
     pub(crate) fn join(&mut self, serial: Serial, origin: Origin) {
         let resends = match self.proposed.binary_search_by_key(&serial, |p| p.serial) {
             Ok(at) => &mut self.proposed[at].resends,
@@ -125,8 +124,8 @@ impl Pipeline {
         resends.push(origin);
     }
 
-    /// Proposes what waits, as far as the group takes it. With `timestamps = append` records get the time that is answered.
-    /// An error means that this replica does not lead.
+    /// Proposes queued publishes while the group accepts them. With `timestamps = append`, records get the time that
+    /// the response reports. An error means that this replica is not the leader.
     pub(crate) fn propose(
         &mut self,
         env: &Env,
@@ -135,9 +134,9 @@ impl Pipeline {
         clock: &mut AppendClock,
         timestamps: Timestamps,
     ) -> Result<(), ProposeError> {
-        // Half a write of the journal leaves room for everything that goes with an entry.
+        // Half a journal write leaves space for the entry's overhead.
         let shared_bytes = SHARED_ENTRY_BYTES.min(env.node.journal.max_write_bytes as usize / 2);
-        // What a journal at its bound takes beyond it is one entry at most: the reserve has room for that.
+        // A full journal exceeds its limit by at most one entry, which its reserve can hold.
         while self.has_waiting() && raft.space_error(env, journal, Purpose::Publish).is_none() {
             let take = self.together(shared_bytes);
             let append_time = clock.stamp(env.now);
@@ -150,7 +149,7 @@ impl Pipeline {
             let bytes = data.len() as u64;
             let proposed = match raft.host.propose(group, context, data) {
                 Ok(proposed) => proposed,
-                // They wait: another replica takes over soon, or this one goes on.
+                // They stay queued: either the leadership moves soon, or this leader resumes.
                 Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TransferInProgress) => return Ok(()),
                 Err(error) => return Err(error),
             };
@@ -205,7 +204,7 @@ impl Pipeline {
         entry::copied(stamps, publishes.map(|publish| &publish.batch))
     }
 
-    /// The log is durable here up to this entry: answers level `leader`.
+    /// The local log is durable up to this entry: acknowledges publishes at level `leader`.
     pub(crate) fn persisted(&mut self, outbox: &mut Outbox, partition: u32, index: LogIndex) {
         while let Some(proposed) = self.proposed.get_mut(self.persisted)
             && proposed.index <= index
@@ -219,7 +218,7 @@ impl Pipeline {
         }
     }
 
-    /// An entry was applied: answers what it holds. Entries of other leaders hold nothing of ours.
+    /// Acknowledges the publishes of an applied entry. Other leaders' entries contain none of this leader's.
     pub(crate) fn applied(&mut self, outbox: &mut Outbox, partition: u32, index: LogIndex, term: Term) {
         while let Some(front) = self.proposed.front()
             && front.index <= index
@@ -238,7 +237,7 @@ impl Pipeline {
         release_memory(&mut self.proposed);
     }
 
-    /// Refuses everything that waits: none of it will be applied. Gives the first serial of it.
+    /// Rejects all queued publishes, none of which will be applied. Returns the first one's serial.
     pub(crate) fn refuse_waiting(&mut self, outbox: &mut Outbox, error: &Error) -> Serial {
         let first = self.waiting.front().map_or(self.next_serial, |taken| taken.serial);
         self.waiting_bytes = 0;
@@ -250,7 +249,7 @@ impl Pipeline {
         first
     }
 
-    /// Leadership ended: what was proposed has an unknown outcome.
+    /// The leadership has ended, so proposed publishes have an unknown outcome.
     pub(crate) fn lose_proposed(&mut self, outbox: &mut Outbox) {
         let error = Error::new(
             ErrorKind::OutcomeUnknown,
@@ -265,15 +264,15 @@ impl Pipeline {
     }
 }
 
-/// Lets go of the room of an empty queue. Of thousands of partitions few have a publish under way: the next one gets room that
-/// was just used, and not some that is in nobody's caches any more.
+/// Frees an empty queue's buffer. Few of thousands of partitions have a publish in flight, so the next one gets
+/// recently used memory instead of a cache-cold buffer.
 fn release_memory<T>(queue: &mut VecDeque<T>) {
     if queue.is_empty() {
         *queue = VecDeque::new();
     }
 }
 
-/// What a publish is given that is appended at this offset.
+/// The stamp of a publish that is appended at this offset.
 fn stamp_of(publish: &Publish, base_offset: Offset, append_time: WallMs) -> Stamp {
     let (count, bytes) = (publish.header.count as u32, publish.batch.len() as u32);
     Stamp { base_offset, append_time, count, bytes }
@@ -290,7 +289,7 @@ fn answer(outbox: &mut Outbox, origin: Origin, partition: u32, stamp: &Stamp, te
     answer_remembered(outbox, origin, partition, (stamp.base_offset, stamp.append_time), term, duplicate);
 }
 
-/// The answer to a publish, or once more to one that was appended before.
+/// Responds to a publish, or repeats the response for a duplicate.
 pub(crate) fn answer_remembered(
     outbox: &mut Outbox,
     origin: Origin,

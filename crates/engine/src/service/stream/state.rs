@@ -71,7 +71,7 @@ pub(crate) struct DeleteCursor {
     pub(crate) name: String,
 }
 
-/// In which boot of the machine what follows is written, and what a start found.
+/// The machine boot in which the following records are written, and any loss that recovery detected.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Boot {
     /// 0: what follows is synced before it is acknowledged.

@@ -1,7 +1,7 @@
-//! Idempotent producers: which numbers were appended, and what was answered for them.
+//! Idempotent producers: the appended sequence numbers and their responses.
 //!
-//! The applied part is replicated state: it is made only from entries, in order. The overlay knows what this leader has
-//! taken and not yet applied; it is forgotten when leadership ends.
+//! The applied part is replicated state, derived only from entries in log order. The overlay tracks batches that this
+//! leader has accepted but not applied, and is dropped when the leadership ends.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,11 +11,11 @@ use lockgate_wire::{Error, ErrorKind, Offset, ProducerId, WallMs};
 use crate::config::limits::{REFUSED_PRODUCERS, REMEMBERED_BATCHES};
 use crate::service::map::PagedMap;
 
-/// Numbers a publish within its partition while it is under way.
+/// Identifies an in-flight publish within its partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Serial(pub(crate) u64);
 
-/// An appended batch of a producer, with what its answer needs.
+/// A producer's appended batch, with the fields of its response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Remembered {
     pub(crate) first: i32,
@@ -46,8 +46,8 @@ pub(crate) struct Producers {
     applied: PagedMap<ProducerId, Applied>,
     /// The same producers by when they were last seen.
     by_age: BTreeSet<(WallMs, ProducerId)>,
-    /// A new one of which everything was refused stays with nothing under way: what it sent behind that is ahead, not of
-    /// somebody unknown.
+    /// A new producer whose batches were all rejected keeps an empty queue, so that its later batches count as out of
+    /// order and not as those of an unknown producer.
     overlay: BTreeMap<ProducerId, VecDeque<Taken>>,
     /// Unknown producers, each with the sequence at which this leader accepts it.
     adopted: BTreeMap<ProducerId, i32>,
@@ -61,16 +61,16 @@ pub(crate) struct Producers {
 pub(crate) enum Check {
     /// Its number is the next one.
     Append,
-    /// It was appended before; this was its answer.
+    /// It is a duplicate; this was the original's response.
     Duplicate(Remembered),
-    /// It is under way under this serial: answer it when that one is.
+    /// It is in flight under this serial, and shares that publish's response.
     InFlight(Serial),
     /// It cannot be appended.
     Refused(Error),
 }
 
 impl Producers {
-    /// Checks a batch against the applied state and what is under way.
+    /// Checks a batch against the applied state and the batches in flight.
     pub(crate) fn check(&self, producer: &Producer, last: i32, max: u32) -> Check {
         let (id, first) = (producer.id, producer.base_sequence);
         let in_flight = self.overlay.get(&id).filter(|taken| !taken.is_empty());
@@ -187,11 +187,11 @@ impl Producers {
         }
     }
 
-    /// What was taken from this serial on will not be applied by this leader.
+    /// Forgets the batches accepted from this serial on, which this leader will not apply.
     pub(crate) fn untake_from(&mut self, serial: Serial) {
         let mut refused = 0;
         self.overlay.retain(|id, taken| {
-            // One that went on behind what is forgotten has expired meanwhile.
+            // A producer that continued a sequence which is now forgotten has expired meanwhile.
             let is_new = taken.front().is_none_or(|first| first.first == 0) && self.applied.get(id).is_none();
             taken.retain(|t| t.serial < serial);
             let is_refused = taken.is_empty() && is_new;
@@ -200,7 +200,7 @@ impl Producers {
         });
     }
 
-    /// Leadership ended: nothing is under way any more.
+    /// The leadership has ended, so nothing is in flight any more.
     pub(crate) fn forget_overlay(&mut self) {
         self.overlay.clear();
         self.adopted.clear();
@@ -236,18 +236,18 @@ impl Producers {
         self.by_age.insert((seen, producer.id));
     }
 
-    /// When the one that has been silent for longest was last seen.
+    /// When the longest idle producer was last seen.
     pub(crate) fn oldest(&self) -> Option<WallMs> {
         self.by_age.first().map(|(seen, _)| *seen)
     }
 
-    /// The time before which those were last seen who have to go so that no more than `count` are left. `None` if none has to.
+    /// The last-seen cutoff that leaves at most `count` producers. `None` if none has to expire.
     pub(crate) fn expiry_that_leaves(&self, count: usize) -> Option<WallMs> {
         let last_to_go = self.by_age.len().checked_sub(count + 1)?;
         self.by_age.iter().nth(last_to_go).map(|(seen, _)| WallMs(seen.0.saturating_add(1)))
     }
 
-    /// Applies an expiry: forgets who was last seen before this time of the log.
+    /// Applies an expiry: removes the producers last seen before this partition time.
     pub(crate) fn expire(&mut self, before: WallMs) {
         while let Some(&(seen, id)) = self.by_age.first()
             && seen < before
@@ -283,7 +283,7 @@ impl Producers {
     }
 }
 
-/// Whether `first` comes after `expected`, on the circle of numbers.
+/// Whether `first` comes after `expected`, allowing for wraparound.
 fn is_ahead(first: i32, expected: i32) -> bool {
     let distance = first.wrapping_sub(expected) & i32::MAX;
     distance < 1 << 30
