@@ -48,9 +48,9 @@ pub use lockgate_catalog::limits::MAX_ZONE_BYTES;
 pub use lockgate_catalog::node;
 /// The table of topic settings, for help texts and documentation.
 pub use lockgate_catalog::settings as topic_settings;
-/// What storage plans, for whoever carries it out.
+/// An immutable view of the catalog.
 pub use lockgate_catalog::view::ClusterView;
-/// How far a replica is.
+/// A replica's Raft status.
 pub use lockgate_consensus::GroupStatus;
 pub use recovery::repair::{Cut, Kept, Repair, RepairError, Repairs, Scope, Subject, catalog_view, repair};
 pub use recovery::resharding::{FollowError, MoveError, Moved, follow_shard_count};

@@ -1,4 +1,4 @@
-//! What a shard is told. Every fact from the world enters here, with the time at which it was taken.
+//! A shard's inputs. Every external event enters here, with the time at which it was observed.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::mesh::MeshFrame;
 use super::output::{FileToken, PeerLink};
 use super::secrets::{SecretResult, SecretToken};
 
-/// One fact from the world.
+/// One external event.
 #[derive(Debug)]
 pub enum Input {
     /// The server could not accept a client's connection, or closed it at once. Not reported for every one.
@@ -48,8 +48,8 @@ pub enum Input {
         /// The user whose verifier was used.
         user: Arc<Principal>,
     },
-    /// A connection between this node and another one was given to this shard; nothing but its preamble was read or sent. What
-    /// is said on it comes and goes as with clients.
+    /// A peer connection was assigned to this shard; only its preamble was read or sent. Its frames use the same inputs
+    /// and outputs as a client's.
     PeerOpened {
         /// Chosen by the server, never reused, also not among clients' connections.
         connection: ConnectionId,
@@ -58,11 +58,11 @@ pub enum Input {
         /// The link for which this shard [asked](crate::Output::Dial); `None`: the other side opened it.
         dialled: Option<PeerLink>,
     },
-    /// A connection that this shard asked for did not come about.
+    /// A dial requested by this shard failed.
     DialFailed {
         /// The link.
         link: PeerLink,
-        /// What happened, in words.
+        /// The reason.
         why: String,
     },
     /// A whole frame of a connection that [`may_read`](crate::Shard::may_read).
@@ -72,7 +72,7 @@ pub enum Input {
         /// The frame.
         frame: Frame,
     },
-    /// Bytes of a frame that is not whole yet came in: a sign of life.
+    /// Part of a frame arrived, which shows that the peer is alive.
     BytesReceived {
         /// The connection.
         connection: ConnectionId,
@@ -82,12 +82,12 @@ pub enum Input {
         /// The connection.
         connection: ConnectionId,
     },
-    /// The other side sends no more and may still listen: what it asked for before is answered, then the connection ends.
+    /// The peer half-closed the connection. Its pending requests get their responses, then the connection ends.
     PeerEnded {
         /// The connection.
         connection: ConnectionId,
     },
-    /// What a connection sent is no frame; the server reads it no further.
+    /// The connection sent a malformed frame; the server stops reading it.
     BadBytes {
         /// The connection.
         connection: ConnectionId,
@@ -131,7 +131,7 @@ pub enum Input {
     SecretDone {
         /// The token of its output.
         token: SecretToken,
-        /// What came of it.
+        /// The result.
         result: SecretResult,
     },
     /// The result of the [request](crate::Output::Database) in flight.
@@ -140,8 +140,8 @@ pub enum Input {
     View(Arc<ClusterView>),
     /// Time passed: [`next_deadline`](crate::Shard::next_deadline) was reached.
     Tick,
-    /// Stop in order: refuse what is new, finish what was taken, write down what makes the next start short, then say
-    /// [`Stopped`](crate::Output::Stopped).
+    /// Shut down gracefully: reject new requests, finish accepted ones, flush and checkpoint to shorten the next
+    /// startup, then emit [`Stopped`](crate::Output::Stopped).
     Stop,
 }
 

@@ -1,4 +1,4 @@
-//! What a shard wants done. The server carries outputs out in order and decides nothing about them.
+//! A shard's outputs. The server executes them in order and makes no decisions about them.
 
 use std::sync::Arc;
 
@@ -28,31 +28,31 @@ pub enum Lane {
     Background,
 }
 
-/// How loud a log line is.
+/// The severity of a log line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Level {
-    /// Somebody has to act.
+    /// The operator must act.
     Error,
-    /// Worth a look.
+    /// May need the operator's attention.
     Warn,
-    /// The node's life.
+    /// Normal lifecycle events.
     Info,
-    /// For whoever follows one thing.
+    /// Detail for debugging.
     Debug,
 }
 
-/// What happened, for those who follow a node's events.
+/// The kind of event, for consumers of a node's events.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventKind {
     /// A partition does not serve.
     PartitionFailed,
-    /// Something on the disk is not what was synced.
+    /// Data on the disk differs from what was synced.
     DamageFound,
-    /// The disk has no room for the journal's next file.
+    /// The disk has no space for the journal's next file.
     DiskFull,
-    /// It has room again.
+    /// The disk has free space again.
     DiskHasRoom,
-    /// A journal takes nothing more until a restart.
+    /// A journal accepts no more writes until a restart.
     JournalFailed,
     /// A journal is at its bound.
     JournalAtBound,
@@ -60,7 +60,7 @@ pub enum EventKind {
     PossibleLoss,
     /// Partitions, or the catalog, have had no leader for long.
     Leaderless,
-    /// Nothing waits for a leader any more.
+    /// All groups have a leader again.
     HasLeaders,
     /// A topic's new partitions wait for an old one that does not serve.
     GrowthHeldUp,
@@ -72,14 +72,14 @@ pub enum EventKind {
     MembershipChanged,
 }
 
-/// How this node stands with another one.
+/// The state of the connection to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// They can speak to each other.
+    /// The nodes are connected.
     Connected,
-    /// It does not answer, or not as it should: it may yet come.
+    /// The peer is unreachable or responds incorrectly. This may be transient.
     Away,
-    /// One of the two does not take the other for a node of its cluster: somebody has to mend that.
+    /// One node rejects the other as not a member of its cluster. The operator must fix that.
     Refused,
     /// The same, as they have different secrets.
     Foreign,
@@ -88,28 +88,28 @@ pub enum Standing {
 /// What a line of the log is about.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct About {
-    /// Set where somebody may wait for it.
+    /// Set if the line is an event that consumers may wait for.
     pub event: Option<EventKind>,
     /// The partition.
     pub partition: Option<PartitionId>,
-    /// The file and the operating system's number, for what a disk refused.
+    /// The path and errno of a disk error.
     pub disk: Option<(Path, i32)>,
-    /// Another node, where the line says how this one stands with it.
+    /// The peer and its connection state, if the line reports that.
     pub peer: Option<(NodeId, Standing)>,
 }
 
 impl About {
-    /// Something that happened.
+    /// An event.
     pub(crate) fn event(event: EventKind) -> Self {
         Self { event: Some(event), ..Self::default() }
     }
 
-    /// A disk that refused something.
+    /// A disk error.
     pub(crate) fn disk(error: &DiskError) -> Self {
         Self { disk: Some((error.path.clone(), error.errno)), ..Self::default() }
     }
 
-    /// How it stands with another node.
+    /// A peer's connection state.
     pub(crate) fn peer(node: NodeId, standing: Standing) -> Self {
         Self { peer: Some((node, standing)), ..Self::default() }
     }
@@ -185,7 +185,7 @@ pub enum Output {
         /// The operation.
         op: FileOp,
     },
-    /// Do work on a secret, away from the shard's thread; one job after another, in the order given. Answered by
+    /// Run a job on a secret off the shard's thread, one at a time and in order. Answered by
     /// [`SecretDone`](crate::Input::SecretDone).
     Secret {
         /// Comes back with the answer.
@@ -198,20 +198,21 @@ pub enum Output {
     Database(database::Request),
     /// A newer view of the cluster for all other shards (only from shard 0).
     View(Arc<ClusterView>),
-    /// All replicas that this shard has are open and serve (once, or after a failed one was said in a log line).
+    /// All of this shard's replicas are open and serving, or their failure was logged. Sent once.
     Ready,
     /// The node's configuration cannot work in this cluster: end the process with this reason.
     StartRefused(String),
     /// The node was removed from its cluster: shut down gracefully, or refuse to start, with this reason.
     Removed(String),
-    /// The stop is complete: this shard wants nothing more of anybody. Others may still want something of it, and are refused: go
-    /// on giving it inputs until all shards of the node have stopped, at most until [`drained_by`](crate::Shard::drained_by).
+    /// Shutdown is complete: this shard has no requests outstanding. It still rejects other shards' requests, so keep
+    /// giving it inputs until all shards of the node have stopped, at most until
+    /// [`drained_by`](crate::Shard::drained_by).
     Stopped,
     /// The catalog's settings changed: the node's configuration as it holds now (only from shard 0).
     Settings(Arc<NodeConfig>),
     /// A line for the log.
     Log {
-        /// How loud.
+        /// The severity.
         level: Level,
         /// What it is about, for machines.
         about: About,

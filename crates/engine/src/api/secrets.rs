@@ -1,5 +1,5 @@
-//! Work on secrets that the engine asks for: random bits, which it never draws, and hashes that take milliseconds, which
-//! would hold up a shard.
+//! Jobs that the engine delegates to the server: random bits, which it never generates, and hashes that take
+//! milliseconds and would block a shard.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use lockgate_wire::proto::TokenClaims;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SecretToken(pub u64);
 
-/// A password on its way to where it is hashed. Prints nothing of itself.
+/// A plaintext password awaiting hashing. Redacted when printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(pub(crate) String);
 
 impl Password {
-    /// The password, for who hashes it.
+    /// The plaintext, for hashing.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -29,18 +29,18 @@ impl fmt::Debug for Password {
     }
 }
 
-/// One piece of work. The server does a shard's jobs one after another; their number is bounded by the engine.
+/// One job. The server runs a shard's jobs sequentially; the engine bounds their number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SecretJob {
     /// Draw 256 random bits.
     Draw,
-    /// Make what is kept of a new password.
+    /// Hash a new password for storage.
     Protect(Password),
-    /// Compare a password with what is kept.
+    /// Verify a password against its stored hash.
     Check {
-        /// What somebody says.
+        /// The password that the client presented.
         password: Password,
-        /// Without one there is no such user: that takes as long as a comparison and comes out false.
+        /// `None`: no such user. The check takes as long as a real one, and fails.
         hash: Option<PasswordHash>,
     },
     /// Verify a token's signature, issuer and audience. The engine checks its expiry.
@@ -54,18 +54,18 @@ pub enum SecretJob {
     },
 }
 
-/// What came of a job.
+/// The result of a job.
 #[derive(Clone, PartialEq, Eq)]
 pub enum SecretResult {
     /// Random bits.
     Drawn([u8; 32]),
-    /// What to keep.
+    /// The hash to store.
     Protected(Verifiers),
-    /// Whether it is the password.
+    /// Whether the password matches.
     Checked(bool),
     /// The token's claims, if it is genuine.
     Token(Option<TokenClaims>),
-    /// The machine could not do it; the text says why.
+    /// The job failed, with the reason.
     Failed(String),
 }
 

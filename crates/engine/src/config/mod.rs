@@ -1,4 +1,4 @@
-//! What a shard is told once, when it starts.
+//! The configuration that a shard receives at startup.
 
 pub(crate) mod credential;
 pub mod limits;
@@ -31,23 +31,23 @@ pub struct NodeConfig {
     pub cluster: Uid,
     /// How many shards the node has, 1 or more.
     pub shards: u16,
-    /// Which of the sets of journals that the node has had is its own: grows with every change of the shard count.
+    /// The current journal set; incremented by every change of the shard count.
     pub journals: u32,
     /// Grows at every start.
     pub incarnation: u64,
-    /// A number that the machine has until it is started again; 0: it is not known.
+    /// The machine's boot id; 0: unknown.
     pub boot: u64,
     /// Journal sizes.
     pub journal: JournalSettings,
-    /// How segments are read again.
+    /// Background scrubbing of segments.
     pub scrub: ScrubSettings,
     /// The bounds.
     pub limits: Limits,
-    /// What signs the tokens with which clients go on with their sessions.
+    /// The key that signs session resume tokens.
     pub resume_key: ResumeKey,
-    /// Who has to authenticate.
+    /// Authentication settings.
     pub access: AccessSettings,
-    /// The cluster that it is part of; `None`: it stands alone.
+    /// Its cluster settings; `None`: the node is standalone.
     pub peers: Option<PeerSettings>,
     /// The build's version, for Hello.
     pub version: String,
@@ -59,22 +59,22 @@ pub struct NodeConfig {
     pub origins: BTreeMap<&'static str, String>,
 }
 
-/// What a node of a cluster knows of the others before it has heard of them.
+/// A cluster node's static configuration, known before it contacts any peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerSettings {
     /// The founders and their peer addresses, the same on each of them. Empty on a node that joined later.
     pub nodes: BTreeMap<NodeId, HostPort>,
-    /// What proves that a node belongs to the cluster.
+    /// The secret that proves cluster membership.
     pub secret: PeerSecret,
-    /// This node's disk: a wiped node is another one under the same number.
+    /// This node's disk id. A wiped node has the same node id but is a different node.
     pub disk: Uid,
-    /// A random number for each of the last starts on this disk, this one first: a copy of it has others.
+    /// A random id for each recent incarnation on this disk, newest first. A copy of the disk has different ones.
     pub starts: Vec<u64>,
     /// Where the clients of each of this node's listeners reach it, by the listener's name.
     pub listeners: BTreeMap<String, Vec<String>>,
-    /// What fails with this node; empty: nothing.
+    /// This node's failure domain; empty: none.
     pub zone: String,
-    /// How its build goes with others.
+    /// Its build's feature bits, which determine compatibility with peers.
     pub features: Features,
     /// Which clients may learn its addresses.
     pub exposure: Exposure,
@@ -138,12 +138,12 @@ impl Features {
     pub const OWN: Self = Self { known: lockgate_catalog::features::SUPPORTED, used: 0 };
 }
 
-/// What all nodes of a cluster know and nobody else.
+/// The secret shared by all nodes of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterSecret(pub [u8; 32]);
 
 impl ClusterSecret {
-    /// What all nodes of the cluster make of it for one purpose, and nobody else can.
+    /// Derives a key for one purpose, the same on every node of the cluster.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("keys of any length are taken");
         mac.update(purpose.as_bytes());
@@ -157,12 +157,12 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-/// What the node knows of access that is not in the catalog.
+/// Access settings that are not in the catalog.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AccessSettings {
-    /// Whether other machines reach the node: then everybody has to authenticate, whatever the catalog says.
+    /// Whether other machines can reach the node. If so, all clients must authenticate, regardless of the catalog.
     pub is_exposed: bool,
-    /// The key that was made with the data directory. The catalog takes it when it has no other yet.
+    /// The key created with the data directory. The catalog adopts it if it has no other yet.
     pub admin_key: Option<ApiKey>,
 }
 
@@ -175,8 +175,8 @@ pub struct JournalSettings {
     pub max_write_bytes: u32,
     /// Most bytes of each journal. At the bound publishes are refused until older files can go.
     pub max_bytes: u64,
-    /// From so many bytes on, what a write brings for one partition goes straight into its segments: with
-    /// `fsync = always`, or while most of its batches are so large.
+    /// The size from which a write's data for one partition goes directly to its segments: with `fsync = always`, or
+    /// while most of its batches are this large.
     pub external_min_bytes: u64,
     /// See [`JournalConfig::allocates_on_demand`].
     pub allocates_on_demand: bool,
@@ -194,12 +194,12 @@ impl Default for JournalSettings {
     }
 }
 
-/// How sealed segments are read again in the background, so that damage is found before a reader comes to it.
+/// Background scrubbing of sealed segments, which finds damage before a reader does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScrubSettings {
-    /// Most bytes of a shard that are read in a second; 0: nothing is.
+    /// The maximum scrub rate per shard; 0 disables scrubbing.
     pub bytes_per_second: u64,
-    /// How long it rests between the end of a pass and the beginning of the next. The first begins with the start.
+    /// The pause between passes. The first pass begins at startup.
     pub every_ms: u64,
 }
 
@@ -270,7 +270,7 @@ impl NodeConfig {
         self.peers.is_some()
     }
 
-    /// Whether the others are a majority: what this node loses of the catalog comes anew from them.
+    /// Whether the other voters form a majority, from which this node can rebuild a lost catalog replica.
     pub(crate) fn can_be_replaced(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.nodes.len() > 2 || !peers.member.seeds.is_empty())
     }
@@ -332,7 +332,7 @@ pub(crate) fn partition_directory(partition: PartitionId) -> Path {
     format!("{PARTITIONS_DIRECTORY}/{partition}").into()
 }
 
-/// The file that says that what is in a directory is being copied from another node, and may be ahead of the journal.
+/// The marker file of a snapshot transfer into a directory, whose contents may then be ahead of the journal.
 pub(crate) fn copying_file(directory: &str) -> Path {
     format!("{directory}/copying").into()
 }

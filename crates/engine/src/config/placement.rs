@@ -26,7 +26,7 @@ pub(crate) const METADATA_SHARD: ShardId = ShardId(0);
 /// The metadata's Raft group.
 pub(crate) const METADATA_GROUP: GroupId = GroupId(0);
 
-/// The metadata's replica on a node: the only one of a node that stands alone, else one for each of the first nodes.
+/// A node's metadata replica: the only one on a standalone node, otherwise one per founder.
 pub(crate) fn metadata_replica(node: &NodeConfig) -> ReplicaId {
     ReplicaId(if node.peers.is_some() { node.node.0.into() } else { 1 })
 }
@@ -56,7 +56,7 @@ mod tests {
     fn the_shard_of_a_partition_never_changes() {
         let id = |topic, partition| PartitionId { topic: TopicId(topic), partition };
         let shards = [(1, 0), (1, 1), (2, 0), (77, 3)].map(|(topic, partition)| shard_of(id(topic, partition), 8).0);
-        // Where they have been since the first release: their data is found again only there.
+        // Unchanged since the first release: a partition's data is found only on its shard.
         assert_eq!(shards, [7, 1, 4, 6]);
     }
 }

@@ -6,7 +6,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use lockgate_wire::NodeId;
 use sha2::Sha256;
 
-/// What signs a node's resume tokens. Whoever has it can go on with any session, so it shows itself to nobody.
+/// The key that signs a node's resume tokens. It can resume any session, so it is never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ResumeKey([u8; ResumeKey::BYTES]);
 
@@ -14,7 +14,7 @@ impl ResumeKey {
     /// How long a key is.
     pub const BYTES: usize = 32;
 
-    /// A key of these bytes, which nobody can guess.
+    /// Creates a key from bytes that must be unpredictable.
     pub fn new(bytes: [u8; Self::BYTES]) -> Self {
         Self(bytes)
     }

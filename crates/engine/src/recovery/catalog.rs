@@ -1,4 +1,4 @@
-//! The catalog at a start: what this node has of it, or that it cannot be relied on.
+//! Catalog recovery at startup: loads this node's replica, or finds it untrusted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,28 +19,28 @@ use crate::config::{METADATA_DIRECTORY, NodeConfig, copying_file};
 pub(crate) struct RecoveredMetadata {
     pub(crate) group: RecoveredGroup,
     pub(crate) catalog: Catalog,
-    /// The entry up to which the catalog is.
+    /// The last entry applied to the catalog.
     pub(crate) applied: (LogIndex, Term),
     pub(crate) checkpoints: Vec<LogIndex>,
 }
 
 impl RecoveredMetadata {
-    /// The catalog with everything that is committed of its log, which a sole voter has done with all of it.
+    /// The catalog with all committed entries applied. For a sole voter, that is the whole log.
     pub(crate) fn into_catalog(self) -> Result<Catalog, RecoveryError> {
-        // Of several voters one alone does not know what came of the rest.
+        // One of several voters cannot know whether the rest was committed.
         let is_sole = self.group.configuration.is_only(self.group.replica);
         let (catalog, is_read) = self.catalog_up_to(if is_sole { self.group.last_index() } else { self.group.commit });
         is_read.map(|()| catalog)
     }
 
-    /// The nodes as they are if everything in the log was committed, as far as this build can read that, and its end.
+    /// The membership and the log's end, assuming that all entries this build can decode are committed.
     pub(crate) fn presumed(&self) -> Presumed {
         let end = self.group.entries.last().map_or(self.applied, |last| (last.index, last.term));
         let (catalog, _) = self.catalog_up_to(end.0);
         Presumed { view: Arc::new(catalog.view()), catalog, end }
     }
 
-    /// The catalog at a place of its log, or before the first command that cannot be read.
+    /// The catalog at a log index, or before the first undecodable command.
     fn catalog_up_to(&self, until: LogIndex) -> (Catalog, Result<(), RecoveryError>) {
         let mut catalog = self.catalog.clone();
         for entry in self.group.entries.iter().filter(|entry| entry.index <= until) {
@@ -59,7 +59,7 @@ impl RecoveredMetadata {
     }
 }
 
-/// What the catalog's newest checkpoint and the log behind it hold.
+/// Recovers the catalog's newest checkpoint and the log after it.
 pub(super) fn recover_metadata(
     disk: &dyn Disk,
     group: RecoveredGroup,
@@ -67,7 +67,7 @@ pub(super) fn recover_metadata(
 ) -> Result<RecoveredMetadata, RecoveryError> {
     leave_other_catalogs(disk, &group)?;
     let loaded = load(disk, METADATA_DIRECTORY, report)?;
-    // As for segments: a checkpoint that is seen has to last.
+    // As for segments, a checkpoint must be durable before it is relied on.
     if loaded.checkpoint.is_some() {
         disk.sync_directory(METADATA_DIRECTORY)?;
     }
@@ -89,11 +89,11 @@ pub(super) fn recover_metadata(
     Ok(RecoveredMetadata { group, catalog, applied, checkpoints: loaded.indices })
 }
 
-/// Removes what is no checkpoint of this replica of the catalog: what the one had whose place it took, and what came from another
-/// node while the Raft log does not know of it yet.
+/// Removes checkpoints that do not belong to this catalog replica: its predecessor's, and received snapshots that the
+/// Raft log has not recorded yet.
 fn leave_other_catalogs(disk: &dyn Disk, group: &RecoveredGroup) -> Result<(), RecoveryError> {
     let is_copied = is_being_copied(disk, METADATA_DIRECTORY)?;
-    // The Raft log may have an old leader's entries there, which count for nothing.
+    // The Raft log may have a former leader's stale entries there.
     let is_ahead = |header: &CheckpointHeader| {
         header.index > group.last_index()
             || (header.index > group.base.index && header.term != group.term_of(header.index))
@@ -112,12 +112,12 @@ fn leave_other_catalogs(disk: &dyn Disk, group: &RecoveredGroup) -> Result<(), R
 }
 
 pub(crate) struct LostCatalog {
-    /// Those of which the journal has something, or had; the last one counts.
+    /// The replicas that the journal has or had records of. The last one is current.
     pub(crate) replicas: BTreeSet<ReplicaId>,
     pub(crate) why: RecoveryError,
 }
 
-/// A catalog that cannot be relied on comes anew from the others: not if nobody else has it, nor if only the disk failed.
+/// An untrusted catalog is rebuilt from the other replicas, unless there are none or the cause is only a disk error.
 pub(super) fn lose_catalog(
     disk: &dyn Disk,
     node: &NodeConfig,
@@ -128,7 +128,7 @@ pub(super) fn lose_catalog(
     if !can_be_replaced || why.disk().is_some() {
         return Err(why);
     }
-    // What the journal lost may have been a later one.
+    // The lost journal records may have belonged to a later replica.
     replicas.extend(last_replica(disk));
     if replicas.is_empty() {
         replicas.insert(metadata_replica(node));
@@ -144,7 +144,7 @@ pub(super) fn remove_demoted(disk: &dyn Disk, removed: &BTreeSet<(GroupId, Repli
     Ok(())
 }
 
-/// Whose the newest checkpoint of the catalog is.
+/// The replica that wrote the newest catalog checkpoint.
 fn last_replica(disk: &dyn Disk) -> Option<ReplicaId> {
     Some(checkpoint::load_newest(disk, METADATA_DIRECTORY).ok()?.checkpoint?.0.replica)
 }

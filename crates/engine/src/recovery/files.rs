@@ -1,4 +1,4 @@
-//! A partition's segments and checkpoints at a start, brought in line with its journal.
+//! Reconciles a partition's segments and checkpoints with its journal at startup.
 
 use lockgate_catalog::settings::SEGMENT_BYTES_DEFAULT;
 use lockgate_consensus::{Base, EntryKind, RecoveredGroup};
@@ -13,28 +13,29 @@ use crate::config::{copying_file, partition_directory};
 use crate::service::State;
 use crate::service::entry::{self, Content};
 
-/// The device does not give back what it has.
+/// The errno of a device read failure.
 const EIO: i32 = 5;
 
-/// The entry behind which replay begins, of files that have everything up to their base if they have its records.
+/// The entry after which replay starts. Files that have the base's records are complete up to the base.
 pub(crate) fn replay_from(state: LogIndex, segments: LogPoint, base: &Base) -> LogIndex {
-    // Where the one ends that is further behind. Its last entry again: a cut may have fallen into it.
+    // Use whichever of state and segments is further behind. Replay the segments' last entry, as truncation may have
+    // split it.
     let index = state.min(LogIndex(segments.index.0.saturating_sub(1)));
     if state >= base.index && segments.offset >= base.next_offset { index.max(base.index) } else { index }
 }
 
-/// What a partition's files may have beyond its journal.
+/// How to treat file data that is ahead of the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Beyond {
-    /// Nothing: it proves that the journal lost something.
+    /// None is allowed: it proves that the journal lost data.
     Damage,
-    /// What a buffered journal lost with the power.
+    /// A buffered journal lost the entries in a power failure: truncate it.
     Cut,
-    /// What was copied from the partition's leader, which is committed: it stays.
+    /// It came from the leader's snapshot transfer and is committed: keep it.
     Copied,
 }
 
-/// Whether a directory was being filled from another node: what it holds may be ahead of the journal.
+/// Whether a snapshot transfer into a directory was in flight, so that its contents may be ahead of the journal.
 pub(super) fn is_being_copied(disk: &dyn Disk, directory: &str) -> Result<bool, RecoveryError> {
     match disk.read(&copying_file(directory), 0, 1) {
         Err(error) if error.is_missing() => Ok(false),
@@ -42,7 +43,7 @@ pub(super) fn is_being_copied(disk: &dyn Disk, directory: &str) -> Result<bool, 
     }
 }
 
-/// What a partition's files hold, brought in line with its journal.
+/// Recovers a partition's files and reconciles them with its journal.
 pub(crate) fn recover_files(
     disk: &dyn Disk,
     id: PartitionId,
@@ -68,12 +69,12 @@ pub(crate) fn recover_files(
     if files > last && beyond != Beyond::Copied {
         return Err(RecoveryError::JournalBehind { partition: id, files, journal: last });
     }
-    // What was copied and the Raft log does not have yet comes once more, and is left out then.
+    // Transferred entries that the Raft log lacks will arrive again, and are skipped then.
     let index = replay_from(state.index, survey.end(), &group.base).max(group.kept_from).min(last);
-    // The Raft log may have an old leader's entries there, which count for nothing.
+    // The Raft log may have a former leader's stale entries there.
     let index = if beyond == Beyond::Copied { index.min(group.base.index) } else { index };
     let applied = (index, group.term_of(index));
-    // What is cut has to come back from the journal. If it cannot, the partition is refused when its group is opened.
+    // Truncated data must be replayable from the journal. Otherwise the partition is refused when its group is opened.
     let (segments, opened) = if group.check(applied.0, applied.1).is_ok() {
         survey.settle(disk).map_err(|error| RecoveryError::Segments(id, error))?
     } else {
@@ -83,12 +84,12 @@ pub(crate) fn recover_files(
     Ok(RecoveredFiles { segments, state, checkpoints: loaded.indices, make: opened.create_ops, applied })
 }
 
-/// Whether the device does not give back a file, or a directory: of all others that says nothing.
+/// Whether the device cannot read one file or directory, which implies nothing about the others.
 pub(super) fn is_unreadable(error: &DiskError) -> bool {
     matches!(error.stage, "open" | "read" | "list") && error.errno == EIO
 }
 
-/// What its disk cannot read is as good as damaged where others have it: it is not left to a later start.
+/// Treats unreadable data as damaged when other replicas have it, instead of waiting for a later restart.
 pub(super) fn taken_for_damage(id: PartitionId, why: RecoveryError) -> RecoveryError {
     match why {
         RecoveryError::Disk(error) | RecoveryError::Segments(_, SegmentError::Disk(error)) if is_unreadable(&error) => {
@@ -99,7 +100,7 @@ pub(super) fn taken_for_damage(id: PartitionId, why: RecoveryError) -> RecoveryE
     }
 }
 
-/// What counts of a partition's segments, which have to have all that the journal refers to.
+/// Surveys the valid part of a partition's segments, which must include everything that the journal refers to.
 fn survey(
     disk: &dyn Disk,
     id: PartitionId,
@@ -115,7 +116,7 @@ fn survey(
         }
         survey
     };
-    // Entries that nobody lived to refer to are found only now, when the journal was read to its end.
+    // Entries left unreferenced by a crash can be identified only now that the whole journal is read.
     let survey = match surveyed
         .map(without_stale)
         .filter(|survey| survey.end_index() <= last && beyond != Beyond::Copied)
@@ -143,7 +144,7 @@ fn survey(
     Ok(survey)
 }
 
-/// Where a partition's segments are. How long each takes entries is said when its topic is known.
+/// The location of a partition's segments. Their roll interval is set once the topic is known.
 pub(crate) fn segment_config(id: PartitionId, segment_bytes: u64) -> SegmentConfig {
     SegmentConfig {
         directory: partition_directory(id),

@@ -1,4 +1,4 @@
-//! Both journals of a shard, read record by record into the groups that the records are of.
+//! Reads both journals of a shard and sorts their records by Raft group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub(crate) struct ReadJournals {
     pub(crate) report: RecoveryReport,
 }
 
-/// Reads what `disk` has of a shard's journals, and makes their ends durable.
+/// Reads a shard's journals from `disk`, and makes their ends durable.
 pub(crate) fn read_journals(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<ReadJournals, RecoveryError> {
     let mut journals = Journals { disk, groups: Recovery::new(), marked: BTreeSet::new(), surveyed: BTreeMap::new() };
     let mut report = RecoveryReport { ended_cleanly: true, ..RecoveryReport::default() };
@@ -36,13 +36,13 @@ pub(crate) fn read_journals(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) 
 }
 
 impl ReadJournals {
-    /// Whether something of the group may be lost. What is not marked has nothing in the buffered journal.
+    /// Whether the group may have lost data. Unmarked groups have no entries in the buffered journal.
     pub(super) fn is_suspect(&self, group: GroupId) -> bool {
         let in_buffered = self.marked.contains(&group) && self.buffered.suspects.is_suspect(group);
         self.synced.suspects.is_suspect(group) || in_buffered
     }
 
-    /// Takes out the replicas of which something may be lost.
+    /// Removes and returns the replicas that may have lost data.
     pub(crate) fn take_suspects(&mut self) -> Vec<SuspectGroup> {
         let mut groups = std::mem::take(&mut self.groups);
         let suspects = groups.take_suspects(&|group| self.is_suspect(group));
@@ -50,7 +50,7 @@ impl ReadJournals {
         suspects
     }
 
-    /// What shows that something of a group may be lost that was taken out.
+    /// The evidence that a removed suspect group may have lost data.
     pub(crate) fn why(&self, group: GroupId) -> String {
         if self.is_suspect(group) { self.damage().to_string() } else { RecoveryError::Lost.to_string() }
     }
@@ -72,7 +72,7 @@ struct Journals<'a> {
     groups: Recovery,
     /// Groups whose entries may have gone to the buffered journal.
     marked: BTreeSet<GroupId>,
-    /// Segments that were looked at on the way, to know what need not be kept in memory.
+    /// Segments surveyed during the read, to determine which entries need not stay in memory.
     surveyed: BTreeMap<GroupId, Survey>,
 }
 
@@ -96,7 +96,7 @@ impl Journals<'_> {
         }
         report.journal_records += recovered.records;
         report.journal_bytes += recovered.bytes;
-        // A journal that was never used has nothing that could have ended otherwise.
+        // An unused journal counts as cleanly shut down.
         report.ended_cleanly &= recovered.ended_cleanly || recovered.files == 0;
         report.findings.extend(recovered.cuts.iter().map(ToString::to_string));
         report.damage.extend(recovered.damages.iter().map(ToString::to_string));
@@ -113,7 +113,7 @@ impl Journals<'_> {
             && let Some(tag) = self.groups.tag(group, replica).and_then(Tag::decode)
         {
             let from = match self.held_up_to(group, tag.partition) {
-                // It keeps no other partition from starting. Opening it later says why.
+                // This must not block other partitions. Opening the partition later reports the error.
                 Err(RecoveryError::Disk(error)) if is_unreadable(&error) => LogIndex(0),
                 held => held?,
             };
@@ -128,7 +128,7 @@ impl Journals<'_> {
     /// comes before it is there. Files that cannot be used hold nothing here; opening them later says why.
     fn held_up_to(&mut self, group: GroupId, id: PartitionId) -> Result<LogIndex, RecoveryError> {
         let directory = partition_directory(id);
-        // What is being copied is ahead of the journal.
+        // During a snapshot transfer the files are ahead of the journal.
         if is_being_copied(self.disk, &directory)? {
             return Ok(LogIndex(0));
         }

@@ -1,4 +1,4 @@
-//! From a disk to what a shard starts with: straight-line code, run once before the loop.
+//! Shard recovery from disk: synchronous code, run once before the event loop.
 //!
 //! The journal is the authority. Segments and checkpoints may be behind it, and are then caught up by replaying; they are
 //! never trusted beyond it.
@@ -40,20 +40,20 @@ use crate::config::{
 use crate::service::State;
 use crate::service::stream::Found;
 
-/// What a shard starts with.
+/// A shard's recovered state.
 pub struct RecoveredShard {
     pub(crate) synced: Position,
     pub(crate) buffered: Position,
     pub(crate) metadata: Option<RecoveredMetadata>,
-    /// What there was of the catalog cannot be relied on, and others have it.
+    /// The local catalog replica is untrusted, and other nodes have replicas.
     pub(crate) lost_catalog: Option<LostCatalog>,
     /// `None`: this node has never followed the catalog without voting.
     pub(crate) followed: Option<follower::Recovered>,
     pub(crate) partitions: Vec<RecoveredPartition>,
     pub(crate) suspects: Vec<RecoveredSuspect>,
-    /// Replicas that were here and are not to come back.
+    /// Removed replicas, which must not be recreated.
     pub(crate) removed: BTreeSet<(GroupId, ReplicaId)>,
-    /// What the synced journal lost, and of whom that may have been.
+    /// Losses in the synced journal, and the groups that they may affect.
     pub(crate) suspect_groups: SuspectGroups,
     /// Partition directories of this shard that no replica belongs to, and whether they have data.
     pub(crate) leftover: BTreeMap<PartitionId, bool>,
@@ -85,21 +85,21 @@ impl RecoveredShard {
 pub(crate) struct RecoveredPartition {
     pub(crate) tag: Tag,
     pub(crate) group: RecoveredGroup,
-    /// What its files hold, or why they cannot be used. Other partitions are not concerned.
+    /// Its recovered files, or why they are unusable. Other partitions are unaffected.
     pub(crate) files: Result<RecoveredFiles, RecoveryError>,
     /// Whether its entries may have gone to the buffered journal.
     pub(crate) is_marked: bool,
-    /// Whether it may be ahead of the journal, as its log was being copied from another node.
+    /// Whether it may be ahead of the journal because a snapshot transfer was in flight.
     pub(crate) is_copied: bool,
-    /// What may be lost of it.
+    /// Its possible data loss.
     pub(crate) found: Found,
 }
 
-/// A replica of which something may be lost.
+/// A replica that may have lost data.
 pub(crate) struct RecoveredSuspect {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
-    /// `None` if what says so is among what is lost.
+    /// `None` if the record that names the partition is lost too.
     pub(crate) partition: Option<PartitionId>,
     pub(crate) why: RecoveryError,
 }
@@ -115,9 +115,9 @@ pub(crate) struct RecoveredFiles {
     pub(crate) segments: Segments,
     pub(crate) state: State,
     pub(crate) checkpoints: Vec<LogIndex>,
-    /// What the disk had no room for and has to be made first.
+    /// File operations deferred for lack of free space, which must run first.
     pub(crate) make: Vec<FileOp>,
-    /// The entry up to which both segments and state are.
+    /// The last entry that both the segments and the state include.
     pub(crate) applied: (LogIndex, Term),
 }
 
@@ -128,11 +128,11 @@ pub struct RecoveryReport {
     pub journal_records: u64,
     /// Their bytes.
     pub journal_bytes: u64,
-    /// Whether both journals ended with an orderly stop.
+    /// Whether both journals ended with a graceful shutdown.
     pub ended_cleanly: bool,
-    /// Everything that was not as an orderly stop leaves it, a line each.
+    /// Each deviation from the state after a graceful shutdown, one per line.
     pub findings: Vec<String>,
-    /// What no crash leaves, in the journals, a line each. What it costs is told of whom it may concern.
+    /// Journal damage that a crash cannot explain, one per line. Any loss is reported for the affected groups.
     pub damage: Vec<String>,
 }
 
@@ -141,19 +141,19 @@ pub struct RecoveryReport {
 pub enum RecoveryError {
     /// A journal cannot be recovered.
     Journal(journal::RecoveryError),
-    /// What the journals hold of a group does not fit together.
+    /// A group's journal records are inconsistent.
     Consensus(ConsensusError),
     /// A partition's segments cannot be opened.
     Segments(PartitionId, SegmentError),
-    /// The catalog's checkpoints have less than the journal needs them to have.
+    /// The catalog's checkpoints are older than the journal requires.
     CatalogBehind(ConsensusError),
-    /// Records of this replica may be lost, which were confirmed, as this shows.
+    /// This replica may have lost acknowledged records. The string gives the evidence.
     Suspect(GroupId, String),
-    /// Before this start a leader's log has shown that a replica here lost something.
+    /// Before this restart, a leader's log showed that a local replica had lost data.
     Lost,
     /// The disk failed.
     Disk(DiskError),
-    /// A replica's record says something that no build wrote.
+    /// A replica's record has contents that no build writes.
     Malformed(String),
     /// There are partitions or a catalog's checkpoint, and no journal that knows of them.
     JournalMissing,
@@ -169,7 +169,7 @@ pub enum RecoveryError {
 }
 
 impl RecoveryError {
-    /// The failure of the disk that it is, if it is one: another start may succeed.
+    /// The underlying disk error, if any. A restart may then succeed.
     pub fn disk(&self) -> Option<&DiskError> {
         match self {
             Self::Disk(error)
@@ -259,7 +259,7 @@ impl Tag {
     }
 }
 
-/// Reads what `disk` has of a shard and decides what it starts with.
+/// Recovers a shard's state from `disk`.
 pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<RecoveredShard, RecoveryError> {
     let home = |id| if id == CATALOG { METADATA_SHARD } else { shard_of(id, node.shards) };
     let set_aside = set_aside::recover(disk, |id| home(id) == shard)?;
@@ -309,7 +309,8 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
         && lost_catalog.is_none()
         && let Err(why) = check_nothing_is_known(disk, has_partitions)
     {
-        // Without a journal nobody knows what else was promised here. With one, the catalog was about to begin anew.
+        // Without a journal, this node's other Raft promises are unknown. With one, the catalog replica was about to be
+        // replaced.
         if read.synced.records == 0 {
             return Err(why);
         }
@@ -320,8 +321,8 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
     for owned in recovered.chain(suspects.iter().filter_map(|suspect| suspect.partition)) {
         leftover.remove(&owned);
     }
-    // Retention may have removed all segments. The offsets before the log's start were given out all the same. And a checkpoint is of a replica
-    // that has applied something, and may have voted, also where there never was a record.
+    // Retention may have removed all segments, but the offsets before the log's start were still assigned. A checkpoint
+    // also shows that the replica applied entries and may have voted, even if it never held a record.
     for (id, has_data) in leftover.iter_mut().filter(|(_, has_data)| !**has_data) {
         let directory = partition_directory(*id);
         *has_data = segment::sealed_end(disk, &directory) != Ok(LogPoint::default())
@@ -343,7 +344,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
     })
 }
 
-/// A partition of which the journals have lost nothing, with what its files hold.
+/// Recovers the files of a partition that lost nothing in the journals.
 fn recover_partition(
     disk: &dyn Disk,
     mut group: RecoveredGroup,
@@ -356,7 +357,7 @@ fn recover_partition(
     let surveyed = read.surveyed.remove(&group.group).filter(|_| !is_marked);
     let beyond = is_being_copied(disk, &partition_directory(tag.partition)).map(|is_copied| match is_copied {
         true => Beyond::Copied,
-        // A buffered journal without a file never had one, or lost them all: then what the files have beyond it proves that.
+        // A buffered journal without files never had any, or lost them all. Partition files ahead of it prove the loss.
         false if is_marked && read.buffered.files > 0 => Beyond::Cut,
         false => Beyond::Damage,
     });
@@ -365,8 +366,8 @@ fn recover_partition(
         beyond.and_then(|beyond| recover_files(disk, tag.partition, &mut group, beyond, surveyed, &mut read.report));
     let can_be_replaced = group.configuration.members().count() > 2;
     let files = files.map_err(|why| if can_be_replaced { taken_for_damage(tag.partition, why) } else { why });
-    // A log with other replicas gets only what is committed. A leader that knows how far that goes can bring it to who lacks
-    // it, also where it needs them to commit anything new.
+    // A replicated log receives only committed entries. A leader that knows this commit index can catch up lagging
+    // followers, even when it needs them to commit anything new.
     if let Ok(RecoveredFiles { segments, state, .. }) = &files
         && !group.configuration.is_only(group.replica)
     {
@@ -389,9 +390,9 @@ fn directories(disk: &dyn Disk) -> Result<BTreeMap<PartitionId, bool>, RecoveryE
     let mut found = BTreeMap::new();
     for id in entries.iter().filter_map(|entry| partition_of_directory(&entry.name)) {
         let has_data = match disk.list(&partition_directory(id)) {
-            // A shard that has started has removed what a deleted topic had left, while this one still looks around.
+            // A shard that is already running removed a deleted topic's directory during this scan.
             Err(error) if error.is_missing() => continue,
-            // There may be some.
+            // Assume that it has data.
             Err(error) if is_unreadable(&error) => true,
             files => files?.iter().any(|file| file.name.ends_with(".log")),
         };

@@ -1,4 +1,4 @@
-//! A journal that is written while no shard runs: straight-line code over a disk.
+//! Synchronous journal writes while no shard is running.
 
 use lockgate_storage::disk::{Disk, DiskError};
 use lockgate_storage::journal::{AppendRefused, Draft, JournalConfig, JournalKind, JournalWriter, Position, Sequence};
@@ -9,7 +9,7 @@ use crate::config::NodeConfig;
 /// Why it was not written.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum WriteError {
-    /// The journal does not take a record.
+    /// The journal rejected a record.
     Append(AppendRefused),
     /// The disk failed, or is full.
     Disk(DiskError),
@@ -36,7 +36,7 @@ impl<'a> OfflineJournal<'a> {
         kind: JournalKind,
         position: Position,
     ) -> Result<Self, WriteError> {
-        // What makes room does not run.
+        // Nothing reclaims journal space offline.
         let config = JournalConfig { max_bytes: JournalConfig::MAX_BYTES_MAX, ..node.journal(shard, kind) };
         disk.create_directory(&config.directory)?;
         let max_write_bytes = config.max_write_bytes as usize;
@@ -48,13 +48,13 @@ impl<'a> OfflineJournal<'a> {
         if self.writer.pending_bytes() >= self.max_write_bytes { self.write(false) } else { Ok(()) }
     }
 
-    /// Writes until nothing waits, and makes it durable.
+    /// Writes all pending records and makes them durable.
     fn write(&mut self, ends: bool) -> Result<(), WriteError> {
         let at = MonoTime::default();
         loop {
             if let Some(write) = self.writer.start_write(at) {
                 let written = write.execute(self.disk);
-                // What poisons the writer ends this, with the same error.
+                // An error that poisons the writer is also returned from here.
                 drop(self.writer.finished(written.clone(), at));
                 written?;
             } else if self.writer.pending_bytes() > 0 {
@@ -77,12 +77,12 @@ impl<'a> OfflineJournal<'a> {
         }
     }
 
-    /// As the death of a process does; what the journal got is durable.
+    /// Closes the journal as a process crash would. Its records are durable.
     pub(crate) fn break_off(mut self) -> Result<(), WriteError> {
         self.write(false)
     }
 
-    /// As an orderly stop does. A journal that got nothing stays as it is.
+    /// Closes the journal as a graceful shutdown would. A journal without new records is left unchanged.
     pub(crate) fn end(mut self, before: Sequence) -> Result<(), WriteError> {
         self.write(false)?;
         if self.writer.written_sequence() == before {

@@ -1,4 +1,4 @@
-//! What of the catalog a shard will not serve: known only when what its journals and files hold is held against the catalog.
+//! The assigned partitions that a shard refuses to serve, found by comparing its journals and files with the catalog.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,11 @@ use super::RecoveredShard;
 use crate::config::NodeConfig;
 use crate::config::placement::shard_of;
 
-/// What is said first of what to do about a partition that lost something: nobody shall delete a topic that other nodes have whole.
+/// The first advice for a partition that lost data: the operator must not delete a topic that is intact on other nodes.
 pub(crate) const UNLESS_OTHERS_HAVE_IT: &str =
     "with three or more replicas it is rebuilt automatically from its peers; otherwise";
 
-/// Why a partition is refused that a damaged journal should have.
+/// The refusal reason for a partition missing from a damaged journal.
 pub(crate) fn not_in_journal() -> String {
     format!(
         "the journal is damaged and no longer contains it: all of its data may be lost; {UNLESS_OTHERS_HAVE_IT} \
@@ -22,7 +22,7 @@ pub(crate) fn not_in_journal() -> String {
     )
 }
 
-/// Why a partition is refused whose journal does not go on from its files.
+/// The refusal reason for a partition whose journal does not continue from its files.
 pub(crate) fn files_do_not_go_with(error: &ConsensusError) -> String {
     format!(
         "its files do not match its journal; a file is missing or damaged: {error}; {UNLESS_OTHERS_HAVE_IT} restore \
@@ -43,8 +43,8 @@ pub(crate) fn assigned<'a>(
 }
 
 impl RecoveredShard {
-    /// Partitions that will not serve once the shard has started and has the catalog: those whose files their journal does not
-    /// go on from, and those that a damaged journal does not have any more.
+    /// Partitions that will not serve once the shard has the catalog: those whose journal does not continue from their
+    /// files, and those missing from a damaged journal.
     pub fn refused_with(&self, node: &NodeConfig, shard: ShardId, view: &ClusterView) -> Vec<(PartitionId, String)> {
         let checked = self.partitions.iter().filter_map(|found| {
             let (index, term) = found.files.as_ref().ok()?.applied;

@@ -1,17 +1,18 @@
-//! Giving up what is lost: every partition that a start refuses, as its journal is damaged or says that something is gone, goes on
-//! with what is left, durably.
+//! Offline repair: durably accepts data loss, so that each partition refused at startup, because its journal is damaged
+//! or records a loss, continues with its remaining data.
 //!
-//! Straight-line code, run while no shard runs, at an operator's word. On a disk that keeps its changes to itself it tells
-//! what it would do. What is left of a partition is its files and the entries that follow them without a hole. Everything is
-//! decided before anything is changed, by the code that a start decides with. Then what the segments have behind the end is
-//! cut, and one record says what the log is and ends the doubt: a crash leaves the partition refused, and to be repaired
-//! with the same outcome, or repaired.
+//! Synchronous code that the operator runs while no shard is running. On a disk that does not persist changes, it is a
+//! dry run. A partition keeps its files and the entries that follow them without a gap. The startup recovery code
+//! decides everything before any change. Then the segments are truncated, and one record defines the log and clears the
+//! suspect state. After a crash the partition is either repaired, or still refused and repairable with the same
+//! outcome.
 //!
-//! A replica that forgot something may not vote as if it had not: a majority with it could choose a log without what was
-//! acknowledged. So a partition with more replicas is left to them, unless the operator says that too few of them are left.
+//! A replica that lost entries must not vote as if it had not: a majority that includes it could elect a log without
+//! acknowledged entries. So a replicated partition is left to its other replicas, unless the operator states that too
+//! few remain.
 //!
-//! A catalog is not repaired. It gives ids to topics, groups and producers, and says what was deleted; partitions remember
-//! both. A catalog that went back would give the same ids again, and take data of one topic for another's.
+//! The catalog is never repaired. It assigns topic, group and producer ids and records deletions, and partitions
+//! remember both. A rolled-back catalog would reuse ids and mistake one topic's data for another's.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,14 +38,14 @@ use super::{RecoveryError, RecoveryReport, Tag, recover};
 use crate::config::placement::METADATA_SHARD;
 use crate::config::{NodeConfig, partition_directory};
 
-/// Of which partitions something may be given up.
+/// The partitions for which data loss may be accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
-    /// Those that nobody else can have more of.
+    /// Those for which no other replica can have more data.
     Alone,
     /// Also those with more than two replicas: a majority of them is lost.
     Replicated,
-    /// This one, and no other, however many replicas it has: of the others a majority may have everything.
+    /// Only this one, whatever its replica count. The other partitions may still have an intact majority.
     Only(PartitionId),
 }
 
@@ -57,39 +58,39 @@ impl Scope {
     }
 }
 
-/// What a repair comes to in one shard.
+/// The result of repairing one shard.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Repairs {
-    /// Every partition that a start refuses as something of it may be lost.
+    /// Every partition refused at startup because of possible data loss.
     pub partitions: Vec<Repair>,
-    /// What is damaged in the journals, a line each, whether that costs anybody anything or not.
+    /// Journal damage, one per line, whether or not it loses data.
     pub damage: Vec<String>,
 }
 
-/// A partition that a start refuses, as something of it may be lost.
+/// A partition refused at startup because of possible data loss.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Repair {
-    /// Which.
+    /// The affected partition.
     pub of: Subject,
-    /// What is damaged, or else shows that something is lost.
+    /// The damage, or other evidence of the loss.
     pub damage: String,
-    /// What is kept of it and what is given up; or why it cannot go on.
+    /// The data kept and discarded, or why it cannot be repaired.
     pub outcome: Result<Kept, String>,
 }
 
 impl Repair {
-    /// Whether it was left alone because other nodes have what is lost here: nobody shall delete its topic.
+    /// Whether it was skipped because other nodes have the lost data. The operator must not delete its topic.
     pub fn is_left_to_others(&self) -> bool {
         self.outcome.as_ref().is_err_and(|why| why == OTHERS_HAVE_IT)
     }
 }
 
-/// Whom a repair concerns.
+/// The subject of a repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Subject {
     /// A partition.
     Partition(PartitionId),
-    /// A partition of which not even the number is left.
+    /// A group whose partition id is lost too.
     Group(GroupId),
 }
 
@@ -98,16 +99,16 @@ pub enum Subject {
 pub struct Kept {
     /// The last entry of its log that is kept.
     pub up_to: LogIndex,
-    /// Entries that are there and do not follow it: they are given up, with all that nobody knows of.
+    /// Surviving entries after a gap. They are discarded, in addition to an unknown number of lost ones.
     pub given_up: u64,
-    /// What goes out of its segments although it is there.
+    /// Surviving records that are truncated from its segments.
     pub cut: Option<Cut>,
 }
 
-/// The end of a log that is given up.
+/// A discarded log suffix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cut {
-    /// The first record that goes.
+    /// The first discarded record.
     pub first: Offset,
     /// The last one.
     pub last: Offset,
@@ -146,7 +147,7 @@ pub enum RepairError {
     Recovery(RecoveryError),
     /// The catalog may have lost something.
     Catalog(Damage),
-    /// The journal does not take a record: one of its settings is smaller than it was.
+    /// The journal rejected a record, because one of its limits was lowered.
     Append(AppendRefused),
     /// The disk failed, or is full.
     Disk(DiskError),
@@ -184,9 +185,9 @@ impl From<WriteError> for RepairError {
 
 /// Why a partition is not repaired.
 enum Obstacle {
-    /// It cannot go on with what is left.
+    /// The remaining data is unusable.
     Hopeless(String),
-    /// Nobody knows: the disk failed, and with it the whole repair.
+    /// Undetermined: a disk error aborted the whole repair.
     Failed(RecoveryError),
 }
 
@@ -208,8 +209,8 @@ struct Plan {
     accepted_buffered: Option<Draft>,
 }
 
-/// Repairs what a start would refuse of a shard because its journals are damaged. Gives every partition that is concerned;
-/// those that cannot go on are left as they are.
+/// Repairs a shard's partitions that startup would refuse because of journal damage. Returns every affected partition;
+/// unrepairable ones are left unchanged.
 pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) -> Result<Repairs, RepairError> {
     let mut read = read_journals(disk, node, shard)?;
     let suspects = read.take_suspects();
@@ -268,7 +269,7 @@ const OTHERS_HAVE_IT: &str = "its other replicas have the lost data: start the b
 const NOTHING_LEFT: &str =
     "nothing is left of it in the journal; delete its topic, or restore the data directory from a backup";
 
-/// Each step only takes away what the next repair would take away too, until the last record ends the doubt.
+/// Each step removes only data that a repeated repair would remove too, until the last record clears the suspect state.
 fn carry_out(
     disk: &dyn Disk,
     node: &NodeConfig,
@@ -284,7 +285,8 @@ fn carry_out(
         in_synced.push(plan.accepted);
         in_buffered.extend(plan.accepted_buffered);
     }
-    // The buffered journal's doubt alone may keep a partition refused: it ends when everything else is durable.
+    // The buffered journal's suspect state alone may keep a partition refused, so it is cleared after everything else
+    // is durable.
     for (kind, position, drafts) in
         [(JournalKind::Synced, synced, in_synced), (JournalKind::Buffered, buffered, in_buffered)]
     {
@@ -299,8 +301,8 @@ fn carry_out(
     Ok(())
 }
 
-/// What is left of a partition: up to where its files have everything, and the last entry that follows without a hole.
-/// Changes nothing.
+/// Determines a partition's remaining data: the index up to which its files are complete, and the last entry that
+/// follows without a gap. Changes nothing.
 fn plan(
     disk: &dyn Disk,
     trial: &DryRun<'_>,
@@ -346,7 +348,7 @@ fn plan(
             "its checkpoint is at entry {index}, but the journal has lost the entries after {up_to}"
         ));
     }
-    // What the segments have beyond that goes too: there is no entry for it any more.
+    // Segment data beyond that is truncated too, as its entries are gone.
     let mut beyond = if segments.end_index() > up_to { Some(survey(Limit::UpTo(up_to))?) } else { None };
     if let Some(kept) = &mut beyond {
         drop_stale(kept, &left, LogIndex::MAX);
@@ -360,7 +362,7 @@ fn plan(
         bytes: segments.bytes() - kept.bytes(),
     });
     let accepted = left.accept(base, up_to);
-    // As the next start has it.
+    // Recover as the next startup will.
     let files = recover_files(trial, id, &mut left, Beyond::Cut, None, &mut RecoveryReport::default())?;
     left.check(files.applied.0, files.applied.1)?;
     let accepted_buffered = (needs_buffered && left.is_marked()).then(|| left.accept_buffered());
@@ -369,7 +371,7 @@ fn plan(
     Ok(Plan { id, kept: Kept { up_to, given_up, cut }, cut: beyond, accepted, accepted_buffered })
 }
 
-/// What a partition's newest checkpoint has, as a base, and in words which others cannot be used.
+/// A partition's newest checkpoint as a base, and a description of the unusable ones.
 fn newest_checkpoint(disk: &dyn Disk, id: PartitionId) -> Result<(Base, String), DiskError> {
     let loaded = match checkpoint::load_newest(disk, &partition_directory(id)) {
         Err(error) if error.is_missing() => return Ok((Base::default(), String::new())),
@@ -384,8 +386,8 @@ fn newest_checkpoint(disk: &dyn Disk, id: PartitionId) -> Result<(Base, String),
     Ok((base, rejected))
 }
 
-/// The catalog, if it has lost nothing. If it has, no shard is repaired: the node would not start.
-/// The catalog as a start would have it. Changes nothing.
+/// The catalog as startup would recover it. Changes nothing. If the catalog lost data, no shard is repaired, because
+/// the node would not start.
 pub fn catalog_view(disk: &dyn Disk, node: &NodeConfig) -> Result<ClusterView, RepairError> {
     let recovered = recover(&DryRun::new(disk)?, node, METADATA_SHARD);
     let recovered = recovered

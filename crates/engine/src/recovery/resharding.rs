@@ -1,9 +1,8 @@
-//! Another number of shards: what the journals hold is written anew, every partition's part to the shard that has it from
-//! now on.
+//! Resharding: rewrites the journals for a new shard count, moving each partition's records to its new shard.
 //!
-//! Straight-line code, run before the shards start. The new journals are made beside the old ones and count from the moment
-//! at which the caller notes them durably as the node's, by replacing one file; until then the old ones do. What does not
-//! count is removed, first by every start. So a crash at any point leaves one whole set. (storage.md, "Other shard count".)
+//! Synchronous code, run before the shards start. The new journals are created beside the old ones, and become current
+//! when the caller durably replaces one file. Every startup first removes the sets that are not current, so a crash at
+//! any point leaves one complete set. (storage.md, "Other shard count".)
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,28 +33,28 @@ pub struct Moved {
     pub groups: u64,
     /// Records that were written for them.
     pub records: u64,
-    /// Everything in the old journals that was not as an orderly stop leaves it, a line each.
+    /// Each deviation of the old journals from the state after a graceful shutdown, one per line.
     pub findings: Vec<String>,
 }
 
-/// Why nothing was moved. The old journals are as they were, and go on with the old number of shards.
+/// Why resharding failed. The old journals are unchanged and still work with the old shard count.
 #[derive(Clone, PartialEq, Debug)]
 pub enum MoveError {
     /// A shard would not have started with the old number of shards either.
     Recovery(ShardId, RecoveryError),
-    /// A partition would not have served. It is not moved as long as that is so: nobody should look for what it lost in
-    /// files that somebody has made anew.
+    /// A partition would not have served. That blocks resharding, because rewritten files would hide the evidence of
+    /// its loss.
     Refused(PartitionId, RecoveryError),
-    /// Its journal has lost something, of nobody knows whom: what tells of it has to stay.
+    /// The shard's journal lost records of unknown groups. The evidence must be preserved.
     Damaged(ShardId),
-    /// The new journals cannot hold something, as one of their settings is smaller than it was.
+    /// A record does not fit the new journals, because one of their limits was lowered.
     Append(AppendRefused),
     /// The disk failed, or is full.
     Disk(DiskError),
 }
 
 impl MoveError {
-    /// The disk's own error, if nothing is wrong but that.
+    /// The underlying disk error, if that is the only problem.
     pub fn disk(&self) -> Option<&DiskError> {
         match self {
             Self::Recovery(_, error) | Self::Refused(_, error) => error.disk(),
@@ -100,19 +99,19 @@ impl From<DiskError> for MoveError {
     }
 }
 
-/// Why a start did not come to have the journals of its number of shards.
+/// Why startup could not provide journals for the configured shard count.
 #[derive(Clone, PartialEq, Debug)]
 pub enum FollowError<E> {
-    /// Journals that do not count could not be removed. The others are as they were.
+    /// Obsolete journals could not be removed. The current ones are unchanged.
     Remove(DiskError),
     /// Nothing was moved.
     Move(MoveError),
-    /// The caller could not note which journals count.
+    /// The caller could not record which journals are current.
     Switch(E),
 }
 
-/// Leaves the node with one set of journals, those of `to`; to be called by every start before it reads any. `from` is what
-/// the node has; if `to` names another set, everything is moved there. `switch` then notes durably that this one counts.
+/// Leaves the node with one set of journals, that of `to`. Every startup must call this before reading any. `from` is
+/// the current set; if `to` names another, all records move there, and `switch` then durably records it as current.
 pub fn follow_shard_count<E>(
     disk: &dyn Disk,
     from: &NodeConfig,
@@ -129,7 +128,7 @@ pub fn follow_shard_count<E>(
     Ok(Some(moved))
 }
 
-/// Makes the journals of `to` out of those of `from`, durably. Nothing refers to them yet.
+/// Durably creates the journals of `to` from those of `from`. Nothing refers to them yet.
 fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<Moved, MoveError> {
     FileOp::RemoveDirectory { path: to.journals_directory() }.execute(disk)?;
     let make = |shard| OfflineJournal::open(disk, to, ShardId(shard), JournalKind::Synced, Position::first());
@@ -149,7 +148,7 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
         }
         moved.findings.extend(recovered.report.findings);
         moved.findings.extend(recovered.report.damage);
-        // Who is not to come back may be of any shard now. The catalog that the next process begins with may still have it.
+        // A removed replica may now map to any shard, and the catalog at the next startup may still list it.
         for (group, replica) in recovered.removed.into_iter().filter(|ids| removed.insert(*ids)) {
             for journal in &mut new {
                 journal.append(Draft { group, replica, kind: RecordKind::Removed, body: Vec::new() })?;
@@ -163,8 +162,8 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
             sync_log(disk, id)?;
             let RecoveredFiles { applied: (index, term), segments, .. } = files.expect("nobody is refused");
             if index > group.base.index {
-                // What recovery did not keep is not in the new journals: that the files have it is to be said there. They may
-                // have more, which does no harm: the new journals have that as well.
+                // The new journals omit the entries that recovery dropped, so they must record that the files have
+                // them. The files may have more, which is harmless: the new journals have those entries too.
                 group.set_base(Base { index, term, next_offset: segments.end().offset });
             }
             let next = shard_of(id, to.shards);
@@ -175,8 +174,8 @@ fn move_journals(disk: &dyn Disk, from: &NodeConfig, to: &NodeConfig) -> Result<
         }
     }
     new.into_iter().try_for_each(|journal| journal.end(Sequence(0)))?;
-    // By a buffered journal that did not end in order the next start finds what a loss of power took, as no log says that yet. The record
-    // says nothing there: it takes one to have a journal.
+    // No log records the power loss yet, so the next startup must detect it from an uncleanly closed buffered journal.
+    // The record has no meaning there: it only makes the journal exist.
     for (shard, record) in cut_off {
         let mut journal = OfflineJournal::open(disk, to, shard, JournalKind::Buffered, Position::first())?;
         journal.append(record)?;
@@ -194,7 +193,7 @@ fn take(journal: &mut OfflineJournal<'_>, group: RecoveredGroup, moved: &mut Mov
     Ok(())
 }
 
-/// Removes all sets of journals but the node's own: left of a move that did not end, or that has ended.
+/// Removes all journal sets but the current one: leftovers of an interrupted or completed resharding.
 fn remove_other_journals(disk: &dyn Disk, node: &NodeConfig) -> DiskResult<()> {
     let own = node.journals_directory();
     let is_other = |entry: &Entry| entry.is_directory && is_journals_directory(&entry.name) && entry.name != *own;
@@ -202,17 +201,17 @@ fn remove_other_journals(disk: &dyn Disk, node: &NodeConfig) -> DiskResult<()> {
     if others.is_empty() {
         return Ok(());
     }
-    // The file that names the own set may have been replaced by a process that did not live to see it last.
+    // A process may have replaced the file that names the current set, and crashed before syncing it.
     disk.sync_directory("")?;
     others.into_iter().try_for_each(|other| FileOp::RemoveDirectory { path: other.name.into() }.execute(disk).map(drop))
 }
 
-/// Recovery does not keep what a partition's segments have: there it has to be durable before its journal goes. The names in
-/// its directory are: recovery has synced them.
+/// Recovery drops the entries that the segments have, so the segments must be durable before the journal is deleted.
+/// Recovery has already synced the directory entries.
 fn sync_log(disk: &dyn Disk, id: PartitionId) -> DiskResult<()> {
     let directory = partition_directory(id);
     let entries = match disk.list(&directory) {
-        // On a full disk they go for the replica that takes the place of this one before the journal can say so.
+        // On a full disk, the files are deleted for a replacement replica before the journal can record that.
         Err(error) if error.is_missing() => Vec::new(),
         entries => entries?,
     };

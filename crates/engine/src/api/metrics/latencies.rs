@@ -1,4 +1,4 @@
-//! How long things took: counts in a fixed number of buckets, so that to note one allocates nothing and waits for nobody.
+//! Latency histograms with fixed buckets, so that recording neither allocates nor blocks.
 
 /// Upper bounds of the buckets, in microseconds; one more bucket holds the rest.
 pub const LATENCY_BOUNDS_US: [u64; 14] =
@@ -19,18 +19,18 @@ pub struct Latencies {
 }
 
 impl Latencies {
-    /// Notes one.
+    /// Records one sample.
     pub fn record_us(&mut self, us: u64) {
         self.buckets[latency_bucket(us)] += 1;
         self.sum_us = self.sum_us.saturating_add(us);
     }
 
-    /// How many there are.
+    /// The number of samples.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// Takes another one's in.
+    /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
         self.buckets.iter_mut().zip(other.buckets).for_each(|(total, count)| *total += count);
         self.sum_us = self.sum_us.saturating_add(other.sum_us);

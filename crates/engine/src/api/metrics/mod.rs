@@ -12,7 +12,7 @@ use lockgate_wire::{ErrorKind, MonoTime, Op};
 pub use self::cluster::{ClusterMetrics, DatabaseMetrics};
 pub use self::latencies::{LATENCY_BOUNDS_US, Latencies, latency_bucket};
 
-/// A snapshot of what a shard has counted. Fields without another word count since the start.
+/// A snapshot of a shard's metrics. Fields are counters since startup unless marked otherwise.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ShardMetrics {
     /// Gauges by full topic name; empty unless `metrics.per_topic` is on.
@@ -23,11 +23,11 @@ pub struct ShardMetrics {
     pub publish_records: [u64; 3],
     /// Bytes of batches answered as appended.
     pub publish_bytes: [u64; 3],
-    /// Publishes answered with an earlier answer.
+    /// Duplicate publishes, which got the original response.
     pub publish_duplicates: u64,
     /// Publishes refused.
     pub publish_refused: u64,
-    /// Of these, publishes that wanted no answer (level `none`): nobody else will know.
+    /// Of these, publishes at level `none`, whose clients never learn of the loss.
     pub publish_lost: u64,
     /// Gauge: bytes of publishes that wait for their answer.
     pub publish_in_flight_bytes: u64,
@@ -46,9 +46,9 @@ pub struct ShardMetrics {
     pub internal_errors: u64,
     /// Requests without authentication where that is needed.
     pub access_missing: u64,
-    /// Credentials that have not the form of any.
+    /// Malformed credentials.
     pub access_malformed: u64,
-    /// Credentials that are nobody's.
+    /// Credentials that match no principal.
     pub access_invalid: u64,
     /// Requests without the permission.
     pub access_forbidden: u64,
@@ -66,7 +66,7 @@ pub struct ShardMetrics {
     pub connections: u64,
     /// Connections opened.
     pub connections_opened: u64,
-    /// Connections that ended as their clients wished.
+    /// Connections closed by their clients.
     pub connections_left: u64,
     /// Connections that broke.
     pub connections_lost: u64,
@@ -78,9 +78,9 @@ pub struct ShardMetrics {
     pub connections_no_hello: u64,
     /// Connections closed because of silence.
     pub connections_dead: u64,
-    /// Connections closed because they took nothing.
+    /// Connections closed because the client stopped reading.
     pub connections_stalled: u64,
-    /// Connections closed because they did not go on with a frame.
+    /// Connections closed because they stalled in the middle of a frame.
     pub connections_half_frame: u64,
     /// Gauge: connections that are not read at the moment.
     pub connections_paused: u64,
@@ -108,7 +108,7 @@ pub struct ShardMetrics {
     pub unanswered_requests: u64,
     /// Frames sent to other shards.
     pub mesh_frames: u64,
-    /// Gauge: requests under way to other shards.
+    /// Gauge: requests in flight to other shards.
     pub mesh_requests: u64,
     /// Gauge: requests that wait for a slot of the mesh.
     pub mesh_parked: u64,
@@ -122,21 +122,21 @@ pub struct ShardMetrics {
     pub partitions_failed: u64,
     /// Gauge: of these, without a leader that this node knows.
     pub partitions_leaderless: u64,
-    /// Gauge: 1 while this node knows nobody who leads the catalog; on shard 0.
+    /// Gauge: 1 while this node knows no catalog leader; on shard 0.
     pub catalog_leaderless: u64,
-    /// Gauge: replicas on other nodes of what is led here, the catalog included, that answer and lack nothing.
+    /// Gauge: responsive, caught-up followers of the groups that this shard leads, including the catalog.
     pub replicas_in_sync: u64,
-    /// Gauge: the others of them.
+    /// Gauge: the remaining followers.
     pub replicas_lagging: u64,
     /// Gauge: log entries that all of them together are known to lack.
     pub replicas_lag_entries: u64,
-    /// Bytes of logs that were copied to replicas that lacked more than is in memory.
+    /// Bytes of snapshot transfers to followers that lagged beyond the in-memory log.
     pub replicas_copied_bytes: u64,
     /// Elections that replicas here have won.
     pub elections_won: u64,
     /// Gauge: other nodes of the cluster.
     pub peers: u64,
-    /// Gauge: of these, those that this shard can speak to.
+    /// Gauge: of these, the ones that this shard can reach.
     pub peers_reached: u64,
     /// Messages of replicas that could not be sent to other nodes.
     pub peer_messages_lost: u64,
@@ -146,7 +146,7 @@ pub struct ShardMetrics {
     pub unflushed_bytes: u64,
     /// Entries applied.
     pub entries_applied: u64,
-    /// Partitions that rounds looked after, each time anew.
+    /// Partition maintenance passes.
     pub partitions_looked_after: u64,
     /// Checkpoints written.
     pub checkpoints: u64,
@@ -184,17 +184,17 @@ pub struct ShardMetrics {
     pub replicas_set_aside: u64,
     /// Gauge: the largest difference between the wall clock and the time of a partition that is led here.
     pub clock_skew_ms: u64,
-    /// Gauge: 1 when files wait for room on the disk.
+    /// Gauge: 1 when file operations wait for free disk space.
     pub disk_full: u64,
-    /// Gauge: 1 when the disk has not finished a write of a journal for long.
+    /// Gauge: 1 when a journal write is stalled.
     pub journal_stalled: u64,
     /// Gauge: 1 when a journal is poisoned.
     pub journal_poisoned: u64,
-    /// What the start found as a crash may leave it.
+    /// Recovery findings that a crash can explain.
     pub recovery_leftovers: u64,
-    /// Places in the journals that the start found damaged.
+    /// Damaged journal regions found by recovery.
     pub recovery_damages: u64,
-    /// Requests without an answer when the time of a stop was over.
+    /// Requests without a response when the shutdown deadline passed.
     pub requests_cut_off: u64,
     /// Forwarding, as a gateway and as an owner.
     pub forward: ForwardMetrics,

@@ -16,28 +16,28 @@ pub struct Limits {
     pub subscriptions_per_session: u32,
     /// Requests of a connection that wait for their answer. At the bound the connection is not read.
     pub unanswered_requests: u32,
-    /// Bytes of a connection in requests that wait, in room reserved for their answers, and in frames not yet handed to
-    /// the kernel. At the bound the connection is not read.
+    /// Bytes of a connection in pending requests, in space reserved for their responses, and in frames not yet handed
+    /// to the kernel. At the bound the connection is not read.
     pub unanswered_bytes: u64,
     /// Bytes of publishes of a shard's connections that wait for their answer. At the bound connections that have
     /// published are not read.
     pub publish_bytes_per_shard: u64,
-    /// Largest frame once it is known who speaks. A larger one closes the connection with `frame_too_large`.
+    /// Largest frame after authentication. A larger one closes the connection with `frame_too_large`.
     pub max_frame_bytes: u32,
     /// Largest frame before that.
     pub max_frame_bytes_before_hello: u32,
     /// Topics that one request may name. More are refused with `invalid_request`.
     pub topics_per_request: u32,
-    /// Requests in the mesh from one shard to another, but those that wait for data or their turn to look into records. At the bound a
-    /// connection's next one waits and it is not read.
+    /// Mesh requests in flight from one shard to another, excluding those waiting for data or to inspect records. At
+    /// the bound a connection's next request waits and the connection is not read.
     pub mesh_requests: u32,
-    /// How long a connection may take to say Hello, and who speaks where that is asked. Then it is closed.
+    /// How long a connection may take to send Hello and, if required, to authenticate. Then it is closed.
     pub hello_timeout_ms: u64,
     /// Heartbeat interval unless the client proposes another.
     pub heartbeat_ms: u32,
     /// How long a session waits for its client after its connection broke; 0: it ends with the connection.
     pub reconnect_grace_ms: u64,
-    /// What the dormant sessions of a shard may hold. At the bound those end first whose grace is over first.
+    /// Memory for a shard's dormant sessions. At the bound, those closest to expiry are evicted first.
     pub dormant_bytes_per_shard: u64,
     /// A connection that takes none of the bytes sent to it for this long is closed.
     pub send_stall_ms: u64,
@@ -64,7 +64,7 @@ pub struct Limits {
     pub delivery_bytes: u32,
     /// Longest wait of a fetch.
     pub fetch_wait_ms: u32,
-    /// How long a stop waits for what was taken.
+    /// How long a graceful shutdown waits for accepted requests.
     pub drain_ms: u64,
     /// How requests are forwarded.
     pub routing: RoutingLimits,
@@ -166,12 +166,12 @@ pub const DORMANT_SESSION_BYTES: u64 = 256;
 pub const DORMANT_SUBSCRIPTION_BYTES: u64 = 64;
 /// Producers' batches remembered per producer and partition; also how many may be unresolved.
 pub const REMEMBERED_BATCHES: usize = 5;
-/// New producers of a partition that it knows by their refused batches alone. What one more sends behind its refused ones is
-/// answered `producer_unknown`.
+/// New producers that a partition tracks only by their rejected batches. Beyond this, batches that follow rejected ones
+/// get `producer_unknown`.
 pub const REFUSED_PRODUCERS: usize = 1_000;
-/// A new leader forgets no idle producer for so long, or for the time after which one counts as idle if that is shorter. At a start the
-/// clock may be ahead by days, and who waits for an answer has to find what it sent. That is over long before: clients try for half a
-/// minute unless told otherwise. So who was silent for so long may also make room for others.
+/// A new leader expires no idle producer for this long, or for the producer expiry if that is shorter. At startup the
+/// clock may be days ahead, and a retry must still be deduplicated. Clients retry for only 30 seconds by default, so a
+/// producer idle for this long may also be evicted for others.
 pub const FORGET_PRODUCERS_AFTER_MS: u64 = 3_600_000;
 /// A published batch is decompressed up to this multiple of its size, to check its timestamps.
 pub const CHECKED_COMPRESSION_RATIO: usize = 100;
@@ -192,8 +192,8 @@ pub const PRODUCER_ID_BLOCK: u32 = 1_000;
 pub const COPY_BELOW_BYTES: usize = 16 * 1024;
 /// The smallest `journal.max_write_bytes` that a node may have.
 pub const JOURNAL_WRITE_BYTES_MIN: u32 = 256 * 1024;
-/// Bytes of small batches that share an entry. With what goes with it that fits the journals of all nodes, whatever the leader's takes: where
-/// two of three cannot take an entry, nothing behind it is committed either.
+/// Bytes of small batches that share an entry. With its overhead this fits every node's journal, whatever the leader's
+/// limit: an entry that a majority cannot store blocks all later commits.
 pub const SHARED_ENTRY_BYTES: usize = JOURNAL_WRITE_BYTES_MIN as usize - 1024;
 /// Publishes that wait for the journal in flight are proposed early once they are this many bytes, so that their
 /// checksums are computed while the disk works.
@@ -202,215 +202,218 @@ pub const PROPOSE_EARLY_BYTES: usize = 256 * 1024;
 pub const FLUSH_BYTES: u64 = 1 << 20;
 /// …or this long after the first of them.
 pub const FLUSH_AFTER_MS: u64 = 1_000;
-/// Partitions of a topic that get their first batches together are written so long after each other, round and round within that
-/// time. A prime, so that each of a thousand has a moment of its own.
+/// Staggers the flushes of partitions that get their first batches together, modulo the flush delay. A prime, so that a
+/// thousand partitions get distinct times.
 pub const FLUSH_APART_MS: u64 = 619;
-/// Different failures of reads that a partition leaves lines about; further ones are answered only.
+/// Distinct read failures that a partition logs; further ones are only returned to the client.
 pub const TOLD_READ_FAILURES: usize = 64;
-/// Bytes of batches that are looked into at once for a subscription with a filter; one batch always is.
+/// Bytes of batches inspected at once for a filtered subscription; always at least one batch.
 pub const FILTER_AT_ONCE_BYTES: usize = 256 << 10;
 /// Bytes read at once from a segment for a reader. The next are read while these are delivered.
 pub const READ_AHEAD_BYTES: usize = 1 << 20;
-/// What each of very many subscriptions reads at once all the same.
+/// The minimum read size of a subscription, however many there are.
 pub const CATCH_UP_BYTES_MIN: usize = 32 << 10;
-/// Reads that a subscription holds at most: two that are on their way to its client, and two behind them.
+/// The most reads that a subscription holds: two in flight to its client, and two queued.
 pub const CATCH_UP_READS: usize = 4;
 /// Bytes that a scrub reads at once, unless a frame is larger.
 pub const SCRUB_READ_BYTES: usize = 256 << 10;
-/// A read of a scrub counts as so many bytes at least: devices do not do any number of small ones.
+/// The minimum size charged for a scrub read, because devices have limited IOPS.
 pub const SCRUB_READ_COUNTS_BYTES: u64 = 16 << 10;
-/// How soon a scrub that gives way to the journals' or the disk's want of room looks again.
+/// The retry delay of a scrub that yields because the journals or the disk are short of space.
 pub const SCRUB_GIVES_WAY_MS: u64 = 250;
-/// Damaged places that a scrub remembers of a partition; it says nothing of further ones while these are there.
+/// Damaged regions that a scrub tracks per partition; further ones are not reported while these remain.
 pub const DAMAGED_PLACES: usize = 64;
 /// How often retention is applied.
 pub const RETENTION_EVERY_MS: u64 = 1_000;
-/// Where nothing happens it is late by one part in so many of the topic's `retention_ms` at most, or of the time after which idle producers
-/// are forgotten…
+/// On an idle partition, retention is late by at most 1/N of the topic's `retention_ms` or of the producer expiry…
 pub const QUIET_LATE_PART: u64 = 5_000;
 /// …and never by more than this.
 pub const QUIET_LOOK_MS_MAX: u64 = 10_000;
-/// A record goes at most one part in so many of its topic's `retention_ms` late. Retention removes whole segments, so none takes batches
-/// for longer…
+/// A record is deleted at most 1/N of its topic's `retention_ms` late. Retention removes whole segments, so no segment
+/// accepts batches for longer…
 pub const RETENTION_LATE_PART: u64 = 8;
 /// …than that, or than this where it is more: each segment has files and syncs of its own, however little is in it.
 pub const RETENTION_LATE_MS: u64 = 60_000;
-/// Segments of different partitions that begin together end so long after each other, round and round within half of their time:
-/// thousands are not to be sealed at once. A prime, so that each of ten thousand has a moment of its own.
+/// Staggers the rolls of segments created together, modulo half their roll interval, so that thousands are not sealed
+/// at once. A prime, so that ten thousand get distinct times.
 pub const SEGMENTS_APART_MS: u64 = 6_007;
-/// Partitions that a round looks after because time has passed. The others have their turn in the next rounds: what clients and replicas
-/// wait for comes in between.
+/// Partitions that get timer-driven maintenance in one round. The rest wait for later rounds, so that client and
+/// replication work can interleave.
 pub const LOOKED_AFTER_AT_ONCE: usize = 1_024;
-/// A start whose wall clock is further ahead of the newest append time leaves a line about it.
+/// Startup logs it if the wall clock is further ahead of the newest append time than this.
 pub const CLOCK_AHEAD_MS: i64 = 24 * 3_600 * 1_000;
-/// Nodes whose wall clocks are further apart leave a line about it when they connect.
+/// Nodes log a larger clock skew when they connect.
 pub const CLOCKS_APART_MS: u64 = 60_000;
 /// A partition's state is checkpointed after this many applied entries.
 pub const CHECKPOINT_ENTRIES: u64 = 50_000;
 /// …or this many bytes, so that a start never has to hold more of a log than this and an unsealed segment.
 pub const CHECKPOINT_BYTES: u64 = 64 << 20;
-/// How often it is looked whether the journals can let go of files, while one has to.
+/// How often to check for reclaimable journal files while a journal needs space.
 pub const ROOM_EVERY_MS: u64 = 20;
-/// How often the log says that publishes are refused at a journal's bound, that publishers wait at one of theirs, that a leader's
-/// entries do not fit this node's journal, that partitions are or cannot be copied, that the disk takes no files, or that a connection
-/// to another node breaks, while that lasts.
+/// How often a persistent condition is logged: publishes rejected at a journal's bound, publisher backpressure, a
+/// leader's entries that exceed this node's journal limit, running or failing snapshot transfers, failing file writes,
+/// or a broken peer connection.
 pub(crate) const BOUND_TOLD_EVERY_MS: u64 = 60_000;
-/// A write of a journal that takes this long is told of, and others lead meanwhile what is led here: the disk may not answer any more, and
-/// fail nothing either. One that is merely slow writes something in this time.
+/// A journal write that takes this long is logged as stalled, and leadership is transferred away: the disk may hang
+/// without returning errors. A merely slow disk completes a write in this time.
 pub const JOURNAL_STALL_MS: u64 = 5_000;
-/// A node whose journal takes this long for a write leads only what nobody else takes, and says so. Whose write takes even longer asks none of
-/// those to lead: where a disk that all share stands still, leads stay where they are.
+/// A node whose journal write takes this long leads only groups that no other node takes, and advertises that. A node
+/// with an even slower write transfers no leadership to it, so leaders stay in place when a shared disk stalls.
 pub const JOURNAL_SLOW_MS: u64 = JOURNAL_STALL_MS / 2;
 const _: () = assert!(REPLACE_EVERY_MS < JOURNAL_SLOW_MS, "a node that runs has rounds more often");
-/// A publisher that is not read for this long is told of: shorter waits are how a publisher is slowed down.
+/// A publisher paused for this long is logged. Shorter pauses are normal backpressure.
 pub const WAIT_TOLD_AFTER_MS: u64 = 1_000;
-/// Partitions that are written down at a time so that the journals can let go of files…
+/// Partitions flushed and checkpointed at a time to reclaim journal files…
 pub const WRITTEN_DOWN_AT_ONCE: usize = 4;
-/// …or one in so many of those that have to be, if that is more: else the journals would be full before thousands are written down.
+/// …or 1/N of those that need it, if that is more. Otherwise the journals would fill before thousands are checkpointed.
 pub const WRITTEN_DOWN_PART: usize = 256;
-/// Groups whose living records are carried forward at a time.
+/// Groups whose live journal records are carried forward at a time.
 pub const CARRIED_AT_ONCE: usize = 64;
-/// What no majority has confirmed is carried forward while all of it is at most one part in so many of the journal's bound:
-/// more would fill what it makes room in, and go round in circles.
+/// Uncommitted entries are carried forward only while they total at most 1/N of the journal's bound. More would refill
+/// the reclaimed space in an endless loop.
 pub const LONG_ENDS_PART: u64 = 4;
 /// Topics that a shard describes at a time. One more is refused with `overloaded`.
 pub const GATHERS: usize = 64;
 /// A connection whose frame has begun and gets no further byte for this long, while it is read, is closed with
 /// `connection_lost`.
 pub const FRAME_STALL_MS: u64 = 30_000;
-/// How long a connection to another node may take to be opened, and to be greeted after that.
+/// The timeout for connecting to a peer, and again for the handshake.
 pub const DIAL_MS: u64 = 2_000;
 /// The pause before a node is dialled again; it doubles…
 pub const PEER_PAUSE_MS: u64 = 50;
 /// …up to this.
 pub const PEER_PAUSE_MS_MAX: u64 = 1_000;
-/// How often another node is asked whether it is there.
+/// The interval between pings to a peer.
 pub const PEER_PING_MS: u64 = 500;
-/// A node from which bytes come and no such question is told after this long that somebody is there.
+/// A peer that sends bytes but no ping gets an unsolicited liveness signal after this long.
 pub const PEER_UNASKED_MS: u64 = 2 * PEER_PING_MS;
 /// A node from which no byte comes for this long is taken for unreachable, and dialled anew.
 pub const PEER_SILENCE_MS: u64 = 2_000;
 const _: () = assert!(PEER_UNASKED_MS + PEER_PING_MS < PEER_SILENCE_MS, "whoever is heard learns of it in time");
-/// Bytes on their way to a node. What is said beyond that is lost, and replicas are told so.
+/// Unsent bytes queued for a peer. Further messages are dropped, and the replicas are notified.
 pub const PEER_UNWRITTEN_BYTES: usize = 64 << 20;
-/// Connections of other nodes that have not proven who they are. One more takes the place of the oldest.
+/// Unauthenticated peer connections. One more evicts the oldest.
 pub const PEER_CALLERS_UNPROVEN: usize = 64;
-/// Bytes of a log that are copied to another node at a time; one batch always is.
+/// Log bytes in one snapshot transfer chunk; always at least one batch.
 pub const COPY_BYTES: usize = 4 << 20;
-/// The most bytes of batches and of their partition's state that go to another node at once: one frame has all of it, with what is
-/// said of each batch. A partition whose cursors and producers take more cannot be copied; the settings allow no more.
+/// The most bytes of batches and partition state in one chunk, which must fit one frame with the per-batch metadata. A
+/// partition with more cursor and producer state could not be transferred; the settings prevent that.
 pub const PIECE_BYTES_MAX: usize = frame::HARD_MAX_FRAME_BYTES as usize - COPY_BYTES;
-/// The state that is encoded at once: for one piece of a snapshot transfer, or in one round of a checkpoint.
+/// The state that is encoded at once: for one chunk of a snapshot transfer, or in one round of a checkpoint.
 pub const STATE_PIECE_BYTES: usize = 256 << 10;
-/// Partitions of a shard that get a piece of their log from one node at a time. The others that lag wait for their turn.
+/// Partitions of a shard that fetch a chunk from one node concurrently. Other lagging partitions are queued.
 pub const COPIES_AT_ONCE: usize = 4;
-/// Copied bytes of a partition that may be missing in its segments when its turn ends. More are written at once.
+/// Transferred bytes that a partition may leave unflushed when its turn ends. More are flushed immediately.
 pub const COPY_UNFLUSHED_BYTES: u64 = FLUSH_BYTES;
-/// Bytes of answers on their way to a shard of another node, above which it gets no pieces of logs: what it may ask for at a time.
-/// It is refused with `overloaded`, and asks again.
+/// Unsent response bytes for a peer's shard, above which its chunk requests are rejected with `overloaded` and retried.
+/// Equals the most that it may request at once.
 pub const COPIES_UNWRITTEN_BYTES: usize = COPIES_AT_ONCE * COPY_BYTES;
-/// A copy of which nothing is heard for this long is given up, and begun again if it is still needed.
+/// A snapshot transfer that is silent for this long is aborted, and restarted if still needed.
 pub const COPY_STALL_MS: u64 = 10_000;
-/// The same while a piece is on its way. It comes if the connection lasts, behind all others that may be on their way.
+/// The same while a chunk is in flight. It arrives if the connection holds, but may be queued behind all other chunks.
 pub const COPY_PIECE_MS: u64 = 30_000;
 const _: () = assert!(COPIES_UNWRITTEN_BYTES as u64 / 1_000 < COPY_PIECE_MS, "1 MB/s bring all pieces in time");
 /// How often a leader says that a replica lags.
 pub const LAGGING_TOLD_EVERY_MS: u64 = 500;
 /// Messages of replicas that go in one frame, unless one is larger.
 pub const REPLICATE_BYTES: usize = 4 << 20;
-/// Questions to the controller on another node that wait for their answer. One more is refused with `overloaded`.
+/// Requests in flight to the controller on another node. One more is rejected with `overloaded`.
 pub const CONTROLLER_ASKS: usize = 10_000;
-/// How long such a question waits.
+/// The timeout of such a request.
 pub const CONTROLLER_ASK_MS: u64 = 10_000;
-/// How long a client waits, before it is told that something does not exist, until this node has the newest of the catalog.
+/// How long a not-found response waits for a metadata refresh.
 pub const LOOK_MS: u64 = 500;
-/// How long nobody is asked for it again when nobody could say.
+/// The backoff after a failed metadata refresh.
 pub const LOOK_AGAIN_MS: u64 = 1_000;
-/// How often a shard asks for it at most for those who fail to sign in. One question is for all who did since the last.
+/// The minimum interval between a shard's metadata refreshes for failed logins. One refresh covers all since the last.
 pub const LOOK_FOR_SIGN_INS_EVERY_MS: u64 = 50;
 /// The largest catalog that a leader can give to a replica that lags: it goes in one frame.
 pub const CATALOG_BYTES_MAX: usize = lockgate_wire::frame::HARD_MAX_FRAME_BYTES as usize - (1 << 20);
-/// How often it is looked whether replicas of this node have to be replaced, and whether somebody leads them.
+/// How often to check whether this node's replicas need replacing, and whether they have a leader.
 pub const REPLACE_EVERY_MS: u64 = 2_000;
-/// A replica that is to take the place of one that is still needed lets others have their turn after this long.
+/// A replacement that is blocked because the old replica is still needed yields its turn after this long.
 pub const HELD_UP_MS: u64 = 5_000;
-/// A replica that began to take in a log, and could not sync that, begins once more after this long at the earliest: to a disk that syncs
-/// nothing all of it would be copied again and again.
+/// The minimum delay before a replica restarts a snapshot transfer that it failed to sync. Otherwise a disk whose syncs
+/// all fail would receive the whole log repeatedly.
 pub const COPY_ANEW_MS: u64 = 60_000;
-/// A leader that has no room for publishes for this long has another replica take over, if one would take them.
+/// A leader without space for publishes for this long transfers leadership, if another replica can accept them.
 pub const LEAD_WITHOUT_ROOM_MS: u64 = 1_000;
-/// So does one whose publishes wait for segments all this time: the disk may not answer any more. At 1 MB/s all that they wait for is written.
+/// So does a leader whose publishes wait this long for a segment flush, as the disk may be hung. Even at 1 MB/s the
+/// flush would have completed.
 pub const LEAD_UNFLUSHED_MS: u64 = 70_000;
-/// A leader that cannot be read from tries this often to have another replica take over.
+/// How often a leader that cannot serve reads retries the leadership transfer.
 pub const LEAVE_AGAIN_MS: u64 = 1_000;
-/// A leader of the catalog that cannot read a command of it has another one lead; where nobody can, it tries this often.
+/// How often a catalog leader that cannot decode a command retries the leadership transfer.
 pub const PASS_ON_AGAIN_MS: u64 = 10_000;
-/// A partition's lead returns to the replica that is meant to have it when that could have taken over all the time for this long, up to twice
-/// as long: not to a node that comes and goes, and not all at once.
+/// Leadership returns to the preferred replica once that has been eligible continuously for between one and two times
+/// this: not to a flapping node, and not for all partitions at once.
 pub const RETURN_LEAD_MS: u64 = 60_000;
-/// A node that has started is not called ready for so long at most while its replicas lack something. After that leads return to it, and
-/// clients have to come.
+/// The longest that a restarted node reports not ready while its replicas catch up. After that, leadership returns to
+/// it and clients must reach it.
 pub const CATCH_UP_MS: u64 = RETURN_LEAD_MS;
-/// Leads of partitions that were made one after the other return so long after each other, round and round within that time. A prime, so
-/// that each has a moment of its own: clients are told of each new leader.
+/// Staggers the return of leadership for consecutive partitions, modulo that delay. A prime, so that each gets a
+/// distinct time, since clients are notified of every new leader.
 pub(crate) const RETURN_APART_MS: u64 = 7_919;
-/// A node that does not hear the catalog's leader for this long, but somebody who reaches all nodes, has that one lead.
+/// A node that has not heard from the catalog leader for this long, but hears a peer that reaches all nodes, asks that
+/// peer to take the leadership.
 pub const UNHEARD_MS: u64 = 5_000;
 const _: () = assert!(PEER_PAUSE_MS_MAX + 2 * DIAL_MS <= UNHEARD_MS, "a node that has just begun is dialled first");
-/// What has had no leader for this long is told of: ordinary elections are over. So is that it has one again, once nothing was without one
-/// for as long.
+/// A group is reported as leaderless after this long, which exceeds a normal election. Recovery is reported once no
+/// group has been leaderless for as long.
 pub const LEADERLESS_TOLD_AFTER_MS: u64 = 10_000;
 const _: () =
     assert!(PEER_SILENCE_MS + UNHEARD_MS < LEADERLESS_TOLD_AFTER_MS, "what nodes mend by themselves is no news");
-/// Where a reader meets damage in one of two replicas, readers are told to try again for so long, as the other one is to lead…
+/// When a read hits damage in one of two replicas, readers get a retryable error for this long while leadership moves
+/// to the other…
 pub const RELIEF_MS: u64 = 5_000;
 /// …and no more before this is over: if they still come here, the other one is damaged too.
 pub const RELIEF_EVERY_MS: u64 = 60_000;
-/// How often a node says again how it is reached, until the catalog has it.
+/// How often a node resends its registration until the catalog has it.
 pub const REGISTER_EVERY_MS: u64 = 500;
-/// How often an old partition of a topic that grows says again that its fence is up, until the catalog has all of them.
+/// How often an existing partition resends its fence during a partition expansion, until the catalog has all fences.
 pub const FENCE_TOLD_EVERY_MS: u64 = 500;
-/// Topics of which a connection is told when their leaders change: the first so many that it asked for and that are still there.
+/// Topics for which a connection gets leader change notifications: the first ones that it requested that still exist.
 pub const TOPICS_FOLLOWED: usize = 1_000;
-/// Bytes of such topics that clients are told of in a round. Whoever comes later has a turn in the next one.
+/// Bytes of such notifications per round. The remaining clients are served in the next round.
 pub const LEADERS_TOLD_BYTES: usize = 4 << 20;
 /// How long health reports show a rejected connection. The server reports rejections at shorter intervals.
 pub const REJECTION_REPORTED_MS: u64 = 15_000;
 /// Health reports show a follower that has been out of sync for this long.
 pub const LAG_REPORTED_AFTER_MS: u64 = 4_000;
-/// How often connections are looked over for heartbeats and stalls.
+/// How often connections are checked for heartbeats and stalls.
 pub const SWEEP_EVERY_MS: u64 = 100;
-/// A shard that comes this late to it was away itself, asleep with its machine or stopped, and clients on the same machine with it: that
-/// nothing came meanwhile says nothing of them.
+/// A sweep this late means that the process or machine was suspended, perhaps with local clients, so their silence is
+/// not a failure.
 pub const AWAY_MS: u64 = 10_000;
-/// Largest decompressed batch that is looked into to find a time.
+/// Largest decompressed batch that is inspected to find a timestamp.
 pub const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
-/// Bytes of records, uncompressed, that a shard looks into in a round, for filters and to find times. Readers beyond that
-/// have their turn in the next one…
+/// Uncompressed record bytes that a shard inspects per round, for filters and timestamp searches. Further readers wait
+/// for the next round…
 pub const INSPECTED_BYTES: usize = 16 << 20;
 /// …which comes this soon.
 pub const INSPECT_AGAIN_MS: u64 = 1;
 /// A retried file operation waits this long.
 pub const RETRY_FILE_MS: u64 = 500;
-/// How long the answer to a topic change, or a refusal that tells of topics, waits for all shards to take the view behind it.
+/// How long the response to a topic change, or an error that reveals topic state, waits for all shards to apply its
+/// view.
 pub const VIEW_WAIT_MS: u64 = 5_000;
-/// How long the answer to a topic that is given partitions waits for the old ones' fences.
+/// How long the response to a partition expansion waits for the existing partitions' fences.
 pub const GROWTH_WAIT_MS: u64 = 20_000;
-/// As many answers and refusals wait so at most; a refusal beyond is told to try again. Changes are bounded by the log.
+/// The most responses that wait for a view; further errors become `overloaded`. Changes are bounded by the log.
 pub const VIEW_WAITERS: usize = 64;
-/// Jobs on secrets that a shard has under way. One more is refused with `overloaded`.
+/// Jobs on secrets that a shard has in flight. One more is rejected with `overloaded`.
 pub const SECRET_JOBS: usize = 64;
-/// How long the refusal of a wrong credential waits, while the connection is not read: guessing shall take time.
+/// How long the rejection of a wrong credential is delayed, with the connection paused, to slow down guessing.
 pub const WRONG_CREDENTIAL_MS: u64 = 1_000;
 /// Lengths of a password.
 pub const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1_024;
-/// Topics of which a connection remembers what may be done with them.
+/// Topics whose permissions a connection caches.
 pub const TOPIC_RIGHTS_KEPT: usize = 1_024;
 /// Bytes not yet handed to the kernel, above which a connection gets no further deliveries.
 pub const DELIVER_BELOW_BYTES: usize = 1 << 20;
 /// How long the last frames of a connection may take to be sent before it is closed, unless the node stops.
 pub const CLOSE_FLUSH_MS: u32 = 5_000;
-/// At a stop they have what is left of the drain, and at least this.
+/// During shutdown they get the rest of the drain time, and at least this.
 pub const LAST_FRAMES_MS: u64 = 500;
 /// Partitions that a shard's impairments name individually.
 pub const NAMED_MAX: usize = 8;

@@ -1,9 +1,8 @@
-//! The settings that may change while a node runs. The catalog has their values, the same for every node, and they go before
-//! what a node's own configuration says.
+//! Runtime settings. Their cluster-wide values are in the catalog, and override a node's own configuration.
 //!
-//! The table is the source of these settings; the server's table of all settings takes them from here. What a change means is
-//! checked before it goes into the log. A value that this build does not know or allow was set by another one: a node leaves
-//! it out and keeps its own.
+//! This table defines them, and the server's table of all settings includes it. A change is validated before it is
+//! proposed. A value that this build does not know or allow was set by another build: the node ignores it and keeps its
+//! own.
 
 mod value;
 
@@ -268,8 +267,8 @@ pub const SETTINGS: &[RuntimeSetting] = &[
     ),
 ];
 
-/// What a wish for changes comes to, in canonical form; or everything that is wrong with it. An empty value takes a setting
-/// back out of the catalog.
+/// Returns the requested changes in canonical form, or all validation errors. An empty value removes a setting from the
+/// catalog.
 pub(crate) fn check(set: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Error> {
     if set.len() > MAX_SETTINGS_PER_REQUEST {
         let message = format!("{} settings in one request; at most {MAX_SETTINGS_PER_REQUEST}", set.len());
@@ -293,7 +292,7 @@ pub(crate) fn check(set: BTreeMap<String, String>) -> Result<BTreeMap<String, St
     if problems.is_empty() { Ok(checked) } else { Err(Error::new(ErrorKind::InvalidSetting, problems.join("; "))) }
 }
 
-/// A node's own configuration with what the catalog has over it.
+/// A node's configuration with the catalog's overrides applied.
 pub(crate) fn over(own: &NodeConfig, settings: &ClusterSettings) -> NodeConfig {
     let mut node = own.clone();
     for (setting, value) in SETTINGS.iter().filter_map(|setting| Some((setting, value_in(setting, settings)?))) {
@@ -306,7 +305,7 @@ fn value_in(setting: &RuntimeSetting, settings: &ClusterSettings) -> Option<Plai
     settings.values.get(setting.name).and_then(|text| setting.kind.parse(text))
 }
 
-/// Each setting as it holds on this node, and why.
+/// Each setting's effective value on this node, and its source.
 pub(crate) fn list(own: &NodeConfig, settings: &ClusterSettings) -> proto::ListSettingsOk {
     let describe = |setting: &RuntimeSetting| {
         let changed = value_in(setting, settings);

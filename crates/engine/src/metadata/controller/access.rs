@@ -2,7 +2,7 @@
 
 use lockgate_catalog::Command;
 
-/// Whether a change may take something from somebody.
+/// Whether a change may revoke access.
 pub(super) fn withdraws(command: &Command) -> bool {
     match command {
         Command::SetPassword { .. } | Command::DeletePrincipal { .. } | Command::ChangeGrants { .. } => true,
@@ -11,7 +11,7 @@ pub(super) fn withdraws(command: &Command) -> bool {
     }
 }
 
-/// Whether a change gives somebody permissions.
+/// Whether a change grants permissions.
 pub(super) fn gives(command: &Command) -> bool {
     match command {
         Command::CreatePrincipal { .. } => true,
@@ -21,7 +21,7 @@ pub(super) fn gives(command: &Command) -> bool {
     }
 }
 
-/// Whether a planned change takes a credential or a permission from somebody.
+/// Whether a planned change revokes a credential or a permission.
 pub(super) fn shuts_out(command: &Command) -> bool {
     match command {
         Command::ChangeGrants { revoke, .. } => !revoke.is_empty(),
@@ -29,7 +29,7 @@ pub(super) fn shuts_out(command: &Command) -> bool {
     }
 }
 
-/// Whether a change gives somebody a credential or a permission.
+/// Whether a change adds a credential or a permission.
 pub(super) fn lets_in(command: &Command) -> bool {
     gives(command) || matches!(command, Command::SetPassword { .. })
 }

@@ -47,7 +47,7 @@ impl Controller {
             self.log.applied(raft, last.0);
         }
         self.is_stuck = unreadable.is_some();
-        // It goes out once more, as one that others have left behind.
+        // Republish the view, marked as stale.
         self.view_is_out &= !self.is_stuck;
         unreadable.map_or(Ok(()), Err)
     }
@@ -57,7 +57,7 @@ impl Controller {
         let result = self.catalog.apply(index, command);
         self.checkpoints.entries_since_checkpoint += 1;
         self.view_is_out &= self.catalog.version() == version;
-        // Who begins to lead later finds it in the catalog.
+        // A later leader finds the expansion in the catalog.
         if let Ok(Outcome::PartitionsAdded { topic }) = &result
             && self.serving.is_some()
         {

@@ -1,4 +1,4 @@
-//! The catalog written down, so that its log can go.
+//! Catalog checkpoints, which allow its log to be compacted.
 
 use bytes::Bytes;
 use lockgate_catalog::Catalog;
@@ -39,7 +39,8 @@ impl CheckpointTimer {
     }
 }
 
-/// Takes note of a checkpoint in the order of their indices, in which they need not come: a leader's catalog may be ahead of this one.
+/// Inserts a checkpoint in index order. They can arrive out of order, as a leader's snapshot may be ahead of this
+/// catalog.
 pub(super) fn note(checkpoints: &mut Vec<LogIndex>, index: LogIndex) {
     let at = checkpoints.partition_point(|other| *other < index);
     if checkpoints.get(at) != Some(&index) {
@@ -47,8 +48,8 @@ pub(super) fn note(checkpoints: &mut Vec<LogIndex>, index: LogIndex) {
     }
 }
 
-/// Removes those that the one at `written` has made unnecessary. What a leader sent and is ahead of it counts for none of them: a start leaves that
-/// out unless the Raft log has got there.
+/// Removes the checkpoints that the one at `written` makes obsolete. A leader's snapshot ahead of it does not count,
+/// because recovery ignores that unless the Raft log has reached it.
 fn let_go(checkpoints: &mut Vec<LogIndex>, written: LogIndex) -> Option<FileOp> {
     let own = checkpoints.partition_point(|index| *index <= written);
     let op = checkpoint::obsolete(METADATA_DIRECTORY, &checkpoints[..own]);
@@ -60,17 +61,17 @@ fn let_go(checkpoints: &mut Vec<LogIndex>, written: LogIndex) -> Option<FileOp> 
 pub(crate) struct Checkpoints {
     background: Background<Done>,
     checkpoints: Vec<LogIndex>,
-    /// The file is there that says that one of them may be ahead of the log.
+    /// The marker file exists, which shows that a checkpoint may be ahead of the log.
     is_marked: bool,
     pub(super) entries_since_checkpoint: u64,
     checkpointing: bool,
     timer: CheckpointTimer,
-    /// The journal asks for a checkpoint, so that its files can go.
+    /// Cleared when the journal needs a checkpoint in order to delete its files.
     is_checkpoint_current: bool,
     /// The newest checkpoint is older than the journal's base: until there is a new one, the journal has to keep what is
     /// below its base.
     is_behind_base: bool,
-    /// The leader's catalog that is being written down, and who sent it.
+    /// The leader's snapshot that is being written, and its sender.
     staged: Option<(NodeId, Envelope)>,
 }
 
@@ -105,7 +106,7 @@ impl Checkpoints {
         self.is_behind_base
     }
 
-    /// Has the catalog written down, so that the journal need not have it.
+    /// Requests a checkpoint, so that the journal can drop the catalog's entries.
     pub(crate) fn flush_all(&mut self) {
         self.is_checkpoint_current = false;
     }
@@ -131,7 +132,7 @@ impl Checkpoints {
         self.background.plan(vec![op], Done::Checkpointed(base));
     }
 
-    /// Gives the snapshot that may be stepped now, as what it stands for is on the disk.
+    /// Returns the snapshot message that Raft may step now that its data is durable.
     pub(super) fn file_done(
         &mut self,
         env: &Env,
@@ -148,7 +149,7 @@ impl Checkpoints {
         if let Some((Done::Checkpointed(base), _)) = done {
             outbox.metrics.checkpoints += 1;
             self.checkpointing = false;
-            // What was replayed is in it, as soon as all of it was.
+            // A checkpoint covers the replayed entries only once replay is complete.
             self.is_behind_base &= !is_caught_up;
             log.checkpointed(raft, base);
             note(&mut self.checkpoints, base.index);
@@ -159,7 +160,7 @@ impl Checkpoints {
         None
     }
 
-    /// The leader's catalog came, as this one's log ends before it: it is written down before the log may begin behind it.
+    /// Stages the leader's snapshot, which is ahead of this log. It must be durable before the log may start after it.
     pub(super) fn stage(
         &mut self,
         env: &Env,
@@ -170,7 +171,7 @@ impl Checkpoints {
         envelope: Envelope,
     ) {
         let Message::Snapshot { last, data, .. } = &envelope.message else { return };
-        // Before it stands what the host says of it.
+        // The host's snapshot header precedes the catalog.
         let Some(catalog) = data.get(Host::SNAPSHOT_HEAD_BYTES..).map(|_| data.slice(Host::SNAPSHOT_HEAD_BYTES..))
         else {
             return;
@@ -189,8 +190,8 @@ impl Checkpoints {
         (self.staged, self.is_marked) = (Some((from, envelope)), true);
     }
 
-    /// Takes the file away that says that a checkpoint may be ahead of the log, as soon as none is. What one leader sent in vain may be ahead of
-    /// what the next one sends, which has applied less: a start would take that for a journal that lost something.
+    /// Removes the marker file once no checkpoint is ahead of the log. One leader's unused snapshot may be ahead of the
+    /// next leader's, which has applied less. Without the marker, recovery would mistake that for journal data loss.
     fn unmark(&mut self, applied: LogIndex) {
         let is_ahead = self.checkpoints.last().is_some_and(|newest| *newest > applied);
         if self.is_marked && !is_ahead {
@@ -219,7 +220,7 @@ impl Checkpoints {
     pub(super) fn reset(&mut self) {
         self.checkpoints.clear();
         self.is_marked = false;
-        // As soon as it has what the others have: should the journal lose all of it, the checkpoint still says which replica that was.
+        // Checkpoint once caught up: if the journal loses the whole replica, the checkpoint still identifies it.
         (self.entries_since_checkpoint, self.is_checkpoint_current, self.is_behind_base) = (0, false, false);
         let directory: lockgate_storage::disk::Path = METADATA_DIRECTORY.into();
         let make = FileOp::CreateDirectory { path: directory.clone() };
@@ -243,7 +244,7 @@ impl Checkpoints {
 
 fn checkpoint_of(replica: ReplicaId, base: Base, mut snapshot: Bytes) -> FileOp {
     let Base { index, term, next_offset } = base;
-    let header = CheckpointHeader { group: METADATA_GROUP, replica: replica, index, term, next_offset };
+    let header = CheckpointHeader { group: METADATA_GROUP, replica, index, term, next_offset };
     let mut chunks = Vec::new();
     while !snapshot.is_empty() {
         chunks.push(snapshot.split_to(snapshot.len().min(checkpoint::MAX_CHUNK_BYTES)));
@@ -256,7 +257,7 @@ enum Done {
     Made,
     Checkpointed(Base),
     Removed,
-    /// The leader's catalog is here, and takes the place of this one when the Raft log agrees.
+    /// The leader's snapshot is durable, and replaces this catalog once Raft accepts it.
     Staged,
 }
 

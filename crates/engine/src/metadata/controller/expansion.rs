@@ -1,7 +1,7 @@
-//! Topics that are being given partitions: the old ones tell of their fences, and once all have, the new ones are opened.
+//! Partition expansion: the existing partitions report their fences, and once all have, the new ones are opened.
 //!
-//! Nothing of it is kept but what the catalog says. The partitions see there that a growth is not over, and tell of their
-//! fences until it is: so it ends whatever message is lost, and whoever leads the catalog by then.
+//! Only the catalog's state is durable. Partitions resend their fences while the catalog shows the expansion as
+//! incomplete, so it completes despite lost messages and catalog leader changes.
 
 use std::collections::BTreeMap;
 
@@ -14,25 +14,25 @@ use crate::api::{Fence, Origin};
 use crate::config::limits::{GROWTH_WAIT_MS, RETRY_FILE_MS};
 use crate::runtime::{Env, Outbox};
 
-/// Old partitions that are named one by one.
+/// The maximum number of partitions listed in a message.
 const NAMED_MAX: usize = 8;
 
 /// See the module.
 #[derive(Default)]
 pub(super) struct Expansions {
     in_flight: BTreeMap<TopicId, Growing>,
-    /// Who waits for the end of a growth, and how long.
+    /// Requests waiting for an expansion to complete, with their deadlines.
     waiting: Vec<(TopicId, Origin, MonoTime)>,
-    /// When the opening that was refused is tried again.
+    /// When to retry a rejected `OpenPartitions` proposal.
     next_try: Option<MonoTime>,
 }
 
-/// A growth that is not over.
+/// An expansion in flight.
 struct Growing {
     since: MonoTime,
-    /// Those that are up.
+    /// The fences reported so far, by partition.
     fences: BTreeMap<u32, Offset>,
-    /// It takes so long that an old partition seems not to serve, and that was told.
+    /// The expansion is overdue, which suggests an unavailable partition, and the warning was logged.
     is_held_up: bool,
 }
 
@@ -41,7 +41,7 @@ impl Growing {
         self.since.plus_ms(GROWTH_WAIT_MS)
     }
 
-    /// What holds it up, in words for people.
+    /// A message that names the partitions blocking the expansion.
     fn in_words(&self, view: &ClusterView, id: TopicId) -> Option<String> {
         let topic = view.topic(id)?;
         let missing = (0..topic.growing()?.before).filter(|number| !self.fences.contains_key(number));
@@ -59,7 +59,7 @@ impl Growing {
 }
 
 impl Expansions {
-    /// A topic is being given partitions.
+    /// Starts tracking a topic's expansion.
     pub(super) fn begin(&mut self, topic: TopicId, now: MonoTime) {
         self.in_flight.entry(topic).or_insert(Growing { since: now, fences: BTreeMap::new(), is_held_up: false });
     }
@@ -82,7 +82,7 @@ impl Expansions {
         expansions.waiting.into_iter().for_each(|(_, origin, _)| outbox.reject(origin, &not_over()));
     }
 
-    /// An old partition takes nothing behind this fence that was partitioned under an older version.
+    /// Records an existing partition's fence, after which it rejects records partitioned under an older version.
     pub(super) fn fenced(&mut self, catalog: &Catalog, partition: PartitionId, fence: Fence) {
         let view = catalog.view();
         let growth = view.topic(partition.topic).and_then(|topic| topic.growing());
@@ -93,7 +93,7 @@ impl Expansions {
         }
     }
 
-    /// Says once of each growth that an old partition holds it up.
+    /// Warns once per expansion that an existing partition blocks it.
     pub(super) fn warn_of_delays(&mut self, catalog: &Catalog, env: &Env, outbox: &mut Outbox) {
         let now = env.now.mono;
         for (id, growing) in &mut self.in_flight {
@@ -107,14 +107,14 @@ impl Expansions {
         }
     }
 
-    /// The growths that an old partition holds up, in words for people.
+    /// Describes each blocked expansion.
     pub(super) fn blocked_expansions(&self, catalog: &Catalog) -> Vec<String> {
         let held_up = self.in_flight.iter().filter(|(_, growing)| growing.is_held_up);
         let view = catalog.view();
         held_up.filter_map(|(id, growing)| growing.in_words(&view, *id)).collect()
     }
 
-    /// Answers who waits for growths that are over, or that take too long.
+    /// Responds to requests whose expansion has completed or timed out.
     pub(super) fn respond(
         &mut self,
         catalog: &Catalog,

@@ -1,7 +1,7 @@
-//! The catalog's replica and what it is asked: topics and producer ids. Lives on shard 0.
+//! The catalog replica and its request handling: topics and producer ids. Runs on shard 0.
 //!
-//! A change is planned against the newest view, proposed, and answered when it is applied and every shard has opened
-//! what it brings, so that whoever was told of a topic finds it served. A refusal that tells of topics waits for that too.
+//! A change is planned against the newest view and proposed. The response waits until it is applied and every shard has
+//! opened the new replicas, so a client can use a topic at once. Errors that reveal topic state wait likewise.
 
 mod access;
 mod apply;
@@ -37,12 +37,12 @@ use crate::runtime::{Env, Outbox, Raft};
 enum Wanted {
     Cluster,
     Request(Origin),
-    /// An API key, which is told to who asked for it and to nobody else.
+    /// A new API key, which only the requesting client receives.
     ApiKey(Origin, ApiKey),
     ProducerIds,
     /// Added partitions are opened.
     Opening,
-    /// This node says something of itself.
+    /// This node's own report.
     OfNode,
     /// An operator's request, with its response.
     Response(Origin, Box<Response>),
@@ -57,32 +57,32 @@ pub(crate) struct Controller {
     log: Box<dyn MetadataLog>,
     catalog: Catalog,
     history: History,
-    /// The last committed entry, which the catalog has if it was for it.
+    /// The last committed entry. If it was a command, the catalog has applied it.
     applied: (LogIndex, Term),
-    /// The term in which it is led here, once everything before is applied.
+    /// The term in which this node is leader, set once all earlier entries are applied.
     serving: Option<Term>,
     replica: ReplicaId,
-    /// What it had is not relied on: another replica shall take its place.
+    /// The replica's state is untrusted, and the replica must be replaced.
     is_lost: bool,
-    /// The log has a command that this build cannot read. What is behind it would make another catalog than the others have.
+    /// The log has a command that this build cannot decode. Applying later ones would diverge from the other replicas.
     is_stuck: bool,
-    /// For one that follows others: the log up to here was committed before the start, and is to be applied before anybody
-    /// goes by the catalog. `None`: it stands alone, and has its whole log when it serves.
+    /// For a replicated catalog: the commit index before the restart, which must be applied before the catalog is used.
+    /// `None`: the catalog is standalone, and has applied its whole log when it serves.
     follows_from: Option<LogIndex>,
-    /// The newest replica of a partition that the log had at the start.
+    /// The newest partition replica in the log at startup.
     begun_before: ReplicaId,
-    /// Whether the newest view was given out.
+    /// Whether the newest view was published.
     view_is_out: bool,
     proposed: VecDeque<(LogIndex, Wanted)>,
-    /// The last proposed change that gives somebody permissions. Until it is applied nobody knows all that a revocation has to take.
+    /// The last proposed grant. Until it is applied, the full scope of a revocation is unknown.
     gives_at: LogIndex,
-    /// The last proposed change that shuts somebody out. Until it is applied his requests are still let through.
+    /// The last proposed revocation. Until it is applied, the principal's requests are still admitted.
     shuts_out_at: LogIndex,
     expansions: Expansions,
     /// Producer ids of the last block that are not given out yet.
     producer_ids: std::ops::Range<i64>,
     producer_ids_expire: MonoTime,
-    /// Who waits for the next block.
+    /// Requests waiting for the next block.
     producers: VecDeque<Origin>,
     barrier: ViewBarrier,
     pub(crate) relay: Relay,
@@ -124,11 +124,11 @@ impl Controller {
         }
     }
 
-    /// The view, if it changed since it was asked for the last time. None before the log is replayed.
+    /// The view, if it changed since the last call. `None` until the log is replayed.
     ///
-    /// While it may be older than what this node went by before its start, that is in it as `presumed`, and the access rules are those of
-    /// that: what was withdrawn from somebody is not given back meanwhile. Where the log cannot be read any further, others go by what is behind
-    /// that, and the view is as old as one of a start: it stands for both.
+    /// While the view may be older than this node's view before the restart, it carries that one as `presumed` and uses
+    /// its access rules, so that revoked access is not restored meanwhile. If the log cannot be decoded further, other
+    /// nodes are ahead and the view is as stale as at startup, so it serves as its own `presumed`.
     pub(crate) fn new_view(&mut self, presumed: Option<Arc<ClusterView>>) -> Option<Arc<ClusterView>> {
         if self.is_external() {
             return None;
@@ -151,7 +151,7 @@ impl Controller {
         self.begun_before
     }
 
-    /// Whether the cluster's first commands are under way: nobody shall find it half made.
+    /// Whether the bootstrap commands are in flight. A partly initialised cluster must not be visible.
     fn is_founding(&self) -> bool {
         self.proposed.iter().any(|(_, wanted)| matches!(wanted, Wanted::Cluster))
     }
@@ -166,7 +166,7 @@ impl Controller {
             if self.propose(env, raft, &command, Wanted::Cluster).is_err() {
                 return outbox.log(Level::Error, "the cluster's bootstrap command was not accepted");
             }
-            // At once, so that nobody finds the cluster without it.
+            // Proposed immediately, so that the cluster is never visible without its admin key.
             self.found_access(env, raft);
         }
         let view = self.catalog.view();
@@ -175,8 +175,8 @@ impl Controller {
         self.look_for_principals(env, outbox);
     }
 
-    /// Gives the cluster the key that was made with the data directory, unless it ever had another. Without room for it the
-    /// next look tries again.
+    /// Proposes the admin key created with the data directory, unless the cluster ever had another. If the log has no
+    /// space, the next maintenance pass retries.
     fn found_access(&mut self, env: &Env, raft: &mut Raft) {
         let Some(key) = env.node.access.admin_key.clone() else { return };
         let command = Command::CreatePrincipal {
@@ -190,7 +190,7 @@ impl Controller {
         drop(self.propose(env, raft, &command, Wanted::Cluster));
     }
 
-    /// Says so when there is nobody who could authenticate, and everybody has to.
+    /// Logs an error if authentication is required but there are no principals.
     fn look_for_principals(&self, env: &Env, outbox: &mut Outbox) {
         let access = &env.node.access;
         if self.catalog.access().principals().len() == 0 && access.is_exposed && access.admin_key.is_none() {
@@ -212,7 +212,8 @@ impl Controller {
                 outbox.reject(origin, &unknown);
             }
         }
-        // What waits for a view has been decided, and the view is on its way: it is answered as ever, in `look_after`.
+        // Responses in the view barrier are already decided and their view is in flight, so maintenance releases them
+        // as usual.
         self.expansions.stepped_down(outbox);
         let refusal = self.refusal();
         self.producers.drain(..).for_each(|origin| outbox.reject(origin, &refusal));
@@ -227,7 +228,7 @@ impl Controller {
         Error::new(ErrorKind::Recovering, "the controller is not serving yet, or its journal failed; retry shortly")
     }
 
-    /// Answers what waited for views, does what is due.
+    /// Maintenance: releases responses that waited for a view, and runs the work that is due.
     pub(crate) fn look_after(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, stopping: bool) {
         self.relay.expire(env, outbox);
         self.expansions.respond(&self.catalog, env, outbox, &mut self.barrier, stopping);
@@ -258,7 +259,7 @@ impl Controller {
             .min()
     }
 
-    /// Whether nothing of the catalog is on its way.
+    /// Whether no catalog work is in flight.
     pub(crate) fn is_settled(&self) -> bool {
         let saved = self.is_external() || self.checkpoints.is_saved();
         self.proposed.is_empty()

@@ -15,22 +15,22 @@ use crate::cluster::Peers;
 use crate::config::limits::{CONTROLLER_ASK_MS, CONTROLLER_ASKS};
 use crate::runtime::{Env, Outbox};
 
-/// The request id under which a node says something of itself. It waits for no answer but a refusal.
+/// The request id of node reports. The sender ignores the response unless it is a rejection.
 pub(crate) const OF_NODE: u64 = 1;
 
-/// A client's request that is with the leader.
+/// A client request in flight to the leader.
 pub(super) struct Relayed {
     leader: NodeId,
     origin: Origin,
-    /// The key that it makes, which nobody else is told.
+    /// The API key that the request creates. Only the requesting client receives it.
     made: Option<ApiKey>,
-    /// It takes something from somebody.
+    /// The request revokes access, or is a metadata refresh.
     withdraws: bool,
     deadline: MonoTime,
 }
 
 impl Relayed {
-    /// Nobody knows what became of it.
+    /// Fails a request whose outcome is unknown.
     fn lose(self, outbox: &mut Outbox) {
         let is_harmless = [Op::InitProducer, Op::DescribeCluster].map(Op::number).contains(&self.origin.op);
         let error = if is_harmless {
@@ -46,7 +46,7 @@ impl Relayed {
 
 /// See the module.
 pub(crate) struct Relay {
-    /// Requests that are with the leader, by their ids.
+    /// Requests in flight to the leader, by id.
     in_flight: BTreeMap<u64, Relayed>,
     last_request_id: u64,
 }
@@ -56,7 +56,7 @@ impl Relay {
         Self { in_flight: BTreeMap::new(), last_request_id: OF_NODE }
     }
 
-    /// Has the leader carry out a client's request.
+    /// Relays a client's request to the leader.
     pub(crate) fn ask(
         &mut self,
         env: &Env,
@@ -88,7 +88,7 @@ impl Relay {
         self.in_flight.insert(id, Relayed { leader, origin, made, withdraws, deadline });
     }
 
-    /// The leader answered.
+    /// Handles the leader's response.
     pub(super) fn answered(
         &mut self,
         env: &Env,
@@ -109,7 +109,7 @@ impl Relay {
             Err(error) => return outbox.reject(origin, &error),
             Ok(answer) => answer,
         };
-        // A refusal takes nothing from anybody.
+        // A rejected request revokes nothing.
         let withdraws = withdraws && refusal.is_none();
         let outcome = match made.filter(|_| refusal.is_none()) {
             Some(key) => Ok(proto::CreateApiKeyOk { api_key: key.reveal().into() }.into()),
@@ -124,13 +124,13 @@ impl Relay {
         barrier.wait(env, version, origin, outcome, withdraws);
     }
 
-    /// A node cannot be reached any more.
+    /// Fails the requests in flight to a node that became unreachable.
     pub(crate) fn lost_leader(&mut self, outbox: &mut Outbox, node: NodeId) {
         let lost = self.in_flight.extract_if(.., |_, ask| ask.leader == node);
         lost.for_each(|(_, ask)| ask.lose(outbox));
     }
 
-    /// Gives up what has waited too long.
+    /// Fails the requests that have timed out.
     pub(super) fn expire(&mut self, env: &Env, outbox: &mut Outbox) {
         let now = env.now.mono;
         self.in_flight.extract_if(.., |_, ask| ask.deadline <= now).for_each(|(_, ask)| ask.lose(outbox));
@@ -141,7 +141,7 @@ impl Relay {
     }
 }
 
-/// What this node said of itself is not taken by the catalog. Where that passes, it is said again, and nobody has to act.
+/// Logs the catalog's rejection of this node's report. Transient rejections are retried and need no operator action.
 pub(super) fn log_rejection(outbox: &mut Outbox, error: &Error) {
     if error.advice() == proto::Advice::Terminal && error.kind != ErrorKind::VersionMismatch {
         let why = &error.message;

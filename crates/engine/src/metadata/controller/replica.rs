@@ -18,22 +18,22 @@ use crate::metadata::log::{RaftLog, Resignation};
 use crate::runtime::{Env, Outbox, Raft};
 
 impl Controller {
-    /// The term in which the catalog is led here.
+    /// The term in which this node serves as catalog leader.
     pub(crate) fn leads_in(&self) -> Option<Term> {
         self.serving
     }
 
-    /// It has other replicas, and had the log committed up to here before the start.
+    /// Marks the catalog as replicated, with the log committed up to `from` before the restart.
     pub(crate) fn follow(&mut self, from: LogIndex) {
         self.follows_from = Some(from);
     }
 
-    /// The newest replica of a partition that its log had at the start.
+    /// Records the newest partition replica in the catalog's log at startup.
     pub(crate) fn began_with(&mut self, last: ReplicaId) {
         self.begun_before = last;
     }
 
-    /// The view is the same, but is known to be as new as what this node went by before it started.
+    /// Republishes the unchanged view, now known to be at least as new as this node's view before the restart.
     pub(crate) fn show_again(&mut self) {
         self.view_is_out = false;
     }
@@ -47,24 +47,23 @@ impl Controller {
         self.replica
     }
 
-    /// Whether another replica shall take the place of this one.
+    /// Whether this replica must be replaced.
     pub(crate) fn is_lost(&self) -> bool {
         self.is_lost
     }
 
-    /// Whether it goes by no command of the log any more, and cannot lead.
+    /// Whether it has stopped applying commands, and so cannot lead.
     pub(crate) fn is_stuck(&self) -> bool {
         self.is_stuck
     }
 
-    /// What this replica has is not relied on any more.
+    /// Marks this replica's state as untrusted.
     pub(crate) fn lose(&mut self, outbox: &mut Outbox, raft: &Raft) {
         self.stepped_down(outbox, raft);
         self.is_lost = true;
     }
 
-    /// Another replica begins in the place of this one, with nothing, unless something of this one is on its way to the disk. The
-    /// requests that wait for answers go on waiting.
+    /// Replaces this replica with an empty one, unless one of its writes is in flight. Pending requests keep waiting.
     pub(crate) fn begin_anew(&mut self, outbox: &mut Outbox, raft: &Raft, replica: ReplicaId) -> bool {
         if !self.checkpoints.is_idle() {
             return false;
@@ -90,20 +89,20 @@ impl Controller {
         has_retired
     }
 
-    /// Whether others may have made something under another leader, of which this one has not heard: it can say of nothing that it is not
-    /// there.
+    /// Whether a newer leader may have committed changes unknown to this node. If so, absence from the local catalog
+    /// proves nothing.
     pub(crate) fn may_be_behind(&mut self, env: &Env, raft: &mut Raft) -> bool {
         !self.log.is_current(env, raft)
     }
 
-    /// Lets another node lead the catalog, if this one does.
+    /// Transfers catalog leadership, if this node is the leader.
     pub(crate) fn resign(&mut self, env: &Env, raft: &mut Raft, reason: Resignation) {
         if self.serving.is_some() {
             self.log.resign(env, raft, reason);
         }
     }
 
-    /// The catalog as a follower may have it in the place of a log that this leader no longer has.
+    /// Offers a snapshot to a follower that needs entries which this leader has compacted.
     pub(crate) fn offer_snapshot(&mut self, outbox: &mut Outbox, raft: &mut Raft, to: ReplicaId) {
         let (base, snapshot) = (self.base(), self.catalog.snapshot());
         if snapshot.len() > CATALOG_BYTES_MAX {
@@ -117,7 +116,7 @@ impl Controller {
         raft.host.offer_snapshot(METADATA_GROUP, to, base, &snapshot);
     }
 
-    /// What was staged takes the place of this catalog, whose log goes on behind it.
+    /// Installs the staged snapshot as the catalog. The log continues after `base`.
     pub(crate) fn restored(&mut self, outbox: &mut Outbox, base: Base, data: &[u8]) {
         match Catalog::restore(data) {
             Ok(catalog) => {
@@ -169,7 +168,7 @@ impl Controller {
         self.applied.1
     }
 
-    /// Where the catalog is in its log.
+    /// The catalog's applied position in its log.
     pub(super) fn base(&self) -> Base {
         let (index, term) = self.applied;
         Base { index, term, next_offset: Offset(0) }

@@ -19,7 +19,7 @@ use crate::config::settings;
 use crate::runtime::{Env, Outbox, Raft};
 
 impl Controller {
-    /// Handles a request. What is new is placed on nodes that are not `away`, if there are enough.
+    /// Handles a request. New replicas avoid the unreachable nodes in `away`, if enough others remain.
     pub(crate) fn handle(
         &mut self,
         env: &Env,
@@ -29,7 +29,7 @@ impl Controller {
         request: ControllerRequest,
         away: BTreeSet<NodeId>,
     ) {
-        // Before the cluster's first command is applied there is no broker to place anything on: that passes.
+        // Until the bootstrap command is applied there is no broker for placement. The error is transient.
         if self.serving.is_none() || !self.catalog.view().is_initialised() {
             return outbox.reject(origin, &self.refusal());
         }
@@ -52,7 +52,7 @@ impl Controller {
                 let told = Ok(proto::AskControllerOk::default().into());
                 return self.wait(env, origin, told, true);
             }
-            // The node that let him ask is behind. Others may have been told since that he may not do this any more.
+            // The admitting node has stale access rules. A revocation may have been acknowledged since.
             _ if (first_access_version..self.catalog.access().version).contains(&origin.access_version) => {
                 Err(stale_access())
             }
@@ -83,7 +83,7 @@ impl Controller {
             }
             ControllerRequest::Cluster(_) => return outbox.bug("a cluster request bypassed the planner"),
             ControllerRequest::ReplaceNode(node) => Ok(Command::ReplaceNode { node, time }),
-            // Its own catalog may have no room for what this one has.
+            // The reporting node's catalog may be unable to represent everything in this one.
             ControllerRequest::OfNode(command) if plan::changes_nothing(&view, &command) => {
                 return outbox.respond(origin, proto::AskControllerOk::default());
             }
@@ -93,7 +93,7 @@ impl Controller {
             {
                 Err(Error::new(ErrorKind::Overloaded, "a permission grant is in progress; retry shortly"))
             }
-            // It may come from who is being shut out, and would be applied behind that.
+            // The request may come from the principal being revoked, and would be applied after the revocation.
             ControllerRequest::ChangeAccess { command, .. }
                 if lets_in(&command) && self.applied.0 < self.shuts_out_at =>
             {
@@ -110,7 +110,7 @@ impl Controller {
                     outbox.reject(origin, &error);
                 }
             }
-            // It goes by what this node knows.
+            // The error is based on the local catalog, which may be stale.
             Err(_) if self.may_be_behind(env, raft) => outbox.reject(origin, &relay::no_controller()),
             Err(error) => self.reject_when_applied(env, outbox, origin, &error),
         }
@@ -124,7 +124,7 @@ impl Controller {
         purpose: Wanted,
     ) -> Result<(), Error> {
         let room = match command {
-            // It takes room, as publishes do.
+            // These consume disk space, as publishes do.
             Command::CreateTopic { .. } | Command::AddPartitions { .. } => Purpose::Publish,
             Command::DeleteTopic { .. } | Command::DeletePrincipal { .. } => Purpose::Deletion,
             _ => Purpose::Change,
@@ -247,7 +247,7 @@ impl Controller {
         }
     }
 
-    /// Whether a node has said something of itself that is not applied here. Where the others' disks are faster, they go by it already.
+    /// Whether a node report is proposed but not applied here. Nodes with faster disks may have applied it already.
     pub(crate) fn has_pending_registration(&self) -> bool {
         self.proposed.iter().any(|(_, wanted)| match wanted {
             Wanted::OfNode | Wanted::Registration(_) => true,
@@ -256,7 +256,7 @@ impl Controller {
         })
     }
 
-    /// Takes what this node says of itself, if the catalog is led here, while these nodes are `away`.
+    /// Proposes this node's own report, if it is the catalog leader. `away` lists the unreachable nodes.
     pub(crate) fn take_node_report(&mut self, env: &Env, raft: &mut Raft, command: &Command, away: BTreeSet<NodeId>) {
         if self.serving.is_none() {
             return;
@@ -264,7 +264,7 @@ impl Controller {
         let mut view = self.catalog.view();
         view.away = away;
         if view.is_initialised() && !plan::changes_nothing(&view, command) {
-            // Refused now, it is tried again.
+            // A rejected proposal is retried later.
             drop(self.propose(env, raft, command, Wanted::OfNode));
         }
     }

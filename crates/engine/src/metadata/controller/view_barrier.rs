@@ -1,4 +1,4 @@
-//! Answers that wait until every shard of this node goes by the catalog that they tell of.
+//! Holds responses until every shard of this node has applied the catalog version that they describe.
 
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
@@ -6,13 +6,13 @@ use crate::api::{Origin, Outcome};
 use crate::config::limits::{LOOK_MS, VIEW_WAIT_MS, VIEW_WAITERS};
 use crate::runtime::{Env, Outbox};
 
-/// An answer or a refusal that waits for all shards to take a view.
+/// A response or error that waits for all shards to apply a view.
 pub(super) struct Waiting {
     pub(super) version: u64,
     pub(super) origin: Origin,
     pub(super) outcome: Outcome,
     pub(super) deadline: MonoTime,
-    /// It took something from somebody, or somebody asked for the newest: that is not said before it is so everywhere.
+    /// A revocation or metadata refresh: it must not report success until every shard has applied the view.
     pub(super) withdraws: bool,
 }
 
@@ -28,7 +28,7 @@ impl Waiting {
     }
 }
 
-/// Who only asks for the newest gives up earlier.
+/// The request's timeout, which is shorter for a metadata refresh.
 pub(super) fn patience_ms(origin: Origin, of_others: u64) -> u64 {
     if origin.is_refresh { LOOK_MS } else { of_others }
 }
@@ -36,7 +36,7 @@ pub(super) fn patience_ms(origin: Origin, of_others: u64) -> u64 {
 /// See the module.
 pub(super) struct ViewBarrier {
     waiting: Vec<Waiting>,
-    /// The newest view that each shard has taken.
+    /// The newest view version that each shard has applied.
     taken: Vec<u64>,
 }
 
@@ -45,20 +45,20 @@ impl ViewBarrier {
         Self { waiting: Vec::new(), taken: vec![0; usize::from(shards)] }
     }
 
-    /// The newest view that every shard has taken.
+    /// The newest view version that all shards have applied.
     pub(super) fn applied_everywhere(&self) -> u64 {
         self.taken.iter().copied().min().unwrap_or(0)
     }
 
-    /// A shard has opened what this version of the view gives it.
+    /// A shard has opened the replicas that this view version assigns to it.
     pub(super) fn view_taken(&mut self, shard: usize, version: u64) {
         if let Some(taken) = self.taken.get_mut(shard) {
             *taken = version.max(*taken);
         }
     }
 
-    /// A refusal may tell of the catalog too: whoever is refused because a topic exists finds it on every shard, or has waited
-    /// for [`VIEW_WAIT_MS`].
+    /// Errors can reveal catalog state too: a client that gets `TopicExists` finds the topic on every shard, unless
+    /// [`VIEW_WAIT_MS`] elapsed first.
     pub(super) fn reject_when_applied(
         &mut self,
         env: &Env,
