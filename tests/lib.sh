@@ -4,7 +4,7 @@
 source scripts/lib.sh
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/lockgate
-export PYTHONDONTWRITEBYTECODE=1 PATH=$PATH:/usr/sbin:/sbin
+export PYTHONPATH=$PWD/tests/shared PYTHONDONTWRITEBYTECODE=1 PATH=$PATH:/usr/sbin:/sbin
 
 # Exports the absolute path of the binary under test. A relative LOCKGATE_BINARY is resolved against the argument.
 require_binary() {

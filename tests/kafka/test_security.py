@@ -3,6 +3,7 @@
 import subprocess
 
 import pytest
+from launcher import HOST, free_address
 
 from support import brokers
 from support.clients import CLIENTS, ClientError
@@ -64,7 +65,7 @@ def round_trip(clients, client, cluster, prefix, **options):
 def test_clients_log_in_over_tls(tmp_path, clients, layout):
     certificate, key = tmp_path / "cert.pem", tmp_path / "key.pem"
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-    command += ["-subj", f"/CN={brokers.HOST}", "-addext", f"subjectAltName=IP:{brokers.HOST}"]
+    command += ["-subj", f"/CN={HOST}", "-addext", f"subjectAltName=IP:{HOST}"]
     command += ["-addext", "basicConstraints=critical,CA:FALSE", "-keyout", key, "-out", certificate]
     subprocess.run(command, check=True, capture_output=True, timeout=PATIENCE)
     with brokers.LAYOUTS[layout](tmp_path, tls_cert_file=certificate, tls_key_file=key) as cluster:
@@ -258,7 +259,7 @@ def test_every_version_of_the_sasl_apis_logs_in(secured):
 
 
 def test_a_listener_serves_only_its_protocols(tmp_path):
-    native, kafka = brokers.free_address(), brokers.free_address()
+    native, kafka = free_address(), free_address()
     settings = {"listener_one_bind": native, "listener_one_protocols": "native"}
     with brokers.single(tmp_path, listener_two_bind=kafka, listener_two_protocols="kafka", **settings) as cluster:
         with pytest.raises(ConnectionError):

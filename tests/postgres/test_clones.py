@@ -4,7 +4,7 @@ import json
 import shutil
 import subprocess
 
-from support.broker import BINARY
+from launcher import BINARY
 from support.waiting import PATIENCE, until
 
 from harness.cluster import Cluster, create_topic, eventually

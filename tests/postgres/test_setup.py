@@ -4,7 +4,8 @@ import json
 import subprocess
 
 import pytest
-from support.broker import BINARY, environment
+from launcher import BINARY
+from support.broker import environment
 from support.certificates import self_signed
 from support.waiting import PATIENCE, until
 

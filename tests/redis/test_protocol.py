@@ -6,6 +6,7 @@ import socket
 import subprocess
 
 import pytest
+from launcher import free_address
 
 from harness.caches import Cache, create_cache, create_topic
 from harness.resp import Connection, code, encode
@@ -225,7 +226,7 @@ def test_a_line_of_http_closes_an_established_connection(single, line):
 
 
 def test_a_listener_serves_only_its_protocols(tmp_path):
-    only, without = brokers.free_address(), brokers.free_address()
+    only, without = free_address(), free_address()
     settings = {"listener_one_bind": only, "listener_one_protocols": "resp"}
     settings |= {"listener_two_bind": without, "listener_two_protocols": "native,kafka"}
     with brokers.single(tmp_path, **settings) as cluster:

@@ -5,6 +5,7 @@ import subprocess
 from dataclasses import replace
 
 import pytest
+from launcher import HOST
 
 from harness.caches import Cache, create_topic
 from harness.clients import CLIENTS, ClientError
@@ -208,7 +209,7 @@ def test_an_anonymous_connection_loses_access_when_the_first_key_is_created(tmp_
 def test_clients_log_in_over_tls(tmp_path, layout):
     certificate, key = tmp_path / "cert.pem", tmp_path / "key.pem"
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-    command += ["-subj", f"/CN={brokers.HOST}", "-addext", f"subjectAltName=IP:{brokers.HOST}"]
+    command += ["-subj", f"/CN={HOST}", "-addext", f"subjectAltName=IP:{HOST}"]
     command += ["-addext", "basicConstraints=critical,CA:FALSE", "-keyout", key, "-out", certificate]
     subprocess.run(command, check=True, capture_output=True, timeout=PATIENCE)
     with brokers.LAYOUTS[layout](tmp_path, tls_cert_file=certificate, tls_key_file=key) as cluster:

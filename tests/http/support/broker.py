@@ -4,20 +4,18 @@ import contextlib
 import os
 import re
 import signal
-import socket
 import subprocess
+
+from launcher import BINARY, BrokerProcess, create_secret, free_address, variables
 
 from .api import Api, unique
 from .waiting import PATIENCE, until
 
-BINARY = os.environ["LOCKGATE_BINARY"]
-# No connection has this source address, so a port that is found free stays free.
-PEER_HOST = "127.251.0.1"
 SETTINGS = {"shards_count": "1", "journal_file_bytes": "8MiB", "shutdown_pre_drain": "0ms"}
 
 
-def environment(**variables):
-    return {"PATH": os.environ["PATH"], **{name: str(value) for name, value in variables.items()}}
+def environment(**values):
+    return {"PATH": os.environ["PATH"], **{name: str(value) for name, value in values.items()}}
 
 
 @contextlib.contextmanager
@@ -32,59 +30,36 @@ def background(command, **options):
         process.wait(PATIENCE)
 
 
-class Broker:
+class Broker(BrokerProcess):
     """Settings are named like their environment variables, in lower case and without the prefix."""
 
     def __init__(self, directory, env=None, **settings):
-        directory.mkdir(exist_ok=True)
-        self.directory, self.process = directory, None
+        super().__init__(directory, PATIENCE)
         # A program that starts the broker, with its arguments.
         self.prefix = []
-        variables = {f"LOCKGATE_{name.upper()}": value for name, value in {**SETTINGS, **settings}.items()}
-        self.env = environment(**variables, **(env or {}))
+        self.env = environment(**variables(SETTINGS | settings), **(env or {}))
 
     def __enter__(self):
         try:
-            self.launch()
-            self.wait_ready()
+            self.start()
         except BaseException:
             self.kill()
             raise
         return self
 
     def __exit__(self, *_):
-        self.kill()
-        assert "panicked" not in self.log(), self.log()
+        self.close()
 
-    def launch(self):
-        command = [BINARY, "server", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--data-dir", "data"]
-        with (self.directory / "out").open("w") as out, (self.directory / "log").open("a") as log:
-            self.process = subprocess.Popen(
-                self.prefix + command, cwd=self.directory, env=self.env, stdout=out, stderr=log
-            )
+    def server_command(self) -> list[str]:
+        return [*self.prefix, BINARY, "server", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
 
-    def wait_ready(self):
-        def addresses():
-            assert self.process.poll() is None, self.log()
-            return re.search(r"is ready: clients (\S+), admin (\S+),", (self.directory / "out").read_text())
+    def server_environment(self) -> dict[str, str]:
+        return self.env
 
-        self.address, self.url = until(addresses).groups()
-        self.key = (self.directory / "data/admin-key").read_text().strip()
+    def wait_ready(self) -> None:
+        super().wait_ready()
+        self.address = re.search(r"clients (\S+),", self.ready_line)[1]
         self.admin, self.anonymous = Api(self.url, self.key), Api(self.url)
-
-    def kill(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait(PATIENCE)
-
-    def restart(self):
-        self.process.terminate()
-        assert self.process.wait(PATIENCE) == 0, self.log()
-        self.launch()
-        self.wait_ready()
-
-    def log(self):
-        return (self.directory / "log").read_text()
 
     def command(self, *arguments, key=None):
         return [BINARY, "--server", self.address, "--api-key", key or self.key, *map(str, arguments)]
@@ -141,11 +116,7 @@ class Cluster(dict):
 @contextlib.contextmanager
 def start_cluster(directory, own_settings, **settings):
     """Starts a founder for each item of `own_settings`. Leaders and replicas stay where they are placed."""
-    secret = directory / "secret"
-    subprocess.run([BINARY, "cluster", "secret", "--file", secret], check=True, capture_output=True, timeout=PATIENCE)
-    with contextlib.ExitStack() as stack:
-        probes = [stack.enter_context(socket.create_server((PEER_HOST, 0))) for _ in own_settings]
-        peers = [f"{PEER_HOST}:{probe.getsockname()[1]}" for probe in probes]
+    secret, peers = create_secret(directory, PATIENCE), [free_address() for _ in own_settings]
     shared = {"cluster_nodes": ",".join(peers), "cluster_secret_file": secret, "placement_balance": "off", **settings}
     nodes = Cluster()
     with contextlib.ExitStack() as stack:

@@ -7,12 +7,11 @@ import re
 import socket
 import subprocess
 
+from launcher import BINARY, BrokerProcess, create_secret, free_address, variables
+
 from .records import Record
 from .waiting import PATIENCE, unique, until
 
-BINARY = os.environ["LOCKGATE_BINARY"]
-# No other process binds this loopback address or connects from it, so a port that is found free stays free.
-HOST = f"127.{128 + (os.getpid() >> 16)}.{os.getpid() >> 8 & 255}.{os.getpid() & 255}"
 ENVIRONMENT = {"PATH": os.environ["PATH"]}
 SETTINGS = {"shards_count": 1, "journal_file_bytes": "8MiB"}
 HAPROXY = """\
@@ -27,16 +26,6 @@ listen lockgate
     bind {address}
     balance roundrobin
 """
-_addresses = set()
-
-
-def free_address():
-    while True:
-        with socket.create_server((HOST, 0)) as probe:
-            address = f"{HOST}:{probe.getsockname()[1]}"
-        if address not in _addresses:
-            _addresses.add(address)
-            return address
 
 
 def connect(address):
@@ -44,38 +33,19 @@ def connect(address):
     return socket.create_connection((host, int(port)), timeout=PATIENCE)
 
 
-class Broker:
+class Broker(BrokerProcess):
     """Settings are named like their environment variables, in lower case and without the prefix."""
 
     def __init__(self, directory, **settings):
-        directory.mkdir(exist_ok=True)
-        self.directory, self.address, self.process = directory, free_address(), None
+        super().__init__(directory, PATIENCE)
+        self.address = free_address()
         self.settings = {**SETTINGS, "listen": self.address, "admin_listen": "127.0.0.1:0", **settings}
 
-    def launch(self):
-        env = ENVIRONMENT | {f"LOCKGATE_{name.upper()}": str(value) for name, value in self.settings.items()}
-        with (self.directory / "out").open("w") as out, (self.directory / "log").open("a") as log:
-            command = [BINARY, "server", "--data-dir", "data"]
-            self.process = subprocess.Popen(command, cwd=self.directory, env=env, stdout=out, stderr=log)
+    def server_command(self) -> list[str]:
+        return [BINARY, "server"]
 
-    def wait_ready(self):
-        def ready():
-            assert self.process.poll() is None, self.log()
-            return re.search(r"is ready: .*admin (\S+),", (self.directory / "out").read_text())
-
-        self.url = until(ready, self.log)[1]
-        self.key = (self.directory / "data/admin-key").read_text().strip()
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait(PATIENCE)
-
-    def close(self):
-        self.kill()
-        assert "panicked" not in self.log(), self.log()
-
-    def log(self):
-        return (self.directory / "log").read_text()
+    def server_environment(self) -> dict[str, str]:
+        return ENVIRONMENT | variables(self.settings)
 
     def peak_memory(self):
         with open(f"/proc/{self.process.pid}/status") as status:
@@ -145,8 +115,7 @@ def single(directory, **settings):
 
 def founders(directory, own_settings, settings):
     """Each node also has an internal listener, which shows the tests the real leaders and coordinators."""
-    secret, peers = directory / "secret", [free_address() for _ in own_settings]
-    subprocess.run([BINARY, "cluster", "secret", "--file", secret], check=True, capture_output=True, timeout=PATIENCE)
+    secret, peers = create_secret(directory, PATIENCE), [free_address() for _ in own_settings]
     shared = {"cluster_nodes": ",".join(peers), "cluster_secret_file": secret, "listener_inside_scope": "internal"}
     return {
         node: Broker(

@@ -1,15 +1,13 @@
 """Clusters on either metadata backend."""
 
-import contextlib
 import json
 import re
 import shutil
-import socket
-import subprocess
 from pathlib import Path
 
+from launcher import create_secret, free_address
 from support.api import unique
-from support.broker import BINARY, PEER_HOST, Broker
+from support.broker import Broker
 from support.waiting import PATIENCE, until
 
 COMBINED = ["controller,broker"] * 3
@@ -26,17 +24,6 @@ class Node(Broker):
         """Takes effect at the next start. Without a URL, the backend is Raft."""
         self.env["LOCKGATE_METADATA_BACKEND"] = "postgres" if url else "raft"
         self.env["LOCKGATE_METADATA_POSTGRES_URL"] = url or ""
-
-    def is_running(self):
-        return self.process.poll() is None
-
-    def stop(self):
-        self.process.terminate()
-        assert self.process.wait(PATIENCE) == 0, self.log()
-
-    def start(self):
-        self.launch()
-        self.wait_ready()
 
     def wipe(self):
         shutil.rmtree(self.directory / "data")
@@ -84,13 +71,7 @@ class Cluster(dict):
 
     def __init__(self, directory, roles, url, **settings):
         directory.mkdir(exist_ok=True)
-        secret = directory / "secret"
-        subprocess.run(
-            [BINARY, "cluster", "secret", "--file", secret], check=True, capture_output=True, timeout=PATIENCE
-        )
-        with contextlib.ExitStack() as stack:
-            probes = [stack.enter_context(socket.create_server((PEER_HOST, 0))) for _ in roles]
-            peers = [f"{PEER_HOST}:{probe.getsockname()[1]}" for probe in probes]
+        secret, peers = create_secret(directory, PATIENCE), [free_address() for _ in roles]
         self.directory, self.url, self.shared = directory, url, {"cluster_secret_file": secret, **settings}
         self.peers = ",".join(peers)
         for number, (peer, own) in enumerate(zip(peers, roles, strict=True), 1):
@@ -123,9 +104,7 @@ class Cluster(dict):
         self.settle()
 
     def join(self, roles, **settings):
-        with socket.create_server((PEER_HOST, 0)) as probe:
-            peer = f"{PEER_HOST}:{probe.getsockname()[1]}"
-        node = self.define(max(self) + 1, peer, roles, cluster_join=self.peers, **settings)
+        node = self.define(max(self) + 1, free_address(), roles, cluster_join=self.peers, **settings)
         node.launch()
         until(lambda: (node.directory / "data/identity").exists())
         shutil.copy(self[1].directory / "data/admin-key", node.directory / "data")

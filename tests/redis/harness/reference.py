@@ -3,7 +3,8 @@
 import contextlib
 import subprocess
 
-from support.brokers import free_address
+from launcher import free_address
+
 from support.waiting import PATIENCE, until
 
 from .caches import Cache

@@ -1,0 +1,102 @@
+"""Starts and stops broker processes on loopback."""
+
+import os
+import re
+import socket
+import subprocess
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from pathlib import Path
+
+BINARY = os.environ["LOCKGATE_BINARY"]
+# No other process binds this loopback address or connects from it, so a port that is found free stays free.
+HOST = f"127.{128 + (os.getpid() >> 16)}.{os.getpid() >> 8 & 255}.{os.getpid() & 255}"
+_addresses: set[str] = set()
+
+
+def free_address() -> str:
+    """Returns a free address that no earlier call has returned."""
+    while True:
+        with socket.create_server((HOST, 0)) as probe:
+            address = f"{HOST}:{probe.getsockname()[1]}"
+        if address not in _addresses:
+            _addresses.add(address)
+            return address
+
+
+def variables(settings: Mapping[str, object]) -> dict[str, str]:
+    """Settings are named like their environment variables, in lower case and without the prefix."""
+    return {f"LOCKGATE_{name.upper()}": str(value) for name, value in settings.items()}
+
+
+def create_secret(directory: Path, timeout: float) -> Path:
+    """Returns the path of a new cluster secret."""
+    secret = directory / "secret"
+    subprocess.run([BINARY, "cluster", "secret", "--file", secret], check=True, capture_output=True, timeout=timeout)
+    return secret
+
+
+class BrokerProcess(ABC):
+    """A restartable broker whose data, output and log are in one directory. `timeout` bounds each wait, in seconds."""
+
+    process: subprocess.Popen[bytes] | None = None
+
+    def __init__(self, directory: Path, timeout: float) -> None:
+        directory.mkdir(exist_ok=True)
+        self.directory, self.timeout = directory, timeout
+
+    @abstractmethod
+    def server_command(self) -> list[str]:
+        """The command line of the next start, without the data directory."""
+
+    @abstractmethod
+    def server_environment(self) -> Mapping[str, str]:
+        """The whole environment of the next start."""
+
+    def launch(self) -> None:
+        command, env = [*self.server_command(), "--data-dir", "data"], self.server_environment()
+        with (self.directory / "out").open("w") as out, (self.directory / "log").open("a") as log:
+            self.process = subprocess.Popen(command, cwd=self.directory, env=env, stdout=out, stderr=log)
+
+    def wait_ready(self) -> None:
+        """Waits for the ready line, then sets `ready_line`, the admin `url` and the admin `key`."""
+        deadline = time.monotonic() + self.timeout
+        while True:
+            assert self.is_running(), self.log()
+            if ready := re.search(r"is ready: .*admin (\S+),", (self.directory / "out").read_text()):
+                break
+            assert time.monotonic() < deadline, f"the broker was not ready within {self.timeout} s\n{self.log()}"
+            time.sleep(0.02)
+        self.ready_line, self.url = ready[0], ready[1]
+        self.key = (self.directory / "data/admin-key").read_text().strip()
+
+    def start(self) -> None:
+        self.launch()
+        self.wait_ready()
+
+    def is_running(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    def stop(self) -> None:
+        """Requests a graceful shutdown, which must succeed."""
+        assert self.process, "the broker was never started"
+        self.process.terminate()
+        assert self.process.wait(self.timeout) == 0, self.log()
+
+    def restart(self) -> None:
+        self.stop()
+        self.start()
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait(self.timeout)
+
+    def close(self) -> None:
+        """Kills the broker, and fails if it has panicked."""
+        self.kill()
+        assert "panicked" not in self.log(), self.log()
+
+    def log(self) -> str:
+        return (self.directory / "log").read_text()
