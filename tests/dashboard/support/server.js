@@ -121,9 +121,11 @@ export async function startServer(args = [], env = {}) {
 }
 
 async function freeAddresses(count) {
-  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
+  // No other process binds this loopback address or connects from it, so a port that is found free stays free.
+  const host = `127.${128 + (process.pid >> 16)}.${(process.pid >> 8) & 255}.${process.pid & 255}`;
+  const listeners = Array.from({ length: count }, () => createServer().listen(0, host));
   await Promise.all(listeners.map((listener) => once(listener, "listening")));
-  const addresses = listeners.map((listener) => `127.0.0.1:${listener.address().port}`);
+  const addresses = listeners.map((listener) => `${host}:${listener.address().port}`);
   await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
   return addresses;
 }
