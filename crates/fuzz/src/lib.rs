@@ -2,7 +2,7 @@
 //! target, with the seeds that lead a fuzzer to its insides.
 //!
 //! Run twice: by the ordinary tests over the seeds, the kept findings and some thousand seeded mutations
-//! (`tests/seeded.rs`), and by a coverage-guided fuzzer (`fuzz/`), which this crate knows nothing of.
+//! (`tests/seeded.rs`), and by a coverage-guided fuzzer (`libfuzzer/`), which is a separate workspace.
 
 #![allow(clippy::unwrap_used, reason = "a target ends at the first thing that is not as it must be")]
 
