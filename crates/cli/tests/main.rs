@@ -26,4 +26,4 @@ mod records;
 mod recovery_table;
 mod storage_tool;
 mod tour;
-mod ways_in;
+mod transports;

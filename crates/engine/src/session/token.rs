@@ -52,7 +52,7 @@ mod tests {
     const NODE: NodeId = NodeId(3);
 
     fn shown(key: &ResumeKey, incarnation: u64, session: Serial) -> proto::ResumeIdentity {
-        let token = issue(&key, NODE, incarnation, session).into();
+        let token = issue(key, NODE, incarnation, session).into();
         proto::ResumeIdentity { node_id: NODE.0, session_id: session.id(NODE).0, token }
     }
 

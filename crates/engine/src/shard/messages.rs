@@ -29,7 +29,7 @@ impl Shard {
                     outbox.metrics.mesh_misrouted += 1;
                     outbox.bug("a mesh frame is for a partition of another shard");
                 }
-                replicas.handle(env, outbox, raft, view, origin, partition, request);
+                replicas.handle(env, outbox, raft, origin, partition, request);
             }
             Message::Controller { origin, request } => self.controller_request(origin, request),
             Message::Reply(reply) => {

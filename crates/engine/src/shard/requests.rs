@@ -221,15 +221,7 @@ impl Shard {
     fn serve(&mut self, origin: Origin, partition: PartitionId, request: PartitionRequest) {
         let shard = shard_of(partition, self.env.node.shards);
         if shard == self.env.shard {
-            return self.replicas.handle(
-                &self.env,
-                &mut self.outbox,
-                &mut self.raft,
-                &self.view,
-                origin,
-                partition,
-                request,
-            );
+            return self.replicas.handle(&self.env, &mut self.outbox, &mut self.raft, origin, partition, request);
         }
         let message = Message::Partition { origin, partition, request };
         self.router.mesh.request(&self.env, &mut self.outbox, &mut self.sessions, origin.key(), shard, message);

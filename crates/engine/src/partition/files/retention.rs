@@ -40,7 +40,7 @@ impl SegmentLifecycle {
         replica: &Replica,
         log: &mut Log,
         now: impl FnOnce() -> WallMs,
-    ) {
+    ) -> bool {
         let Some((_, topic)) = &replica.placed else { return false };
         if !may_let_go(log) {
             return false;
