@@ -429,7 +429,7 @@ fn only_what_the_library_can_take_is_opened() {
 }
 
 #[test]
-#[should_panic(expected = "3 applied, 2 handed out")]
+#[should_panic(expected = "3 applied, 2 delivered")]
 fn applying_what_was_not_handed_out_is_a_broken_invariant() {
     let (mut host, _) = serving(Synced);
     host.propose(GROUP, Bytes::new(), data("a")).unwrap();
