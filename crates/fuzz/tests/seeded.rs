@@ -54,7 +54,7 @@ fn mutations_are_the_same_in_every_run() {
 #[test]
 fn every_target_has_its_test_and_its_fuzzer() {
     let here = include_str!("seeded.rs");
-    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz");
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("libfuzzer");
     let manifest = std::fs::read_to_string(fuzz.join("Cargo.toml")).unwrap();
     for target in TARGETS {
         assert!(here.contains(&format!("hold(\"{}\")", target.name)), "{}", target.name);
