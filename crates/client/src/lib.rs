@@ -25,6 +25,8 @@ pub use crate::error::{ClientError, ConnectAttempt};
 pub use crate::group::{GroupConfig, GroupItem, TopicPartition};
 pub use crate::health::{Health, Problem, Severity};
 pub use crate::record::{Receipt, ReceivedRecord, Record, RecordHeader};
+#[doc(hidden)]
+pub use crate::shell::LocalConnection;
 pub use crate::shell::{
     Access, Admin, Client, ClusterAdmin, Cursors, Delivery, Fetched, Item, Offsets, Producer, Reader, Tenants,
     TopicSpec,

@@ -4,10 +4,12 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use lockgate_kafka::{Connection, Environment, Settings, ToEngine, framing};
-use lockgate_wire::{Frame, FrameKind, MonoTime, Op, OutFrame, proto};
-use prost::Message;
+use lockgate_wire::typed::{Request, Response};
+use lockgate_wire::{MonoTime, proto};
+
+use crate::stand_in::empty_response;
 
 const MAX_REQUEST_BYTES: u32 = 1 << 20;
 /// Polls after which a request must have ended. Time advances by a second with each that has no native request.
@@ -34,8 +36,8 @@ pub(crate) fn run(bytes: &[u8]) {
 fn advance(connection: &mut Connection, now: &mut MonoTime) -> bool {
     connection.poll(*now);
     let has_requests = connection.has_requests();
-    while let Some(ToEngine::Request(request)) = connection.next_request() {
-        connection.responded(succeed(&request));
+    while let Some(ToEngine::Request(id, request)) = connection.next_request() {
+        connection.responded(id, Ok(succeed(&request)));
     }
     while let Some(response) = connection.next_response() {
         assert_eq!(response.head[..4], (response.size() as u32 - 4).to_be_bytes());
@@ -49,17 +51,11 @@ fn advance(connection: &mut Connection, now: &mut MonoTime) -> bool {
     connection.end().is_none() && (has_requests || is_waiting)
 }
 
-fn succeed(request: &Frame) -> OutFrame {
-    let body = if request.op == Op::Topology.number() {
-        let partitions = vec![proto::PartitionTopology::default(); 2];
-        let topic = proto::TopicTopology { topic_id: 1, partitions, ..Default::default() };
-        proto::TopologyOk { topics: vec![topic], ..Default::default() }.encode_to_vec()
-    } else {
-        Vec::new()
-    };
-    let (op, request_id) = (request.op, request.request_id);
-    Frame { kind: FrameKind::Response, flags: 0, op, request_id, body: body.into(), payload: Bytes::new() }
-        .readdressed(request_id)
+fn succeed(request: &Request) -> Response {
+    let Request::Topology(_) = request else { return empty_response(request) };
+    let partitions = vec![proto::PartitionTopology::default(); 2];
+    let topic = proto::TopicTopology { topic_id: 1, partitions, ..Default::default() };
+    proto::TopologyOk { topics: vec![topic], ..Default::default() }.into()
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {

@@ -23,6 +23,7 @@ mod operations;
 mod replication;
 mod resp;
 mod segments;
+mod stand_in;
 mod websocket;
 
 /// A decoder under test.

@@ -4,7 +4,10 @@
 use bytes::Bytes;
 use lockgate_resp::{Connection, Environment};
 use lockgate_wire::proto::{self, CacheOp, CacheResult};
-use lockgate_wire::{Frame, MonoTime, Now, Op, OutFrame, WallMs};
+use lockgate_wire::typed::{Request, Response};
+use lockgate_wire::{MonoTime, Now, WallMs};
+
+use crate::stand_in::empty_response;
 
 const MAX_COMMAND_BYTES: u32 = 1 << 16;
 
@@ -21,8 +24,8 @@ fn serve(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<CacheOp>) {
     while connection.end().is_none() {
         connection.poll(now, MAX_COMMAND_BYTES);
         let mut is_idle = connection.end().is_none();
-        while let Some(request) = connection.next_request() {
-            connection.responded(succeed(&request, &mut ops));
+        while let Some((id, request)) = connection.next_request() {
+            connection.responded(id, Ok(succeed(request, &mut ops)));
             is_idle = false;
         }
         while let Some(response) = connection.next_response() {
@@ -45,27 +48,26 @@ fn serve(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<CacheOp>) {
     (replies, ops)
 }
 
-fn succeed(request: &Frame, ops: &mut Vec<CacheOp>) -> OutFrame {
-    let id = request.request_id;
-    match request.op() {
-        Some(Op::Topology) => {
+fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Response {
+    match request {
+        Request::Topology(_) => {
             let (kind, partitions) = (proto::TopicKind::Cache as i32, vec![proto::PartitionTopology::default()]);
             let topics = vec![proto::TopicTopology { topic_id: 1, kind, partitions, ..Default::default() }];
-            OutFrame::response(id, &proto::TopologyOk { topics, ..Default::default() })
+            Response::from(proto::TopologyOk { topics, ..Default::default() })
         }
-        Some(Op::Cache) => {
+        Request::Cache(body) => {
             // Only a prefix is executed, as when values fill a response.
-            let executed: Vec<CacheOp> = request.message::<proto::Cache>().unwrap().ops.into_iter().take(3).collect();
+            let executed: Vec<CacheOp> = body.ops.into_iter().take(3).collect();
             let result = CacheResult { existed: true, value: "1".into(), ttl_ms: Some(1), ..Default::default() };
             let results = vec![result; executed.len()];
             ops.extend(executed);
-            OutFrame::response(id, &proto::CacheOk { results })
+            Response::from(proto::CacheOk { results })
         }
-        Some(Op::ScanCache) => {
+        Request::ScanCache(_) => {
             let keys = vec![proto::CacheKey { key: "user:[1]".into(), ..Default::default() }];
-            OutFrame::response(id, &proto::ScanCacheOk { keys, ..Default::default() })
+            Response::from(proto::ScanCacheOk { keys, ..Default::default() })
         }
-        _ => OutFrame::response(id, &proto::PingOk {}),
+        _ => empty_response(&request),
     }
 }
 

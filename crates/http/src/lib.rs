@@ -14,6 +14,7 @@ mod extract;
 mod history;
 mod openapi;
 pub mod outbound;
+mod publisher;
 mod routes;
 mod session;
 pub mod token;
@@ -31,7 +32,7 @@ use lockgate_catalog::ClusterView;
 use lockgate_wire::{ErrorKind, HostPort, NodeId, proto};
 use tokio::sync::{Semaphore, watch};
 
-pub use lockgate_client::Transport;
+pub use lockgate_client::{LocalConnection, Transport};
 
 pub use crate::history::History;
 pub use crate::session::is_local_host;
@@ -45,8 +46,11 @@ const BODY_BYTES_IN_FLIGHT: usize = 256 << 20;
 
 /// What the API needs of the node that serves it.
 pub trait Node: Send + Sync + 'static {
-    /// Opens a native connection to this node on behalf of an HTTP client. It may block briefly, and needs the context of
-    /// a tokio runtime.
+    /// Opens a session for typed requests on behalf of an HTTP client. It may block briefly.
+    fn open_session(&self, client: SocketAddr) -> io::Result<Box<dyn LocalConnection>>;
+
+    /// Opens a native connection to this node, for a redrive's idempotent producers. It may block briefly, and needs
+    /// the context of a tokio runtime.
     fn connect(&self, client: SocketAddr) -> io::Result<Box<dyn Transport>>;
 
     /// The catalog's versions as this node has received them.

@@ -19,7 +19,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lockgate_client::core::Resend;
-use lockgate_client::{Client, ClientConfig, Connector, Credentials, Transport};
+use lockgate_client::{Client, ClientConfig, Connector, Credentials, Topic, Transport};
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::op::Body;
 use lockgate_wire::{ErrorKind, HostPort};
@@ -46,33 +46,40 @@ struct Key {
     access_version: u64,
 }
 
+struct Idle {
+    key: Key,
+    client: Client,
+    topic: Option<Arc<Topic>>,
+    since: Instant,
+}
+
 /// The idle sessions, oldest first.
 #[derive(Default)]
-pub(crate) struct Pool(Mutex<VecDeque<(Key, Client, Instant)>>);
+pub(crate) struct Pool(Mutex<VecDeque<Idle>>);
 
 impl Pool {
-    fn idle(&self) -> MutexGuard<'_, VecDeque<(Key, Client, Instant)>> {
+    fn idle(&self) -> MutexGuard<'_, VecDeque<Idle>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self, key: &Key) -> Option<Client> {
+    fn take(&self, key: &Key) -> Option<Idle> {
         let mut idle = self.idle();
-        let at = idle.iter().rposition(|(other, ..)| other == key)?;
-        idle.remove(at).map(|(_, client, _)| client).filter(Client::is_connected)
+        let at = idle.iter().rposition(|other| other.key == *key)?;
+        idle.remove(at).filter(|session| session.client.is_connected())
     }
 
-    fn put(&self, key: Key, client: Client) {
+    fn put(&self, session: Idle) {
         let mut idle = self.idle();
         if idle.len() == MAX_IDLE {
             idle.pop_front();
         }
-        idle.push_back((key, client, Instant::now()));
+        idle.push_back(session);
     }
 
     pub(crate) async fn expire_idle(&self) {
         loop {
             tokio::time::sleep(IDLE_TIMEOUT).await;
-            self.idle().retain(|(.., since)| since.elapsed() < IDLE_TIMEOUT);
+            self.idle().retain(|session| session.since.elapsed() < IDLE_TIMEOUT);
         }
     }
 }
@@ -81,6 +88,8 @@ impl Pool {
 pub(crate) struct Session {
     client: Client,
     key: Key,
+    /// The topic of its last publish.
+    topic: Option<Arc<Topic>>,
     /// Cleared while a long poll may still occupy it.
     pub(crate) is_reusable: bool,
     pub(crate) api: Api,
@@ -101,12 +110,29 @@ impl Session {
             client: peer.address.ip(),
             access_version: view.access.version,
         };
-        let client = match api.0.sessions.take(&key) {
-            Some(client) => client,
-            None => connect(api, peer.address, credentials).await?,
+        let (client, topic) = match api.0.sessions.take(&key) {
+            Some(idle) => (idle.client, idle.topic),
+            None => (Box::pin(connect(api, peer.address, credentials)).await?, None),
         };
         peer.is_authenticated.fetch_or(authorization.is_some(), Ordering::Relaxed);
-        Ok(Self { client, key, is_reusable: true, api: api.clone() })
+        Ok(Self { client, key, topic, is_reusable: true, api: api.clone() })
+    }
+
+    /// Looks up a topic, without a request if the session has just used it and it is unchanged.
+    pub(crate) async fn cached_topic(&mut self, name: &str) -> Result<Arc<Topic>> {
+        let view = self.api.view()?;
+        let is_current = |topic: &Arc<Topic>| {
+            view.topic(topic.id).is_some_and(|now| {
+                now.name == name
+                    && now.partitioning_version == topic.partitioning_version
+                    && now.config.max_batch_bytes == u64::from(topic.max_batch_bytes)
+            })
+        };
+        let topic = match self.topic.take().filter(is_current) {
+            Some(topic) => topic,
+            None => Arc::new(self.client.topology(name).await?),
+        };
+        Ok(self.topic.insert(topic).clone())
     }
 
     /// Sends a request that is safe to repeat.
@@ -131,7 +157,8 @@ impl Deref for Session {
 impl Drop for Session {
     fn drop(&mut self) {
         if self.is_reusable {
-            self.api.0.sessions.put(self.key.clone(), self.client.clone());
+            let (key, client, topic) = (self.key.clone(), self.client.clone(), self.topic.take());
+            self.api.0.sessions.put(Idle { key, client, topic, since: Instant::now() });
         }
     }
 }
@@ -167,7 +194,10 @@ async fn connect(api: &Api, client: SocketAddr, credentials: Option<Credentials>
         max_frame_bytes: HARD_MAX_FRAME_BYTES,
         ..ClientConfig::default()
     };
-    Ok(Client::connect_with(config, Arc::new(InProcess { node: api.0.node.clone(), client })).await?)
+    let (node, connector) = (api.0.node.clone(), Arc::new(InProcess { node: api.0.node.clone(), client }));
+    let opened = async { tokio::task::spawn_blocking(move || node.open_session(client)).await? };
+    let connection = opened.await.map_err(|error| ApiError::http(503, format!("{error}; retry shortly")))?;
+    Ok(Client::local(config, connection, connector).await?)
 }
 
 fn parse_credentials(header: &HeaderValue) -> Result<Credentials> {

@@ -7,9 +7,10 @@ use std::pin::Pin;
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use lockgate_wire::{ErrorKind, FrameKind, MonoTime, Op, OutFrame};
+use lockgate_wire::typed::{Outcome, Push, Response};
+use lockgate_wire::{ErrorKind, MonoTime, OutFrame};
 
-use crate::context::{Context, Cx, parts};
+use crate::context::{Context, Cx};
 use crate::errors::{Fatal, Result};
 use crate::{Environment, ToEngine, api};
 
@@ -72,21 +73,23 @@ impl Connection {
         (self.waiting, self.active_at) = (Some(request), now);
     }
 
-    /// The engine has sent a frame to this connection's session.
-    pub fn responded(&mut self, frame: OutFrame) {
-        let (kind, op, request_id, mut response) = parts(frame);
-        if kind == FrameKind::Push || request_id == 0 {
-            if op == Op::PartitionsAdded.number() {
-                self.cx.topics.borrow_mut().clear();
-            }
-            return;
+    /// The engine has sent an unsolicited message.
+    pub fn pushed(&mut self, push: Push) {
+        if let Push::PartitionsAdded(_) = push {
+            self.cx.topics.borrow_mut().clear();
         }
+    }
+
+    /// The engine has completed a request.
+    pub fn responded(&mut self, request_id: u64, mut response: Outcome) {
         match &mut response {
             // Kafka clients authenticate again when they reconnect.
             Err(error) if error.kind == ErrorKind::Unauthenticated && self.cx.login.borrow().is_established() => {
                 self.end = Some(error.message.clone());
             }
-            Ok((_, payload)) if !payload.is_empty() && self.cx.held_bytes() >= MAX_HELD_BYTES => payload.clear(),
+            Ok(Response::Fetch(_, payload)) if !payload.is_empty() && self.cx.held_bytes() >= MAX_HELD_BYTES => {
+                payload.clear()
+            }
             _ => {}
         }
         self.cx.complete(request_id, response);

@@ -10,7 +10,8 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use lockgate_wire::op::Body;
-use lockgate_wire::{Error, Frame, FrameKind, MonoTime, OutFrame, proto};
+use lockgate_wire::typed::{Outcome, Request, Response};
+use lockgate_wire::{MonoTime, proto};
 use rustc_hash::FxHashMap;
 
 use crate::errors::NativeResult;
@@ -20,14 +21,11 @@ use crate::{Environment, ToEngine};
 
 pub(crate) type Cx = Rc<Context>;
 
-/// A native response's body and the pieces of its payload.
-type Response = NativeResult<(Bytes, Vec<Bytes>)>;
-
 #[derive(Default)]
 struct Calls {
     last_id: u64,
     /// The calls that are still wanted, with their responses once those have arrived.
-    wanted: FxHashMap<u64, Option<Response>>,
+    wanted: FxHashMap<u64, Option<Outcome>>,
     /// Calls without a response, wanted or not.
     in_flight: usize,
 }
@@ -74,28 +72,17 @@ impl Context {
     }
 
     /// Queues a native request at once. Requests reach the engine in the order of these calls.
-    pub(crate) fn call<B: Body, A: Body>(self: &Rc<Self>, request: B) -> Call<A> {
-        self.call_with(&request, Bytes::new())
-    }
-
-    pub(crate) fn call_with<B: Body, A: Body>(self: &Rc<Self>, request: &B, payload: Bytes) -> Call<A> {
+    pub(crate) fn call<B: Into<Request>, A: Body>(self: &Rc<Self>, request: B) -> Call<A> {
         let mut calls = self.calls.borrow_mut();
         (calls.last_id, calls.in_flight) = (calls.last_id + 1, calls.in_flight + 1);
         let id = calls.last_id;
         calls.wanted.insert(id, None);
-        self.send(id, request, payload);
+        self.to_engine.borrow_mut().push_back(ToEngine::Request(id, request.into()));
         Call { cx: Rc::downgrade(self), id, response: PhantomData }
     }
 
-    /// With the id 0, there is no response.
-    pub(crate) fn send<B: Body>(&self, request_id: u64, request: &B, payload: Bytes) {
-        let (op, body) = (B::OP.number(), request.encode_to_vec().into());
-        let frame = Frame { kind: FrameKind::Request, flags: 0, op, request_id, body, payload };
-        self.to_engine.borrow_mut().push_back(ToEngine::Request(frame));
-    }
-
     /// Stores a native response for its call.
-    pub(crate) fn complete(&self, id: u64, response: Response) {
+    pub(crate) fn complete(&self, id: u64, response: Outcome) {
         let mut calls = self.calls.borrow_mut();
         calls.in_flight = calls.in_flight.saturating_sub(1);
         calls.wanted.entry(id).and_modify(|slot| *slot = Some(response));
@@ -108,7 +95,11 @@ impl Context {
     /// The payload bytes of responses that no handler has taken yet.
     pub(crate) fn held_bytes(&self) -> usize {
         let calls = self.calls.borrow();
-        calls.wanted.values().flatten().flatten().flat_map(|(_, payload)| payload).map(Bytes::len).sum()
+        let bytes = |response: &Response| match response {
+            Response::Fetch(_, payload) => payload.iter().map(Bytes::len).sum(),
+            _ => 0,
+        };
+        calls.wanted.values().flatten().flatten().map(bytes).sum()
     }
 
     /// Waits until the condition holds or the deadline has passed. Only native responses change conditions.
@@ -146,7 +137,7 @@ impl<A: Body> Call<A> {
     /// The response and its payload, once, if it has arrived.
     pub(crate) fn take(&self) -> Option<NativeResult<(A, Vec<Bytes>)>> {
         let response = self.cx.upgrade()?.calls.borrow_mut().wanted.get_mut(&self.id)?.take()?;
-        Some(response.and_then(|(body, payload)| Ok((decode(body)?, payload))))
+        Some(response.and_then(Response::into_body))
     }
 }
 
@@ -164,18 +155,4 @@ impl<A> Drop for Call<A> {
             cx.calls.borrow_mut().wanted.remove(&self.id);
         }
     }
-}
-
-fn decode<A: Body>(body: Bytes) -> NativeResult<A> {
-    A::decode(body).map_err(|error| Error::new(lockgate_wire::ErrorKind::Internal, error.to_string()))
-}
-
-/// A frame from the engine, taken apart.
-pub(crate) fn parts(frame: OutFrame) -> (FrameKind, u16, u64, Response) {
-    let (frame, payload) = frame.into_parts();
-    let response = match frame.kind {
-        FrameKind::Error => Err(frame.message().map_or_else(|error| error, Error::from_proto)),
-        _ => Ok((frame.body, payload)),
-    };
-    (frame.kind, frame.op, frame.request_id, response)
 }

@@ -17,7 +17,8 @@ mod topics;
 use std::sync::Arc;
 
 use lockgate_catalog::access::{Access, Principal};
-use lockgate_wire::{Frame, HostPort};
+use lockgate_wire::HostPort;
+use lockgate_wire::typed::Request;
 
 pub use crate::api::versions;
 pub use crate::connection::Connection;
@@ -56,8 +57,8 @@ pub struct Environment {
 /// What a connection has for the engine.
 #[derive(Debug)]
 pub enum ToEngine {
-    /// A request of the connection's session.
-    Request(Frame),
+    /// A request of the connection's session, with its id.
+    Request(u64, Request),
     /// The client has proved that it knows this user's password.
     PasswordProved(Arc<Principal>),
 }

@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use lockgate_wire::{Frame, FrameKind, MonoTime, Now, Op, OutFrame};
+use lockgate_wire::typed::{Outcome, Push, Request};
+use lockgate_wire::{MonoTime, Now, OutFrame};
 
 use crate::Environment;
 use crate::io::{Io, Shared};
@@ -61,14 +62,14 @@ impl Connection {
         self.io.with(|io| (io.has_input_ended, io.is_starved) = (true, false));
     }
 
-    /// The engine has sent a frame to this connection's session.
-    pub fn responded(&mut self, frame: OutFrame) {
-        let (frame, _) = frame.into_parts();
-        self.io.with(|io| match frame.kind {
-            FrameKind::Push => io.is_going_away |= frame.op == Op::GoingAway.number(),
-            _ if frame.request_id == 0 => {}
-            _ => io.responses.push(frame),
-        });
+    /// The engine has completed a request.
+    pub fn responded(&mut self, request_id: u64, outcome: Outcome) {
+        self.io.with(|io| io.responses.push((request_id, outcome)));
+    }
+
+    /// The engine has sent an unsolicited message.
+    pub fn pushed(&mut self, push: Push) {
+        self.io.with(|io| io.is_going_away |= matches!(push, Push::GoingAway(_)));
     }
 
     /// The kernel has accepted this many bytes of replies.
@@ -100,8 +101,8 @@ impl Connection {
         self.io.with(|io| !io.requests.is_empty())
     }
 
-    /// The next request. Take it only while the engine would read from this connection.
-    pub fn next_request(&mut self) -> Option<Frame> {
+    /// The next request and its id. Take it only while the engine would read from this connection.
+    pub fn next_request(&mut self) -> Option<(u64, Request)> {
         self.io.with(|io| io.requests.pop_front())
     }
 

@@ -9,7 +9,8 @@ use std::task::Poll;
 use bytes::Bytes;
 use lockgate_wire::error::Advice;
 use lockgate_wire::op::Body;
-use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Now};
+use lockgate_wire::typed::{Outcome, Request};
+use lockgate_wire::{Error, ErrorKind, MonoTime, Now};
 
 use crate::parser::Parser;
 use crate::reply::Replies;
@@ -43,8 +44,8 @@ pub(crate) struct Io {
     pub(crate) replies: Replies,
     /// Bytes that the connection has taken from `replies` and the kernel has not accepted yet.
     pub(crate) unsent_bytes: usize,
-    pub(crate) requests: VecDeque<Frame>,
-    pub(crate) responses: Vec<Frame>,
+    pub(crate) requests: VecDeque<(u64, Request)>,
+    pub(crate) responses: Vec<(u64, Outcome)>,
     last_request_id: u64,
 }
 
@@ -90,18 +91,10 @@ impl Io {
     }
 
     /// Queues a native request, and returns its id.
-    pub(crate) fn send<B: Body>(&mut self, request: &B) -> u64 {
+    pub(crate) fn send(&mut self, request: impl Into<Request>) -> u64 {
         self.last_request_id += 1;
-        let (op, request_id, body) = (B::OP.number(), self.last_request_id, request.encode_to_vec().into());
-        self.requests.push_back(Frame {
-            kind: FrameKind::Request,
-            flags: 0,
-            op,
-            request_id,
-            body,
-            payload: Bytes::new(),
-        });
-        request_id
+        self.requests.push_back((self.last_request_id, request.into()));
+        self.last_request_id
     }
 
     /// Whether the time has come. If not, the session is polled again then.
@@ -113,11 +106,8 @@ impl Io {
     }
 }
 
-pub(crate) fn decode<A: Body>(response: &Frame) -> Result<A, Error> {
-    match response.kind {
-        FrameKind::Error => Err(response.message().map_or_else(|error| error, Error::from_proto)),
-        _ => response.message(),
-    }
+pub(crate) fn body<A: Body>(outcome: Outcome) -> Result<A, Error> {
+    Ok(outcome?.into_body()?.0)
 }
 
 /// The failures of one request.
@@ -155,11 +145,11 @@ impl Shared {
     }
 
     /// Makes a native call that is safe to repeat, while no other is in flight.
-    pub(crate) async fn call<B: Body, A: Body>(&self, request: &B) -> Result<A, Error> {
+    pub(crate) async fn call<A: Body>(&self, request: impl Into<Request> + Clone) -> Result<A, Error> {
         let mut retries = Retries::default();
         loop {
-            self.with(|io| io.send(request));
-            let outcome = decode(&self.until(|io| io.responses.pop()).await);
+            self.with(|io| io.send(request.clone()));
+            let outcome = body(self.until(|io| io.responses.pop()).await.1);
             match outcome.as_ref().err().and_then(|error| self.with(|io| retries.next(io, error))) {
                 Some(at) => self.until(|io| io.has_reached(at).then_some(())).await,
                 None => return outcome,

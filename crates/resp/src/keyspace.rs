@@ -21,7 +21,7 @@ pub(crate) struct Topic {
 
 /// Looks up a cache by its full name.
 pub(crate) async fn find(io: &Shared, name: &str) -> Result<Topic, Error> {
-    let response: proto::TopologyOk = io.call(&proto::Topology { topics: vec![name.into()] }).await?;
+    let response: proto::TopologyOk = io.call(proto::Topology { topics: vec![name.into()] }).await?;
     let topic = response.topics.into_iter().next().unwrap_or_default();
     match topic.error.clone().map(Error::from_proto) {
         Some(error) if error.kind == ErrorKind::TopicNotFound => {
@@ -44,7 +44,7 @@ pub(crate) async fn find(io: &Shared, name: &str) -> Result<Topic, Error> {
 pub(crate) async fn dbsize(io: &Shared, topic: Topic) -> Result<(), Failure> {
     let mut keys = 0_u64;
     for partition in 0..topic.partitions {
-        let totals: ScanCacheOk = io.call(&ScanCache { topic_id: topic.id, partition, ..ScanCache::default() }).await?;
+        let totals: ScanCacheOk = io.call(ScanCache { topic_id: topic.id, partition, ..ScanCache::default() }).await?;
         keys = keys.saturating_add(totals.total_keys);
     }
     io.reply(|replies| replies.integer(keys.cast_signed()));
@@ -69,7 +69,7 @@ pub(crate) async fn scan(io: &Shared, topic: Topic, arguments: &[Bytes]) -> Resu
     let (mut keys, mut budget, mut bytes) = (Vec::new(), MATCH_STEPS, 0);
     while wants_strings && partition < topic.partitions && limit > 0 && bytes < lockgate_wire::cache::RESPONSE_BYTES {
         let request = ScanCache { topic_id: topic.id, partition, cursor: position, limit, prefix: prefix.clone() };
-        let page: ScanCacheOk = io.call(&request).await?;
+        let page: ScanCacheOk = io.call(request).await?;
         limit = limit.saturating_sub(page.keys.len() as u32);
         for proto::CacheKey { key, .. } in page.keys {
             bytes += key.len();

@@ -62,7 +62,7 @@ impl Session {
             features: ALWAYS_FORWARD,
             ..Default::default()
         };
-        match self.io.call(&hello).await {
+        match self.io.call(hello).await {
             Ok(response) => self.hello = response,
             Err(error) => return End::Failed(error.message),
         }
@@ -136,7 +136,7 @@ impl Session {
     /// Learns the principal's tenant. Fails while the session has to authenticate.
     async fn identify(&mut self) -> Result<(), Error> {
         (self.topic_name, self.topic) = (None, None);
-        let identity: proto::WhoAmIOk = self.io.call(&proto::WhoAmI {}).await?;
+        let identity: proto::WhoAmIOk = self.io.call(proto::WhoAmI {}).await?;
         let tenant = if identity.tenant.is_empty() { DEFAULT_PART } else { &identity.tenant };
         self.topic_name = Some(format!("{tenant}/{}/{}", self.namespace, self.environment.topic));
         Ok(())
@@ -195,7 +195,7 @@ impl Session {
             true => Credential::ApiKey(secret.into()),
             false => Credential::Login(proto::Login { user: user.into(), password: secret.into() }),
         });
-        match self.io.call(&proto::Auth { credential }).await {
+        match self.io.call(proto::Auth { credential }).await {
             Ok(proto::AuthOk {}) => self.namespace = namespace.into(),
             Err(error) if error.kind == ErrorKind::Unauthenticated => return Err(wrong(&error.message)),
             Err(error) => return Err(error.into()),

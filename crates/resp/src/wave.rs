@@ -12,7 +12,7 @@ use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::{self, CacheOk, CacheOp, CacheResult, CacheWriter};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
-use crate::io::{Io, Retries, decode};
+use crate::io::{Io, Retries, body};
 use crate::keyspace::Topic;
 use crate::reply::{Failure, Shape};
 
@@ -121,12 +121,11 @@ impl Wave {
     /// Takes the responses, writes the replies that are complete, and sends what can be sent.
     pub(crate) fn advance(&mut self, io: &mut Io, topic_id: u64, writer: &mut CacheWriter) -> Option<Progress> {
         let mut lanes = std::mem::take(&mut self.lanes);
-        while let Some(response) = io.responses.pop() {
-            let is_for = |lane: &&mut Lane| {
-                lane.attempt.as_ref().is_some_and(|one| one.state == State::Sent(response.request_id))
-            };
+        while let Some((request_id, outcome)) = io.responses.pop() {
+            let is_for =
+                |lane: &&mut Lane| lane.attempt.as_ref().is_some_and(|one| one.state == State::Sent(request_id));
             if let Some(lane) = lanes.values_mut().find(is_for) {
-                self.responded(io, lane, decode(&response));
+                self.responded(io, lane, body(outcome));
             }
         }
         self.reply(io);
@@ -150,7 +149,7 @@ impl Wave {
                 let resent_after_ms = attempt.may_be_applied.then(|| io.now.mono.ms_since(attempt.first_sent) as u32);
                 let writer = CacheWriter { id: writer.id, sequence: attempt.sequence, resent_after_ms };
                 let writer = ops.iter().any(CacheOp::is_write).then_some(writer);
-                attempt.state = State::Sent(io.send(&proto::Cache { topic_id, partition, ops, writer }));
+                attempt.state = State::Sent(io.send(proto::Cache { topic_id, partition, ops, writer }));
             }
         }
         self.lanes = lanes;

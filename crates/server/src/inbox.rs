@@ -8,7 +8,9 @@ use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use lockgate_engine::{ClusterView, FileToken, MeshFrame, PeerLink, SecretResult, SecretToken, database};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::JournalKind;
+use lockgate_wire::typed::{Outcome, Request};
 use lockgate_wire::{ConnectionId, ShardId};
+use tokio::sync::oneshot;
 
 use crate::driver::{EventFd, Signal, Wake};
 use crate::net::Listener;
@@ -22,6 +24,7 @@ pub(crate) enum Message {
         peer: Arc<str>,
         listener: Arc<Listener>,
     },
+    Local(ConnectionId, LocalEvent),
     /// A client's connection was rejected for this reason.
     Rejected(String),
     /// A new peer connection, on which only the preamble has been read or sent.
@@ -62,6 +65,19 @@ pub(crate) enum Message {
     Stop,
     /// Stop waiting for clients, and close all connections. Accepted writes are still flushed.
     Abandon,
+}
+
+/// An event of an in-process session.
+#[derive(Debug)]
+pub(crate) enum LocalEvent {
+    /// The shard holds `liveness` until the session ends.
+    Opened {
+        peer: Arc<str>,
+        liveness: Arc<()>,
+    },
+    Request(Box<Request>, oneshot::Sender<Outcome>),
+    /// The caller has dropped the session.
+    Dropped,
 }
 
 /// The sending end; clones share the inbox.

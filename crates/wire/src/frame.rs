@@ -181,15 +181,6 @@ impl Frame {
         })
     }
 
-    /// The same frame, to be sent under another request id.
-    pub fn readdressed(self, request_id: u64) -> OutFrame {
-        let Frame { kind, op, body, payload, .. } = self;
-        let payload = if payload.is_empty() { Vec::new() } else { vec![payload] };
-        let mut head = head(kind, op, request_id, (body.len(), payload.iter().map(Bytes::len).sum()));
-        head.put_slice(&body);
-        OutFrame { head: head.freeze(), payload }
-    }
-
     /// Bytes that holding this frame costs.
     pub fn size(&self) -> usize {
         HEADER_BYTES + self.body.len() + self.payload.len()
@@ -296,14 +287,6 @@ impl OutFrame {
             2 => FrameKind::Push,
             _ => FrameKind::Error,
         }
-    }
-
-    /// The frame with its header decoded, and its payload's pieces beside it instead of in it.
-    pub fn into_parts(self) -> (Frame, Vec<Bytes>) {
-        let (kind, mut header) = (self.kind(), &self.head[6..]);
-        let (op, request_id) = (header.get_u16_le(), header.get_u64_le());
-        let body = self.head.slice(HEADER_BYTES..);
-        (Frame { kind, flags: 0, op, request_id, body, payload: Bytes::new() }, self.payload)
     }
 
     /// All bytes of the frame on the wire.

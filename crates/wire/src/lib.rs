@@ -18,6 +18,7 @@ pub mod queue;
 pub mod replication;
 mod secret;
 pub mod text;
+pub mod typed;
 pub mod value;
 
 pub use address::HostPort;

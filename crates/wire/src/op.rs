@@ -1,7 +1,10 @@
 //! Operations: their wire numbers and their message types.
 
-use crate::ids::{PartitionId, TopicId};
+use bytes::Bytes;
+
+use crate::ids::PartitionId;
 use crate::proto;
+use crate::typed::{Request, Response};
 
 macro_rules! ops {
     ($($(#[$doc:meta])* $name:ident = $number:literal),+ $(,)?) => {
@@ -239,116 +242,44 @@ pub trait Body: prost::Message + Default {
     fn partition(&self) -> Option<PartitionId> {
         None
     }
+
+    /// This message as a typed request; `None` if it is not a client request.
+    fn to_request(&self, _payload: Bytes) -> Option<Request> {
+        None
+    }
+
+    /// This message and its payload; `None` if the response has another type.
+    fn from_response(_response: Response) -> Option<(Self, Vec<Bytes>)> {
+        None
+    }
 }
 
-// What is marked `@ leader` names a partition, and goes to its leader.
 macro_rules! bodies {
-    (leader) => {
-        fn partition(&self) -> Option<PartitionId> {
-            Some(PartitionId { topic: TopicId(self.topic_id), partition: self.partition })
-        }
-    };
-    ($($op:ident: $($message:ident $(@ $to:ident)?),+);+ $(;)?) => {
+    ($($op:ident: $($message:ident),+);+ $(;)?) => {
         $($(impl Body for proto::$message {
             const OP: Op = Op::$op;
-            $(bodies!($to);)?
         })+)+
     };
 }
 
+// Pushes and peer messages. The tables in `typed` implement `Body` for client requests and for responses.
 bodies! {
-    Hello: Hello, HelloOk;
-    Auth: Auth, AuthOk;
-    Ping: Ping, PingOk;
     GoingAway: GoingAway;
-    Reconcile: Reconcile, ReconcileOk;
-    Close: Close, CloseOk;
-    Topology: Topology, TopologyOk;
     TopologyUpdate: TopologyUpdate;
-    Publish: Publish @ leader, PublishOk;
-    InitProducer: InitProducer, InitProducerOk;
-    Subscribe: Subscribe @ leader, SubscribeOk;
     Deliver: Deliver;
-    Credit: Credit;
-    Unsubscribe: Unsubscribe, UnsubscribeOk;
-    CommitCursor: CommitCursor @ leader, CommitCursorOk;
-    GetCursor: GetCursor @ leader, GetCursorOk;
-    ListOffsets: ListOffsets @ leader, ListOffsetsOk;
-    Fetch: Fetch @ leader, FetchOk;
     SubscriptionClosed: SubscriptionClosed;
-    ListCursors: ListCursors @ leader, ListCursorsOk;
-    DeleteCursor: DeleteCursor @ leader, DeleteCursorOk;
-    Lease: Lease @ leader, LeaseOk;
-    Settle: Settle @ leader, SettleOk;
-    Extend: Extend @ leader, ExtendOk;
-    DescribeWork: DescribeWork @ leader, DescribeWorkOk;
-    ListMessages: ListMessages @ leader, ListMessagesOk;
-    Discard: Discard @ leader, DiscardOk;
-    ChangeWorkGroup: ChangeWorkGroup, ChangeWorkGroupOk;
-    ListWorkGroups: ListWorkGroups, ListWorkGroupsOk;
-    OpenGroups: OpenGroups, OpenGroupsOk;
-    GroupHeartbeat: GroupHeartbeat @ leader, GroupHeartbeatOk;
-    LeaveGroup: LeaveGroup @ leader, LeaveGroupOk;
-    CommitOffsets: CommitOffsets @ leader, CommitOffsetsOk;
-    DescribeGroup: DescribeGroup @ leader, DescribeGroupOk;
-    ListGroups: ListGroups @ leader, ListGroupsOk;
-    DeleteGroup: DeleteGroup @ leader, DeleteGroupOk;
-    ClassicGroup: ClassicGroup @ leader, ClassicGroupOk;
-    DeleteOffsets: DeleteOffsets @ leader, DeleteOffsetsOk;
-    AdoptProducer: AdoptProducer @ leader, AdoptProducerOk;
-    Cache: Cache @ leader, CacheOk;
-    ScanCache: ScanCache @ leader, ScanCacheOk;
-    WatchCache: WatchCache @ leader, WatchCacheOk;
-    CreateTopic: CreateTopic, CreateTopicOk;
-    DeleteTopic: DeleteTopic, DeleteTopicOk;
-    DescribeTopic: DescribeTopic, DescribeTopicOk;
-    ListTopics: ListTopics, ListTopicsOk;
-    AlterTopic: AlterTopic, AlterTopicOk;
     PartitionsAdded: PartitionsAdded;
-    AddPartitions: AddPartitions, AddPartitionsOk;
-    Purge: Purge @ leader, PurgeOk;
-    CreateUser: CreateUser, CreateUserOk;
-    SetPassword: SetPassword, SetPasswordOk;
-    CreateApiKey: CreateApiKey, CreateApiKeyOk;
-    DeletePrincipal: DeletePrincipal, DeletePrincipalOk;
-    ListPrincipals: ListPrincipals, ListPrincipalsOk;
-    ChangeGrants: ChangeGrants, ChangeGrantsOk;
-    WhoAmI: WhoAmI, WhoAmIOk;
-    ChangeTenant: ChangeTenant, ChangeTenantOk;
-    ChangeNamespace: ChangeNamespace, ChangeNamespaceOk;
-    ListTenants: ListTenants, ListTenantsOk;
-    ChangeRole: ChangeRole, ChangeRoleOk;
-    ListRoles: ListRoles, ListRolesOk;
-    ChangeCertificateRule: ChangeCertificateRule, ChangeCertificateRuleOk;
-    ListCertificateRules: ListCertificateRules, ListCertificateRulesOk;
-    ListSettings: ListSettings, ListSettingsOk;
-    ChangeSettings: ChangeSettings, ChangeSettingsOk;
-    ChangeIdentityProvider: ChangeIdentityProvider, ChangeIdentityProviderOk;
-    ListIdentityProviders: ListIdentityProviders, ListIdentityProvidersOk;
-    RotateSigningKey: RotateSigningKey, RotateSigningKeyOk;
-    InspectNode: InspectNode, InspectNodeOk;
-    ListNodes: ListNodes, ListNodesOk;
-    ListReplicas: ListReplicas, ListReplicasOk;
-    ReplaceNode: ReplaceNode, ReplaceNodeOk;
-    DescribeCluster: DescribeCluster, DescribeClusterOk;
-    ChangeNode: ChangeNode, ChangeNodeOk;
-    ChangeReplication: ChangeReplication, ChangeReplicationOk;
-    CancelMoves: CancelMoves, CancelMovesOk;
-    RecoverPartition: RecoverPartition, RecoverPartitionOk;
-    RecoverCatalog: RecoverCatalog, RecoverCatalogOk;
-    ExportCatalog: ExportCatalog, ExportCatalogOk;
-    ImportCatalog: ImportCatalog, ImportCatalogOk;
     PeerHello: PeerHello, PeerHelloOk;
     PeerProof: PeerProof, PeerProofOk;
     Replicate: Replicate;
-    AskController: AskController, AskControllerOk;
+    AskController: AskController;
     Led: Led;
-    DescribePartition: DescribePartition, DescribePartitionOk;
+    DescribePartition: DescribePartition;
     Fenced: Fenced;
     Lagging: Lagging;
-    CopyLog: CopyLog, CopyLogOk;
+    CopyLog: CopyLog;
     Forward: Forward;
-    ForwardedSession: ForwardedSession, ForwardedSessionOk;
+    ForwardedSession: ForwardedSession;
     AskLeader: AskLeader, AskLeaderOk;
     NodeHeartbeat: NodeHeartbeat, NodeHeartbeatOk;
     WatchCatalog: WatchCatalog, WatchCatalogOk;

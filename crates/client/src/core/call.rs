@@ -35,6 +35,34 @@ pub enum Resend {
     Never,
 }
 
+impl Resend {
+    /// Whether a call is retried after an error with this advice.
+    pub(crate) fn allows(self, advice: Advice) -> bool {
+        match advice {
+            Advice::Retry | Advice::Redirect => true,
+            Advice::Unknown => self != Self::Never,
+            Advice::Terminal => false,
+        }
+    }
+}
+
+pub(crate) fn advice_for(op: Op, error: &Error) -> Advice {
+    // A queue drains by itself. The counts of topics, grants, cursors and the like stay until they are reduced.
+    if error.kind == ErrorKind::LimitReached && op != Op::Publish { Advice::Terminal } else { error.advice() }
+}
+
+/// The result of a call whose last attempt failed with this error.
+pub(crate) fn final_error(advice: Advice, may_be_applied: bool, error: Error) -> ClientError {
+    match advice {
+        Advice::Terminal if may_be_applied => {
+            let last = format!("an earlier attempt got no response, and the last attempt failed: {error}");
+            ClientError::OutcomeUnknown { last }
+        }
+        Advice::Terminal => ClientError::from_terminal(error),
+        _ => ClientError::OutcomeUnknown { last: error.to_string() },
+    }
+}
+
 /// Who is told the answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
@@ -218,28 +246,15 @@ impl Calls {
         }
         let error =
             Error::from_proto(frame.message().map_err(|error| format!("cannot decode an error response: {error}"))?);
-        // A queue drains by itself. The counts of topics, grants, cursors and the like stay until they are reduced.
-        let is_at_limit = error.kind == ErrorKind::LimitReached && call.op != Op::Publish;
-        let advice = if is_at_limit { Advice::Terminal } else { error.advice() };
-        let again = match (advice, call.resend) {
-            (Advice::Retry | Advice::Redirect, _) | (Advice::Unknown, Resend::Safe | Resend::Repeatable) => true,
-            (Advice::Unknown, Resend::Never) | (Advice::Terminal, _) => false,
-        };
-        if again && !call.is_abandoned {
+        let advice = advice_for(call.op, &error);
+        if call.resend.allows(advice) && !call.is_abandoned {
             if advice == Advice::Unknown {
                 call.leave_unanswered();
             }
             call.again(context, id, error);
             return Ok(None);
         }
-        let error = match advice {
-            Advice::Terminal if call.maybe_applied => {
-                let last = format!("an earlier attempt got no response, and the last attempt failed: {error}");
-                ClientError::OutcomeUnknown { last }
-            }
-            Advice::Terminal => ClientError::from_terminal(error),
-            _ => ClientError::OutcomeUnknown { last: error.to_string() },
-        };
+        let error = final_error(advice, call.maybe_applied, error);
         Ok(self.finish(context, id, Err(error)))
     }
 
@@ -314,7 +329,7 @@ impl Calls {
 }
 
 /// A message or payload that no broker takes comes from the caller and is refused.
-pub(super) fn check_size<B: Body>(message: &B, payload: Option<&Bytes>) -> Result<(), ClientError> {
+pub(crate) fn check_size<B: Body>(message: &B, payload: Option<&Bytes>) -> Result<(), ClientError> {
     let (body, payload) = (message.encoded_len(), payload.map_or(0, Bytes::len));
     let (name, max) = (B::OP.name(), B::OP.max_request_body_bytes());
     require(body <= max && payload <= MAX_BATCH_BYTES, || {

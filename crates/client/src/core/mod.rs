@@ -51,6 +51,7 @@ use crate::error::ClientError;
 
 pub use self::brokers::{IDLE_CONNECTION_MS, MAX_CONNECTIONS, MAX_LEARNED_ENDPOINTS};
 pub use self::call::{MAX_CALLS, Resend};
+pub(crate) use self::call::{advice_for, check_size, final_error};
 pub use self::ids::{BatchId, CallId, FlushId, LinkId, ProducerKey, ReaderKey};
 pub use self::io::{Input, MAX_PARTITIONS, Output, SubscriptionState, Ticket, Topic};
 pub use self::link::{
@@ -61,6 +62,7 @@ pub use self::reader::{CREDIT_MADE_WHOLE_AFTER_MS, Chunk, Take, Taken, Unpacker}
 pub use self::retry::{
     ATTEMPT_MIN_MS, PAUSE_CEILING_FIRST_MS, PAUSE_CEILING_LEADER_MS, PAUSE_CEILING_MAX_MS, RETRY_AFTER_MAX_MS,
 };
+pub(crate) use self::retry::{Backoff, Rng};
 pub use self::stats::Stats;
 pub use self::topology::{MAX_ASKED_TOPICS, MAX_HOPS, MAX_KNOWN_TOPICS};
 pub(crate) use self::worker::{Leased, Next, Operation, Progress, SettleId, WorkerAccess};

@@ -21,14 +21,14 @@ const _: () = assert!(PAUSE_CEILING_LEADER_MS <= PAUSE_CEILING_MAX_MS);
 
 /// A small generator of pseudo-random numbers (splitmix64); the same seed gives the same numbers.
 #[derive(Clone, Debug)]
-pub(super) struct Rng(u64);
+pub(crate) struct Rng(u64);
 
 impl Rng {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    pub(super) fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -37,20 +37,20 @@ impl Rng {
     }
 
     /// 0 to `most`, both included; `most` is far below 2^64, so that the bias is nothing.
-    pub(super) fn up_to(&mut self, most: u64) -> u64 {
+    pub(crate) fn up_to(&mut self, most: u64) -> u64 {
         self.next() % (most + 1)
     }
 }
 
 /// The pauses of one thing that is tried again and again.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
     /// When to try again after a failure that came with this error, if with any.
-    pub(super) fn failed(&mut self, now: MonoTime, error: Option<&Error>, rng: &mut Rng) -> MonoTime {
+    pub(crate) fn failed(&mut self, now: MonoTime, error: Option<&Error>, rng: &mut Rng) -> MonoTime {
         let most = match error.map(|error| error.kind) {
             // The last is the word of a leader that stopped before it knew.
             Some(ErrorKind::LeaderUnknown | ErrorKind::NotLeader | ErrorKind::OutcomeUnknown)
@@ -66,14 +66,14 @@ impl Backoff {
     }
 
     /// When to try again after a failure, at most `most_ms` from now.
-    pub(super) fn pause(&mut self, now: MonoTime, most_ms: u64, rng: &mut Rng) -> MonoTime {
+    pub(crate) fn pause(&mut self, now: MonoTime, most_ms: u64, rng: &mut Rng) -> MonoTime {
         let doubled = PAUSE_CEILING_FIRST_MS << self.failures.min(16);
         self.failures = self.failures.saturating_add(1);
         now.plus_ms(rng.up_to(doubled.min(most_ms)))
     }
 
     /// The next pause is a first one again.
-    pub(super) fn succeeded(&mut self) {
+    pub(crate) fn succeeded(&mut self) {
         self.failures = 0;
     }
 }

@@ -14,6 +14,7 @@ use super::admin::Admin;
 use super::connection::CLOSE_WITHIN;
 use super::connector::Connector;
 use super::cursors::Cursors;
+use super::local::{Local, LocalConnection};
 use super::producer::Producer;
 use super::reader::Reader;
 use super::shared::{Shared, State, read_clocks};
@@ -45,13 +46,15 @@ pub struct Client {
 pub(super) struct Inner {
     pub(super) shared: Arc<Shared>,
     pub(super) config: ClientConfig,
-    timer: tokio::task::AbortHandle,
+    timer: Option<tokio::task::AbortHandle>,
+    /// Takes all calls in place of the core.
+    local: Option<Local>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         self.shared.with(|state, now| state.close(now));
-        self.timer.abort();
+        self.timer.iter().for_each(|timer| timer.abort());
     }
 }
 
@@ -101,6 +104,27 @@ impl Client {
         Self::connect_to(&Bytes::new(), config, Some(connector)).await
     }
 
+    /// A client inside a broker. It makes calls only, and opens no producers, readers or workers. A redrive needs a
+    /// producer, and gets its connection from `connector`.
+    #[doc(hidden)]
+    pub async fn local(
+        config: ClientConfig,
+        connection: Box<dyn LocalConnection>,
+        connector: Arc<dyn Connector>,
+    ) -> Result<Self, ClientError> {
+        let (local, started) = (Local(connection), Instant::now());
+        let mut core = Core::new(&config, read_clocks(started), seed())?;
+        core.close(read_clocks(started));
+        local.handshake(&config).await?;
+        let shared = Shared::new(core, started, config.max_frame_bytes, (None, Some(connector)), oneshot::channel().0);
+        Ok(Self { inner: Arc::new(Inner { shared, config, timer: None, local: Some(local) }) })
+    }
+
+    /// This client, or one that can open producers if this one is local.
+    pub(super) async fn with_connection(&self) -> Result<Self, ClientError> {
+        if self.inner.local.is_some() { self.beside().await } else { Ok(self.clone()) }
+    }
+
     /// Replaces the credentials, such as a token that is about to expire, and reconnects with them. Readers, workers and
     /// idempotent producers continue, as after any lost connection; other changes in flight end with
     /// [`ClientError::OutcomeUnknown`].
@@ -144,7 +168,7 @@ impl Client {
         let (told, connected) = oneshot::channel();
         let shared = Shared::new(core, started, config.max_frame_bytes, (tls, connector), told);
         let timer = tokio::spawn(keep_time(Timekeeper(Arc::clone(&shared)))).abort_handle();
-        let inner = Inner { shared, config, timer };
+        let inner = Inner { shared, config, timer: Some(timer), local: None };
         inner.shared.with(|state, now| state.input(now, Input::Tick));
         connected.await.map_err(|_| ClientError::Closed)??;
         Ok(Self { inner: Arc::new(inner) })
@@ -179,7 +203,10 @@ impl Client {
 
     /// Returns whether the client is currently connected to any broker.
     pub fn is_connected(&self) -> bool {
-        self.inner.shared.look(|state| state.core.is_connected())
+        match &self.inner.local {
+            Some(local) => local.0.is_open(),
+            None => self.inner.shared.look(|state| state.core.is_connected()),
+        }
     }
 
     /// Returns the client's counters. Readers with their own connections are not included.
@@ -436,6 +463,9 @@ impl Client {
         timeout: Duration,
         resend: Resend,
     ) -> Result<(A, Bytes), ClientError> {
+        if let Some(local) = &self.inner.local {
+            return Box::pin(local.call(message, payload, timeout, resend)).await;
+        }
         let frame = self.answer(|state, now| state.core.call(now, message, payload, timeout, resend)).await?;
         let body = frame.message().map_err(|error| ClientError::Protocol(error.message))?;
         Ok((body, frame.payload))

@@ -11,6 +11,7 @@ mod connector;
 mod cursors;
 mod delivery;
 mod group;
+mod local;
 mod message;
 mod producer;
 #[cfg(feature = "quic")]
@@ -33,6 +34,7 @@ pub use self::connector::{Connector, Transport};
 pub use self::cursors::Cursors;
 pub use self::delivery::Delivery;
 pub use self::group::{GroupDescription, GroupMember, GroupReader, Groups, PartitionProgress, Reset};
+pub use self::local::LocalConnection;
 pub use self::message::{Message, Settlement};
 pub use self::producer::Producer;
 pub use self::reader::{Item, Reader};

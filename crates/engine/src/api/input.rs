@@ -10,10 +10,10 @@ use lockgate_storage::journal::JournalKind;
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, ShardId};
 
-use super::database;
 use super::mesh::MeshFrame;
 use super::output::{FileToken, PeerLink};
 use super::secrets::{SecretResult, SecretToken};
+use super::{Request, database};
 
 /// One external event.
 #[derive(Debug)]
@@ -71,6 +71,21 @@ pub enum Input {
         connection: ConnectionId,
         /// The frame.
         frame: Frame,
+    },
+    /// The connection exchanges typed messages instead of frames. Its frontend takes every response at once, and is
+    /// responsible for detecting a dead or stalled client.
+    TypedConnection {
+        /// The connection.
+        connection: ConnectionId,
+    },
+    /// A request of a typed connection that [`may_read`](crate::Shard::may_read).
+    Request {
+        /// The connection.
+        connection: ConnectionId,
+        /// Repeated in the [`Response`](crate::Output::Response); 0: no response is wanted.
+        request_id: u64,
+        /// The request.
+        request: Request,
     },
     /// Part of a frame arrived, which shows that the peer is alive.
     BytesReceived {
@@ -153,6 +168,8 @@ impl Input {
             | Self::ClientCertificate { connection, .. }
             | Self::PasswordProved { connection, .. }
             | Self::BytesReceived { connection }
+            | Self::TypedConnection { connection }
+            | Self::Request { connection, .. }
             | Self::FrameStalled { connection }
             | Self::PeerEnded { connection }
             | Self::BadBytes { connection, .. }

@@ -13,21 +13,22 @@ pub(crate) mod native;
 mod operations;
 mod origin;
 pub(crate) mod output;
-mod push;
 mod relayed;
 mod request;
 mod response;
 pub(crate) mod secrets;
 mod snapshot_request;
 
+pub(crate) use lockgate_wire::typed::{Closed, Delivery, Outcome, Push, Request, Response, close_reason};
+
 pub(crate) use self::admitted::*;
 pub(crate) use self::groups::{GroupOp, GroupRequest, Heartbeat, WorkRequest, WorkSubscription};
+pub(crate) use self::operations::Properties;
 pub(crate) use self::origin::{
     Departure, Departures, Origin, ReaderId, ReplyTo, Serial, SessionKey, SessionRef, Subscriptions,
 };
-pub(crate) use self::push::{Closed, Delivery, Push, close_reason};
-pub(crate) use self::request::{Incoming, Request};
-pub(crate) use self::response::{Outcome, Reply, Response};
+pub(crate) use self::request::Incoming;
+pub(crate) use self::response::Reply;
 pub(crate) use self::snapshot_request::{chunk_request, chunk_request_id, partition_of_chunk_request};
 
 /// The error for a request that needs a cluster feature before that is finalized.

@@ -1,72 +1,43 @@
 //! The native protocol's codec: frames to typed requests, and typed responses and pushes to frames. A gateway uses the
 //! opposite directions to talk to an owner.
 
-use bytes::Bytes;
 use lockgate_wire::cache::{MAX_OPS, has_too_many_fields};
 use lockgate_wire::frame::MAX_REQUEST_BODY_BYTES;
+use lockgate_wire::typed::pieces;
 use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, OutFrame, SubscriptionId, proto};
 
-use super::operations::{with_requests, with_responses};
-use super::push::{Closed, Delivery, Push};
-use super::request::{Incoming, Request};
-use super::response::{Outcome, Response};
+use super::request::{Incoming, check_body_size};
+use super::{Closed, Delivery, Outcome, Push, Request, Response};
 
 pub(crate) fn decode_request(frame: Frame) -> Incoming {
     let bytes = u32::try_from(frame.size()).unwrap_or(u32::MAX);
     Incoming { request_id: frame.request_id, op: frame.op, bytes, request: request_of(frame) }
 }
 
-macro_rules! request_codec {
-    ($($name:ident),+) => {
-        fn request_of(frame: Frame) -> Result<Request, Error> {
-            let Some(op) = frame.op() else {
-                let message = format!("operation {} is not known to this broker", frame.op);
-                return Err(Error::new(ErrorKind::UnknownOp, message));
-            };
-            check_body(op, &frame.body)?;
-            match op {
-                Op::Publish => Ok(Request::Publish(frame.message()?, frame.payload)),
-                Op::ImportCatalog => Ok(Request::ImportCatalog(frame.message()?, frame.payload)),
-                $(Op::$name => frame.message().map(Request::$name),)+
-                _ => Err(not_a_client_request(op)),
-            }
-        }
-
-        pub(crate) fn encode_request(request_id: u64, request: &Request) -> OutFrame {
-            match request {
-                Request::Publish(body, batch) => OutFrame::new(FrameKind::Request, request_id, body, vec![batch.clone()]),
-                Request::ImportCatalog(body, export) => OutFrame::new(FrameKind::Request, request_id, body, vec![export.clone()]),
-                $(Request::$name(body) => OutFrame::request(request_id, body),)+
-            }
-        }
+fn request_of(frame: Frame) -> Result<Request, Error> {
+    let Some(op) = frame.op() else {
+        let message = format!("operation {} is not known to this broker", frame.op);
+        return Err(Error::new(ErrorKind::UnknownOp, message));
     };
+    check_body(op, &frame.body)?;
+    Request::decode(frame).unwrap_or_else(|| Err(not_a_client_request(op)))
 }
-with_requests!(request_codec);
 
-macro_rules! response_codec {
-    ($($op:ident($body:ident)),+; $($bulk_op:ident($bulk_body:ident)),+) => {
-        /// `op` is the request's, which an error repeats.
-        pub(crate) fn encode_response(op: u16, request_id: u64, outcome: Outcome) -> OutFrame {
-            match outcome {
-                $(Ok(Response::$op(body)) => OutFrame::response(request_id, &body),)+
-                $(Ok(Response::$bulk_op(body, payload)) => OutFrame::new(FrameKind::Response, request_id, &body, payload),)+
-                Err(error) => OutFrame::error(op, request_id, &error),
-            }
-        }
-
-        /// Decodes a response or an error frame. The outer error: the frame is neither.
-        pub(crate) fn decode_response(frame: Frame) -> Result<Outcome, Error> {
-            let response = match (frame.kind, frame.op()) {
-                (FrameKind::Error, _) => return Ok(Err(Error::from_proto(frame.message()?))),
-                $((FrameKind::Response, Some(Op::$op)) => Response::$op(frame.message()?),)+
-                $((FrameKind::Response, Some(Op::$bulk_op)) => Response::$bulk_op(frame.message()?, pieces(frame.payload)),)+
-                _ => return Err(Error::new(ErrorKind::BadFrame, format!("operation {} has no response", frame.op))),
-            };
-            Ok(Ok(response))
-        }
-    };
+/// `op` is the request's, which an error repeats.
+pub(crate) fn encode_response(op: u16, request_id: u64, outcome: Outcome) -> OutFrame {
+    match outcome {
+        Ok(response) => response.encode(request_id),
+        Err(error) => OutFrame::error(op, request_id, &error),
+    }
 }
-with_responses!(response_codec);
+
+/// Decodes a response or an error frame. The outer error: the frame is neither.
+pub(crate) fn decode_response(frame: Frame) -> Result<Outcome, Error> {
+    match frame.kind {
+        FrameKind::Error => Ok(Err(Error::from_proto(frame.message()?))),
+        _ => Response::decode(frame).map(Ok),
+    }
+}
 
 pub(crate) fn encode_push(push: Push) -> OutFrame {
     match push {
@@ -111,22 +82,10 @@ pub(crate) fn open_envelope(frame: Frame) -> Result<(proto::Forward, Option<Fram
     Ok((header, inner.map_err(|error| error.to_error())?))
 }
 
-fn pieces(payload: Bytes) -> Vec<Bytes> {
-    if payload.is_empty() { Vec::new() } else { vec![payload] }
-}
-
 /// Checked before decoding, which can multiply a body's size.
 fn check_body(op: Op, body: &[u8]) -> Result<(), Error> {
-    let (bytes, max) = (body.len(), op.max_request_body_bytes());
-    if bytes > max {
-        let message = format!(
-            "{} has a body of {bytes} bytes, at most {max} are allowed; split the request (records belong in the \
-             payload)",
-            op.name()
-        );
-        return Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64));
-    }
-    if bytes > MAX_REQUEST_BODY_BYTES && has_too_many_fields(body) {
+    check_body_size(op, body.len())?;
+    if body.len() > MAX_REQUEST_BODY_BYTES && has_too_many_fields(body) {
         let message = format!("the request has more than {MAX_OPS} operations; split it");
         return Err(Error::new(ErrorKind::InvalidRequest, message).with_limit(MAX_OPS as u64));
     }

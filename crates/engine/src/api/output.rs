@@ -8,9 +8,9 @@ use lockgate_storage::journal::JournalWrite;
 use lockgate_wire::proto::LinkClass;
 use lockgate_wire::{ConnectionId, HostPort, NodeId, OutFrame, PartitionId, ShardId};
 
-use super::database;
 use super::mesh::MeshFrame;
 use super::secrets::{SecretJob, SecretToken};
+use super::{Outcome, Push, database};
 use crate::config::NodeConfig;
 
 /// Ties a [`FileDone`](crate::Input::FileDone) to its operation; never reused while the process lives.
@@ -141,6 +141,22 @@ pub enum Output {
         connection: ConnectionId,
         /// The frame.
         frame: OutFrame,
+    },
+    /// The outcome of a typed [`Request`](crate::Input::Request).
+    Response {
+        /// The connection.
+        connection: ConnectionId,
+        /// The request's id; 0: the outcome is the reason why the connection is being closed.
+        request_id: u64,
+        /// The response or the error.
+        outcome: Outcome,
+    },
+    /// An unsolicited message for a typed connection.
+    Push {
+        /// The connection.
+        connection: ConnectionId,
+        /// The message.
+        push: Push,
     },
     /// The connection [may be read](crate::Shard::may_read) again: go on with what is buffered, then with the socket.
     ResumeReading {

@@ -1,24 +1,9 @@
 //! Client requests as a frontend decodes them: well-formed, but neither validated nor authorized.
 
-use bytes::Bytes;
-use lockgate_wire::{Error, proto};
+use lockgate_wire::frame::HEADER_BYTES;
+use lockgate_wire::{Error, ErrorKind, Op};
 
-use super::operations::with_requests;
-
-macro_rules! request {
-    ($($name:ident),+) => {
-        /// A client request. A gateway forwards it in this form, so every partition request can be forwarded.
-        #[derive(Clone)]
-        pub(crate) enum Request {
-            /// The payload is one record batch.
-            Publish(proto::Publish, Bytes),
-            /// The payload is an export.
-            ImportCatalog(proto::ImportCatalog, Bytes),
-            $($name(proto::$name)),+
-        }
-    };
-}
-with_requests!(request);
+use super::Request;
 
 /// A request with its envelope.
 pub(crate) struct Incoming {
@@ -29,4 +14,25 @@ pub(crate) struct Incoming {
     pub(crate) bytes: u32,
     /// An error: the request could not be decoded.
     pub(crate) request: Result<Request, Error>,
+}
+
+impl Incoming {
+    /// A request that did not arrive as a frame. It has the same limit and charge, since a gateway may encode it.
+    pub(crate) fn typed(request_id: u64, request: Request) -> Self {
+        let (op, (body, payload)) = (request.op(), request.sizes());
+        let bytes = u32::try_from(HEADER_BYTES + body + payload).unwrap_or(u32::MAX);
+        Self { request_id, op: op.number(), bytes, request: check_body_size(op, body).map(|()| request) }
+    }
+}
+
+pub(super) fn check_body_size(op: Op, bytes: usize) -> Result<(), Error> {
+    let (name, max) = (op.name(), op.max_request_body_bytes());
+    if bytes <= max {
+        return Ok(());
+    }
+    let message = format!(
+        "{name} has a body of {bytes} bytes, at most {max} are allowed; split the request (records belong in the \
+         payload)"
+    );
+    Err(Error::new(ErrorKind::RequestTooLarge, message).with_limit(max as u64))
 }

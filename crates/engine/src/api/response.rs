@@ -1,31 +1,9 @@
-//! Typed responses, and the replies that carry them back to a session or a peer.
+//! The replies that carry responses and pushes back to a session or a peer.
 
-use bytes::Bytes;
-use lockgate_wire::{Error, ShardId, proto};
+use lockgate_wire::ShardId;
 
-use super::operations::with_responses;
 use super::origin::{Origin, SessionRef};
-use super::push::{Closed, Delivery};
-
-macro_rules! response {
-    ($($op:ident($body:ident)),+; $($bulk_op:ident($bulk_body:ident)),+) => {
-        /// A successful response.
-        pub(crate) enum Response {
-            $($op(proto::$body),)+
-            $($bulk_op(proto::$bulk_body, Vec<Bytes>),)+
-        }
-
-        $(impl From<proto::$body> for Response {
-            fn from(body: proto::$body) -> Self {
-                Self::$op(body)
-            }
-        })+
-    };
-}
-with_responses!(response);
-
-/// The result of a request.
-pub(crate) type Outcome = Result<Response, Error>;
+use super::{Closed, Delivery, Outcome};
 
 /// What a component has for a session or a peer. The shard routes it, over the mesh if necessary.
 pub(crate) enum Reply {

@@ -62,7 +62,7 @@ impl Connection {
             Some(Timeout::Authentication)
         } else if session.credit.unsent_bytes > 0 && now.ms_since(self.last_written) >= limits.send_stall_ms {
             Some(Timeout::Send)
-        } else if session.phase == Phase::Open && now.ms_since(self.last_received) >= dead_after {
+        } else if session.phase == Phase::Open && !session.is_typed && now.ms_since(self.last_received) >= dead_after {
             Some(Timeout::Heartbeat)
         } else {
             None
@@ -71,7 +71,7 @@ impl Connection {
 
     fn needs_heartbeat(&self, session: &Session, now: MonoTime) -> bool {
         let is_idle = session.phase == Phase::Open && session.credit.unsent_bytes == 0;
-        is_idle && now.ms_since(self.last_sent) >= u64::from(session.heartbeat_ms)
+        is_idle && !session.is_typed && now.ms_since(self.last_sent) >= u64::from(session.heartbeat_ms)
     }
 
     fn send(&mut self, env: &Env, outbox: &mut Outbox, id: ConnectionId, session: &mut Session, frame: OutFrame) {

@@ -8,12 +8,13 @@ mod egress;
 mod rejections;
 mod tunnels;
 
-use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, MonoTime, Op};
+use lockgate_wire::{Error, ErrorKind, FrameKind, MonoTime, Op};
 
 use self::connections::Connections;
 use self::tunnels::Tunnels;
 use crate::api::metrics::ShardMetrics;
-use crate::api::{Incoming, SessionKey, native};
+use crate::api::output::Output;
+use crate::api::{SessionKey, native};
 use crate::runtime::{Env, Outbox};
 use crate::session::{Outgoing, Phase, Sessions};
 
@@ -28,7 +29,17 @@ impl Frontend {
     /// Encodes and sends everything in the sessions' outbox.
     pub(crate) fn flush(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions) {
         while let Some((key, message)) = sessions.next_outgoing() {
+            let session = sessions.get_mut(key);
+            let typed = session.as_ref().filter(|session| session.is_typed).map(|_| key.connection());
             let frame = match message {
+                Outgoing::Response { request_id, outcome, .. } if let Some(connection) = typed => {
+                    outbox.outputs.push(Output::Response { connection, request_id, outcome });
+                    continue;
+                }
+                Outgoing::Push(push) if let Some(connection) = typed => {
+                    outbox.outputs.push(Output::Push { connection, push });
+                    continue;
+                }
                 Outgoing::Response { op, request_id, outcome } => native::encode_response(op, request_id, outcome),
                 Outgoing::Push(push) => native::encode_push(push),
                 Outgoing::Close { .. } if key.is_forwarded() => {
@@ -40,7 +51,7 @@ impl Frontend {
                     continue;
                 }
             };
-            let Some(session) = sessions.get_mut(key) else { continue };
+            let Some(session) = session else { continue };
             if key.is_forwarded() {
                 self.tunnels.send(outbox, key, session, frame);
             } else {
@@ -59,16 +70,16 @@ impl Frontend {
     }
 }
 
-/// Decodes a session's next frame. A frame that violates the protocol closes the transport.
-pub(crate) fn accept(outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey, frame: Frame) -> Option<Incoming> {
-    let is_first = match sessions.get(key)?.phase {
-        Phase::Handshake => true,
-        Phase::Open => false,
-        Phase::Resuming | Phase::Closing(_) | Phase::Closed => return None,
+/// Whether a session accepts this message next. One that violates the protocol closes the transport.
+pub(crate) fn accepts(outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey, kind: FrameKind, op: u16) -> bool {
+    let is_first = match sessions.get(key).map(|session| session.phase) {
+        Some(Phase::Handshake) => true,
+        Some(Phase::Open) => false,
+        Some(Phase::Resuming | Phase::Closing(_) | Phase::Closed) | None => return false,
     };
-    let violation = if frame.kind != FrameKind::Request {
+    let violation = if kind != FrameKind::Request {
         Error::new(ErrorKind::BadFrame, "clients may send only requests, but the frame has another kind")
-    } else if is_first != (frame.op() == Some(Op::Hello)) {
+    } else if is_first != (op == Op::Hello.number()) {
         let message = if is_first {
             "the first frame of a connection must be Hello"
         } else {
@@ -76,8 +87,8 @@ pub(crate) fn accept(outbox: &mut Outbox, sessions: &mut Sessions, key: SessionK
         };
         Error::new(ErrorKind::HelloRequired, message)
     } else {
-        return Some(native::decode_request(frame));
+        return true;
     };
     sessions.abort(outbox, key, &violation);
-    None
+    false
 }

@@ -11,6 +11,7 @@ use super::pool::{Pool, share};
 use super::relay::Relay;
 use super::upstream::{OPEN, RECONCILE, Sent, State, Upstream};
 use super::{Context, Released};
+use crate::api::Properties;
 use crate::api::metrics::ForwardLimit;
 use crate::api::{Origin, Outcome, Request, Response, SessionKey, native};
 use crate::config::limits::FIRST_FORWARDED_SUBSCRIPTION;
@@ -271,7 +272,7 @@ impl Client {
     pub(super) fn cancel_reads(&mut self, cx: &mut Context<'_>, pool: &mut Pool, error: &Error) {
         for at in 0..self.upstreams.len() {
             self.fail_in_flight(cx, pool, at, |pending| {
-                pending.request.properties().is_retriable.then(|| error.clone())
+                Properties::of(&pending.request).is_retriable.then(|| error.clone())
             });
         }
     }
@@ -311,7 +312,7 @@ impl Client {
             (cx.env.now.mono, cx.env.node.limits.routing, cx.env.node.limits.reconnect_grace_ms);
         let is_late = |pending: &Pending| {
             now.ms_since(pending.since)
-                >= limits.forward_timeout_ms + u64::from(pending.request.properties().long_poll_ms)
+                >= limits.forward_timeout_ms + u64::from(Properties::of(&pending.request).long_poll_ms)
         };
         for at in (0..self.upstreams.len()).rev() {
             let upstream = &mut self.upstreams[at];

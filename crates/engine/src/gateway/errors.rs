@@ -4,6 +4,7 @@ use lockgate_wire::proto::{Advice, CloseReason};
 use lockgate_wire::{Error, ErrorKind, NodeId, SubscriptionId};
 
 use super::lane::Pending;
+use crate::api::Properties;
 use crate::api::metrics::{ForwardLimit, ForwardOutcome};
 use crate::api::{Closed, Origin, Outcome};
 use crate::runtime::{Env, Outbox};
@@ -27,7 +28,7 @@ pub(super) fn at_limit(outbox: &mut Outbox, limit: ForwardLimit, value: u64) -> 
 
 /// The error for a request that was sent and has no response: 504, or 503 if it cannot have had an effect.
 pub(super) fn lost(pending: &Pending, owner: NodeId, why: &str) -> Error {
-    if pending.request.properties().is_retriable {
+    if Properties::of(&pending.request).is_retriable {
         return unavailable(owner, why);
     }
     let message = format!("the request was forwarded and may have been applied: node {owner} {why}");

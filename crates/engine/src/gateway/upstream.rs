@@ -180,7 +180,7 @@ impl Upstream {
                 let body = self.relays.create(pending.partition, body);
                 (OutFrame::request(request_id, &body), Some(body.subscription_id))
             }
-            request => (native::encode_request(request_id, request), None),
+            request => (request.encode(request_id), None),
         };
         let bytes = frame.size();
         self.in_flight_bytes += bytes;

@@ -8,6 +8,7 @@ use lockgate_wire::proto::{Advice, NodeIntent, PrincipalKind};
 use lockgate_wire::{MonoTime, Op, TopicId};
 
 use super::state::Session;
+use crate::api::Properties;
 use crate::api::output::Level;
 use crate::api::{Origin, Outcome, Request, SessionKey};
 use crate::config::limits::FAILED_LOGIN_LOG_EVERY_MS;
@@ -24,7 +25,7 @@ pub(crate) struct Audit {
 impl Audit {
     /// Notes an admitted request if it is a change. A forwarded one is logged by its gateway.
     pub(super) fn requested(&mut self, view: &ClusterView, session: &Session, origin: Origin, request: &Request) {
-        if !request.properties().is_audited || origin.key().is_forwarded() {
+        if !Properties::of(request).is_audited || origin.key().is_forwarded() {
             return;
         }
         let name = || Op::from_number(origin.op).map_or("unknown", Op::name).to_owned();

@@ -156,7 +156,7 @@ impl Sessions {
         }
         // A gateway needs every request completed, including those that a client gets no response to.
         let is_acknowledged = key.is_forwarded() && origin.op == Op::Credit.number() && !origin.is_refresh;
-        let outcome = outcome.or_else(|| is_acknowledged.then(|| Ok(proto::Credit::default().into())));
+        let outcome = outcome.or_else(|| is_acknowledged.then_some(Ok(Response::Credit)));
         if let Some(outcome) = outcome {
             let outcome = subscriptions::fit_fetch(outbox, origin, outcome, session.max_frame_bytes);
             match (&outcome, origin.timed, origin.subscription) {

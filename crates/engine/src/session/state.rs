@@ -58,6 +58,8 @@ pub(crate) struct Session {
     pub(crate) was_authenticated: bool,
     /// Credentials are being verified; no request is accepted meanwhile.
     pub(crate) is_authenticating: bool,
+    /// Its frontend takes typed messages, and needs no heartbeats.
+    pub(crate) is_typed: bool,
     /// The client follows no redirect.
     pub(crate) always_forwards: bool,
     pub(crate) heartbeat_ms: u32,
@@ -87,6 +89,7 @@ impl Session {
             identity: Identity::unauthenticated(env.now.mono),
             was_authenticated: false,
             is_authenticating: false,
+            is_typed: false,
             always_forwards: false,
             heartbeat_ms: env.node.limits.heartbeat_ms,
             max_frame_bytes: env.node.limits.max_frame_bytes,

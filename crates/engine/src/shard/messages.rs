@@ -327,7 +327,7 @@ impl Shard {
             let leader = self.view.assignment(partition).and_then(|assignment| self.router.leader(assignment));
             match leader.filter(|leader| *leader != self.env.node.node).zip(self.peers.as_mut()) {
                 Some((leader, peers)) => {
-                    let payload = native::encode_request(ticket.0, &request).into_pieces();
+                    let payload = request.encode(ticket.0).into_pieces();
                     let frame = OutFrame::new(FrameKind::Request, ticket.0, &proto::AskLeader {}, payload);
                     if peers.send(&mut self.outbox, leader, frame) {
                         self.outbox.leader_rpc.sent_to(ticket, leader);

@@ -19,10 +19,10 @@ use lockgate_wire::{ConnectionId, Error, ErrorKind, GroupId, MonoTime, Now, Repl
 
 use self::shutdown::{Action, Parts, Shutdown};
 use self::status::{HealthReport, Status};
-use crate::api::SessionKey;
 use crate::api::input::Input;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::Output;
+use crate::api::{Incoming, SessionKey};
 use crate::cluster::Peers;
 use crate::config::NodeConfig;
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD};
@@ -157,6 +157,15 @@ impl Shard {
             Input::FrameReceived { connection, frame } => {
                 connections.received(connection, env.now.mono);
                 self.frame(SessionKey::direct(connection), frame);
+            }
+            Input::TypedConnection { connection } => {
+                sessions
+                    .get_mut(SessionKey::direct(connection))
+                    .into_iter()
+                    .for_each(|session| session.is_typed = true);
+            }
+            Input::Request { connection, request_id, request } => {
+                self.typed_request(SessionKey::direct(connection), Incoming::typed(request_id, request));
             }
             Input::BytesReceived { connection } => connections.received(connection, env.now.mono),
             Input::FrameStalled { connection } => connections.frame_stalled(env, outbox, sessions, connection),

@@ -3,7 +3,7 @@
 
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, Ack};
-use lockgate_wire::{Error, ErrorKind, Frame, Op, PartitionId, SubscriptionId, TopicId};
+use lockgate_wire::{Error, ErrorKind, Frame, FrameKind, Op, PartitionId, SubscriptionId, TopicId};
 
 use super::Shard;
 use crate::admission::{Admission, Admitted, Source};
@@ -11,7 +11,7 @@ use crate::api::mesh::{AccessChanges, Message};
 use crate::api::secrets::{SecretResult, SecretToken};
 use crate::api::{
     Closed, ControllerRequest, Delivery, Departure, Incoming, Origin, Outcome, PartitionRequest, Reply, ReplyTo,
-    Request, Response, SessionKey, StreamRequest,
+    Request, Response, SessionKey, StreamRequest, native,
 };
 use crate::config::placement::{METADATA_SHARD, shard_of};
 use crate::frontend;
@@ -22,7 +22,13 @@ use crate::session::{Continued, Delivered, Phase, admit, reconcile};
 
 impl Shard {
     pub(super) fn frame(&mut self, key: SessionKey, frame: Frame) {
-        if let Some(incoming) = frontend::accept(&mut self.outbox, &mut self.sessions, key, frame) {
+        if frontend::accepts(&mut self.outbox, &mut self.sessions, key, frame.kind, frame.op) {
+            self.request(key, native::decode_request(frame));
+        }
+    }
+
+    pub(super) fn typed_request(&mut self, key: SessionKey, incoming: Incoming) {
+        if frontend::accepts(&mut self.outbox, &mut self.sessions, key, FrameKind::Request, incoming.op) {
             self.request(key, incoming);
         }
     }

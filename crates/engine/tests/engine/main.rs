@@ -54,5 +54,6 @@ mod support;
 mod suspects;
 mod tenants;
 mod topics;
+mod typed;
 mod withdrawn;
 mod work;

@@ -1,9 +1,10 @@
 //! Publishing records.
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use axum::Json;
-use lockgate_client::{ClientError, ProducerConfig, Record, Topic};
+use lockgate_client::{ClientError, Record, Topic};
 use lockgate_wire::ErrorKind;
 use lockgate_wire::batch::{self, BatchBuilder, Codec};
 use lockgate_wire::queue::MAX_TAGS;
@@ -13,7 +14,9 @@ use super::record::{Header, decode};
 use super::{Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::{Body, Path};
-use crate::session::{Session, TIMEOUT};
+use crate::now_ms;
+use crate::publisher::{self, Item};
+use crate::session::Session;
 
 /// The largest request.
 const MAX_BODY_BYTES: usize = 16 << 20;
@@ -64,52 +67,32 @@ response! {
 #[utoipa::path(post, path = in_topic!("/records"), params(TopicPath), request_body = Publish,
     responses((status = 200, description = "All records were published.", body = Published)))]
 async fn publish(
-    session: Session,
+    mut session: Session,
     Path(path): Path<TopicPath>,
     Body(body, _memory): Body<Publish, MAX_BODY_BYTES>,
 ) -> Result<Json<Published>> {
     bounded("the number of records", body.records.len() as u32, 1..=MAX_TAGS as u32)?;
-    // An idempotent producer would leave state in the partitions for every request. The linger makes the records of a
-    // partition one batch, and the flush ends it.
-    let config = ProducerConfig {
-        idempotent: false,
-        in_flight: 1,
-        linger: Duration::from_secs(1),
-        batch_bytes: MAX_BODY_BYTES,
-        buffer_bytes: 4 * MAX_BODY_BYTES,
-        timeout: TIMEOUT,
-        ..ProducerConfig::default()
-    };
-    let producer = session.producer(&path.name(), config).await?;
+    let topic = session.cached_topic(&path.name()).await?;
     let convert = |(at, record)| {
-        to_record(producer.topic(), record).map_err(|mut error| {
+        to_item(&topic, record).map_err(|mut error| {
             error.error.message.insert_str(0, &format!("record {at}: "));
             error
         })
     };
-    let records: Vec<_> = body.records.into_iter().enumerate().map(convert).collect::<Result<_>>()?;
-    let deliveries: Vec<_> =
-        records.into_iter().map(|(partition, record)| producer.try_send(partition, record)).collect();
-    // Each delivery reports its own outcome.
-    drop(producer.flush().await);
-    let (mut items, mut applied, mut failure) = (Vec::new(), Vec::new(), None::<ClientError>);
-    for (at, delivery) in deliveries.into_iter().enumerate() {
-        match async { delivery?.await }.await {
-            Ok(receipt) => {
-                items.push(Position { partition: receipt.partition, offset: receipt.offset.unwrap_or_default().0 });
-                applied.push(at);
-            }
-            Err(error) if failure.is_none() || error.outcome_unknown() => failure = Some(error),
-            Err(_) => {}
-        }
-    }
-    let Some(mut error) = failure.map(ApiError::from) else { return Ok(Json(Published { items })) };
-    error.error.applied = Some(applied);
+    let mut items: Vec<_> = body.records.into_iter().enumerate().map(convert).collect::<Result<_>>()?;
+    let seed = RandomState::new().hash_one(()) as u32;
+    let Err(mut error) = publisher::publish(&session, &topic, &mut items, seed).await.map_err(ApiError::from) else {
+        let positions = items.iter().filter_map(|item| item.position);
+        return Ok(Json(Published {
+            items: positions.map(|(partition, offset)| Position { partition, offset }).collect(),
+        }));
+    };
+    error.error.applied = Some((0..items.len()).filter(|at| items[*at].position.is_some()).collect());
     Err(error)
 }
 
 /// Checks everything that can be known in advance, so that a bad record keeps all from being published.
-fn to_record(topic: &Topic, new: NewRecord) -> Result<(Option<u32>, Record)> {
+fn to_item(topic: &Topic, new: NewRecord) -> Result<Item> {
     if let Some(partition) = new.partition.filter(|partition| *partition >= topic.partitions) {
         let message = format!("partition {partition} does not exist; the topic has {}", topic.partitions);
         return Err(ApiError::new(ErrorKind::PartitionNotFound, message));
@@ -129,10 +112,11 @@ fn to_record(topic: &Topic, new: NewRecord) -> Result<(Option<u32>, Record)> {
     if let Some(ms) = new.ttl_ms {
         record = record.with_ttl(Duration::from_millis(ms));
     }
-    let Record { key, value, headers, .. } = record.clone();
-    let bytes = BatchBuilder::new(Codec::None).size_with(&batch::Record { key, value, headers, timestamp_ms: 0 });
+    let Record { key, value, headers, timestamp_ms } = record;
+    let record = batch::Record { key, value, headers, timestamp_ms: timestamp_ms.unwrap_or_else(now_ms) };
+    let bytes = BatchBuilder::new(Codec::None).size_with(&record);
     match topic.max_batch_bytes as usize {
         limit if bytes > limit => Err(ClientError::RecordTooLarge { bytes, limit }.into()),
-        _ => Ok((new.partition, record)),
+        _ => Ok(Item { record, partition: new.partition, position: None }),
     }
 }

@@ -53,7 +53,7 @@ impl Member {
         let request =
             proto::ClassicGroup { topic_id, partition, group, member, instance_id, generation, step: Some(step) };
         loop {
-            let response: ClassicGroupOk = cx.call_with(&request, Bytes::new()).await.map_err(failure)?;
+            let response: ClassicGroupOk = cx.call(request.clone()).await.map_err(failure)?;
             let code = match response.outcome() {
                 ClassicOutcome::Done => return Ok(response),
                 ClassicOutcome::Pending => continue,

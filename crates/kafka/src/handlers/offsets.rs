@@ -5,6 +5,7 @@ use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionRespon
 use kafka_protocol::messages::{DeleteRecordsResponse, ListOffsetsResponse};
 use lockgate_wire::op::Body as Native;
 use lockgate_wire::proto;
+use lockgate_wire::typed::Request;
 
 use crate::context::Cx;
 use crate::errors::{Failure, Outcome, Result, code};
@@ -16,7 +17,7 @@ const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
 /// Sends a request to each partition, all of a topic at once. `request` gets a topic id, a partition and its value.
-async fn for_partitions<B: Native, A: Native>(
+async fn for_partitions<B: Into<Request>, A: Native>(
     cx: &Cx,
     requested: ByTopic<i64>,
     request: impl Fn(u64, u32, i64) -> B,

@@ -12,6 +12,7 @@ use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse, Producer
 use lockgate_wire::batch::{BatchError, BatchHeader, MAX_DECOMPRESSED_BYTES, Producer, repair_max_timestamp};
 use lockgate_wire::error::Advice;
 use lockgate_wire::proto::{self, Ack};
+use lockgate_wire::typed::Request;
 use lockgate_wire::{Error, ErrorKind};
 
 use crate::context::{Call, Cx};
@@ -135,7 +136,7 @@ fn submit(cx: &Cx, (topic, index): (Topic, i32), ack: Ack, batch: Bytes, budget:
         partitioning_version: topic.partitioning_version,
     };
     let is_first = producer.is_none_or(|batch| cx.pipelines.borrow_mut().start((topic.id, publish.partition), batch));
-    Ok(Submitted { topic, call: cx.call_with(&publish, batch), producer, is_first })
+    Ok(Submitted { topic, call: cx.call(Request::Publish(publish, batch)), producer, is_first })
 }
 
 async fn acknowledged(cx: &Cx, (name, partition): (&str, u32), batch: Submitted) -> Outcome<proto::PublishOk> {

@@ -1,5 +1,6 @@
 //! Accepts client connections. One thread hands each socket to the least loaded shard before reading from it.
 
+mod local_connection;
 mod paired_stream;
 
 use std::io;
@@ -11,10 +12,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use lockgate_wire::ConnectionId;
 use mio::{Events, Interest, Poll, Token};
 
+use self::local_connection::LocalConnection;
 pub(crate) use self::paired_stream::PairedStream;
-use crate::inbox::{InboxSender, Message};
+use crate::inbox::{InboxSender, LocalEvent, Message};
 use crate::net::{ACCEPT_BACKOFF, Listener, LogThrottle};
 use crate::peers::peer_connections_max;
 use crate::status::NodeStatus;
@@ -63,6 +66,25 @@ impl Admission {
 
     /// Assigns a connection to the least loaded eligible shard. At a limit, closes it and returns `false`.
     pub(crate) fn admit(&self, stream: TcpStream, peer: SocketAddr, listener: &Arc<Listener>) -> bool {
+        self.assign(peer, |connection, peer| Message::Accepted { connection, stream, peer, listener: listener.clone() })
+            .is_some()
+    }
+
+    /// Opens an in-process session, which counts as a connection.
+    pub(crate) fn admit_local(&self, peer: SocketAddr) -> io::Result<LocalConnection> {
+        let liveness = Arc::new(());
+        let weak = Arc::downgrade(&liveness);
+        let assigned = self.assign(peer, |id, peer| Message::Local(id, LocalEvent::Opened { peer, liveness }));
+        let (shard, id) = assigned.ok_or_else(|| io::Error::other("the node accepts no more connections"))?;
+        Ok(LocalConnection { id, inbox: self.inboxes[shard].clone(), liveness: weak })
+    }
+
+    /// Returns the shard that was given the connection, and the connection's id.
+    fn assign(
+        &self,
+        peer: SocketAddr,
+        message: impl FnOnce(ConnectionId, Arc<str>) -> Message,
+    ) -> Option<(usize, ConnectionId)> {
         let mut refused = self.refused();
         let load = |shard: usize| self.status.shards[shard].connections.load(Ordering::Relaxed);
         let AcceptLimits { skip_zero, per_shard, node, node_min } = self.limits;
@@ -79,11 +101,10 @@ impl Admission {
             format!("{shards} is at its limit of {per_shard} connections (limits.connections_per_shard)")
         } else {
             let connection = self.status.next_connection();
-            let (peer, listener) = (peer.to_string().into(), Arc::clone(listener));
-            return self.deliver(shard, Message::Accepted { connection, stream, peer, listener });
+            return self.deliver(shard, message(connection, peer.to_string().into())).then_some((shard, connection));
         };
         self.refuse(&mut refused, peer, &why);
-        false
+        None
     }
 
     /// Gives a shard one end of a socket pair as a client's connection, and returns the other end. Needs the context of a
@@ -248,8 +269,6 @@ impl Accepting {
 #[cfg(test)]
 mod tests {
     use std::io::Read;
-
-    use lockgate_wire::ConnectionId;
 
     use super::*;
     use crate::driver::{Driver, epoll::EpollDriver};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use lockgate_engine::HTTP_LISTENER;
-use lockgate_http::{History, Node, Transport};
+use lockgate_http::{History, LocalConnection, Node, Transport};
 use tokio::sync::watch;
 
 use crate::accept::Admission;
@@ -24,12 +24,19 @@ impl ApiNode {
         let listener = Arc::new(Listener { name: HTTP_LISTENER.into(), ..Listener::default() });
         Self { status, listener, admission: OnceLock::new() }
     }
+
+    fn admission(&self) -> io::Result<&Arc<Admission>> {
+        self.admission.get().ok_or_else(|| io::Error::other("the node is starting"))
+    }
 }
 
 impl Node for ApiNode {
+    fn open_session(&self, client: SocketAddr) -> io::Result<Box<dyn LocalConnection>> {
+        Ok(Box::new(self.admission()?.admit_local(client)?))
+    }
+
     fn connect(&self, client: SocketAddr) -> io::Result<Box<dyn Transport>> {
-        let admission = self.admission.get().ok_or_else(|| io::Error::other("the node is starting"))?;
-        Ok(Box::new(admission.admit_pair(client, &self.listener)?))
+        Ok(Box::new(self.admission()?.admit_pair(client, &self.listener)?))
     }
 
     fn history(&self) -> &History {

@@ -6,8 +6,10 @@
 //! for readiness.
 
 mod busy_poll;
+mod dispatch;
 mod handler;
 pub(crate) mod journal_thread;
+mod local_sessions;
 #[cfg(test)]
 mod mesh_model;
 mod outbox;
@@ -28,8 +30,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 use lockgate_engine::{
-    About, EventKind, Input, Lane, Level, NodeConfig, Output, RecoveryError, RecoveryReport, SecretJob, SecretToken,
-    Shard, recover,
+    About, EventKind, Input, Level, NodeConfig, Output, RecoveryError, RecoveryReport, SecretJob, SecretToken, Shard,
+    recover,
 };
 use lockgate_storage::journal::{JournalKind, JournalWrite};
 use lockgate_wire::{MonoTime, Now, ShardId};
@@ -45,6 +47,7 @@ use crate::status::{LoopMetrics, NodeStatus, Published};
 use busy_poll::busy_poll;
 use handler::{EngineHandler, NullHandler};
 use journal_thread::WriteMode;
+use local_sessions::LocalSessions;
 use outbox::Outbox;
 use peers::Peers;
 use translators::{Candidate, Translators};
@@ -159,6 +162,7 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
         pending_wakes: BTreeSet::new(),
         peers,
         translators: Translators::new(setup.status.clone()),
+        local: LocalSessions::new(setup.id, setup.status.clone()),
         may_busy_poll: context.placement.allows_busy_poll(),
         has_worked: false,
         read_lane: context.lane("read").map_err(ShardError::Spawn)?,
@@ -199,6 +203,7 @@ struct ShardLoop<D> {
     pending_wakes: BTreeSet<ShardId>,
     peers: Peers,
     translators: Translators,
+    local: LocalSessions,
     /// The shard has a CPU to itself, and helper threads have a spare one.
     may_busy_poll: bool,
     /// The last round handled messages or connection events.
@@ -326,7 +331,7 @@ impl<D: Driver> ShardLoop<D> {
 
     /// The time until the next deadline of the engine, the driver, a translator, a retry or metrics publication.
     fn timeout(&self) -> Option<Duration> {
-        if !self.inbox.is_empty() || self.translators.has_work() {
+        if !self.inbox.is_empty() || self.translators.has_work() || self.local.has_work() {
             return Some(Duration::ZERO);
         }
         let now = self.clock.mono();
@@ -340,6 +345,8 @@ impl<D: Driver> ShardLoop<D> {
     }
 
     fn take_messages(&mut self, now: Now) {
+        self.unpublished |= self.local.has_work();
+        self.local.run(now, &mut self.shard, &mut self.out);
         for _ in 0..MESSAGES_PER_ROUND {
             let Ok(message) = self.inbox.try_recv() else { return };
             match message {
@@ -362,6 +369,12 @@ impl<D: Driver> ShardLoop<D> {
                 Message::Peer { connection, stream, listener, peer, dialled } => {
                     self.adopt_peer(now, connection, (stream, listener), peer, dialled)
                 }
+                Message::Local(connection, event) => {
+                    self.unpublished = true;
+                    // A leader lease is checked against a time after the request's arrival.
+                    let now = if self.has_peers { self.clock.now() } else { now };
+                    self.local.handle(now, connection, event, &mut self.shard, &mut self.out);
+                }
                 Message::Rejected(why) => self.handle(now, Input::ConnectionRejected { why }),
                 Message::DialFailed { link, why } => self.handle(now, Input::DialFailed { link, why }),
                 Message::Mesh { from, frame } => self.handle(now, Input::Mesh { from, frame }),
@@ -376,121 +389,6 @@ impl<D: Driver> ShardLoop<D> {
                 Message::Abandon => self.driver.close_all(),
                 Message::WorkerPanicked(name) => self.failure = Some(ShardError::HelperPanicked(name)),
             }
-        }
-    }
-
-    /// Executes the engine's outputs, and those that the protocol translators cause in turn.
-    fn dispatch_outputs(&mut self, now: MonoTime) {
-        self.dispatch_outputs_once(now);
-        if self.translators.is_due(now) {
-            self.translators.run(self.clock.now(), &mut self.shard, &mut self.out, &mut self.driver);
-            self.unpublished = true;
-            self.dispatch_outputs_once(now);
-        }
-    }
-
-    fn dispatch_outputs_once(&mut self, now: MonoTime) {
-        let mut outputs = std::mem::take(&mut self.out);
-        for output in outputs.drain(..) {
-            match output {
-                Output::Send { connection, frame } => {
-                    self.translators
-                        .intercept(connection, frame)
-                        .into_iter()
-                        .for_each(|frame| self.driver.send(connection, frame));
-                }
-                Output::ResumeReading { connection } if self.translators.resume(connection) => {}
-                Output::ResumeReading { connection } => self.driver.resume(connection),
-                Output::Close { connection, flush_ms } => {
-                    let limit = self.shard.frame_limit(connection);
-                    self.translators.flush(connection, self.clock.now(), limit, &mut self.driver);
-                    self.driver.close(connection, now, now.plus_ms(flush_ms.into()));
-                }
-                Output::Dial { link, address, shard } => self.dial(link, address, shard),
-                Output::Mesh { to, frame } => self.send(to, Message::Mesh { from: self.id, frame }),
-                Output::Journal(write) => self.write_journal(write),
-                Output::File { lane, token, op } => match lane {
-                    Lane::Read => self.read_lane.push(FileJob { token, op }),
-                    Lane::Journal => self.journal_lane.push(FileJob { token, op }),
-                    Lane::Background => self.background_lane.push(FileJob { token, op }),
-                },
-                Output::Secret { token, job } => self.submit_secret_job(token, job),
-                Output::Database(request) => self.database.iter().for_each(|database| database.send(request.clone())),
-                Output::View(view) => {
-                    self.peers.update_cluster_size(&self.status, &view);
-                    self.status.history.record(&view);
-                    let own = self.id;
-                    for other in (0..self.inboxes.len() as u16).map(ShardId).filter(|shard| *shard != own) {
-                        self.send(other, Message::View(view.clone()));
-                    }
-                }
-                Output::Ready => {
-                    // Publish first, so that the readiness probe sees any remaining catch-up.
-                    self.publish_now();
-                    if let Some(on_ready) = self.on_ready.take() {
-                        on_ready();
-                    }
-                }
-                Output::StartRefused(reason) => self.failure = Some(ShardError::StartRefused(reason)),
-                Output::Removed(reason) => {
-                    if let Some(on_removed) = self.on_removed.take() {
-                        on_removed(reason);
-                    }
-                }
-                Output::Stopped => {
-                    self.running_token = None;
-                    self.cut_off_before = Some(self.driver.cut_off());
-                }
-                Output::Settings(node) => {
-                    crate::log::set_level(node.log_level);
-                    self.status.settings.store(Some(node));
-                }
-                Output::Log { level, about, message } => {
-                    self.status.events.record(Some(self.id), level, &about, &message);
-                    if let Some((node, standing)) = about.peer {
-                        self.status.record_peer(node, standing, message);
-                    }
-                }
-            }
-        }
-        // Reuse the allocation.
-        self.out = outputs;
-        // Wake once per batch: a shard woken by the first message would need several rounds for the rest.
-        while let Some(shard) = self.pending_wakes.pop_first() {
-            self.inboxes[usize::from(shard.0)].wake();
-        }
-    }
-
-    fn send(&mut self, to: ShardId, message: Message) {
-        let inbox = &self.inboxes[usize::from(to.0)];
-        self.mesh[usize::from(to.0)].push(message, |message| inbox.try_put(message));
-        self.pending_wakes.insert(to);
-    }
-
-    fn write_journal(&mut self, write: JournalWrite) {
-        if write.kind == JournalKind::Synced {
-            return self.synced.push(write);
-        }
-        if self.buffered.is_none() {
-            match self.context.journal(JournalKind::Buffered) {
-                Ok(worker) => self.buffered = Some(worker),
-                Err(error) => self.failure = Some(ShardError::Spawn(error)),
-            }
-        }
-        if let Some(worker) = &mut self.buffered {
-            worker.push(write);
-        }
-    }
-
-    fn submit_secret_job(&mut self, token: SecretToken, job: SecretJob) {
-        if self.secrets.is_none() {
-            match self.context.secrets() {
-                Ok(worker) => self.secrets = Some(worker),
-                Err(error) => self.failure = Some(ShardError::Spawn(error)),
-            }
-        }
-        if let Some(worker) = &mut self.secrets {
-            worker.push((token, job));
         }
     }
 

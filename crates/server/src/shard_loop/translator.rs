@@ -1,57 +1,106 @@
-//! The translator of one connection, for either protocol.
+//! The interface between a shard and a protocol frontend.
 
 use bytes::Bytes;
+use lockgate_engine::Input;
 use lockgate_kafka::ToEngine;
 use lockgate_resp::End;
-use lockgate_wire::{MonoTime, Now, OutFrame};
+use lockgate_wire::typed::{Outcome, Push};
+use lockgate_wire::{ConnectionId, MonoTime, Now, OutFrame};
 
-pub(super) enum Translator {
-    Kafka(lockgate_kafka::Connection),
-    Resp(lockgate_resp::Connection),
+/// Turns one connection's bytes into typed requests, and their outcomes into bytes. After every event, the shard polls
+/// it and takes its output.
+pub(super) trait Translator {
+    /// Whether it accepts more bytes.
+    fn may_read(&self) -> bool;
+    fn received(&mut self, bytes: Bytes, now: MonoTime);
+    /// The client has half-closed. Returns whether the translator finishes its buffered input, and then ends by itself.
+    fn input_ended(&mut self) -> bool;
+    /// The kernel has accepted response bytes.
+    fn written(&mut self, bytes: usize, now: MonoTime);
+    fn responded(&mut self, request_id: u64, outcome: Outcome);
+    fn pushed(&mut self, push: Push);
+    /// `limit` is the connection's frame limit.
+    fn poll(&mut self, now: Now, limit: u32);
+    fn has_requests(&self) -> bool;
+    fn next_input(&mut self, connection: ConnectionId) -> Option<Input>;
+    fn next_response(&mut self) -> Option<OutFrame>;
+    /// Set once the connection has to be closed.
+    fn end(&self) -> Option<End>;
+    /// When it has to be polled without an event.
+    fn deadline(&self) -> Option<MonoTime>;
 }
 
-/// Methods that both connections have.
+/// The methods that both frontends have under the same signature.
 macro_rules! delegate {
-    ($(fn $name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)+) => {
-        $(pub(super) fn $name(&mut self, $($argument: $type),*) $(-> $result)? {
-            match self {
-                Self::Kafka(connection) => connection.$name($($argument),*),
-                Self::Resp(connection) => connection.$name($($argument),*),
-            }
-        })+
+    () => {
+        fn may_read(&self) -> bool {
+            Self::may_read(self)
+        }
+        fn received(&mut self, bytes: Bytes, now: MonoTime) {
+            Self::received(self, bytes, now);
+        }
+        fn written(&mut self, bytes: usize, now: MonoTime) {
+            Self::written(self, bytes, now);
+        }
+        fn responded(&mut self, request_id: u64, outcome: Outcome) {
+            Self::responded(self, request_id, outcome);
+        }
+        fn pushed(&mut self, push: Push) {
+            Self::pushed(self, push);
+        }
+        fn has_requests(&self) -> bool {
+            Self::has_requests(self)
+        }
+        fn next_response(&mut self) -> Option<OutFrame> {
+            Self::next_response(self)
+        }
+        fn deadline(&self) -> Option<MonoTime> {
+            Self::deadline(self)
+        }
     };
 }
 
-impl Translator {
-    delegate! {
-        fn may_read() -> bool;
-        fn received(bytes: Bytes, now: MonoTime);
-        fn responded(frame: OutFrame);
-        fn written(bytes: usize, now: MonoTime);
-        fn has_requests() -> bool;
-        fn next_response() -> Option<OutFrame>;
-        fn deadline() -> Option<MonoTime>;
+impl Translator for lockgate_kafka::Connection {
+    delegate!();
+
+    fn input_ended(&mut self) -> bool {
+        false
     }
 
-    /// `limit` is the connection's frame limit. For Kafka, the driver applies it.
-    pub(super) fn poll(&mut self, now: Now, limit: u32) {
-        match self {
-            Self::Kafka(connection) => connection.poll(now.mono),
-            Self::Resp(connection) => connection.poll(now, limit),
-        }
+    /// The driver applies the frame limit.
+    fn poll(&mut self, now: Now, _: u32) {
+        Self::poll(self, now.mono);
     }
 
-    pub(super) fn next_request(&mut self) -> Option<ToEngine> {
-        match self {
-            Self::Kafka(connection) => connection.next_request(),
-            Self::Resp(connection) => connection.next_request().map(ToEngine::Request),
-        }
+    fn next_input(&mut self, connection: ConnectionId) -> Option<Input> {
+        Some(match self.next_request()? {
+            ToEngine::Request(request_id, request) => Input::Request { connection, request_id, request },
+            ToEngine::PasswordProved(user) => Input::PasswordProved { connection, user },
+        })
     }
 
-    pub(super) fn end(&self) -> Option<End> {
-        match self {
-            Self::Kafka(connection) => connection.end().map(|why| End::Failed(why.into())),
-            Self::Resp(connection) => connection.end().cloned(),
-        }
+    fn end(&self) -> Option<End> {
+        Self::end(self).map(|why| End::Failed(why.into()))
+    }
+}
+
+impl Translator for lockgate_resp::Connection {
+    delegate!();
+
+    fn input_ended(&mut self) -> bool {
+        Self::input_ended(self);
+        true
+    }
+
+    fn poll(&mut self, now: Now, limit: u32) {
+        Self::poll(self, now, limit);
+    }
+
+    fn next_input(&mut self, connection: ConnectionId) -> Option<Input> {
+        self.next_request().map(|(request_id, request)| Input::Request { connection, request_id, request })
+    }
+
+    fn end(&self) -> Option<End> {
+        Self::end(self).cloned()
     }
 }

@@ -1,6 +1,6 @@
 //! A shard's Kafka and Redis connections. Each has a translator between its socket and its session in the engine.
 //!
-//! The engine sees a native client that reads everything at once. The translator applies the backpressure and the
+//! The engine exchanges typed requests and responses with it. The translator applies the backpressure and the
 //! timeouts that concern the socket.
 
 use std::collections::BTreeSet;
@@ -9,10 +9,9 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use lockgate_engine::{Input, Output, Shard};
-use lockgate_kafka::ToEngine;
 use lockgate_resp::End;
 use lockgate_wire::frame::FrameError;
-use lockgate_wire::{ConnectionId, FrameKind, HostPort, MonoTime, Now, OutFrame};
+use lockgate_wire::{ConnectionId, HostPort, MonoTime, Now};
 use rustc_hash::FxHashMap;
 
 use super::translator::Translator;
@@ -32,11 +31,7 @@ pub(super) struct Candidate {
 }
 
 struct Translated {
-    connection: Translator,
-    /// Bytes of the engine's frames that the translator has consumed but not yet reported as written.
-    taken_bytes: usize,
-    /// The engine has sent a push, such as a heartbeat, and gets a sign of life for it.
-    owes_heartbeat: bool,
+    connection: Box<dyn Translator>,
     is_paused: bool,
     is_closing: bool,
     /// Its entry in the deadlines, which may be earlier than necessary.
@@ -90,15 +85,9 @@ impl Translators {
                 let error = FrameError::Handshake("cannot get random bytes or the socket's address".into());
                 return engine.0.handle(now, Input::BadBytes { connection: id, error }, engine.1);
             };
-            let one = Translated {
-                connection,
-                taken_bytes: 0,
-                owes_heartbeat: false,
-                is_paused: false,
-                is_closing: false,
-                deadline: None,
-            };
+            let one = Translated { connection, is_paused: false, is_closing: false, deadline: None };
             self.connections.insert(id, one);
+            engine.0.handle(now, Input::TypedConnection { connection: id }, engine.1);
         }
         if let Some(one) = self.connections.get_mut(&id) {
             one.connection.received(bytes, now.mono);
@@ -108,11 +97,11 @@ impl Translators {
         }
     }
 
-    fn translator(&self, protocol: Protocol, candidate: Candidate, now: Now) -> Option<Translator> {
+    fn translator(&self, protocol: Protocol, candidate: Candidate, now: Now) -> Option<Box<dyn Translator>> {
         let Candidate { local, peer, listener } = candidate;
         if protocol == Protocol::Resp {
             let (topic, writer_id) = (listener.resp_topic.clone(), u64::from_le_bytes(random().ok()?));
-            return Some(Translator::Resp(lockgate_resp::Connection::new(
+            return Some(Box::new(lockgate_resp::Connection::new(
                 lockgate_resp::Environment { topic, writer_id },
                 now,
             )));
@@ -126,26 +115,20 @@ impl Translators {
             decoy_seed: (*DECOY_SEED).ok()?,
             access: Box::new(move || status.history.latest().map(|view| view.access.clone()).unwrap_or_default()),
         };
-        Some(Translator::Kafka(lockgate_kafka::Connection::new(environment, now.mono)))
+        Some(Box::new(lockgate_kafka::Connection::new(environment, now.mono)))
     }
 
     /// The client sends no more. Returns whether its translator tells the engine later, after the buffered commands.
     pub(super) fn ended(&mut self, id: ConnectionId) -> bool {
-        let Some(Translated { connection: Translator::Resp(connection), .. }) = self.connections.get_mut(&id) else {
-            return false;
-        };
-        connection.input_ended();
-        self.resume(id)
+        self.connections.get_mut(&id).is_some_and(|one| one.connection.input_ended()) && self.resume(id)
     }
 
-    /// Takes the engine's frame if it is for a translated connection, and otherwise returns it.
-    pub(super) fn intercept(&mut self, id: ConnectionId, frame: OutFrame) -> Option<OutFrame> {
-        let Some(one) = self.connections.get_mut(&id) else { return Some(frame) };
-        one.taken_bytes += frame.size();
-        one.owes_heartbeat |= frame.kind() == FrameKind::Push;
-        one.connection.responded(frame);
-        self.due.insert(id);
-        None
+    /// Passes an output of the engine to a connection's translator, if it still has one.
+    pub(super) fn notify(&mut self, id: ConnectionId, event: impl FnOnce(&mut dyn Translator)) {
+        if let Some(one) = self.connections.get_mut(&id) {
+            event(&mut *one.connection);
+            self.due.insert(id);
+        }
     }
 
     /// The engine admits a connection's requests again. Returns whether it is a translated connection.
@@ -215,20 +198,10 @@ impl Translators {
 impl Translated {
     /// Returns whether the engine was given anything.
     fn advance(&mut self, connection: ConnectionId, now: Now, (shard, out): (&mut Shard, &mut Vec<Output>)) -> bool {
-        let mut has_fed = self.taken_bytes > 0 && self.connection.has_requests();
-        if self.taken_bytes > 0 {
-            shard.handle(now, Input::Written { connection, bytes: std::mem::take(&mut self.taken_bytes) }, out);
-        }
-        if std::mem::take(&mut self.owes_heartbeat) {
-            shard.handle(now, Input::BytesReceived { connection }, out);
-        }
+        let mut has_fed = false;
         self.connection.poll(now, shard.frame_limit(connection));
         while self.connection.has_requests() && shard.may_read(connection) {
-            let input = match self.connection.next_request() {
-                Some(ToEngine::Request(frame)) => Input::FrameReceived { connection, frame },
-                Some(ToEngine::PasswordProved(user)) => Input::PasswordProved { connection, user },
-                None => break,
-            };
+            let Some(input) = self.connection.next_input(connection) else { break };
             shard.handle(now, input, out);
             has_fed = true;
         }

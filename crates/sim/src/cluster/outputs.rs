@@ -67,6 +67,7 @@ impl Cluster {
                     }
                 }
                 Output::Ready => self.shard_is_ready(shard_ref),
+                Output::Response { .. } | Output::Push { .. } => unreachable!("simulated clients send frames"),
                 Output::Stopped => self.shard_has_stopped(shard_ref),
                 // With a healthy disk, nothing is lost and no operator is needed, so no error may be logged.
                 Output::Log { level: Level::Error, message, .. }

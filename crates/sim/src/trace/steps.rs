@@ -30,6 +30,7 @@ pub(crate) fn trace_input(trace: &mut Trace, at: Time, origin: Origin, input: &I
         Input::ClientCertificate { .. } | Input::PasswordProved { .. } => {
             unreachable!("the simulator has neither TLS nor SASL")
         }
+        Input::TypedConnection { .. } | Input::Request { .. } => unreachable!("simulated clients send frames"),
         Input::BytesReceived { connection } => {
             trace.step(at, origin, "< part", &[connection.0], format_args!("c{connection}: incomplete frame"));
         }
@@ -129,6 +130,7 @@ pub(crate) fn trace_output(trace: &mut Trace, at: Time, origin: Origin, output: 
             trace.step(at, origin, "> view", &[view.version], format_args!("version {}", view.version))
         }
         Output::Ready => trace.step(at, origin, "> READY", &[], format_args!("")),
+        Output::Response { .. } | Output::Push { .. } => unreachable!("simulated clients send frames"),
         Output::Stopped => trace.step(at, origin, "> STOPPED", &[], format_args!("")),
         Output::Settings(_) => trace.step(at, origin, "> settings", &[], format_args!("")),
         Output::Log { level, message, .. } => {

@@ -74,6 +74,7 @@ struct Mover<'a> {
 
 pub(super) async fn run(dead_letters: &WorkGroups, redrive: &Redrive) -> Result<RedriveReport, ClientError> {
     let filter = Filter::new(redrive.filter.clone()).map_err(|error| ClientError::InvalidArgument(error.message))?;
+    let dead_letters = &WorkGroups::new(dead_letters.client.with_connection().await?, dead_letters.topic.clone());
     let (sources, sent, report) = Default::default();
     let mut mover = Mover { dead_letters, group: &redrive.group, sources, partition: 0, sent, report };
     let sent = mover.send_all(filter.as_ref(), redrive.max.unwrap_or(u64::MAX)).await;

@@ -8,6 +8,7 @@ use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_wire::{Error, ErrorKind, NodeId, PartitionId, SubscriptionId, TopicId, proto};
 
 use crate::admission::{Admission, Admitted, Query, Source, at_most, find_topic, invalid, page};
+use crate::api::Properties;
 use crate::api::{ClusterRequest, ControllerRequest, Request, SecretRequest};
 use crate::config::limits::{Limits, PAGE};
 use crate::service::cache::admission as cache;
@@ -16,7 +17,7 @@ use crate::service::queue::admission as queue;
 use crate::service::stream::admission as stream;
 
 pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> Result<Admitted<'r>, Error> {
-    if admission.source == Source::Gateway && !request.properties().is_forwarded {
+    if admission.source == Source::Gateway && !Properties::of(request).is_forwarded {
         return Err(Error::new(ErrorKind::Forbidden, "a forwarded session carries only partition requests"));
     }
     Ok(match request {

@@ -48,6 +48,8 @@ pub struct Node {
     silent: BTreeSet<u64>,
     pub closed: Vec<ConnectionId>,
     pub stopped: usize,
+    /// The responses and pushes for typed connections.
+    pub typed: Vec<Output>,
     /// Why the node refused to start.
     pub refusal: Option<String>,
     /// Shards that said that they are ready.
@@ -139,6 +141,7 @@ impl Node {
             silent: BTreeSet::new(),
             closed: Vec::new(),
             stopped: 0,
+            typed: Vec::new(),
             refusal: None,
             ready: 0,
             wishes: Vec::new(),
@@ -428,6 +431,7 @@ impl Node {
                 self.input(shard, Input::SecretDone { token, result });
             }
             Output::Database(_) => unreachable!("no node of these tests has a database"),
+            Output::Response { .. } | Output::Push { .. } => self.typed.push(output),
             Output::Stopped => self.stopped += 1,
             Output::Log { level, about, message } => {
                 self.events.extend(about.event);

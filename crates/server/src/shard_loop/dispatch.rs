@@ -1,0 +1,137 @@
+//! Hands the engine's outputs to the driver, the frontends, the helper threads and other shards.
+
+use lockgate_engine::{Lane, Output, SecretJob, SecretToken};
+use lockgate_storage::journal::{JournalKind, JournalWrite};
+use lockgate_wire::{MonoTime, ShardId};
+
+use super::workers::FileJob;
+use super::{ShardError, ShardLoop};
+use crate::driver::Driver;
+use crate::inbox::Message;
+
+impl<D: Driver> ShardLoop<D> {
+    /// Executes the engine's outputs, and those that the protocol translators cause in turn.
+    pub(super) fn dispatch_outputs(&mut self, now: MonoTime) {
+        self.dispatch_outputs_once(now);
+        if self.translators.is_due(now) {
+            self.translators.run(self.clock.now(), &mut self.shard, &mut self.out, &mut self.driver);
+            self.unpublished = true;
+            self.dispatch_outputs_once(now);
+        }
+    }
+
+    fn dispatch_outputs_once(&mut self, now: MonoTime) {
+        let mut outputs = std::mem::take(&mut self.out);
+        for output in outputs.drain(..) {
+            match output {
+                Output::Send { connection, frame } => self.driver.send(connection, frame),
+                // The reason for a close, which no frontend passes on.
+                Output::Response { request_id: 0, .. } => {}
+                Output::Response { connection, request_id, outcome } => match self.local.contains(connection) {
+                    true => self.local.responded(connection, request_id, outcome),
+                    false => {
+                        self.translators.notify(connection, |translator| translator.responded(request_id, outcome))
+                    }
+                },
+                Output::Push { connection, push } => {
+                    self.translators.notify(connection, |translator| translator.pushed(push))
+                }
+                Output::ResumeReading { connection } if self.local.contains(connection) => {
+                    self.local.resume(connection)
+                }
+                Output::Close { connection, .. } if self.local.contains(connection) => self.local.close(connection),
+                Output::ResumeReading { connection } if self.translators.resume(connection) => {}
+                Output::ResumeReading { connection } => self.driver.resume(connection),
+                Output::Close { connection, flush_ms } => {
+                    let limit = self.shard.frame_limit(connection);
+                    self.translators.flush(connection, self.clock.now(), limit, &mut self.driver);
+                    self.driver.close(connection, now, now.plus_ms(flush_ms.into()));
+                }
+                Output::Dial { link, address, shard } => self.dial(link, address, shard),
+                Output::Mesh { to, frame } => self.send(to, Message::Mesh { from: self.id, frame }),
+                Output::Journal(write) => self.write_journal(write),
+                Output::File { lane, token, op } => match lane {
+                    Lane::Read => self.read_lane.push(FileJob { token, op }),
+                    Lane::Journal => self.journal_lane.push(FileJob { token, op }),
+                    Lane::Background => self.background_lane.push(FileJob { token, op }),
+                },
+                Output::Secret { token, job } => self.submit_secret_job(token, job),
+                Output::Database(request) => self.database.iter().for_each(|database| database.send(request.clone())),
+                Output::View(view) => {
+                    self.peers.update_cluster_size(&self.status, &view);
+                    self.status.history.record(&view);
+                    let own = self.id;
+                    for other in (0..self.inboxes.len() as u16).map(ShardId).filter(|shard| *shard != own) {
+                        self.send(other, Message::View(view.clone()));
+                    }
+                }
+                Output::Ready => {
+                    // Publish first, so that the readiness probe sees any remaining catch-up.
+                    self.publish_now();
+                    if let Some(on_ready) = self.on_ready.take() {
+                        on_ready();
+                    }
+                }
+                Output::StartRefused(reason) => self.failure = Some(ShardError::StartRefused(reason)),
+                Output::Removed(reason) => {
+                    if let Some(on_removed) = self.on_removed.take() {
+                        on_removed(reason);
+                    }
+                }
+                Output::Stopped => {
+                    self.running_token = None;
+                    self.cut_off_before = Some(self.driver.cut_off());
+                }
+                Output::Settings(node) => {
+                    crate::log::set_level(node.log_level);
+                    self.status.settings.store(Some(node));
+                }
+                Output::Log { level, about, message } => {
+                    self.status.events.record(Some(self.id), level, &about, &message);
+                    if let Some((node, standing)) = about.peer {
+                        self.status.record_peer(node, standing, message);
+                    }
+                }
+            }
+        }
+        // Reuse the allocation.
+        self.out = outputs;
+        // Wake once per batch: a shard woken by the first message would need several rounds for the rest.
+        while let Some(shard) = self.pending_wakes.pop_first() {
+            self.inboxes[usize::from(shard.0)].wake();
+        }
+    }
+
+    fn send(&mut self, to: ShardId, message: Message) {
+        let inbox = &self.inboxes[usize::from(to.0)];
+        self.mesh[usize::from(to.0)].push(message, |message| inbox.try_put(message));
+        self.pending_wakes.insert(to);
+    }
+
+    fn write_journal(&mut self, write: JournalWrite) {
+        if write.kind == JournalKind::Synced {
+            return self.synced.push(write);
+        }
+        if self.buffered.is_none() {
+            match self.context.journal(JournalKind::Buffered) {
+                Ok(worker) => self.buffered = Some(worker),
+                Err(error) => self.failure = Some(ShardError::Spawn(error)),
+            }
+        }
+        if let Some(worker) = &mut self.buffered {
+            worker.push(write);
+        }
+    }
+
+    fn submit_secret_job(&mut self, token: SecretToken, job: SecretJob) {
+        if self.secrets.is_none() {
+            match self.context.secrets() {
+                Ok(worker) => self.secrets = Some(worker),
+                Err(error) => self.failure = Some(ShardError::Spawn(error)),
+            }
+        }
+        if let Some(worker) = &mut self.secrets {
+            worker.push((token, job));
+        }
+    }
+}

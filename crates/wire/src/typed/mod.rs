@@ -1,0 +1,17 @@
+//! Decoded requests, responses and pushes. The engine works on these, and the Kafka, Redis and HTTP frontends exchange
+//! them with it directly, without frames.
+
+mod push;
+mod request;
+mod response;
+
+use bytes::Bytes;
+
+pub use self::push::{Closed, Delivery, Push, close_reason};
+pub use self::request::Request;
+pub use self::response::{Outcome, Response};
+
+/// A received payload in the form of an outgoing one.
+pub fn pieces(payload: Bytes) -> Vec<Bytes> {
+    if payload.is_empty() { Vec::new() } else { vec![payload] }
+}

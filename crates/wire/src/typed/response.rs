@@ -1,0 +1,99 @@
+//! Responses to clients and peers.
+
+use bytes::Bytes;
+
+use crate::op::Body;
+use crate::{Error, ErrorKind, Frame, FrameKind, Op, OutFrame, proto};
+
+/// The result of a request.
+pub type Outcome = Result<Response, Error>;
+
+/// Takes every response as `Operation(Message)`: first those without a payload, then those with one.
+macro_rules! responses {
+    ($($op:ident($body:ident)),+; $($bulk_op:ident($bulk_body:ident)),+) => {
+        /// A successful response.
+        #[derive(Debug)]
+        pub enum Response {
+            /// Only a gateway gets it, for its flow control.
+            Credit,
+            $(#[doc = concat!("See [`Op::", stringify!($op), "`].")] $op(proto::$body),)+
+            $(#[doc = concat!("See [`Op::", stringify!($bulk_op), "`].")] $bulk_op(proto::$bulk_body, Vec<Bytes>),)+
+        }
+
+        impl Response {
+            /// Decodes a response frame.
+            pub fn decode(frame: Frame) -> Result<Self, Error> {
+                match frame.op().filter(|_| frame.kind == FrameKind::Response) {
+                    Some(Op::Credit) => Ok(Self::Credit),
+                    $(Some(Op::$op) => frame.message().map(Self::$op),)+
+                    $(Some(Op::$bulk_op) => Ok(Self::$bulk_op(frame.message()?, super::pieces(frame.payload))),)+
+                    _ => Err(Error::new(ErrorKind::BadFrame, format!("operation {} has no response", frame.op))),
+                }
+            }
+
+            /// Encodes the response as a frame.
+            pub fn encode(self, request_id: u64) -> OutFrame {
+                match self {
+                    Self::Credit => OutFrame::response(request_id, &proto::Credit::default()),
+                    $(Self::$op(body) => OutFrame::response(request_id, &body),)+
+                    $(Self::$bulk_op(body, payload) => OutFrame::new(FrameKind::Response, request_id, &body, payload),)+
+                }
+            }
+        }
+
+        $(impl From<proto::$body> for Response {
+            fn from(body: proto::$body) -> Self {
+                Self::$op(body)
+            }
+        }
+
+        impl Body for proto::$body {
+            const OP: Op = Op::$op;
+            fn from_response(response: Response) -> Option<(Self, Vec<Bytes>)> {
+                if let Response::$op(body) = response { Some((body, Vec::new())) } else { None }
+            }
+        })+
+
+        $(impl Body for proto::$bulk_body {
+            const OP: Op = Op::$bulk_op;
+            fn from_response(response: Response) -> Option<(Self, Vec<Bytes>)> {
+                if let Response::$bulk_op(body, payload) = response { Some((body, payload)) } else { None }
+            }
+        })+
+    };
+}
+
+responses! {
+    Hello(HelloOk), Auth(AuthOk), Ping(PingOk), Reconcile(ReconcileOk), Close(CloseOk), Topology(TopologyOk),
+    Publish(PublishOk), InitProducer(InitProducerOk), Subscribe(SubscribeOk), Unsubscribe(UnsubscribeOk),
+    CommitCursor(CommitCursorOk), GetCursor(GetCursorOk), ListOffsets(ListOffsetsOk), ListCursors(ListCursorsOk),
+    DeleteCursor(DeleteCursorOk), CreateTopic(CreateTopicOk), DeleteTopic(DeleteTopicOk),
+    DescribeTopic(DescribeTopicOk), ListTopics(ListTopicsOk), AlterTopic(AlterTopicOk), AddPartitions(AddPartitionsOk),
+    Purge(PurgeOk), CreateUser(CreateUserOk), SetPassword(SetPasswordOk), CreateApiKey(CreateApiKeyOk),
+    DeletePrincipal(DeletePrincipalOk), ListPrincipals(ListPrincipalsOk), ChangeGrants(ChangeGrantsOk),
+    ListSettings(ListSettingsOk), ChangeSettings(ChangeSettingsOk), ListNodes(ListNodesOk),
+    ListReplicas(ListReplicasOk), ReplaceNode(ReplaceNodeOk), AskController(AskControllerOk),
+    DescribePartition(DescribePartitionOk), ForwardedSession(ForwardedSessionOk), Settle(SettleOk), Extend(ExtendOk),
+    DescribeWork(DescribeWorkOk), ListMessages(ListMessagesOk), Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk),
+    ListWorkGroups(ListWorkGroupsOk), OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk),
+    LeaveGroup(LeaveGroupOk), CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
+    DeleteGroup(DeleteGroupOk), DescribeCluster(DescribeClusterOk), ChangeNode(ChangeNodeOk),
+    ChangeReplication(ChangeReplicationOk), CancelMoves(CancelMovesOk), RecoverPartition(RecoverPartitionOk),
+    RecoverCatalog(RecoverCatalogOk), ImportCatalog(ImportCatalogOk), WhoAmI(WhoAmIOk), ChangeTenant(ChangeTenantOk),
+    ChangeNamespace(ChangeNamespaceOk), ListTenants(ListTenantsOk), ChangeRole(ChangeRoleOk), ListRoles(ListRolesOk),
+    ChangeCertificateRule(ChangeCertificateRuleOk), ListCertificateRules(ListCertificateRulesOk),
+    ChangeIdentityProvider(ChangeIdentityProviderOk), ListIdentityProviders(ListIdentityProvidersOk),
+    RotateSigningKey(RotateSigningKeyOk), InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk),
+    ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk),
+    WatchCache(WatchCacheOk);
+
+    Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk)
+}
+
+impl Response {
+    /// The body that the caller expects, and the payload.
+    pub fn into_body<B: Body>(self) -> Result<(B, Vec<Bytes>), Error> {
+        B::from_response(self)
+            .ok_or_else(|| Error::new(ErrorKind::Internal, format!("expected a response to {}", B::OP.name())))
+    }
+}
