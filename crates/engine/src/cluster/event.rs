@@ -31,9 +31,9 @@ pub(crate) enum PeerEvent {
     /// Raft messages for the replicas on one of this node's shards.
     Replicas { from: NodeId, shard: ShardId, envelopes: Vec<Envelope> },
     /// A controller request that the peer relays for one of its clients.
-    Asked { from: Caller, ask: proto::AskController },
+    ControllerRequest { from: Caller, relayed: proto::AskController },
     /// The response to a controller request relayed by this shard: the catalog version and the client's outcome.
-    Answered { request_id: u64, answer: Result<(u64, Outcome), Error> },
+    ControllerResponse { request_id: u64, response: Result<(u64, Outcome), Error> },
     /// A request from a partition's leader on the peer.
     Rpc { by: ConnectionId, request_id: u64, frame: Frame },
     /// The outcome of such a request from this shard.
@@ -55,7 +55,7 @@ pub(crate) enum PeerEvent {
     /// A request to describe a partition that this node leads.
     Describe { by: ConnectionId, request_id: u64, partition: PartitionId },
     /// The response to this shard's describe request.
-    Described { request_id: u64, answer: Result<proto::PartitionDescription, Error> },
+    Described { request_id: u64, response: Result<proto::PartitionDescription, Error> },
     /// A local replica lags beyond the in-memory log of its leader, the peer.
     Lagging { from: NodeId, partition: PartitionId, replica: ReplicaId },
     /// A replica on the peer requests a snapshot chunk.

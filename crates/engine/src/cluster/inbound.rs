@@ -15,7 +15,7 @@ use super::proof::Transcript;
 use crate::api::native::open_envelope;
 use crate::api::output::Output;
 use crate::api::{Fence, chunk_request};
-use crate::config::limits::{DIAL_MS, PEER_SILENCE_MS, PEER_UNASKED_MS};
+use crate::config::limits::{DIAL_MS, PEER_KEEPALIVE_MS, PEER_SILENCE_MS};
 use crate::runtime::{Env, Outbox, Raft};
 
 /// The state of one inbound peer connection.
@@ -90,7 +90,7 @@ impl Inbound {
             return;
         }
         self.last_received = env.now.mono;
-        if self.last_sent.plus_ms(PEER_UNASKED_MS) <= self.last_received {
+        if self.last_sent.plus_ms(PEER_KEEPALIVE_MS) <= self.last_received {
             self.send(env, outbox, connection, OutFrame::push(&proto::Ping {}));
         }
     }
@@ -171,7 +171,7 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
                 .map_err(|error| Error::new(ErrorKind::BadFrame, error.to_string()))?;
             PeerEvent::Replicas { from: node, shard, envelopes }
         }
-        Some(Op::AskController) => PeerEvent::Asked { from, ask: frame.message()? },
+        Some(Op::AskController) => PeerEvent::ControllerRequest { from, relayed: frame.message()? },
         Some(Op::NodeHeartbeat) => PeerEvent::Heartbeat { from, heartbeat: frame.message()? },
         Some(Op::InspectNode) => PeerEvent::Inspect { from, request: frame.message()? },
         Some(Op::WatchCatalog) => PeerEvent::Watch { from, watch: frame.message()? },

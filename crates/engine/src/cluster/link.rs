@@ -295,9 +295,9 @@ impl Link {
         match &mut self.state {
             State::Waiting { .. } | State::Dialling { .. } => Ok(FrameOutcome::Nothing),
             State::Hello { connection, hello, deadline } => {
-                let answer: proto::PeerHelloOk = expect(&frame, Op::PeerHello)?;
-                let identity = proto::PeerIdentity::decode(answer.from.clone()).ok();
-                let proof = handshake.verify_and_prove(&identity.clone().unwrap_or_default(), hello, &answer)?;
+                let response: proto::PeerHelloOk = expect(&frame, Op::PeerHello)?;
+                let identity = proto::PeerIdentity::decode(response.from.clone()).ok();
+                let proof = handshake.verify_and_prove(&identity.clone().unwrap_or_default(), hello, &response)?;
                 check_revoked(view, identity.as_ref())?;
                 let (_, shards) =
                     handshake.check(view, identity.as_ref(), Some(self.node).filter(|node| !is_seed(*node)))?;
@@ -424,20 +424,22 @@ fn decode_event(from: NodeId, frame: Frame) -> Result<FrameOutcome, Error> {
         return Err(error_of(&frame));
     }
     let event = match frame.op() {
-        Some(Op::AskController) if is_error => PeerEvent::Answered { request_id, answer: Err(error_of(&frame)) },
+        Some(Op::AskController) if is_error => {
+            PeerEvent::ControllerResponse { request_id, response: Err(error_of(&frame)) }
+        }
         Some(Op::AskController) => {
             let proto::AskControllerOk { version } = frame.message()?;
-            let answer = decode_response(Frame::nested(frame.payload).map_err(|error| error.to_error())?)?;
-            PeerEvent::Answered { request_id, answer: Ok((version, answer)) }
+            let response = decode_response(Frame::nested(frame.payload).map_err(|error| error.to_error())?)?;
+            PeerEvent::ControllerResponse { request_id, response: Ok((version, response)) }
         }
         Some(Op::AskLeader) => {
             let outcome = decode_response(Frame::nested(frame.payload).map_err(|error| error.to_error())?)?;
             PeerEvent::RpcDone { request_id, outcome }
         }
-        Some(Op::DescribePartition) if is_error => PeerEvent::Described { request_id, answer: Err(error_of(&frame)) },
+        Some(Op::DescribePartition) if is_error => PeerEvent::Described { request_id, response: Err(error_of(&frame)) },
         Some(Op::DescribePartition) => {
             let proto::DescribePartitionOk { description } = frame.message()?;
-            PeerEvent::Described { request_id, answer: Ok(description.unwrap_or_default()) }
+            PeerEvent::Described { request_id, response: Ok(description.unwrap_or_default()) }
         }
         Some(Op::CopyLog) if is_error => {
             PeerEvent::NotCopied { from, partition: partition_of_chunk_request(request_id) }

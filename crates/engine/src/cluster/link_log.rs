@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use lockgate_wire::MonoTime;
 
 use crate::api::output::{Level, Standing};
-use crate::config::limits::BOUND_TOLD_EVERY_MS;
+use crate::config::limits::REPEAT_WARNING_MS;
 
 /// Maximum remembered reasons. When it is exceeded, all are forgotten and logged again.
 const REASONS_KEPT: usize = 16;
@@ -42,7 +42,7 @@ impl LinkLog {
         let is_lost = self.is_connected;
         if is_lost {
             // The link may recover immediately; if not, the next attempt logs it.
-            let is_recent = |at: MonoTime| now.ms_since(at) < BOUND_TOLD_EVERY_MS;
+            let is_recent = |at: MonoTime| now.ms_since(at) < REPEAT_WARNING_MS;
             if is_transient && self.lost_at.is_some_and(is_recent) {
                 return (Level::Debug, String::new());
             }

@@ -12,7 +12,7 @@ use super::{Peers, forward, replication};
 use crate::api::native::encode_response;
 use crate::api::output::Output;
 use crate::api::{Origin, Outcome};
-use crate::config::limits::{COPIES_UNWRITTEN_BYTES, REPLICATE_BYTES};
+use crate::config::limits::{REPLICATE_BYTES, TRANSFERS_UNWRITTEN_BYTES};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
 use crate::runtime::{Env, Outbox, Raft};
 
@@ -82,15 +82,15 @@ impl Peers {
             Some(Op::AskLeader) => {
                 OutFrame::new(FrameKind::Response, origin.request_id, &proto::AskLeaderOk {}, frame.into_pieces())
             }
-            Some(Op::CopyLog) if inbound.unwritten_bytes() < COPIES_UNWRITTEN_BYTES => {
+            Some(Op::CopyLog) if inbound.unwritten_bytes() < TRANSFERS_UNWRITTEN_BYTES => {
                 outbox.metrics.replicas_copied_bytes +=
                     frame.payload.iter().map(|piece| piece.len() as u64).sum::<u64>();
                 frame
             }
             Some(Op::CopyLog) => {
                 let message =
-                    format!("the limit of {COPIES_UNWRITTEN_BYTES} bytes in flight to that node is reached; retry");
-                let error = Error::new(ErrorKind::Overloaded, message).with_limit(COPIES_UNWRITTEN_BYTES as u64);
+                    format!("the limit of {TRANSFERS_UNWRITTEN_BYTES} bytes in flight to that node is reached; retry");
+                let error = Error::new(ErrorKind::Overloaded, message).with_limit(TRANSFERS_UNWRITTEN_BYTES as u64);
                 outbox.count_refusal(origin, &error);
                 OutFrame::error(origin.op, origin.request_id, &error)
             }

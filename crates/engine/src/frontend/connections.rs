@@ -10,7 +10,8 @@ use crate::api::SessionKey;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::{Level, Output};
 use crate::config::limits::{
-    AWAY_MS, BOUND_TOLD_EVERY_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, Limits, SWEEP_EVERY_MS, WAIT_TOLD_AFTER_MS,
+    AWAY_MS, BACKPRESSURE_REPORTED_AFTER_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, Limits, REPEAT_WARNING_MS,
+    SWEEP_EVERY_MS,
 };
 use crate::runtime::{Env, Outbox};
 use crate::session::{Bound, Client, Listener, Phase, Session, Sessions};
@@ -214,7 +215,7 @@ impl Connections {
         }
         if now >= self.next_warning && !self.paused.is_empty() {
             for warning in self.impairments(env, sessions) {
-                self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+                self.next_warning = now.plus_ms(REPEAT_WARNING_MS);
                 outbox.log(Level::Warn, warning);
             }
         }
@@ -246,7 +247,8 @@ impl Connections {
         for id in &self.paused {
             let key = SessionKey::direct(*id);
             let Some((connection, session)) = self.open.get(id).zip(sessions.get(key)) else { continue };
-            let is_long = connection.blocked_since.is_some_and(|at| env.now.mono.ms_since(at) >= WAIT_TOLD_AFTER_MS);
+            let is_long =
+                connection.blocked_since.is_some_and(|at| env.now.mono.ms_since(at) >= BACKPRESSURE_REPORTED_AFTER_MS);
             if is_long
                 && session.credit.publishes
                 && session.phase == Phase::Open

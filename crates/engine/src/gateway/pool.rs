@@ -10,7 +10,7 @@ use super::errors::{at_limit, unavailable};
 use crate::api::SessionKey;
 use crate::api::metrics::{ForwardLimit, ShardMetrics};
 use crate::api::output::Level;
-use crate::config::limits::{BOUND_TOLD_EVERY_MS, FORWARD_FAIL_FAST_MS};
+use crate::config::limits::{FORWARD_FAIL_FAST_MS, REPEAT_WARNING_MS};
 use crate::runtime::{Env, Outbox};
 
 #[derive(Default)]
@@ -98,7 +98,7 @@ impl Pool {
     /// Logs a problem with an owner, at a bounded rate.
     pub(super) fn warn(&mut self, env: &Env, outbox: &mut Outbox, node: NodeId, problem: &str) {
         if let Some(owner) = self.owners.get_mut(&node).filter(|owner| owner.next_warning <= env.now.mono) {
-            owner.next_warning = env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+            owner.next_warning = env.now.mono.plus_ms(REPEAT_WARNING_MS);
             outbox.log(Level::Warn, format!("forwarding to node {node}: {problem}"));
         }
     }

@@ -56,7 +56,7 @@ impl Damaged {
             }
             Scrubbed::Damaged(place, damage) => {
                 if known.len() < DAMAGED_PLACES && !known.contains_key(&place) {
-                    let words = tell(id, &damage);
+                    let words = describe(id, &damage);
                     let about = About::event(EventKind::DamageFound).of(id);
                     outbox.log_about(Level::Error, about, words.as_str());
                     known.insert(place, Place { words, is_of_log: matches!(damage, Damage::Log(_)) });
@@ -75,7 +75,7 @@ impl Damaged {
     }
 }
 
-fn tell(id: PartitionId, damage: &Damage) -> String {
+fn describe(id: PartitionId, damage: &Damage) -> String {
     match damage {
         Damage::Log(error) => {
             format!(

@@ -260,14 +260,14 @@ impl Log {
     }
 
     /// The write-ahead or staging write is durable, or has failed for lack of space.
-    pub(crate) fn ahead_done(&mut self, has_room: bool, now: MonoTime) {
+    pub(crate) fn ahead_done(&mut self, has_capacity: bool, now: MonoTime) {
         if self.segments.is_staging() {
-            self.segments.staged(has_room);
+            self.segments.staged(has_capacity);
             self.segments.adopt(self.end);
             return self.note_written(self.segments.written_offset(), now);
         }
         let Some(Progress::Started(appends)) = self.ahead.take() else { return };
-        self.ahead = Some(if has_room {
+        self.ahead = Some(if has_capacity {
             self.segments.durable();
             Progress::Landed
         } else {

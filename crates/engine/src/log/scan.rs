@@ -114,7 +114,7 @@ impl Scan {
 
     /// Returns a read-ahead to start, so that the disk works while buffered batches are delivered. At most two reads'
     /// worth is buffered.
-    pub(crate) fn read_on(&mut self, log: &Log) -> Option<FileOp> {
+    pub(crate) fn read_ahead(&mut self, log: &Log) -> Option<FileOp> {
         if self.is_reading() || self.next < self.last_read {
             return None;
         }
@@ -122,7 +122,7 @@ impl Scan {
     }
 
     /// Looks for batches and remembers a read that has to be started.
-    pub(crate) fn look(&mut self, log: &Log) -> Found {
+    pub(crate) fn poll(&mut self, log: &Log) -> Found {
         if self.ahead.is_empty() && self.is_reading() {
             return Found::Reading;
         }
@@ -160,12 +160,12 @@ impl Scan {
         Some(op)
     }
 
-    /// Completes the read. A missing file is no error if retention has removed it: the next [`Self::look`] handles
+    /// Completes the read. A missing file is no error if retention has removed it: the next [`Self::poll`] handles
     /// that. If the log still lists the file, it is lost. A failure is ignored while batches are buffered, since it
     /// recurs once they are consumed.
     pub(crate) fn arrived(&mut self, log: &Log, result: DiskResult<Bytes>) -> Result<(), SegmentError> {
-        let (position, asked) = self.reading.take().expect("one read is under way");
-        let taken = self.take_in(log, position, asked, result);
+        let (position, requested) = self.reading.take().expect("one read is under way");
+        let taken = self.buffer(log, position, requested, result);
         if taken.is_err() && !self.ahead.is_empty() {
             self.at = None;
             return Ok(());
@@ -173,11 +173,11 @@ impl Scan {
         taken
     }
 
-    fn take_in(
+    fn buffer(
         &mut self,
         log: &Log,
         position: Position,
-        asked: usize,
+        requested: usize,
         result: DiskResult<Bytes>,
     ) -> Result<(), SegmentError> {
         let end = self.end();
@@ -192,7 +192,7 @@ impl Scan {
         if log.start() > end {
             return Ok(()); // Retention passed this place meanwhile.
         }
-        let parsed = log.segments.parse(position, asked, bytes)?;
+        let parsed = log.segments.parse(position, requested, bytes)?;
         self.need = parsed.need.unwrap_or(0);
         self.at = Some(parsed.next);
         self.ahead.extend(parsed.batches.into_iter().filter(|batch| batch.end_offset() > end));

@@ -55,7 +55,7 @@ impl Feed {
     }
 
     /// Answers the polls that are behind or have expired. A follower takes a response as proof that it is up to date.
-    pub(super) fn answer(
+    pub(super) fn respond(
         &mut self,
         env: &Env,
         outbox: &mut Outbox,

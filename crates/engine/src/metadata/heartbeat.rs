@@ -10,7 +10,7 @@ use super::Context;
 use super::registration::registration;
 use crate::api::mesh::ShardHealth;
 use crate::api::output::{Level, Output};
-use crate::config::limits::{BOUND_TOLD_EVERY_MS, SURVEY_MS, WATCH_RETRY_MS};
+use crate::config::limits::{REPEAT_WARNING_MS, SURVEY_MS, WATCH_RETRY_MS};
 
 /// See the module.
 #[derive(Default)]
@@ -114,7 +114,7 @@ impl Heartbeats {
         if own.is_none() && error.advice() == proto::Advice::Terminal {
             cx.outbox.outputs.push(Output::StartRefused(message));
         } else if self.next_warning <= now {
-            self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            self.next_warning = now.plus_ms(REPEAT_WARNING_MS);
             cx.outbox.log(Level::Warn, message);
         }
     }

@@ -10,7 +10,7 @@ use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime, NodeId, ReplicaId};
 
 use super::database::Queue;
-use crate::config::limits::{LEAVE_AGAIN_MS, PASS_ON_AGAIN_MS, UNHEARD_MS};
+use crate::config::limits::{CATALOG_TRANSFER_RETRY_MS, LEADER_TRANSFER_RETRY_MS, UNHEARD_MS};
 use crate::config::placement::METADATA_GROUP;
 use crate::runtime::{Env, Raft};
 
@@ -128,7 +128,7 @@ impl RaftLog {
     fn transfer(&mut self, env: &Env, raft: &mut Raft) {
         let now = env.now.mono;
         if now >= self.next_transfer {
-            self.next_transfer = now.plus_ms(LEAVE_AGAIN_MS);
+            self.next_transfer = now.plus_ms(LEADER_TRANSFER_RETRY_MS);
             raft.host.transfer_leadership_to_any(METADATA_GROUP);
         }
     }
@@ -139,7 +139,7 @@ impl RaftLog {
         let voters = raft.host.configuration(METADATA_GROUP).into_iter().flat_map(|all| all.voters.iter().copied());
         let (later, earlier): (Vec<ReplicaId>, Vec<ReplicaId>) = voters.partition(|voter| Some(*voter) > own);
         if later.into_iter().chain(earlier).any(|voter| raft.host.transfer_leadership(METADATA_GROUP, voter).is_ok()) {
-            self.next_transfer = env.now.mono.plus_ms(PASS_ON_AGAIN_MS);
+            self.next_transfer = env.now.mono.plus_ms(CATALOG_TRANSFER_RETRY_MS);
         }
     }
 
@@ -151,7 +151,7 @@ impl RaftLog {
             *since = now;
         }
         if now >= since.plus_ms(UNHEARD_MS) && raft.host.transfer_leadership(METADATA_GROUP, successor).is_ok() {
-            self.next_transfer = now.plus_ms(LEAVE_AGAIN_MS);
+            self.next_transfer = now.plus_ms(LEADER_TRANSFER_RETRY_MS);
         }
     }
 }

@@ -148,7 +148,7 @@ impl Metadata {
         let leader = cx.remote_leader().or(leader).filter(|leader| *leader != cx.env.node.node);
         match (leader, &mut cx.peers) {
             (Some(leader), Some(peers)) if self.controller.leads_in().is_none() && !is_local => {
-                self.controller.relay.ask(cx.env, cx.outbox, peers, leader, origin, request);
+                self.controller.relay.send(cx.env, cx.outbox, peers, leader, origin, request);
             }
             _ => self.handle(cx, origin, request),
         }
@@ -309,10 +309,10 @@ impl Metadata {
     }
 
     /// Ends a round: responds to requests and polls, and polls again.
-    pub(crate) fn look_after(&mut self, cx: &mut Context<'_>, is_draining: bool) {
-        self.controller.look_after(cx.env, cx.outbox, cx.raft, is_draining);
+    pub(crate) fn maintain(&mut self, cx: &mut Context<'_>, is_draining: bool) {
+        self.controller.maintain(cx.env, cx.outbox, cx.raft, is_draining);
         if let Some(peers) = &mut cx.peers {
-            self.feed.answer(cx.env, cx.outbox, cx.raft, peers, &mut self.controller, self.follower.copy());
+            self.feed.respond(cx.env, cx.outbox, cx.raft, peers, &mut self.controller, self.follower.copy());
         }
     }
 

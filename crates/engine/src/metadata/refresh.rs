@@ -6,7 +6,7 @@
 use lockgate_wire::{Error, ErrorKind, MonoTime, proto};
 
 use crate::api::{NO_LEADER_ADVICE, close_reason};
-use crate::config::limits::LOOK_AGAIN_MS;
+use crate::config::limits::REFRESH_BACKOFF_MS;
 use crate::runtime::Env;
 
 /// What a shard knows about the freshness of its view.
@@ -25,7 +25,7 @@ impl Refresh {
 
     /// Whether a refresh has just failed. Requests then do not each wait for one of their own.
     pub(crate) fn is_in_doubt(&self, env: &Env) -> bool {
-        let is_recent = |at: MonoTime| env.now.mono < at.plus_ms(LOOK_AGAIN_MS);
+        let is_recent = |at: MonoTime| env.now.mono < at.plus_ms(REFRESH_BACKOFF_MS);
         self.retrying.map_or_else(|| self.failed_at.is_some_and(is_recent), |succeeded| !succeeded)
     }
 

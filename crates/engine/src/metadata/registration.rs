@@ -9,7 +9,7 @@ use lockgate_wire::{MonoTime, Uid};
 use super::Context;
 use super::membership::wanted_replicas;
 use crate::api::output::{Level, Output};
-use crate::config::limits::{BOUND_TOLD_EVERY_MS, REGISTER_EVERY_MS};
+use crate::config::limits::{REGISTER_EVERY_MS, REPEAT_WARNING_MS};
 use crate::config::placement::METADATA_GROUP;
 use crate::runtime::Env;
 
@@ -74,7 +74,7 @@ impl Registration {
         } else {
             return;
         }
-        self.next_warning = cx.env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+        self.next_warning = cx.env.now.mono.plus_ms(REPEAT_WARNING_MS);
     }
 
     /// On the catalog's leader: the command that finalizes features, once every node is connected and supports them.

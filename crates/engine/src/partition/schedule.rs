@@ -3,7 +3,7 @@
 
 use lockgate_wire::MonoTime;
 
-use crate::config::limits::{QUIET_LATE_PART, QUIET_LOOK_MS_MAX, RETENTION_EVERY_MS};
+use crate::config::limits::{IDLE_DELAY_DIVISOR, IDLE_MAINTENANCE_MS_MAX, RETENTION_EVERY_MS};
 use crate::replica::Replica;
 use crate::runtime::Env;
 use crate::service::State;
@@ -49,5 +49,5 @@ fn quiet_ms(env: &Env, replica: &Replica, state: &State) -> u64 {
     }
     let kept_ms = replica.placed.as_ref().and_then(|(_, topic)| topic.config.retention_ms);
     let shortest_ms = kept_ms.unwrap_or(u64::MAX).min(env.node.limits.producer_expiry_ms);
-    (shortest_ms / QUIET_LATE_PART).clamp(RETENTION_EVERY_MS, QUIET_LOOK_MS_MAX)
+    (shortest_ms / IDLE_DELAY_DIVISOR).clamp(RETENTION_EVERY_MS, IDLE_MAINTENANCE_MS_MAX)
 }

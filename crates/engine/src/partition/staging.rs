@@ -105,7 +105,7 @@ impl Staging {
             let entries = raft.host.entries_from(group, *staged.start());
             let entries = entries.take_while(|entry| staged.contains(&entry.index));
             let bytes: u64 = entries.map(|entry| (entry.context.len() + entry.data.len()) as u64).sum();
-            if raft.journals.synced.capacity_for(Purpose::Carrying).is_some_and(|room| bytes < room)
+            if raft.journals.synced.capacity_for(Purpose::Carrying).is_some_and(|capacity| bytes < capacity)
                 && raft.host.rewrite_entries(group, staged, &mut raft.journals).is_ok()
             {
                 self.rewritten_at = Some(Sequence(raft.journals.synced.next_sequence().0 - 1));

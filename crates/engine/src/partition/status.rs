@@ -5,7 +5,7 @@ use lockgate_wire::{Error, LogIndex, MonoTime, Now, Offset, ReplicaId, WallMs, p
 
 use super::Partition;
 use crate::api::metrics::{ShardMetrics, TopicMetrics};
-use crate::config::limits::COPY_ANEW_MS;
+use crate::config::limits::TRANSFER_RESTART_MS;
 use crate::recovery::set_aside::Applied;
 use crate::replica::{Phase, is_placed};
 use crate::runtime::{Env, Raft};
@@ -88,14 +88,14 @@ impl Partition {
 
     /// Whether this replica has lost data that the others have. After a failed segment sync, the journal still has it
     /// until the journal needs space; a snapshot transfer in progress is in no journal.
-    pub(crate) fn is_to_be_replaced(&self, now: MonoTime, journal_wants_room: bool) -> bool {
+    pub(crate) fn is_to_be_replaced(&self, now: MonoTime, journal_needs_space: bool) -> bool {
         let Some((assignment, _)) = &self.replica.placed else { return false };
-        let has_tried = self.files.begun_at.is_some_and(|at| now.ms_since(at) < COPY_ANEW_MS);
+        let has_tried = self.files.begun_at.is_some_and(|at| now.ms_since(at) < TRANSFER_RESTART_MS);
         let is_placed = is_placed(&assignment.replicas, self.replica.id);
         let is_damaged = self.replica.has_lost_data()
             || self.damaged.is_of_log(&self.log)
-            || (self.needs_restart() && (journal_wants_room || (self.receiver.is_unfinished() && !has_tried)))
-            || (journal_wants_room && self.files.is_given_up());
+            || (self.needs_restart() && (journal_needs_space || (self.receiver.is_unfinished() && !has_tried)))
+            || (journal_needs_space && self.files.is_given_up());
         is_placed && self.replica.can_be_replaced() && is_damaged
     }
 

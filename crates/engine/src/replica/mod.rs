@@ -20,7 +20,7 @@ pub(crate) use self::durability::{SMALL_PART, wanted_fsync};
 pub(crate) use self::membership::{is_placed, next_members};
 use self::movement::Mover;
 use crate::api::{NO_LEADER_ADVICE, Precondition};
-use crate::config::limits::{LEAVE_AGAIN_MS, RELIEF_EVERY_MS, RELIEF_MS};
+use crate::config::limits::{LEADER_TRANSFER_RETRY_MS, RELIEF_EVERY_MS, RELIEF_MS};
 use crate::runtime::{Env, Raft};
 
 /// What a replica can do at the moment.
@@ -205,7 +205,7 @@ impl Replica {
     pub(crate) fn yield_for_lease(&mut self, env: &Env, raft: &mut Raft) {
         let (now, followed_at) = (env.now.mono, raft.host.leadership_confirmed_at(self.group));
         if now >= self.leave_again_at && followed_at.is_some_and(|at| now < at.plus_ms(LEASE_MS)) {
-            self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
+            self.leave_again_at = now.plus_ms(LEADER_TRANSFER_RETRY_MS);
             raft.host.transfer_leadership_to_any(self.group);
         }
     }
@@ -294,7 +294,7 @@ impl Replica {
         let now = env.now.mono;
         self.relief_since.get_or_insert(now);
         if has_fallback && now >= self.leave_again_at {
-            self.leave_again_at = now.plus_ms(LEAVE_AGAIN_MS);
+            self.leave_again_at = now.plus_ms(LEADER_TRANSFER_RETRY_MS);
             raft.host.transfer_leadership_to_any(self.group);
         }
     }

@@ -102,7 +102,9 @@ impl Descriptions {
 
     /// A node will not respond any more.
     pub(crate) fn node_lost(&mut self, outbox: &mut Outbox, view: &ClusterView, node: NodeId) {
-        for (_, (_, gather, id)) in self.remote.extract_if(.., |_, (asked, ..)| *asked == node).collect::<Vec<_>>() {
+        for (_, (_, gather, id)) in
+            self.remote.extract_if(.., |_, (requested, ..)| *requested == node).collect::<Vec<_>>()
+        {
             self.add(outbox, gather, undescribed(view, id, &unreachable(node)));
         }
     }

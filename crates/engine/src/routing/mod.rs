@@ -24,7 +24,7 @@ use crate::api::mesh::Message;
 use crate::api::output::{About, EventKind, Level};
 use crate::api::{NO_LEADER_ADVICE, SessionKey};
 use crate::cluster::Peers;
-use crate::config::limits::{BOUND_TOLD_EVERY_MS, NO_GATEWAY_WARNING_AFTER_MS};
+use crate::config::limits::{NO_GATEWAY_WARNING_AFTER_MS, REPEAT_WARNING_MS};
 use crate::config::{HTTP_LISTENER, NodeConfig};
 use crate::runtime::{Env, Outbox};
 use crate::session::{BROKER_LIST, TopologyQueue};
@@ -209,7 +209,7 @@ impl Router {
     fn may_warn(&mut self, now: MonoTime) -> bool {
         let is_due = self.next_warning <= now;
         if is_due {
-            self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            self.next_warning = now.plus_ms(REPEAT_WARNING_MS);
         }
         is_due
     }

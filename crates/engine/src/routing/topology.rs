@@ -12,7 +12,7 @@ use prost::Message as _;
 use super::{Router, addresses};
 use crate::admission::find_topic;
 use crate::api::{Push, SessionKey};
-use crate::config::limits::LEADERS_TOLD_BYTES;
+use crate::config::limits::TOPOLOGY_PUSH_BYTES;
 use crate::runtime::{Env, Outbox};
 use crate::session::{BROKER_LIST, Listener, Session, Sessions};
 
@@ -113,7 +113,7 @@ impl Router {
             self.updates.invalidate(sessions, &changed);
         }
         let (max, mut sent) = (env.node.limits.listing_bytes(), 0);
-        while sent < LEADERS_TOLD_BYTES
+        while sent < TOPOLOGY_PUSH_BYTES
             && let Some((key, topics)) = self.updates.pop(sessions)
             && let Some(session) = sessions.get(key)
         {

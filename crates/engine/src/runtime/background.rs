@@ -44,11 +44,11 @@ struct Planned<D> {
     /// Whether it may be retried. A sync may not: success after a failed sync proves nothing.
     again: bool,
     /// It frees disk space, and depends on no earlier operation.
-    makes_room: bool,
+    frees_space: bool,
     /// The error of the last attempt.
     error: Option<DiskError>,
     /// The error has been logged.
-    is_told: bool,
+    is_logged: bool,
 }
 
 impl<D> Background<D> {
@@ -69,7 +69,7 @@ impl<D> Background<D> {
     }
 
     /// Queues an operation that frees space and depends on no earlier operation.
-    pub(crate) fn plan_room(&mut self, op: FileOp, done: D) {
+    pub(crate) fn plan_reclaim(&mut self, op: FileOp, done: D) {
         self.queue_up(vec![op], done, (true, true));
     }
 
@@ -80,16 +80,16 @@ impl<D> Background<D> {
 
     /// Queues an operation that frees space and is not retried. With `may_overtake`, it overtakes operations that are
     /// blocked on a full disk.
-    pub(crate) fn plan_room_once(&mut self, op: FileOp, done: D, may_overtake: bool) {
+    pub(crate) fn plan_reclaim_once(&mut self, op: FileOp, done: D, may_overtake: bool) {
         self.queue_up(vec![op], done, (false, may_overtake));
     }
 
-    fn queue_up(&mut self, ops: Vec<FileOp>, done: D, (again, makes_room): (bool, bool)) {
+    fn queue_up(&mut self, ops: Vec<FileOp>, done: D, (again, frees_space): (bool, bool)) {
         let last = ops.len().checked_sub(1).expect("a plan has an operation");
         let mut done = Some(done);
         for (i, op) in ops.into_iter().enumerate() {
             let done = if i == last { done.take() } else { None };
-            self.queue.push_back(Planned { op, done, again, makes_room, error: None, is_told: false });
+            self.queue.push_back(Planned { op, done, again, frees_space, error: None, is_logged: false });
         }
     }
 
@@ -151,7 +151,7 @@ impl<D> Background<D> {
         if self.in_flight || self.barrier.is_some() {
             return;
         }
-        self.let_room_go_first();
+        self.prioritize_reclaim();
         if self.retry_at.is_some_and(|at| at > env.now.mono) {
             return;
         }
@@ -162,10 +162,10 @@ impl<D> Background<D> {
         }
     }
 
-    fn let_room_go_first(&mut self) {
+    fn prioritize_reclaim(&mut self) {
         let is_out_of_space = |planned: &Planned<D>| planned.error.as_ref().is_some_and(DiskError::is_full);
-        if self.queue.front().is_some_and(|front| is_out_of_space(front) && !front.makes_room)
-            && let Some(at) = self.queue.iter().position(|planned| planned.makes_room)
+        if self.queue.front().is_some_and(|front| is_out_of_space(front) && !front.frees_space)
+            && let Some(at) = self.queue.iter().position(|planned| planned.frees_space)
             && let Some(planned) = self.queue.remove(at)
         {
             self.queue.push_front(planned);
@@ -185,7 +185,7 @@ impl<D> Background<D> {
         let error = match result {
             Ok(_) => {
                 let planned = self.queue.pop_front()?;
-                if planned.is_told {
+                if planned.is_logged {
                     outbox.log(Level::Info, "a previously failed file operation succeeded");
                 }
                 return planned.done.map(|done| (done, Ok(())));
@@ -205,14 +205,14 @@ impl<D> Background<D> {
             }
             return None;
         }
-        let is_told = self.error() != Some(&error) && outbox.should_log(env, &error);
-        if is_told {
+        let is_logged = self.error() != Some(&error) && outbox.should_log(env, &error);
+        if is_logged {
             let message = format!("{error}; retrying every {RETRY_FILE_MS} ms, no data is lost");
             outbox.log_about(Level::Error, self.about(&error), message);
         }
         if let Some(front) = self.queue.front_mut() {
             front.error = Some(error);
-            front.is_told |= is_told;
+            front.is_logged |= is_logged;
         }
         self.retry_at = Some(env.now.mono.plus_ms(RETRY_FILE_MS));
         None

@@ -13,7 +13,7 @@ use crate::api::mesh::{MeshFrame, Message};
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::{About, FileToken, Lane, Level, Output};
 use crate::api::{Closed, Origin, Outcome, ReaderId, Reply, Response};
-use crate::config::limits::BOUND_TOLD_EVERY_MS;
+use crate::config::limits::REPEAT_WARNING_MS;
 
 /// See the module. The shard drains it after every input.
 #[derive(Default)]
@@ -137,7 +137,7 @@ impl Outbox {
         let next = self.next_errno_log.entry(error.errno).or_default();
         let is_due = *next <= env.now.mono;
         if is_due {
-            *next = env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+            *next = env.now.mono.plus_ms(REPEAT_WARNING_MS);
         }
         is_due
     }

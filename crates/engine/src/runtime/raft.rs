@@ -72,7 +72,7 @@ impl Raft {
     pub(crate) fn space_error(&self, env: &Env, kind: JournalKind, purpose: Purpose) -> Option<Error> {
         let journal = self.journals.get(kind);
         let proposed = self.proposed_bytes[journal_slot(kind)];
-        if journal.capacity_for(purpose).is_some_and(|room| room > proposed) {
+        if journal.capacity_for(purpose).is_some_and(|capacity| capacity > proposed) {
             return None;
         }
         if journal.is_full() {

@@ -16,7 +16,7 @@ use crate::admission::{Identity, current};
 use crate::api::output::{Level, Output};
 use crate::api::secrets::{Password, SecretJob, SecretResult, SecretToken};
 use crate::api::{ControllerRequest, Origin, SecretRequest};
-use crate::config::limits::{LOOK_FOR_SIGN_INS_EVERY_MS, SECRET_JOBS, WRONG_CREDENTIAL_MS};
+use crate::config::limits::{LOGIN_REFRESH_EVERY_MS, SECRET_JOBS, WRONG_CREDENTIAL_MS};
 use crate::runtime::{Env, Outbox};
 
 /// Whether clients must authenticate. If not, only loopback is served and no user or key has been created.
@@ -313,7 +313,7 @@ impl Authenticator {
         if number <= self.refreshed_for || login.is_current || now < self.next_refresh {
             return None;
         }
-        (self.refreshed_for, self.next_refresh) = (number, now.plus_ms(LOOK_FOR_SIGN_INS_EVERY_MS));
+        (self.refreshed_for, self.next_refresh) = (number, now.plus_ms(LOGIN_REFRESH_EVERY_MS));
         Some(Origin { is_refresh: true, request_id: number, ..*origin })
     }
 

@@ -102,7 +102,7 @@ impl Sessions {
         let node = &env.node;
         let outcome = match resume.map(|shown| token::check(&node.resume_key, node.node, node.incarnation, shown)) {
             Some(Claim::Session(serial)) => {
-                return self.tell(env, outbox, serial.origin(env.node.shards), Resume::Claim { serial, by: hello });
+                return self.notify(env, outbox, serial.origin(env.node.shards), Resume::Claim { serial, by: hello });
             }
             Some(Claim::Earlier) => HelloOutcome::ResumedAfterRestart,
             Some(Claim::Rejected) => HelloOutcome::ResumeRejected,
@@ -162,7 +162,7 @@ impl Sessions {
                 Claimed::NotFound => self.grant(env, outbox, serial, by, None),
                 Claimed::Displaces(older) => self.grant(env, outbox, serial, older, None),
                 Claimed::Recall(SessionRef { shard, key }) => {
-                    self.tell(env, outbox, shard, Resume::Recall { serial, key })
+                    self.notify(env, outbox, shard, Resume::Recall { serial, key })
                 }
             },
             Resume::Granted { serial, to, subscriptions } => self.granted(env, outbox, serial, to, subscriptions),
@@ -184,7 +184,7 @@ impl Sessions {
         to: Origin,
         subscriptions: Option<Subscriptions>,
     ) {
-        self.tell(env, outbox, to.shard, Resume::Granted { serial, to, subscriptions });
+        self.notify(env, outbox, to.shard, Resume::Granted { serial, to, subscriptions });
     }
 
     fn granted(
@@ -231,10 +231,10 @@ impl Sessions {
         kept: Option<Subscriptions>,
     ) {
         let subscriptions = kept.filter(|_| !self.is_draining);
-        self.tell(env, outbox, serial.origin(env.node.shards), Resume::Released { serial, key, subscriptions });
+        self.notify(env, outbox, serial.origin(env.node.shards), Resume::Released { serial, key, subscriptions });
     }
 
-    fn tell(&mut self, env: &Env, outbox: &mut Outbox, to: ShardId, step: Resume) {
+    fn notify(&mut self, env: &Env, outbox: &mut Outbox, to: ShardId, step: Resume) {
         if to == env.shard {
             self.resume_step(env, outbox, to, step)
         } else {

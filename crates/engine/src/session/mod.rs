@@ -160,7 +160,7 @@ impl Sessions {
         if let Some(outcome) = outcome {
             let outcome = subscriptions::fit_fetch(outbox, origin, outcome, session.max_frame_bytes);
             match (&outcome, origin.timed, origin.subscription) {
-                (Ok(_), Some((ack, since)), _) => outbox.metrics.publish_answered(ack, since, env.now.mono),
+                (Ok(_), Some((ack, since)), _) => outbox.metrics.publish_acknowledged(ack, since, env.now.mono),
                 (Err(_), _, Some(subscription)) => drop(session.subscriptions.remove(subscription)),
                 _ => {}
             }

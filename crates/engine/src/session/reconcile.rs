@@ -16,19 +16,19 @@ pub(crate) type Continued<'a> = (Resubscribe, &'a proto::ListedSubscription);
 
 /// Returns the response and the subscriptions that continue. Changes nothing.
 pub(crate) fn reconcile<'a>(
-    asked: &'a proto::Reconcile,
+    requested: &'a proto::Reconcile,
     mut remembered: Subscriptions,
     admission: &mut Admission<'_>,
 ) -> Result<(proto::ReconcileOk, Vec<Continued<'a>>), Error> {
-    let (count, max) = (asked.subscriptions.len(), admission.node.limits.subscriptions_per_session);
+    let (count, max) = (requested.subscriptions.len(), admission.node.limits.subscriptions_per_session);
     if count > max as usize {
         let message =
             format!("{count} subscriptions are listed, a session may have {max} (limits.subscriptions_per_session)");
         return Err(Error::new(ErrorKind::LimitReached, message).with_limit(max.into()));
     }
     let (mut ids, mut partitions) = (BTreeSet::new(), BTreeSet::new());
-    let (mut answers, mut continued) = (Vec::with_capacity(count), Vec::new());
-    for listed in &asked.subscriptions {
+    let (mut responses, mut continued) = (Vec::with_capacity(count), Vec::new());
+    for listed in &requested.subscriptions {
         let subscription = admission.subscription_id(listed.subscription_id)?;
         if !ids.insert(subscription) {
             return Err(Error::new(ErrorKind::InvalidRequest, format!("subscription {subscription} is listed twice")));
@@ -36,10 +36,12 @@ pub(crate) fn reconcile<'a>(
         let was = remembered.remove(&subscription);
         let located = match &listed.work {
             None => admission.locate(listed.topic_id, listed.partition, Action::Subscribe),
-            Some(asked) => queue::subscription(admission, (subscription, listed.topic_id, listed.partition), asked, 0)
-                .map(|(id, _)| id),
+            Some(requested) => {
+                queue::subscription(admission, (subscription, listed.topic_id, listed.partition), requested, 0)
+                    .map(|(id, _)| id)
+            }
         };
-        let answer = match located {
+        let response = match located {
             Err(error) => closed(subscription, &error),
             Ok(partition) if listed.work.is_none() && !partitions.insert(partition) => {
                 let message = format!(
@@ -48,7 +50,7 @@ pub(crate) fn reconcile<'a>(
                 closed(subscription, &Error::new(ErrorKind::SubscriptionNotFound, message))
             }
             Ok(partition) => {
-                let outcome = match (was == Some(partition), asked.policy()) {
+                let outcome = match (was == Some(partition), requested.policy()) {
                     (true, _) => ReconcileOutcome::Kept,
                     (false, ReconcilePolicy::Restore) => ReconcileOutcome::Recreated,
                     (false, ReconcilePolicy::Client) => ReconcileOutcome::Missing,
@@ -65,14 +67,14 @@ pub(crate) fn reconcile<'a>(
                 }
             }
         };
-        answers.push(answer);
+        responses.push(response);
     }
     let unlisted = remembered.into_keys().map(|subscription| {
         let message = format!("the client did not list subscription {subscription}");
         closed(subscription, &Error::new(ErrorKind::SubscriptionNotFound, message))
     });
-    answers.extend(unlisted);
-    Ok((proto::ReconcileOk { subscriptions: answers }, continued))
+    responses.extend(unlisted);
+    Ok((proto::ReconcileOk { subscriptions: responses }, continued))
 }
 
 fn closed(subscription: SubscriptionId, error: &Error) -> proto::ReconciledSubscription {

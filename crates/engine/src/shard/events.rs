@@ -92,7 +92,7 @@ impl Shard {
     /// Reports fences to the controller, which opens the new partitions once it has them all.
     pub(super) fn report_fences(&mut self) {
         for (partition, fence) in self.replicas.fences_to_report(self.env.now.mono) {
-            self.tell(METADATA_SHARD, Message::Fenced { partition, fence });
+            self.notify(METADATA_SHARD, Message::Fenced { partition, fence });
         }
         if self.metadata.as_mut().is_some_and(|metadata| metadata.controller.open_partitions(&self.env, &mut self.raft))
         {
@@ -245,8 +245,8 @@ impl Shard {
             return;
         }
         self.status.unreported_view = None;
-        self.tell(METADATA_SHARD, Message::ViewTaken { version });
-        self.with_metadata(|metadata, cx| metadata.controller.look_after(cx.env, cx.outbox, cx.raft, false));
+        self.notify(METADATA_SHARD, Message::ViewTaken { version });
+        self.with_metadata(|metadata, cx| metadata.controller.maintain(cx.env, cx.outbox, cx.raft, false));
         if !std::mem::replace(&mut self.status.is_ready, true) {
             self.replicas.health().check_clock(&self.env, &mut self.outbox);
             self.status.catch_up.start(&self.env, &self.raft, &self.replicas);
@@ -294,7 +294,7 @@ impl Shard {
         let health = self.replicas.health().heartbeat(&self.env, &self.raft);
         if health != self.status.health {
             self.status.health = health.clone();
-            self.tell(METADATA_SHARD, Message::Health(health));
+            self.notify(METADATA_SHARD, Message::Health(health));
         }
     }
 }

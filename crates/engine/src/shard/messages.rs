@@ -89,12 +89,12 @@ impl Shard {
     }
 
     /// Sends a message to a shard, which may be this one.
-    pub(super) fn tell(&mut self, to: ShardId, message: Message) {
+    pub(super) fn notify(&mut self, to: ShardId, message: Message) {
         if to == self.env.shard { self.mesh(to, message) } else { self.outbox.send_mesh(to, message) }
     }
 
-    fn tell_shard_of(&mut self, partition: PartitionId, message: Message) {
-        self.tell(shard_of(partition, self.env.node.shards), message);
+    fn notify_shard_of(&mut self, partition: PartitionId, message: Message) {
+        self.notify(shard_of(partition, self.env.node.shards), message);
     }
 
     /// An input about a link between nodes.
@@ -141,14 +141,16 @@ impl Shard {
             }
             // The sender may assume another shard count.
             PeerEvent::Replicas { shard, .. } if shard.0 >= env.node.shards => outbox.metrics.mesh_misrouted += 1,
-            PeerEvent::Replicas { from, shard, envelopes } => self.tell(shard, Message::Replicas { from, envelopes }),
-            PeerEvent::Asked { from, ask } => self.relayed_request(from, &ask),
+            PeerEvent::Replicas { from, shard, envelopes } => self.notify(shard, Message::Replicas { from, envelopes }),
+            PeerEvent::ControllerRequest { from, relayed } => self.relayed_request(from, &relayed),
             PeerEvent::Heartbeat { .. }
             | PeerEvent::HeartbeatDone { .. }
             | PeerEvent::Watch { .. }
             | PeerEvent::Watched { .. } => self.with_metadata(|metadata, cx| metadata.peer_event(cx, event)),
-            PeerEvent::Answered { request_id, answer } => {
-                self.with_metadata(|metadata, cx| metadata.controller.answered(cx.env, cx.outbox, request_id, answer));
+            PeerEvent::ControllerResponse { request_id, response } => {
+                self.with_metadata(|metadata, cx| {
+                    metadata.controller.responded(cx.env, cx.outbox, request_id, response)
+                });
             }
             PeerEvent::Rpc { by, request_id, frame } => self.rpc_from_peer(by, request_id, frame),
             PeerEvent::RpcDone { request_id, outcome } => self.rpc_done(Ticket(request_id), outcome),
@@ -164,17 +166,17 @@ impl Shard {
             }
             PeerEvent::Describe { by, request_id, partition } => {
                 let origin = origin(by, request_id, Op::DescribePartition);
-                self.tell_shard_of(partition, Message::DescribeFor { origin, partition });
+                self.notify_shard_of(partition, Message::DescribeFor { origin, partition });
             }
-            PeerEvent::Described { request_id, answer } => {
-                self.router.descriptions.responded(outbox, &self.view, request_id, answer)
+            PeerEvent::Described { request_id, response } => {
+                self.router.descriptions.responded(outbox, &self.view, request_id, response)
             }
             PeerEvent::Lagging { from, partition, replica } => {
-                self.tell_shard_of(partition, Message::Lagging { from, partition, replica })
+                self.notify_shard_of(partition, Message::Lagging { from, partition, replica })
             }
             PeerEvent::Copy { by, request_id, partition, request } => {
                 let (origin, request) = (origin(by, request_id, Op::CopyLog), PartitionRequest::Copy(request));
-                self.tell_shard_of(partition, Message::Partition { origin, partition, request });
+                self.notify_shard_of(partition, Message::Partition { origin, partition, request });
             }
             PeerEvent::Copied { from, piece, payload } => {
                 self.replicas.chunk_received(env, outbox, raft, from, piece, payload)
@@ -232,7 +234,7 @@ impl Shard {
         }
         self.inspect_replicas();
         for command in std::mem::take(&mut self.outbox.reports) {
-            self.tell(METADATA_SHARD, Message::OfNode(command));
+            self.notify(METADATA_SHARD, Message::OfNode(command));
         }
     }
 
@@ -297,14 +299,14 @@ impl Shard {
     }
 
     /// A peer relays a request for the controller, which it has authorized.
-    fn relayed_request(&mut self, Caller { node, link, request_id }: Caller, ask: &proto::AskController) {
-        let op = u16::try_from(ask.op).unwrap_or(u16::MAX);
+    fn relayed_request(&mut self, Caller { node, link, request_id }: Caller, relayed: &proto::AskController) {
+        let op = u16::try_from(relayed.op).unwrap_or(u16::MAX);
         let origin = Origin {
             is_refresh: op == Op::AskController.number(),
-            access_version: ask.access_version,
+            access_version: relayed.access_version,
             ..Origin::new(self.env.shard, ReplyTo::Peer(link), request_id, op)
         };
-        match ControllerRequest::from_peer(node, op, &ask.body) {
+        match ControllerRequest::from_peer(node, op, &relayed.body) {
             Ok(request) if self.metadata.is_some() => {
                 self.with_metadata(|metadata, cx| metadata.handle(cx, origin, request))
             }
@@ -362,7 +364,10 @@ impl Shard {
         });
         match admitted {
             Ok((partition, request)) => {
-                self.tell(shard_of(partition, self.env.node.shards), Message::Partition { origin, partition, request });
+                self.notify(
+                    shard_of(partition, self.env.node.shards),
+                    Message::Partition { origin, partition, request },
+                );
             }
             Err(error) => self.outbox.reject(origin, &error),
         }

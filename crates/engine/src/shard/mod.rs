@@ -199,8 +199,8 @@ impl Shard {
     /// Ends a round of inputs: proposals, one write per journal, deliveries, and whatever is due.
     pub fn finish_round(&mut self, now: Now, out: &mut Vec<Output>) {
         self.write(now, out);
-        self.answer(out);
-        self.look_after(out);
+        self.respond(out);
+        self.maintain(out);
     }
 
     /// The first phase of [`Shard::finish_round`]: proposals are written. If its outputs are carried out before the
@@ -238,7 +238,7 @@ impl Shard {
 
     /// The second phase: what the last writes made durable is applied and acknowledged. If the responses are sent
     /// before the third phase, clients work during it.
-    pub fn answer(&mut self, out: &mut Vec<Output>) {
+    pub fn respond(&mut self, out: &mut Vec<Output>) {
         self.run_groups();
         self.publish_view();
         self.report_fences();
@@ -251,11 +251,11 @@ impl Shard {
     }
 
     /// The third phase: readers, segments and scheduling. Only [`Input::Written`] may be handled between the phases.
-    pub fn look_after(&mut self, out: &mut Vec<Output>) {
+    pub fn maintain(&mut self, out: &mut Vec<Output>) {
         let is_draining = self.shutdown.is_draining();
         self.forward();
         self.replicas.maintain(&self.env, &mut self.outbox, &mut self.raft, is_draining);
-        self.with_metadata(|metadata, cx| metadata.look_after(cx, is_draining));
+        self.with_metadata(|metadata, cx| metadata.maintain(cx, is_draining));
         self.report_view();
         self.reject_failed_logins();
         if self.may_scrub() {

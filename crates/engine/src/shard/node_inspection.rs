@@ -96,7 +96,7 @@ impl NodeInspections {
     }
 
     pub(crate) fn node_lost(&mut self, outbox: &mut Outbox, node: NodeId) {
-        let lost = self.remote.extract_if(.., |_, (asked, _)| *asked == node);
+        let lost = self.remote.extract_if(.., |_, (requested, _)| *requested == node);
         lost.for_each(|(_, (_, origin))| outbox.reject(origin, &unreachable(node)));
     }
 }

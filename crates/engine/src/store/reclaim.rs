@@ -14,7 +14,8 @@ use super::journals::JournalIo;
 use super::{JOURNALS, bound_impairments};
 use crate::api::output::{About, EventKind, Level};
 use crate::config::limits::{
-    BOUND_TOLD_EVERY_MS, CARRIED_AT_ONCE, LONG_ENDS_PART, ROOM_EVERY_MS, WRITTEN_DOWN_AT_ONCE, WRITTEN_DOWN_PART,
+    CARRIED_AT_ONCE, CARRIED_ENTRIES_DIVISOR, CHECKPOINTS_AT_ONCE, CHECKPOINTS_DIVISOR, RECLAIM_EVERY_MS,
+    REPEAT_WARNING_MS,
 };
 use crate::config::placement::METADATA_GROUP;
 use crate::metadata::controller::Controller;
@@ -58,13 +59,13 @@ impl Reclaimer {
         JOURNALS.into_iter().for_each(|kind| self.release(raft, kind));
         let at_bound = (now >= self.next_bound_warning).then(|| bound_impairments(env, raft).next()).flatten();
         if let Some(message) = at_bound {
-            self.next_bound_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            self.next_bound_warning = now.plus_ms(REPEAT_WARNING_MS);
             outbox.log_about(Level::Warn, About::event(EventKind::JournalAtBound), message);
         }
         if self.deadline(raft, replicas).is_none_or(|at| now < at) {
             return;
         }
-        self.next_step = now.plus_ms(ROOM_EVERY_MS);
+        self.next_step = now.plus_ms(RECLAIM_EVERY_MS);
         // Files and decisions may be waiting for the buffered journal, however long its topics' intervals are.
         io.sync_now(env, outbox, raft);
         if raft.host.has_unwritten_removals() {
@@ -109,7 +110,7 @@ impl Reclaimer {
         let bytes = entries.iter().map(body_bytes).max().unwrap_or(0);
         let (fits, now) = (bytes <= max, env.now.mono);
         if !fits && self.next_size_warning <= now {
-            self.next_size_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            self.next_size_warning = now.plus_ms(REPEAT_WARNING_MS);
             let (shard, from) = (env.shard, envelope.from);
             let about = About { partition: replicas.partition_of(envelope.group), ..About::default() };
             let message = format!(
@@ -221,7 +222,7 @@ fn empty_oldest(
 fn can_carry_long_tails(env: &Env, raft: &Raft, kind: JournalKind) -> bool {
     let bytes = raft.host.uncommitted_tails_bytes();
     let space = raft.journals.get(kind).capacity_for(Purpose::Carrying);
-    bytes <= env.node.journal.max_bytes / LONG_ENDS_PART && space.is_some_and(|space| bytes < space)
+    bytes <= env.node.journal.max_bytes / CARRIED_ENTRIES_DIVISOR && space.is_some_and(|space| bytes < space)
 }
 
 /// Checkpoints groups that pin this journal's files. Checkpoints in progress count toward the limit.
@@ -258,7 +259,7 @@ fn checkpoint(
 }
 
 fn checkpoints_at_once(wanted: usize) -> usize {
-    WRITTEN_DOWN_AT_ONCE.max(wanted / WRITTEN_DOWN_PART)
+    CHECKPOINTS_AT_ONCE.max(wanted / CHECKPOINTS_DIVISOR)
 }
 
 /// The size of an entry in a journal record.
@@ -272,12 +273,12 @@ mod tests {
 
     #[test]
     fn ten_thousand_partitions_are_written_down_in_a_third_of_a_minute_if_the_disk_can() {
-        let (mut wanted, mut looks) = (10_000_usize, 0);
+        let (mut wanted, mut passes) = (10_000_usize, 0);
         while wanted > 0 {
             wanted = wanted.saturating_sub(checkpoints_at_once(wanted));
-            looks += 1;
+            passes += 1;
         }
-        assert!(looks * ROOM_EVERY_MS <= 20_000, "{looks} looks");
-        assert_eq!(checkpoints_at_once(1_000), WRITTEN_DOWN_AT_ONCE, "few give way to what clients wait for");
+        assert!(passes * RECLAIM_EVERY_MS <= 20_000, "{passes} looks");
+        assert_eq!(checkpoints_at_once(1_000), CHECKPOINTS_AT_ONCE, "few give way to what clients wait for");
     }
 }

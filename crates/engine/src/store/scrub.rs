@@ -9,7 +9,7 @@ use lockgate_wire::{MonoTime, PartitionId};
 use super::is_disk_full;
 use super::reclaim::wants_space;
 use crate::api::output::Lane;
-use crate::config::limits::{SCRUB_GIVES_WAY_MS, SCRUB_READ_BYTES, SCRUB_READ_COUNTS_BYTES};
+use crate::config::limits::{SCRUB_BACKOFF_MS, SCRUB_READ_BYTES, SCRUB_READ_COUNTS_BYTES};
 use crate::partition::replicas::Replicas;
 use crate::runtime::{Env, FileOwner, Outbox, Raft};
 
@@ -42,7 +42,7 @@ impl Scrubber {
             return;
         }
         if wants_space(raft, replicas) || is_disk_full(raft, replicas) {
-            self.next_read = now.plus_ms(SCRUB_GIVES_WAY_MS);
+            self.next_read = now.plus_ms(SCRUB_BACKOFF_MS);
             return;
         }
         let (at, mut position) = self.at.take().unzip();

@@ -1,6 +1,6 @@
 //! A bounded journal with replicas in it: none of them keeps its files for good, and who cannot let go is replaced.
 
-use lockgate_engine::limits::{COPY_ANEW_MS, COPY_STALL_MS, READ_AHEAD_BYTES, RETURN_LEAD_MS};
+use lockgate_engine::limits::{READ_AHEAD_BYTES, RETURN_LEAD_MS, TRANSFER_RESTART_MS, TRANSFER_STALL_MS};
 use lockgate_engine::{NodeConfig, recover, shard_of};
 use lockgate_storage::disk::Disk;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, PartitionId, ShardId, proto};
@@ -253,7 +253,7 @@ fn a_copy_that_ends_while_its_partition_is_written_down_is_written_down_next() {
     let healed = rig.cluster.now.mono;
     rig.wait_for_sync(leader);
     let took_ms = rig.cluster.now.mono.ms_since(healed);
-    assert!(took_ms < COPY_STALL_MS / 2, "{took_ms} ms: it was asked for once more");
+    assert!(took_ms < TRANSFER_STALL_MS / 2, "{took_ms} ms: it was asked for once more");
 }
 
 #[test]
@@ -317,12 +317,12 @@ fn to_a_disk_that_syncs_nothing_a_log_is_copied_once_in_a_while_and_not_all_the_
     rig.cluster.node(away).disk.fail("sync", ".log", EIO);
     rig.cluster.node(leader).release();
     rig.wait_for(away, 1, "is being rebuilt here");
-    rig.cluster.advance(COPY_ANEW_MS / 2);
+    rig.cluster.advance(TRANSFER_RESTART_MS / 2);
     let logs = &rig.cluster.node(away).logs;
     let begun = logs.iter().filter(|line| line.contains("is being rebuilt here")).count();
     assert_eq!(begun, 1, "{logs:#?}");
     rig.cluster.node(away).disk.heal();
-    rig.cluster.advance(COPY_ANEW_MS);
+    rig.cluster.advance(TRANSFER_RESTART_MS);
     rig.wait_for(away, 2, "is being rebuilt here");
     rig.wait_for_sync(leader);
 }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use lockgate_consensus::RETAINED_BYTES_MAX;
 use lockgate_engine::NodeConfig;
 use lockgate_engine::limits::{
-    COPIES_AT_ONCE, COPIES_UNWRITTEN_BYTES, COPY_BYTES, COPY_STALL_MS, PEER_UNWRITTEN_BYTES, REPLACE_EVERY_MS,
+    PEER_UNWRITTEN_BYTES, REPLACE_EVERY_MS, TRANSFER_CHUNK_BYTES, TRANSFER_STALL_MS, TRANSFERS_AT_ONCE,
+    TRANSFERS_UNWRITTEN_BYTES,
 };
 use lockgate_storage::disk::DiskError;
 use lockgate_wire::frame::MAX_REQUEST_BODY_BYTES;
@@ -94,9 +95,9 @@ fn while_a_disk_is_full_partitions_wait_for_their_logs_and_not_with_them_in_memo
     rig.cluster.node(2).disk.fail("grow", ".log", DiskError::ENOSPC);
     replace_third(&mut rig);
     rig.cluster.until(|cluster| cluster.node(2).metrics(0).unflushed_bytes > 0);
-    rig.cluster.advance(3 * COPY_STALL_MS);
+    rig.cluster.advance(3 * TRANSFER_STALL_MS);
     let in_memory = rig.cluster.node(2).metrics(0).unflushed_bytes as usize / batch(&["first"]).len();
-    assert!((1..=2 * COPIES_AT_ONCE).contains(&in_memory), "{in_memory}, from two nodes");
+    assert!((1..=2 * TRANSFERS_AT_ONCE).contains(&in_memory), "{in_memory}, from two nodes");
     rig.cluster.node(2).disk.heal();
     rig.wait_for_sync(0);
 }
@@ -109,7 +110,7 @@ fn a_replica_whose_disk_is_slow_is_told_once_that_it_lags() {
     rig.cluster.node(away).hold_upkeep = true;
     rig.wait_for(away, 1, "catching up by snapshot transfer");
     // The log says that once a minute at most.
-    rig.cluster.advance(7 * COPY_STALL_MS);
+    rig.cluster.advance(7 * TRANSFER_STALL_MS);
     let told =
         rig.cluster.node(away).logs.iter().filter(|line| line.contains("catching up by snapshot transfer")).count();
     assert_eq!(told, 1, "each time it gets one more file to write");
@@ -130,11 +131,11 @@ fn however_many_partitions_lag_they_get_their_logs_in_turn() {
     replace_third(&mut rig);
     rig.cluster.until(|cluster| asked(cluster) > 0);
     rig.cluster.advance(3_000);
-    assert_eq!(asked(&mut rig.cluster), COPIES_AT_ONCE, "the others wait");
+    assert_eq!(asked(&mut rig.cluster), TRANSFERS_AT_ONCE, "the others wait");
 
     let (connection, describe) = (rig.connections[0], proto::DescribeTopic { name: "orders".into() });
     rig.cluster.until(|cluster| {
-        assert!(asked(cluster) <= COPIES_AT_ONCE);
+        assert!(asked(cluster) <= TRANSFERS_AT_ONCE);
         [0, 1].into_iter().for_each(|node| cluster.node(node).release());
         hold(cluster);
         let told: proto::DescribeTopicOk = cluster.ask(0, connection, &describe, Bytes::new()).unwrap();
@@ -198,10 +199,11 @@ fn a_leader_has_no_more_of_its_logs_on_their_way_than_a_bound_and_the_rest_is_as
     let (mut rig, leader, away) = with_one_away(Cluster::new(3, 1), VALUES);
     rig.cluster.node(leader).set_hold_peers_written(true);
     rig.restart(away);
-    rig.cluster.until(|cluster| cluster.node(leader).metrics(0).replicas_copied_bytes >= COPIES_UNWRITTEN_BYTES as u64);
+    rig.cluster
+        .until(|cluster| cluster.node(leader).metrics(0).replicas_copied_bytes >= TRANSFERS_UNWRITTEN_BYTES as u64);
     rig.cluster.advance(3_000);
     let copied = copied_bytes(&mut rig, leader);
-    assert!(copied < COPIES_UNWRITTEN_BYTES + COPY_BYTES, "{copied} of {}", VALUES * VALUE_BYTES);
+    assert!(copied < TRANSFERS_UNWRITTEN_BYTES + TRANSFER_CHUNK_BYTES, "{copied} of {}", VALUES * VALUE_BYTES);
     rig.cluster.node(leader).set_hold_peers_written(false);
     rig.wait_for_sync(leader);
     check(&mut rig, away, |_| 0..VALUES);

@@ -1,7 +1,7 @@
 //! Topics that are given partitions in a cluster: publishes go on, keys keep their order, and no lost message holds that up.
 
 use bytes::Bytes;
-use lockgate_engine::limits::GROWTH_WAIT_MS;
+use lockgate_engine::limits::EXPANSION_WAIT_MS;
 use lockgate_engine::shard_of;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::{Error, ErrorKind, Frame, PartitionId, proto};
@@ -175,7 +175,7 @@ fn a_growth_waits_for_a_node_that_is_down_and_only_the_leader_of_the_catalog_say
     let away = homes(&mut rig).into_iter().find(|home| *home != catalog).expect("there are enough for all nodes");
     rig.cluster.kill(away);
     grow(&mut rig, catalog, 20);
-    rig.cluster.advance(GROWTH_WAIT_MS + 1_000);
+    rig.cluster.advance(EXPANSION_WAIT_MS + 1_000);
     let says = |node: usize| {
         let logs = &rig.cluster.nodes[node].as_ref().expect("it is up").logs;
         logs.iter().any(|line| line.contains("orders is not accepting publishes"))

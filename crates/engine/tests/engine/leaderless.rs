@@ -1,14 +1,14 @@
 //! Partitions without a leader: what a node says of them, and when it says nothing.
 
 use lockgate_engine::EventKind;
-use lockgate_engine::limits::{LEADERLESS_TOLD_AFTER_MS, REPLACE_EVERY_MS};
+use lockgate_engine::limits::{LEADERLESS_REPORTED_AFTER_MS, REPLACE_EVERY_MS};
 use lockgate_wire::ErrorKind;
 
 use crate::says::assert_says;
 use crate::support::{Cluster, Rig, batch, publish};
 
 /// By then it is told, whenever the node looks.
-const TOLD_BY_MS: u64 = LEADERLESS_TOLD_AFTER_MS + 3 * REPLACE_EVERY_MS;
+const TOLD_BY_MS: u64 = LEADERLESS_REPORTED_AFTER_MS + 3 * REPLACE_EVERY_MS;
 
 /// What a node that is up has told of leaders.
 fn told(rig: &Rig, node: usize) -> Vec<EventKind> {
@@ -22,7 +22,7 @@ fn what_nobody_leads_for_long_is_told_by_error_log_metric_and_health_until_it_is
     let mut rig = Rig::new(Cluster::new(3, 2), PARTITIONS);
     rig.wait_for_sync(0);
     [1, 2].into_iter().for_each(|node| rig.cluster.kill(node));
-    rig.cluster.advance(LEADERLESS_TOLD_AFTER_MS - 1_000);
+    rig.cluster.advance(LEADERLESS_REPORTED_AFTER_MS - 1_000);
     assert!(told(&rig, 0).is_empty(), "somebody may yet be elected");
     rig.cluster.advance(5 * TOLD_BY_MS);
     assert_eq!(told(&rig, 0), [EventKind::Leaderless; 2], "one line a shard, however many partitions it has");

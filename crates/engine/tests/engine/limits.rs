@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use lockgate_catalog::limits::{MAX_GRANTS, MAX_SETTING_VALUE_BYTES, MAX_SETTINGS_PER_REQUEST};
 use lockgate_engine::Output;
-use lockgate_engine::limits::{INSPECTED_BYTES, LOOKED_AFTER_AT_ONCE, RETENTION_EVERY_MS, WAIT_TOLD_AFTER_MS};
+use lockgate_engine::limits::{
+    BACKPRESSURE_REPORTED_AFTER_MS, INSPECTED_BYTES, MAINTAINED_PER_ROUND, RETENTION_EVERY_MS,
+};
 use lockgate_wire::ErrorKind;
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::filter::{FILTER_BYTES_MAX, FILTER_HEADERS_MAX};
@@ -119,7 +121,7 @@ fn publishers_that_wait_at_the_publish_memory_are_told_of_with_the_bound_and_how
     }
     node.send_and_run(b, &publish(topic, 0), batch(&["b"]));
     assert_eq!(node.metrics(0).connections_paused, 2);
-    node.advance(WAIT_TOLD_AFTER_MS - 100);
+    node.advance(BACKPRESSURE_REPORTED_AFTER_MS - 100);
     assert_eq!(told_of_waits(&node), (Vec::new(), Vec::new()), "so far they are only slowed down");
     node.advance(200);
     let words = "shard 0 is applying backpressure to publishers (connections: 2): the shard's share of \
@@ -155,7 +157,7 @@ fn a_publisher_that_waits_at_a_bound_of_its_connection_is_told_of_by_its_name() 
         for _ in 0..6 {
             node.send_and_run(c, &publish(topic, 0), batch(&[&"x".repeat(4_000)]));
         }
-        node.advance(WAIT_TOLD_AFTER_MS + 100);
+        node.advance(BACKPRESSURE_REPORTED_AFTER_MS + 100);
         let (logged, impaired) = told_of_waits(&node);
         assert!(logged.len() == 1 && logged[0].contains(words), "{logged:?}");
         assert!(impaired.len() == 1 && impaired[0].contains(words), "{impaired:?}");
@@ -176,7 +178,7 @@ fn a_publisher_whose_request_waits_for_another_shard_is_told_of() {
     for partition in 0..8 {
         node.send_and_run(c, &publish(topic, partition), batch(&["a"]));
     }
-    node.advance(WAIT_TOLD_AFTER_MS + 100);
+    node.advance(BACKPRESSURE_REPORTED_AFTER_MS + 100);
     let (logged, impaired) = told_of_waits(&node);
     let words = "(connections: 1): the limit of 2 in-flight requests to another shard is reached";
     assert!(logged.len() == 1 && logged[0].contains(words), "{logged:?}");
@@ -199,7 +201,7 @@ fn a_publisher_that_is_read_now_and_then_and_a_reader_that_takes_nothing_are_not
         node.send_and_run(c, &publish(topic, 0), batch(&["a"]));
         node.send_and_run(c, &publish(topic, 0), batch(&["b"]));
         assert_eq!(node.metrics(0).connections_paused, 1);
-        node.advance(WAIT_TOLD_AFTER_MS / 2);
+        node.advance(BACKPRESSURE_REPORTED_AFTER_MS / 2);
         node.release();
     }
     node.set_hold_written_of(reader);
@@ -207,7 +209,7 @@ fn a_publisher_that_is_read_now_and_then_and_a_reader_that_takes_nothing_are_not
         let fetch = proto::Fetch { topic_id: topic, partition: 0, offset: 0, max_bytes: 1, max_wait_ms: 0 };
         node.send_and_run(reader, &fetch, Bytes::new());
     }
-    node.advance(2 * WAIT_TOLD_AFTER_MS);
+    node.advance(2 * BACKPRESSURE_REPORTED_AFTER_MS);
     assert_eq!(node.metrics(0).connections_paused, 1, "the reader");
     assert_eq!(told_of_waits(&node), (Vec::new(), Vec::new()));
 }
@@ -417,9 +419,9 @@ fn a_new_topic_is_no_work_for_partitions_that_have_nothing_to_give_up() {
     let mut node = Node::new(1);
     let c = node.connect(0);
     node.create_topic(c, "orders", 500, &[]);
-    let before = node.metrics(0).partitions_looked_after;
+    let before = node.metrics(0).partitions_maintained;
     node.create_topic(c, "more", 1, &[]);
-    let looks = node.metrics(0).partitions_looked_after - before;
+    let looks = node.metrics(0).partitions_maintained - before;
     assert!(looks < 100, "{looks} looks");
 }
 
@@ -437,10 +439,10 @@ fn batches_behind_others_are_looked_after_with_their_flush_and_not_one_by_one() 
     node.advance(3_000);
     // The first after a flush says when the next one is.
     node.publish(c, topic, 0, batch(&[&value])).unwrap();
-    let before = node.metrics(0).partitions_looked_after;
+    let before = node.metrics(0).partitions_maintained;
     node.publish(c, topic, 0, batch(&[&value])).unwrap();
     let metrics = node.metrics(0);
-    assert_eq!(metrics.partitions_looked_after, before);
+    assert_eq!(metrics.partitions_maintained, before);
     assert!(metrics.tail_bytes <= 4_000, "{} bytes stay in memory", metrics.tail_bytes);
     node.advance(3_000);
     assert_eq!(node.metrics(0).unflushed_bytes, 0);
@@ -458,11 +460,11 @@ fn partitions_that_are_due_together_are_looked_after_in_several_rounds() {
     node.now.mono = node.now.mono.plus_ms(RETENTION_EVERY_MS);
     let mut looks = Vec::new();
     while looks.len() < 10 && node.shards[0].next_deadline().is_some_and(|at| at <= node.now.mono) {
-        let before = node.metrics(0).partitions_looked_after;
+        let before = node.metrics(0).partitions_maintained;
         node.shards[0].finish_round(node.now, &mut Vec::new());
-        looks.push(node.metrics(0).partitions_looked_after - before);
+        looks.push(node.metrics(0).partitions_maintained - before);
     }
-    assert!(looks.iter().all(|count| *count <= LOOKED_AFTER_AT_ONCE as u64), "{looks:?}");
+    assert!(looks.iter().all(|count| *count <= MAINTAINED_PER_ROUND as u64), "{looks:?}");
     assert!(looks.len() < 10 && looks.iter().sum::<u64>() >= 1_224, "{looks:?}");
 }
 
@@ -476,9 +478,9 @@ fn partitions_in_which_nothing_happens_are_seldom_looked_after_until_something_d
         node.publish(c, topic, partition, batch(&["a"])).unwrap();
     }
     node.advance(10_000);
-    let before = node.metrics(0).partitions_looked_after;
+    let before = node.metrics(0).partitions_maintained;
     node.advance(60_000);
-    let looks = node.metrics(0).partitions_looked_after - before;
+    let looks = node.metrics(0).partitions_maintained - before;
     assert!(looks <= 10 * u64::from(PARTITIONS), "{looks} looks in a minute");
     // Nobody waits for the next one.
     let set = [("retention_ms".to_owned(), "1s".to_owned())].into();

@@ -61,9 +61,9 @@ fn the_device_gets_the_next_write_before_the_last_one_is_answered_and_all_else_c
     node.shards[0].handle(node.now, written, &mut writes);
     node.shards[0].write(node.now, &mut writes);
     assert!(writes.iter().any(is_write) && !writes.iter().any(is_answer));
-    node.shards[0].answer(&mut answers);
+    node.shards[0].respond(&mut answers);
     assert!(answers.iter().any(is_answer));
-    node.shards[0].look_after(&mut upkeep);
+    node.shards[0].maintain(&mut upkeep);
     assert!(!upkeep.iter().any(|output| is_write(output) || is_answer(output)));
 }
 

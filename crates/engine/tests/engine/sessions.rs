@@ -270,7 +270,7 @@ fn connections_that_break_together_cost_no_more_looks_at_partitions_than_one() {
         let fetch = proto::Fetch { topic_id: topic, partition, offset: 0, max_bytes: 0, max_wait_ms: 20_000 };
         node.send_and_run(*reader, &fetch, Bytes::new());
     }
-    let looks = |node: &mut Node| (0..2).map(|shard| node.metrics(shard).partitions_looked_after).sum::<u64>();
+    let looks = |node: &mut Node| (0..2).map(|shard| node.metrics(shard).partitions_maintained).sum::<u64>();
     let before = looks(&mut node);
     for (number, reader) in readers.into_iter().enumerate() {
         node.input(number % 2, Input::ConnectionClosed { connection: reader });

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use lockgate_engine::limits::{GROWTH_WAIT_MS, RETENTION_EVERY_MS, RETENTION_LATE_PART, VIEW_WAITERS};
+use lockgate_engine::limits::{EXPANSION_WAIT_MS, RETENTION_EVERY_MS, RETENTION_LATE_PART, VIEW_WAITERS};
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, CloseReason};
 use lockgate_wire::{ConnectionId, Error, ErrorKind};
@@ -435,7 +435,7 @@ fn an_old_partition_that_does_not_serve_and_holds_up_a_growing_topic_is_told_of(
         let is_told = |node: &Node| {
             node.logs.iter().any(|line| line.contains("topic default/default/orders is not accepting publishes"))
         };
-        node.advance(GROWTH_WAIT_MS - 1_000);
+        node.advance(EXPANSION_WAIT_MS - 1_000);
         assert!(!is_told(&node), "it may still come");
         node.advance(2_000);
         assert!(is_told(&node));
@@ -446,7 +446,7 @@ fn an_old_partition_that_does_not_serve_and_holds_up_a_growing_topic_is_told_of(
     }
     let c = node.connect(0);
     let _: proto::DeleteTopicOk = node.ask(c, &proto::DeleteTopic { name: "orders".into() });
-    node.advance(GROWTH_WAIT_MS + 1_000);
+    node.advance(EXPANSION_WAIT_MS + 1_000);
     assert_eq!(node.shards[0].impairments(), Vec::<String>::new());
     assert_eq!(node.metrics(0).topics_growing, 0);
 }

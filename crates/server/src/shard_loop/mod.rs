@@ -306,7 +306,7 @@ impl<D: Driver> ShardLoop<D> {
         self.shard.write(now, &mut self.out);
         self.dispatch_outputs(now.mono);
         // The journal thread writes while this shard responds.
-        self.shard.answer(&mut self.out);
+        self.shard.respond(&mut self.out);
         self.dispatch_outputs(now.mono);
         self.driver.flush(now.mono);
         // Clients work while this shard does maintenance. Written bytes release more output, and reporting them later
@@ -316,7 +316,7 @@ impl<D: Driver> ShardLoop<D> {
                 self.handle(now, Input::Written { connection, bytes });
             }
         }
-        self.shard.look_after(&mut self.out);
+        self.shard.maintain(&mut self.out);
         self.dispatch_outputs(now.mono);
         self.driver.flush(now.mono);
         self.retry();

@@ -147,7 +147,7 @@ pub struct ShardMetrics {
     /// Entries applied.
     pub entries_applied: u64,
     /// Partition maintenance passes.
-    pub partitions_looked_after: u64,
+    pub partitions_maintained: u64,
     /// Checkpoints written.
     pub checkpoints: u64,
     /// Segments removed by retention.
@@ -398,7 +398,7 @@ impl ShardMetrics {
         self.access_forbidden += u64::from(kind == ErrorKind::Forbidden);
     }
 
-    pub(crate) fn publish_answered(&mut self, ack: Ack, taken: MonoTime, now: MonoTime) {
+    pub(crate) fn publish_acknowledged(&mut self, ack: Ack, taken: MonoTime, now: MonoTime) {
         let latencies = match ack {
             Ack::Quorum => &mut self.publish_quorum,
             Ack::Leader => &mut self.publish_leader,

@@ -206,7 +206,7 @@ pub const FLUSH_AFTER_MS: u64 = 1_000;
 /// thousand partitions get distinct times.
 pub const FLUSH_APART_MS: u64 = 619;
 /// Distinct read failures that a partition logs; further ones are only returned to the client.
-pub const TOLD_READ_FAILURES: usize = 64;
+pub const LOGGED_READ_FAILURES: usize = 64;
 /// Bytes of batches inspected at once for a filtered subscription; always at least one batch.
 pub const FILTER_AT_ONCE_BYTES: usize = 256 << 10;
 /// Bytes read at once from a segment for a reader. The next are read while these are delivered.
@@ -220,15 +220,15 @@ pub const SCRUB_READ_BYTES: usize = 256 << 10;
 /// The minimum size charged for a scrub read, because devices have limited IOPS.
 pub const SCRUB_READ_COUNTS_BYTES: u64 = 16 << 10;
 /// The retry delay of a scrub that yields because the journals or the disk are short of space.
-pub const SCRUB_GIVES_WAY_MS: u64 = 250;
+pub const SCRUB_BACKOFF_MS: u64 = 250;
 /// Damaged regions that a scrub tracks per partition; further ones are not reported while these remain.
 pub const DAMAGED_PLACES: usize = 64;
 /// How often retention is applied.
 pub const RETENTION_EVERY_MS: u64 = 1_000;
 /// On an idle partition, retention is late by at most 1/N of the topic's `retention_ms` or of the producer expiry…
-pub const QUIET_LATE_PART: u64 = 5_000;
+pub const IDLE_DELAY_DIVISOR: u64 = 5_000;
 /// …and never by more than this.
-pub const QUIET_LOOK_MS_MAX: u64 = 10_000;
+pub const IDLE_MAINTENANCE_MS_MAX: u64 = 10_000;
 /// A record is deleted at most 1/N of its topic's `retention_ms` late. Retention removes whole segments, so no segment
 /// accepts batches for longer…
 pub const RETENTION_LATE_PART: u64 = 8;
@@ -239,7 +239,7 @@ pub const RETENTION_LATE_MS: u64 = 60_000;
 pub const SEGMENTS_APART_MS: u64 = 6_007;
 /// Partitions that get timer-driven maintenance in one round. The rest wait for later rounds, so that client and
 /// replication work can interleave.
-pub const LOOKED_AFTER_AT_ONCE: usize = 1_024;
+pub const MAINTAINED_PER_ROUND: usize = 1_024;
 /// Startup logs it if the wall clock is further ahead of the newest append time than this.
 pub const CLOCK_AHEAD_MS: i64 = 24 * 3_600 * 1_000;
 /// Nodes log a larger clock skew when they connect.
@@ -249,11 +249,11 @@ pub const CHECKPOINT_ENTRIES: u64 = 50_000;
 /// …or this many bytes, so that a start never has to hold more of a log than this and an unsealed segment.
 pub const CHECKPOINT_BYTES: u64 = 64 << 20;
 /// How often to check for reclaimable journal files while a journal needs space.
-pub const ROOM_EVERY_MS: u64 = 20;
+pub const RECLAIM_EVERY_MS: u64 = 20;
 /// How often a persistent condition is logged: publishes rejected at a journal's bound, publisher backpressure, a
 /// leader's entries that exceed this node's journal limit, running or failing snapshot transfers, failing file writes,
 /// or a broken peer connection.
-pub(crate) const BOUND_TOLD_EVERY_MS: u64 = 60_000;
+pub(crate) const REPEAT_WARNING_MS: u64 = 60_000;
 /// A journal write that takes this long is logged as stalled, and leadership is transferred away: the disk may hang
 /// without returning errors. A merely slow disk completes a write in this time.
 pub const JOURNAL_STALL_MS: u64 = 5_000;
@@ -262,16 +262,16 @@ pub const JOURNAL_STALL_MS: u64 = 5_000;
 pub const JOURNAL_SLOW_MS: u64 = JOURNAL_STALL_MS / 2;
 const _: () = assert!(REPLACE_EVERY_MS < JOURNAL_SLOW_MS, "a node that runs has rounds more often");
 /// A publisher paused for this long is logged. Shorter pauses are normal backpressure.
-pub const WAIT_TOLD_AFTER_MS: u64 = 1_000;
+pub const BACKPRESSURE_REPORTED_AFTER_MS: u64 = 1_000;
 /// Partitions flushed and checkpointed at a time to reclaim journal files…
-pub const WRITTEN_DOWN_AT_ONCE: usize = 4;
+pub const CHECKPOINTS_AT_ONCE: usize = 4;
 /// …or 1/N of those that need it, if that is more. Otherwise the journals would fill before thousands are checkpointed.
-pub const WRITTEN_DOWN_PART: usize = 256;
+pub const CHECKPOINTS_DIVISOR: usize = 256;
 /// Groups whose live journal records are carried forward at a time.
 pub const CARRIED_AT_ONCE: usize = 64;
 /// Uncommitted entries are carried forward only while they total at most 1/N of the journal's bound. More would refill
 /// the reclaimed space in an endless loop.
-pub const LONG_ENDS_PART: u64 = 4;
+pub const CARRIED_ENTRIES_DIVISOR: u64 = 4;
 /// Topics that a shard describes at a time. One more is refused with `overloaded`.
 pub const GATHERS: usize = 64;
 /// A connection whose frame has begun and gets no further byte for this long, while it is read, is closed with
@@ -286,47 +286,47 @@ pub const PEER_PAUSE_MS_MAX: u64 = 1_000;
 /// The interval between pings to a peer.
 pub const PEER_PING_MS: u64 = 500;
 /// A peer that sends bytes but no ping gets an unsolicited liveness signal after this long.
-pub const PEER_UNASKED_MS: u64 = 2 * PEER_PING_MS;
+pub const PEER_KEEPALIVE_MS: u64 = 2 * PEER_PING_MS;
 /// A node from which no byte comes for this long is taken for unreachable, and dialled anew.
 pub const PEER_SILENCE_MS: u64 = 2_000;
-const _: () = assert!(PEER_UNASKED_MS + PEER_PING_MS < PEER_SILENCE_MS, "whoever is heard learns of it in time");
+const _: () = assert!(PEER_KEEPALIVE_MS + PEER_PING_MS < PEER_SILENCE_MS, "whoever is heard learns of it in time");
 /// Unsent bytes queued for a peer. Further messages are dropped, and the replicas are notified.
 pub const PEER_UNWRITTEN_BYTES: usize = 64 << 20;
 /// Unauthenticated peer connections. One more evicts the oldest.
 pub const PEER_CALLERS_UNPROVEN: usize = 64;
 /// Log bytes in one snapshot transfer chunk; always at least one batch.
-pub const COPY_BYTES: usize = 4 << 20;
+pub const TRANSFER_CHUNK_BYTES: usize = 4 << 20;
 /// The most bytes of batches and partition state in one chunk, which must fit one frame with the per-batch metadata. A
 /// partition with more cursor and producer state could not be transferred; the settings prevent that.
-pub const PIECE_BYTES_MAX: usize = frame::HARD_MAX_FRAME_BYTES as usize - COPY_BYTES;
+pub const CHUNK_BYTES_MAX: usize = frame::HARD_MAX_FRAME_BYTES as usize - TRANSFER_CHUNK_BYTES;
 /// The state that is encoded at once: for one chunk of a snapshot transfer, or in one round of a checkpoint.
-pub const STATE_PIECE_BYTES: usize = 256 << 10;
+pub const STATE_CHUNK_BYTES: usize = 256 << 10;
 /// Partitions of a shard that fetch a chunk from one node concurrently. Other lagging partitions are queued.
-pub const COPIES_AT_ONCE: usize = 4;
+pub const TRANSFERS_AT_ONCE: usize = 4;
 /// Transferred bytes that a partition may leave unflushed when its turn ends. More are flushed immediately.
-pub const COPY_UNFLUSHED_BYTES: u64 = FLUSH_BYTES;
+pub const TRANSFER_UNFLUSHED_BYTES: u64 = FLUSH_BYTES;
 /// Unsent response bytes for a peer's shard, above which its chunk requests are rejected with `overloaded` and retried.
 /// Equals the most that it may request at once.
-pub const COPIES_UNWRITTEN_BYTES: usize = COPIES_AT_ONCE * COPY_BYTES;
+pub const TRANSFERS_UNWRITTEN_BYTES: usize = TRANSFERS_AT_ONCE * TRANSFER_CHUNK_BYTES;
 /// A snapshot transfer that is silent for this long is aborted, and restarted if still needed.
-pub const COPY_STALL_MS: u64 = 10_000;
+pub const TRANSFER_STALL_MS: u64 = 10_000;
 /// The same while a chunk is in flight. It arrives if the connection holds, but may be queued behind all other chunks.
-pub const COPY_PIECE_MS: u64 = 30_000;
-const _: () = assert!(COPIES_UNWRITTEN_BYTES as u64 / 1_000 < COPY_PIECE_MS, "1 MB/s bring all pieces in time");
+pub const CHUNK_TIMEOUT_MS: u64 = 30_000;
+const _: () = assert!(TRANSFERS_UNWRITTEN_BYTES as u64 / 1_000 < CHUNK_TIMEOUT_MS, "1 MB/s bring all pieces in time");
 /// How often a leader says that a replica lags.
-pub const LAGGING_TOLD_EVERY_MS: u64 = 500;
+pub const LAG_NOTICE_EVERY_MS: u64 = 500;
 /// Messages of replicas that go in one frame, unless one is larger.
 pub const REPLICATE_BYTES: usize = 4 << 20;
 /// Requests in flight to the controller on another node. One more is rejected with `overloaded`.
-pub const CONTROLLER_ASKS: usize = 10_000;
+pub const CONTROLLER_REQUESTS: usize = 10_000;
 /// The timeout of such a request.
-pub const CONTROLLER_ASK_MS: u64 = 10_000;
+pub const CONTROLLER_TIMEOUT_MS: u64 = 10_000;
 /// How long a not-found response waits for a metadata refresh.
-pub const LOOK_MS: u64 = 500;
+pub const REFRESH_TIMEOUT_MS: u64 = 500;
 /// The backoff after a failed metadata refresh.
-pub const LOOK_AGAIN_MS: u64 = 1_000;
+pub const REFRESH_BACKOFF_MS: u64 = 1_000;
 /// The minimum interval between a shard's metadata refreshes for failed logins. One refresh covers all since the last.
-pub const LOOK_FOR_SIGN_INS_EVERY_MS: u64 = 50;
+pub const LOGIN_REFRESH_EVERY_MS: u64 = 50;
 /// The largest catalog that a leader can give to a replica that lags: it goes in one frame.
 pub const CATALOG_BYTES_MAX: usize = lockgate_wire::frame::HARD_MAX_FRAME_BYTES as usize - (1 << 20);
 /// How often to check whether this node's replicas need replacing, and whether they have a leader.
@@ -335,16 +335,16 @@ pub const REPLACE_EVERY_MS: u64 = 2_000;
 pub const HELD_UP_MS: u64 = 5_000;
 /// The minimum delay before a replica restarts a snapshot transfer that it failed to sync. Otherwise a disk whose syncs
 /// all fail would receive the whole log repeatedly.
-pub const COPY_ANEW_MS: u64 = 60_000;
+pub const TRANSFER_RESTART_MS: u64 = 60_000;
 /// A leader without space for publishes for this long transfers leadership, if another replica can accept them.
-pub const LEAD_WITHOUT_ROOM_MS: u64 = 1_000;
+pub const LEAD_WITHOUT_SPACE_MS: u64 = 1_000;
 /// So does a leader whose publishes wait this long for a segment flush, as the disk may be hung. Even at 1 MB/s the
 /// flush would have completed.
 pub const LEAD_UNFLUSHED_MS: u64 = 70_000;
 /// How often a leader that cannot serve reads retries the leadership transfer.
-pub const LEAVE_AGAIN_MS: u64 = 1_000;
+pub const LEADER_TRANSFER_RETRY_MS: u64 = 1_000;
 /// How often a catalog leader that cannot decode a command retries the leadership transfer.
-pub const PASS_ON_AGAIN_MS: u64 = 10_000;
+pub const CATALOG_TRANSFER_RETRY_MS: u64 = 10_000;
 /// Leadership returns to the preferred replica once that has been eligible continuously for between one and two times
 /// this: not to a flapping node, and not for all partitions at once.
 pub const RETURN_LEAD_MS: u64 = 60_000;
@@ -360,9 +360,9 @@ pub const UNHEARD_MS: u64 = 5_000;
 const _: () = assert!(PEER_PAUSE_MS_MAX + 2 * DIAL_MS <= UNHEARD_MS, "a node that has just begun is dialled first");
 /// A group is reported as leaderless after this long, which exceeds a normal election. Recovery is reported once no
 /// group has been leaderless for as long.
-pub const LEADERLESS_TOLD_AFTER_MS: u64 = 10_000;
+pub const LEADERLESS_REPORTED_AFTER_MS: u64 = 10_000;
 const _: () =
-    assert!(PEER_SILENCE_MS + UNHEARD_MS < LEADERLESS_TOLD_AFTER_MS, "what nodes mend by themselves is no news");
+    assert!(PEER_SILENCE_MS + UNHEARD_MS < LEADERLESS_REPORTED_AFTER_MS, "what nodes mend by themselves is no news");
 /// When a read hits damage in one of two replicas, readers get a retryable error for this long while leadership moves
 /// to the other…
 pub const RELIEF_MS: u64 = 5_000;
@@ -371,11 +371,11 @@ pub const RELIEF_EVERY_MS: u64 = 60_000;
 /// How often a node resends its registration until the catalog has it.
 pub const REGISTER_EVERY_MS: u64 = 500;
 /// How often an existing partition resends its fence during a partition expansion, until the catalog has all fences.
-pub const FENCE_TOLD_EVERY_MS: u64 = 500;
+pub const FENCE_REPORT_EVERY_MS: u64 = 500;
 /// Topics for which a connection gets leader change notifications: the first ones that it requested that still exist.
 pub const TOPICS_FOLLOWED: usize = 1_000;
 /// Bytes of such notifications per round. The remaining clients are served in the next round.
-pub const LEADERS_TOLD_BYTES: usize = 4 << 20;
+pub const TOPOLOGY_PUSH_BYTES: usize = 4 << 20;
 /// How long health reports show a rejected connection. The server reports rejections at shorter intervals.
 pub const REJECTION_REPORTED_MS: u64 = 15_000;
 /// Health reports show a follower that has been out of sync for this long.
@@ -398,7 +398,7 @@ pub const RETRY_FILE_MS: u64 = 500;
 /// view.
 pub const VIEW_WAIT_MS: u64 = 5_000;
 /// How long the response to a partition expansion waits for the existing partitions' fences.
-pub const GROWTH_WAIT_MS: u64 = 20_000;
+pub const EXPANSION_WAIT_MS: u64 = 20_000;
 /// The most responses that wait for a view; further errors become `overloaded`. Changes are bounded by the log.
 pub const VIEW_WAITERS: usize = 64;
 /// Jobs on secrets that a shard has in flight. One more is rejected with `overloaded`.

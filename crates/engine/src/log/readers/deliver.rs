@@ -8,10 +8,10 @@ use lockgate_wire::{Error, ErrorKind, Offset, PartitionId};
 
 use super::inspection::Inspection;
 use super::payload::payload;
-use super::{Copy, Fetch, Next, Piece, Subscription};
+use super::{Chunk, Copy, Fetch, Next, Subscription};
 use crate::api::output::Lane;
 use crate::api::{Closed, Delivery, ReaderId, Reply, Response};
-use crate::config::limits::{COPY_BYTES, FILTER_AT_ONCE_BYTES};
+use crate::config::limits::{FILTER_AT_ONCE_BYTES, TRANSFER_CHUNK_BYTES};
 use crate::log::Log;
 use crate::log::scan::{Found, Scan};
 use crate::runtime::{Env, FileOwner, Outbox};
@@ -54,7 +54,7 @@ pub(super) fn deliver(
         return Next::Keep;
     }
     reader.scan.read_at_once(env.catch_up_share());
-    match reader.scan.look(log) {
+    match reader.scan.poll(log) {
         Found::End => {
             (reader.has_caught_up, reader.catches_up) = (true, None);
             Next::Keep
@@ -86,7 +86,7 @@ pub(super) fn deliver(
             let batches = take_fitting(outbox, inspection, log, reader, most);
             send(env, outbox, log, id, reader, &batches, partitioning_version);
             if reader.credit > 0
-                && let Some(op) = reader.scan.read_on(log)
+                && let Some(op) = reader.scan.read_ahead(log)
             {
                 start_read(outbox, partition, id, &mut reader.scan, op);
             }
@@ -105,13 +105,13 @@ fn take_fitting(
 ) -> Vec<StoredBatch> {
     let Some(filter) = &reader.filter else { return reader.scan.take(log, most) };
     let mut batches = reader.scan.take(log, most.min(FILTER_AT_ONCE_BYTES));
-    let mut room = FILTERED_BYTES_MAX;
+    let mut capacity = FILTERED_BYTES_MAX;
     batches.retain(|stored| {
-        let fits = filter.fits_some(&stored.batch, &mut room);
+        let fits = filter.fits_some(&stored.batch, &mut capacity);
         outbox.metrics.filtered_records += if fits { 0 } else { u64::from(stored.count) };
         fits
     });
-    inspection.looked_at(FILTERED_BYTES_MAX - room);
+    inspection.charge(FILTERED_BYTES_MAX - capacity);
     batches
 }
 
@@ -144,7 +144,7 @@ fn send(
     outbox.replies.push_back(Reply::Deliver { session, delivery });
 }
 
-pub(super) fn answer_fetch(
+pub(super) fn serve_fetch(
     env: &Env,
     outbox: &mut Outbox,
     partition: PartitionId,
@@ -152,7 +152,7 @@ pub(super) fn answer_fetch(
     id: ReaderId,
     fetch: &mut Fetch,
 ) -> Next {
-    let batches = match fetch.scan.look(log) {
+    let batches = match fetch.scan.poll(log) {
         Found::Reading => return Next::Keep,
         Found::Read(op) => {
             start_read(outbox, partition, id, &mut fetch.scan, op);
@@ -180,15 +180,15 @@ pub(super) fn answer_fetch(
     Next::Drop
 }
 
-pub(super) fn read_piece(
+pub(super) fn read_chunk(
     outbox: &mut Outbox,
     partition: PartitionId,
     log: &Log,
     id: ReaderId,
     copy: &mut Copy,
-    pieces: &mut Vec<Piece>,
+    pieces: &mut Vec<Chunk>,
 ) -> Next {
-    let batches = match copy.scan.look(log) {
+    let batches = match copy.scan.poll(log) {
         Found::Reading => return Next::Keep,
         Found::Read(op) => {
             start_read(outbox, partition, id, &mut copy.scan, op);
@@ -202,8 +202,8 @@ pub(super) fn read_piece(
             outbox.reject(copy.origin, &out_of_range(partition, log, copy.scan.next()));
             return Next::Drop;
         }
-        Found::Batches => copy.scan.take(log, COPY_BYTES),
+        Found::Batches => copy.scan.take(log, TRANSFER_CHUNK_BYTES),
     };
-    pieces.push(Piece { origin: copy.origin, replica: copy.replica, batches });
+    pieces.push(Chunk { origin: copy.origin, replica: copy.replica, batches });
     Next::Drop
 }

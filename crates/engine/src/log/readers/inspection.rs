@@ -15,7 +15,7 @@ type Place = (PartitionId, ReaderId);
 #[derive(Default)]
 pub(crate) struct Inspection {
     /// The remaining byte budget of this round.
-    room: usize,
+    capacity: usize,
     /// The first reader of this round; earlier ones have had their turn.
     first: Option<Place>,
     /// The first reader of the next round.
@@ -26,13 +26,13 @@ pub(crate) struct Inspection {
 
 impl Inspection {
     pub(crate) fn begin_round(&mut self) {
-        *self = Self { room: INSPECTED_BYTES, first: self.next.take(), next: None, again_at: None };
+        *self = Self { capacity: INSPECTED_BYTES, first: self.next.take(), next: None, again_at: None };
     }
 
     /// Whether this reader may inspect records now. If not, it must retry in the next round.
     pub(crate) fn has_turn(&mut self, place: Place, now: MonoTime) -> bool {
         let had_turn = self.first.is_some_and(|first| place < first);
-        if self.room > 0 && !had_turn {
+        if self.capacity > 0 && !had_turn {
             return true;
         }
         if !had_turn {
@@ -43,8 +43,8 @@ impl Inspection {
     }
 
     /// Charges inspected bytes to the round's budget.
-    pub(crate) fn looked_at(&mut self, bytes: usize) {
-        self.room = self.room.saturating_sub(bytes);
+    pub(crate) fn charge(&mut self, bytes: usize) {
+        self.capacity = self.capacity.saturating_sub(bytes);
     }
 
     pub(crate) fn deadline(&self) -> Option<MonoTime> {
@@ -67,7 +67,7 @@ mod tests {
             inspection.begin_round();
             for place in places {
                 if inspection.has_turn(place, MonoTime(0)) {
-                    inspection.looked_at(INSPECTED_BYTES);
+                    inspection.charge(INSPECTED_BYTES);
                     turns.push(place);
                 }
             }

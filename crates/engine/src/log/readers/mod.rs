@@ -22,7 +22,7 @@ use lockgate_wire::proto::{self, CloseReason};
 use lockgate_wire::{Error, ErrorKind, MonoTime, Offset, PartitionId, ReplicaId, SubscriptionId};
 
 pub(crate) use self::deliver::out_of_range;
-use self::deliver::{answer_fetch, deliver, read_piece, start_read};
+use self::deliver::{deliver, read_chunk, serve_fetch, start_read};
 pub(crate) use self::inspection::Inspection;
 use self::search::Searched;
 pub(crate) use self::search::{Goal, Search};
@@ -30,7 +30,7 @@ use super::Log;
 use super::scan::Scan;
 use crate::api::output::{About, EventKind, FileToken, Level};
 use crate::api::{Closed, Departures, Origin, ReaderId, Reply, SessionRef};
-use crate::config::limits::TOLD_READ_FAILURES;
+use crate::config::limits::LOGGED_READ_FAILURES;
 use crate::runtime::{Env, Outbox};
 
 /// Fetches and searches: found without going through subscriptions, of which there may be thousands.
@@ -98,9 +98,9 @@ pub(crate) struct Readers {
     /// The topic's newest known partitioning version.
     partitioning_version: u32,
     /// Snapshot chunks that are ready to be sent.
-    pieces: Vec<Piece>,
+    chunks: Vec<Chunk>,
     /// Read failures that have been logged. Each is logged once per process, however often it recurs.
-    told: BTreeSet<String>,
+    logged: BTreeSet<String>,
 }
 
 impl Readers {
@@ -193,8 +193,8 @@ impl Readers {
         self.once(Reader::Copy(Copy { scan: Scan::new(from), origin, replica }));
     }
 
-    pub(crate) fn take_pieces(&mut self) -> Vec<Piece> {
-        std::mem::take(&mut self.pieces)
+    pub(crate) fn take_chunks(&mut self) -> Vec<Chunk> {
+        std::mem::take(&mut self.chunks)
     }
 
     fn once(&mut self, reader: Reader) {
@@ -288,23 +288,23 @@ impl Readers {
         have_others: bool,
     ) -> (Error, Option<(ScrubPosition, String)>) {
         let message = format!("cannot read partition {partition} at this position: {error}");
-        let (told, place) = match error {
+        let (response, place) = match error {
             // Unreadable data counts as damaged, unless the cause is resource exhaustion.
             SegmentError::Disk(error) if !have_others || error.is_resource_exhausted() => {
                 (Error::new(ErrorKind::StorageFailed, message.as_str()), None)
             }
             SegmentError::Disk(_) | SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
-                let told = if have_others {
+                let response = if have_others {
                     let words = format!("{message}. Other replicas may have the data; retry shortly");
                     Error::new(ErrorKind::Recovering, words)
                 } else {
                     Error::new(ErrorKind::LogDamaged, message.as_str())
                 };
                 let byte = if let SegmentError::Damaged { position, .. } = error { *position } else { 0 };
-                (told, segment.map(|segment| (segment, byte)))
+                (response, segment.map(|segment| (segment, byte)))
             }
         };
-        if self.told.len() < TOLD_READ_FAILURES && self.told.insert(message.clone()) {
+        if self.logged.len() < LOGGED_READ_FAILURES && self.logged.insert(message.clone()) {
             let about = match error {
                 SegmentError::Disk(error) => About::disk(error),
                 SegmentError::Damaged { .. } | SegmentError::UnknownVersion { .. } => {
@@ -313,7 +313,7 @@ impl Readers {
             };
             outbox.log_about(Level::Error, about.of(partition), message.as_str());
         }
-        (told, place.map(|place| (place, message)))
+        (response, place.map(|place| (place, message)))
     }
 
     /// Serves all runnable readers. `epoch` is the leader epoch.
@@ -336,8 +336,8 @@ impl Readers {
                 Reader::Subscription(subscription) => {
                     deliver(env, outbox, inspection, (partition, id), log, subscription, version)
                 }
-                Reader::Fetch(fetch) => answer_fetch(env, outbox, partition, log, id, fetch),
-                Reader::Copy(copy) => read_piece(outbox, partition, log, id, copy, &mut self.pieces),
+                Reader::Fetch(fetch) => serve_fetch(env, outbox, partition, log, id, fetch),
+                Reader::Copy(copy) => read_chunk(outbox, partition, log, id, copy, &mut self.chunks),
                 Reader::Search(search) if !inspection.has_turn((partition, id), env.now.mono) => {
                     outbox.waits(search.goal.origin_mut());
                     Next::Later
@@ -371,7 +371,7 @@ impl Readers {
         let copies: Vec<ReaderId> = self.runnable.extract_if(.., is_copy).collect();
         for id in copies {
             if let Some(Reader::Copy(copy)) = self.readers.get_mut(&id)
-                && let Next::Drop = read_piece(outbox, partition, log, id, copy, &mut self.pieces)
+                && let Next::Drop = read_chunk(outbox, partition, log, id, copy, &mut self.chunks)
             {
                 self.readers.remove(&id);
             }
@@ -448,7 +448,7 @@ fn end(outbox: &mut Outbox, id: ReaderId, reader: &Reader, reason: CloseReason, 
 }
 
 /// A snapshot chunk of the leader's log, ready to be sent to the follower.
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) origin: Origin,
     pub(crate) replica: ReplicaId,
     pub(crate) batches: Vec<StoredBatch>,

@@ -65,7 +65,7 @@ impl Search {
     pub(super) fn run(&mut self, log: &Log, inspection: &mut Inspection) -> Searched {
         let mut is_moved = false;
         loop {
-            match self.scan.look(log) {
+            match self.scan.poll(log) {
                 Found::Read(op) => return Searched::Read(op),
                 Found::Reading => return Searched::Reading,
                 Found::End => return Searched::Ended(None),
@@ -98,9 +98,9 @@ impl Search {
             let (offset, time) = (stored.base_offset.plus(record.index.into()), record.timestamp_ms);
             (offset >= start && time >= self.time.0).then_some((offset, time))
         };
-        let mut room = MAX_DECOMPRESSED_BYTES;
-        let late = find_record(&stored.batch, &mut room, is_late);
-        inspection.looked_at(MAX_DECOMPRESSED_BYTES - room);
+        let mut capacity = MAX_DECOMPRESSED_BYTES;
+        let late = find_record(&stored.batch, &mut capacity, is_late);
+        inspection.charge(MAX_DECOMPRESSED_BYTES - capacity);
         let Ok(late) = late else { return Some(first) };
         // Only deleted ones may be late enough.
         late.or((stored.base_offset >= start).then_some(first))

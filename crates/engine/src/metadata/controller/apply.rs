@@ -84,8 +84,8 @@ impl Controller {
                 self.reject_when_applied(env, outbox, origin, &error)
             }
             (Some(Wanted::ApiKey(origin, key)), Ok(_)) => {
-                let told = proto::CreateApiKeyOk { api_key: key.reveal().into() };
-                self.wait(env, origin, Ok(told.into()), false);
+                let response = proto::CreateApiKeyOk { api_key: key.reveal().into() };
+                self.wait(env, origin, Ok(response.into()), false);
             }
             (Some(Wanted::ProducerIds), Ok(Outcome::ProducerIds { first, count })) => {
                 // 0 is refused in a batch. A block begins with it where the clock was never set.
@@ -107,7 +107,7 @@ impl Controller {
     }
 
     fn respond_when_applied(&mut self, env: &Env, origin: Origin, outcome: Outcome, command: &Command) {
-        let told = match (outcome, command) {
+        let response = match (outcome, command) {
             (Outcome::TopicCreated { topic }, _) => Ok(self.created(topic).into()),
             (Outcome::TopicAltered { version }, _) => Ok(proto::AlterTopicOk { version }.into()),
             (Outcome::WorkGroupChanged, _) => Ok(proto::ChangeWorkGroupOk {}.into()),
@@ -141,7 +141,7 @@ impl Controller {
                 unreachable!("nobody waits here for {command:?}")
             }
         };
-        self.wait(env, origin, told, withdraws(command));
+        self.wait(env, origin, response, withdraws(command));
     }
 
     fn created(&self, topic: TopicId) -> proto::CreateTopicOk {

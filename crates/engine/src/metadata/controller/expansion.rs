@@ -11,7 +11,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime, Now, Offset, PartitionId, TopicI
 use super::view_barrier::ViewBarrier;
 use crate::api::output::{About, EventKind, Level};
 use crate::api::{Fence, Origin};
-use crate::config::limits::{GROWTH_WAIT_MS, RETRY_FILE_MS};
+use crate::config::limits::{EXPANSION_WAIT_MS, RETRY_FILE_MS};
 use crate::runtime::{Env, Outbox};
 
 /// The maximum number of partitions listed in a message.
@@ -38,7 +38,7 @@ struct Growing {
 
 impl Growing {
     fn is_late_at(&self) -> MonoTime {
-        self.since.plus_ms(GROWTH_WAIT_MS)
+        self.since.plus_ms(EXPANSION_WAIT_MS)
     }
 
     /// A message that names the partitions blocking the expansion.
@@ -65,7 +65,7 @@ impl Expansions {
     }
 
     pub(super) fn wait_for(&mut self, topic: TopicId, origin: Origin, now: MonoTime) {
-        self.waiting.push((topic, origin, now.plus_ms(GROWTH_WAIT_MS)));
+        self.waiting.push((topic, origin, now.plus_ms(EXPANSION_WAIT_MS)));
     }
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {

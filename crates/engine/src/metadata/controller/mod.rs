@@ -172,7 +172,7 @@ impl Controller {
         let view = self.catalog.view();
         let growing = view.topics().filter(|topic| topic.growing().is_some());
         growing.for_each(|topic| self.expansions.begin(topic.id, env.now.mono));
-        self.look_for_principals(env, outbox);
+        self.refresh_principals(env, outbox);
     }
 
     /// Proposes the admin key created with the data directory, unless the cluster ever had another. If the log has no
@@ -191,7 +191,7 @@ impl Controller {
     }
 
     /// Logs an error if authentication is required but there are no principals.
-    fn look_for_principals(&self, env: &Env, outbox: &mut Outbox) {
+    fn refresh_principals(&self, env: &Env, outbox: &mut Outbox) {
         let access = &env.node.access;
         if self.catalog.access().principals().len() == 0 && access.is_exposed && access.admin_key.is_none() {
             let message = "no client can authenticate because there are no users or API keys; listen on a loopback \
@@ -229,7 +229,7 @@ impl Controller {
     }
 
     /// Maintenance: releases responses that waited for a view, and runs the work that is due.
-    pub(crate) fn look_after(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, stopping: bool) {
+    pub(crate) fn maintain(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, stopping: bool) {
         self.relay.expire(env, outbox);
         self.expansions.respond(&self.catalog, env, outbox, &mut self.barrier, stopping);
         self.expansions.warn_of_delays(&self.catalog, env, outbox);
@@ -283,8 +283,14 @@ impl Controller {
     }
 
     /// The leader has responded to a relayed request.
-    pub(crate) fn answered(&mut self, env: &Env, outbox: &mut Outbox, id: u64, answer: Result<(u64, Outcome), Error>) {
-        self.relay.answered(env, outbox, &mut self.barrier, id, answer);
+    pub(crate) fn responded(
+        &mut self,
+        env: &Env,
+        outbox: &mut Outbox,
+        id: u64,
+        response: Result<(u64, Outcome), Error>,
+    ) {
+        self.relay.responded(env, outbox, &mut self.barrier, id, response);
     }
 
     /// A partition reports its fence for a partition expansion.

@@ -12,7 +12,7 @@ use super::view_barrier::{ViewBarrier, patience_ms};
 use crate::api::output::Level;
 use crate::api::{ControllerRequest, Origin, Outcome};
 use crate::cluster::Peers;
-use crate::config::limits::{CONTROLLER_ASK_MS, CONTROLLER_ASKS};
+use crate::config::limits::{CONTROLLER_REQUESTS, CONTROLLER_TIMEOUT_MS};
 use crate::runtime::{Env, Outbox};
 
 /// The request id of node reports. The sender ignores the response unless it is a rejection.
@@ -57,7 +57,7 @@ impl Relay {
     }
 
     /// Relays a client's request to the leader.
-    pub(crate) fn ask(
+    pub(crate) fn send(
         &mut self,
         env: &Env,
         outbox: &mut Outbox,
@@ -66,38 +66,38 @@ impl Relay {
         origin: Origin,
         request: ControllerRequest,
     ) {
-        if self.in_flight.len() >= CONTROLLER_ASKS {
+        if self.in_flight.len() >= CONTROLLER_REQUESTS {
             let message = format!(
-                "the limit of {CONTROLLER_ASKS} requests waiting for the catalog leader is reached; retry shortly"
+                "the limit of {CONTROLLER_REQUESTS} requests waiting for the catalog leader is reached; retry shortly"
             );
-            let error = Error::new(ErrorKind::Overloaded, message).with_limit(CONTROLLER_ASKS as u64);
+            let error = Error::new(ErrorKind::Overloaded, message).with_limit(CONTROLLER_REQUESTS as u64);
             return outbox.reject(origin, &error);
         }
         let (op, body) = request.to_peer();
         self.last_request_id += 1;
         let id = self.last_request_id;
-        let ask = proto::AskController { op: op.into(), body, access_version: origin.access_version };
-        if !peers.send(outbox, leader, OutFrame::request(id, &ask)) {
+        let relayed = proto::AskController { op: op.into(), body, access_version: origin.access_version };
+        if !peers.send(outbox, leader, OutFrame::request(id, &relayed)) {
             return outbox.reject(origin, &no_controller());
         }
         let (made, withdraws) = match request {
             ControllerRequest::ChangeAccess { made, command } => (made, withdraws(&command)),
             _ => (None, origin.is_refresh),
         };
-        let deadline = env.now.mono.plus_ms(patience_ms(origin, CONTROLLER_ASK_MS));
+        let deadline = env.now.mono.plus_ms(patience_ms(origin, CONTROLLER_TIMEOUT_MS));
         self.in_flight.insert(id, Relayed { leader, origin, made, withdraws, deadline });
     }
 
     /// Handles the leader's response.
-    pub(super) fn answered(
+    pub(super) fn responded(
         &mut self,
         env: &Env,
         outbox: &mut Outbox,
         barrier: &mut ViewBarrier,
         id: u64,
-        answer: Result<(u64, Outcome), Error>,
+        response: Result<(u64, Outcome), Error>,
     ) {
-        let refusal = match &answer {
+        let refusal = match &response {
             Err(error) | Ok((_, Err(error))) => Some(error.clone()),
             Ok(_) => None,
         };
@@ -105,9 +105,9 @@ impl Relay {
             log_rejection(outbox, refusal);
         }
         let Some(Relayed { origin, made, withdraws, .. }) = self.in_flight.remove(&id) else { return };
-        let (version, outcome) = match answer {
+        let (version, outcome) = match response {
             Err(error) => return outbox.reject(origin, &error),
-            Ok(answer) => answer,
+            Ok(response) => response,
         };
         // A rejected request revokes nothing.
         let withdraws = withdraws && refusal.is_none();
@@ -126,18 +126,20 @@ impl Relay {
 
     /// Fails the requests in flight to a node that became unreachable.
     pub(crate) fn lost_leader(&mut self, outbox: &mut Outbox, node: NodeId) {
-        let lost = self.in_flight.extract_if(.., |_, ask| ask.leader == node);
-        lost.for_each(|(_, ask)| ask.lose(outbox));
+        let lost = self.in_flight.extract_if(.., |_, relayed| relayed.leader == node);
+        lost.for_each(|(_, relayed)| relayed.lose(outbox));
     }
 
     /// Fails the requests that have timed out.
     pub(super) fn expire(&mut self, env: &Env, outbox: &mut Outbox) {
         let now = env.now.mono;
-        self.in_flight.extract_if(.., |_, ask| ask.deadline <= now).for_each(|(_, ask)| ask.lose(outbox));
+        self.in_flight
+            .extract_if(.., |_, relayed| relayed.deadline <= now)
+            .for_each(|(_, relayed)| relayed.lose(outbox));
     }
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {
-        self.in_flight.values().map(|ask| ask.deadline).min()
+        self.in_flight.values().map(|relayed| relayed.deadline).min()
     }
 }
 

@@ -49,8 +49,8 @@ impl Controller {
                 if self.may_be_behind(env, raft) {
                     return outbox.reject(origin, &relay::no_controller());
                 }
-                let told = Ok(proto::AskControllerOk::default().into());
-                return self.wait(env, origin, told, true);
+                let response = Ok(proto::AskControllerOk::default().into());
+                return self.wait(env, origin, response, true);
             }
             // The admitting node has stale access rules. A revocation may have been acknowledged since.
             _ if (first_access_version..self.catalog.access().version).contains(&origin.access_version) => {
@@ -123,13 +123,13 @@ impl Controller {
         command: &Command,
         purpose: Wanted,
     ) -> Result<(), Error> {
-        let room = match command {
+        let capacity = match command {
             // These consume disk space, as publishes do.
             Command::CreateTopic { .. } | Command::AddPartitions { .. } => Purpose::Publish,
             Command::DeleteTopic { .. } | Command::DeletePrincipal { .. } => Purpose::Deletion,
             _ => Purpose::Change,
         };
-        let index = self.log.append(env, raft, command.encode(), room)?;
+        let index = self.log.append(env, raft, command.encode(), capacity)?;
         self.proposed.push_back((index, purpose));
         if gives(command) {
             self.gives_at = index;

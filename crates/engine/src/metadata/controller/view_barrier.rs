@@ -3,7 +3,7 @@
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use crate::api::{Origin, Outcome};
-use crate::config::limits::{LOOK_MS, VIEW_WAIT_MS, VIEW_WAITERS};
+use crate::config::limits::{REFRESH_TIMEOUT_MS, VIEW_WAIT_MS, VIEW_WAITERS};
 use crate::runtime::{Env, Outbox};
 
 /// A response or error that waits for all shards to apply a view.
@@ -17,7 +17,7 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    pub(super) fn answer(self, outbox: &mut Outbox, everywhere: u64) {
+    pub(super) fn respond(self, outbox: &mut Outbox, everywhere: u64) {
         let Self { version, origin, outcome, withdraws, .. } = self;
         if withdraws && version > everywhere {
             let message = "the change is committed, but not all shards of this broker have applied it yet; retry until the \
@@ -30,7 +30,7 @@ impl Waiting {
 
 /// The request's timeout, which is shorter for a metadata refresh.
 pub(super) fn patience_ms(origin: Origin, of_others: u64) -> u64 {
-    if origin.is_refresh { LOOK_MS } else { of_others }
+    if origin.is_refresh { REFRESH_TIMEOUT_MS } else { of_others }
 }
 
 /// See the module.
@@ -97,7 +97,7 @@ impl ViewBarrier {
     pub(super) fn release(&mut self, env: &Env, outbox: &mut Outbox) {
         let (everywhere, now) = (self.applied_everywhere(), env.now.mono);
         let ready = self.waiting.extract_if(.., |waiting| waiting.version <= everywhere || waiting.deadline <= now);
-        ready.for_each(|waiting| waiting.answer(outbox, everywhere));
+        ready.for_each(|waiting| waiting.respond(outbox, everywhere));
     }
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {

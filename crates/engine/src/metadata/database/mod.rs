@@ -29,7 +29,7 @@ use super::heartbeat::Heartbeats;
 use crate::api::database::{Failure, Response, Row};
 use crate::api::output::{Level, Output};
 use crate::api::{self, Origin};
-use crate::config::limits::BOUND_TOLD_EVERY_MS;
+use crate::config::limits::REPEAT_WARNING_MS;
 use crate::config::placement::METADATA_GROUP;
 use crate::recovery::Copy;
 use crate::runtime::{Env, Outbox, Raft};
@@ -120,7 +120,7 @@ impl Database {
             None if self.logged.is_some() => outbox.log(Level::Info, "the metadata database is usable again"),
             _ => return,
         }
-        (self.logged, self.next_log) = (problem, now.plus_ms(BOUND_TOLD_EVERY_MS));
+        (self.logged, self.next_log) = (problem, now.plus_ms(REPEAT_WARNING_MS));
     }
 
     /// Handles the result of the request in flight.

@@ -18,7 +18,7 @@ use self::store::Store;
 use super::controller::Controller;
 use crate::api::output::{About, Level};
 use crate::cluster::Peers;
-use crate::config::limits::{BOUND_TOLD_EVERY_MS, RETRY_FILE_MS, WATCH_RETRY_MS, WATCH_TIMEOUT_MS};
+use crate::config::limits::{REPEAT_WARNING_MS, RETRY_FILE_MS, WATCH_RETRY_MS, WATCH_TIMEOUT_MS};
 use crate::recovery::{Copy, Recovered};
 use crate::runtime::{Env, Outbox};
 
@@ -173,7 +173,7 @@ impl Follower {
         let now = env.now.mono;
         self.next_poll = now.plus_ms(RETRY_FILE_MS);
         if self.next_warning <= now {
-            self.next_warning = now.plus_ms(BOUND_TOLD_EVERY_MS);
+            self.next_warning = now.plus_ms(REPEAT_WARNING_MS);
             outbox.log(Level::Warn, format!("cannot follow the catalog: {why}"));
         }
     }

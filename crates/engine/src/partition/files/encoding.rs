@@ -4,12 +4,12 @@ use bytes::Bytes;
 use lockgate_consensus::Base;
 use lockgate_storage::checkpoint::{CheckpointHeader, Encoder};
 
-use crate::config::limits::STATE_PIECE_BYTES;
+use crate::config::limits::STATE_CHUNK_BYTES;
 use crate::replica::Replica;
 use crate::service::Snapshot;
 
 /// Checksumming is several times faster than encoding.
-const CHECKSUMMED_BYTES: usize = 4 * STATE_PIECE_BYTES;
+const CHECKSUMMED_BYTES: usize = 4 * STATE_CHUNK_BYTES;
 
 /// The header states the total size and starts the checksum chain, so all chunks are encoded first.
 pub(super) enum Encoding {
@@ -30,7 +30,7 @@ impl Encoding {
     /// A small state takes one call.
     pub(super) fn advance(&mut self, replica: &Replica) {
         if let Self::Chunks(snapshot, chunks) = self {
-            chunks.extend(snapshot.take(STATE_PIECE_BYTES));
+            chunks.extend(snapshot.take(STATE_CHUNK_BYTES));
             if snapshot.is_done() {
                 let base @ Base { index, term, next_offset } = snapshot.base;
                 let header = CheckpointHeader { group: replica.group, replica: replica.id, index, term, next_offset };

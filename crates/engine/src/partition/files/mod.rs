@@ -152,7 +152,7 @@ impl Files {
     pub(crate) fn plan_discard(&mut self, op: FileOp) {
         // A flush may have yet to create the file.
         let may_overtake = !self.background.has(&Done::Flushed);
-        self.background.plan_room_once(op, Done::Discarded, may_overtake);
+        self.background.plan_reclaim_once(op, Done::Discarded, may_overtake);
     }
 
     pub(crate) fn mark_copying(&mut self, ops: Vec<FileOp>) {

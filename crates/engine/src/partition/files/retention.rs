@@ -60,7 +60,7 @@ impl SegmentLifecycle {
         }
 
         let Some(start) = log.segments.expire(now(), &policy, Some(durable)) else { return false };
-        queue.plan_room(start, Done::StartMoved);
+        queue.plan_reclaim(start, Done::StartMoved);
         true
     }
 
@@ -131,7 +131,7 @@ impl SegmentLifecycle {
 
     /// The log's new start is durable, so the segments before it can go.
     pub(super) fn start_moved(&mut self, raft: &Raft, queue: &mut Background<Done>, replica: &Replica, log: &mut Log) {
-        queue.plan_room(log.segments.started(), Done::Expired);
+        queue.plan_reclaim(log.segments.started(), Done::Expired);
         // The segment that waited for its seal may be gone, and the next one may have more than the journal.
         let after = replica.durability.durable_after(raft);
         self.rolled = self.rolled.filter(|_| log.segments.has_rolled()).map(|(since, _)| (since, after));

@@ -12,7 +12,7 @@ use crate::api::mesh::ShardHealth;
 use crate::api::metrics::TopicMetrics;
 use crate::api::output::{About, EventKind, Level};
 use crate::config::limits::{
-    CATCH_UP_MS, CLOCK_AHEAD_MS, CLOCKS_APART_MS, JOURNAL_STALL_MS, LEADERLESS_REPORTED, LEADERLESS_TOLD_AFTER_MS,
+    CATCH_UP_MS, CLOCK_AHEAD_MS, CLOCKS_APART_MS, JOURNAL_STALL_MS, LEADERLESS_REPORTED, LEADERLESS_REPORTED_AFTER_MS,
     NAMED_MAX, REPLACE_EVERY_MS,
 };
 use crate::partition::Partition;
@@ -235,7 +235,7 @@ impl LeaderWatch {
         unreachable: &[NodeId],
     ) {
         let now = env.now.mono;
-        let is_long_ago = |at: MonoTime| now.ms_since(at) >= LEADERLESS_TOLD_AFTER_MS;
+        let is_long_ago = |at: MonoTime| now.ms_since(at) >= LEADERLESS_REPORTED_AFTER_MS;
         self.since = waiting.iter().map(|id| (*id, self.since.get(id).copied().unwrap_or(now))).collect();
         match self.reported {
             None if self.since.values().any(|at| is_long_ago(*at)) => {

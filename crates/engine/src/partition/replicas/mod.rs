@@ -161,7 +161,7 @@ impl Replicas {
     pub(crate) fn collect(&mut self, env: &Env, outbox: &mut Outbox) {
         let detached = std::mem::take(&mut self.detached);
         if !detached.is_empty() {
-            outbox.metrics.partitions_looked_after += self.partitions.len() as u64;
+            outbox.metrics.partitions_maintained += self.partitions.len() as u64;
             self.partitions.for_each(|partition| partition.sessions_detached(env, outbox, &detached));
             self.wake(Partition::has_runnable_service);
         }
@@ -248,7 +248,7 @@ impl Replicas {
 
     /// Serves readers and maintains the partitions in the round.
     pub(crate) fn maintain(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_draining: bool) {
-        outbox.metrics.partitions_looked_after += self.schedule.dirty.len() as u64;
+        outbox.metrics.partitions_maintained += self.schedule.dirty.len() as u64;
         for id in &self.schedule.dirty {
             let Some(partition) = self.partitions.get_mut(id) else { continue };
             partition.run_readers(env, outbox, raft, &mut self.inspection);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lockgate_wire::{MonoTime, PartitionId};
 use rustc_hash::FxHashMap;
 
-use crate::config::limits::LOOKED_AFTER_AT_ONCE;
+use crate::config::limits::MAINTAINED_PER_ROUND;
 
 #[derive(Default)]
 pub(super) struct Schedule {
@@ -22,7 +22,7 @@ pub(super) struct Schedule {
 impl Schedule {
     /// Thousands that were opened together are due together. The rest cause the next round at once.
     pub(super) fn collect_due(&mut self, now: MonoTime) {
-        for _ in 0..LOOKED_AFTER_AT_ONCE {
+        for _ in 0..MAINTAINED_PER_ROUND {
             let Some(&(_, partition)) = self.due.first().filter(|(at, _)| *at <= now) else { return };
             self.due.pop_first();
             self.due_of.remove(&partition);

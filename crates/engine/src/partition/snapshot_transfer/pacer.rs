@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use lockgate_wire::{MonoTime, NodeId, PartitionId};
 
 use crate::config::NodeConfig;
-use crate::config::limits::COPY_BYTES;
+use crate::config::limits::TRANSFER_CHUNK_BYTES;
 
 /// A chunk's size is known only on arrival, so a request reserves the time of a full one and the rest is refunded.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl Pacer {
         let is_free = self.is_free(node, now);
         self.waiting.retain(|(other, _)| *other != id);
         if is_free {
-            self.free_at = now.plus_ms(cost_ms(node, COPY_BYTES));
+            self.free_at = now.plus_ms(cost_ms(node, TRANSFER_CHUNK_BYTES));
             self.rate = node.limits.cluster.move_bytes_per_second;
         } else {
             self.waiting.push_back((id, leader));
@@ -35,7 +35,7 @@ impl Pacer {
     /// A chunk has arrived.
     pub(crate) fn received(&mut self, node: &NodeConfig, bytes: usize) {
         let charged = self.free_at.plus_ms(cost_ms(node, bytes));
-        self.free_at = MonoTime(charged.0.saturating_sub(MonoTime(0).plus_ms(cost_ms(node, COPY_BYTES)).0));
+        self.free_at = MonoTime(charged.0.saturating_sub(MonoTime(0).plus_ms(cost_ms(node, TRANSFER_CHUNK_BYTES)).0));
     }
 
     /// The partition that has waited longest, if it may go on.

@@ -9,7 +9,7 @@ use lockgate_wire::{LogIndex, MonoTime, NodeId, Offset, OutFrame, PartitionId, R
 
 use super::state::Incoming;
 use crate::api::chunk_request_id;
-use crate::config::limits::{COPY_PIECE_MS, COPY_STALL_MS, COPY_UNFLUSHED_BYTES};
+use crate::config::limits::{CHUNK_TIMEOUT_MS, TRANSFER_STALL_MS, TRANSFER_UNFLUSHED_BYTES};
 use crate::config::{copying_file, partition_directory};
 use crate::log::Log;
 use crate::partition::files::Files;
@@ -162,7 +162,7 @@ impl Receiver {
     ) {
         let Some(source) = &mut self.from else { return };
         source.step = settled.map_or(Step::Asking, Step::Settled);
-        let patience_ms = if settled.is_none() { COPY_PIECE_MS } else { COPY_STALL_MS };
+        let patience_ms = if settled.is_none() { CHUNK_TIMEOUT_MS } else { TRANSFER_STALL_MS };
         source.deadline = Some(env.now.mono.plus_ms(patience_ms));
         let (state_index, next_chunk) = source.state.as_ref().map(|state| state.next()).unwrap_or_default();
         let repeats = !std::mem::replace(&mut source.has_requested, true) && log.start() < log.end();
@@ -184,8 +184,8 @@ impl Receiver {
 
     /// Whether this is the response to the request in flight.
     pub(crate) fn awaits_chunk(&self, own: &Replica, from: NodeId, chunk: &proto::CopyLogOk) -> bool {
-        let is_asked = |source: &Source| source.node == from && source.step == Step::Asking;
-        chunk.replica == own.id.0 && self.from.as_ref().is_some_and(is_asked)
+        let is_requested = |source: &Source| source.node == from && source.step == Step::Asking;
+        chunk.replica == own.id.0 && self.from.as_ref().is_some_and(is_requested)
     }
 
     /// Adds an awaited chunk. Returns whether the state was replaced. After an error, the transfer has to be ended.
@@ -197,7 +197,7 @@ impl Receiver {
         mut payload: Bytes,
     ) -> Result<bool, Fault> {
         if let Some(source) = &mut self.from {
-            source.deadline = Some(env.now.mono.plus_ms(COPY_STALL_MS));
+            source.deadline = Some(env.now.mono.plus_ms(TRANSFER_STALL_MS));
         }
         for batch in &piece.batches {
             let stored = take_batch(batch, &mut payload)?;
@@ -270,7 +270,7 @@ impl Receiver {
     pub(crate) fn maintain(&mut self, env: &Env, outbox: &mut Outbox, own: &Replica, log: &Log, files: &Files) {
         let now = env.now.mono;
         let is_flushing = self.from.as_ref().is_some_and(|source| source.step == Step::Flushing);
-        if is_flushing && log.unflushed_bytes() <= COPY_UNFLUSHED_BYTES {
+        if is_flushing && log.unflushed_bytes() <= TRANSFER_UNFLUSHED_BYTES {
             return self.wait_for_turn(outbox, own.partition);
         }
         if self.deadline().is_some_and(|deadline| deadline <= now) {
@@ -278,7 +278,7 @@ impl Receiver {
             // If it still lags, the leader notifies it again.
             self.from.take_if(|source| !(waits && source.is_being_written()));
             if let Some(source) = &mut self.from {
-                source.deadline = Some(now.plus_ms(COPY_STALL_MS));
+                source.deadline = Some(now.plus_ms(TRANSFER_STALL_MS));
             }
         }
     }

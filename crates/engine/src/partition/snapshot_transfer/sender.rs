@@ -10,9 +10,9 @@ use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, OutFr
 use super::state::{Outgoing, StatePiece};
 use crate::api::output::{About, Level};
 use crate::api::{CopyRequest, Origin, Response};
-use crate::config::limits::{BOUND_TOLD_EVERY_MS, LAGGING_TOLD_EVERY_MS, PIECE_BYTES_MAX};
+use crate::config::limits::{CHUNK_BYTES_MAX, LAG_NOTICE_EVERY_MS, REPEAT_WARNING_MS};
 use crate::log::Log;
-use crate::log::readers::{Piece, Readers};
+use crate::log::readers::{Chunk, Readers};
 use crate::replica::Replica;
 use crate::runtime::{Env, Outbox, Raft};
 use crate::service::State;
@@ -29,7 +29,7 @@ pub(crate) struct Source<'a> {
 #[derive(Default)]
 pub(crate) struct Sender {
     /// When each follower may be notified again that it lags.
-    told: BTreeMap<ReplicaId, MonoTime>,
+    next_notice: BTreeMap<ReplicaId, MonoTime>,
     outgoing: Outgoing,
 }
 
@@ -46,10 +46,10 @@ impl Sender {
         let now = env.now.mono;
         // Includes a replaced replica that is no longer in the assignment: the quorum that removes it may need it.
         let Some(node) = raft.host.node_of(own.group, to) else { return };
-        if self.told.get(&to).is_some_and(|at| *at > now) {
+        if self.next_notice.get(&to).is_some_and(|at| *at > now) {
             return;
         }
-        self.told.insert(to, now.plus_ms(LAGGING_TOLD_EVERY_MS));
+        self.next_notice.insert(to, now.plus_ms(LAG_NOTICE_EVERY_MS));
         let body =
             proto::Lagging { topic_id: own.partition.topic.0, partition: own.partition.partition, replica: to.0 };
         outbox.to_nodes.push((node, OutFrame::push(&body)));
@@ -66,7 +66,7 @@ impl Sender {
         request: CopyRequest,
     ) -> Option<Offset> {
         if let Some(base) = request.settled {
-            self.told.remove(&request.replica);
+            self.next_notice.remove(&request.replica);
             if raft.host.offer_snapshot(source.replica.group, request.replica, base, &Bytes::new()) {
                 outbox.done(origin);
                 return None;
@@ -83,7 +83,7 @@ impl Sender {
                     outbox,
                     raft,
                     source,
-                    Piece { origin, replica: request.replica, batches: Vec::new() },
+                    Chunk { origin, replica: request.replica, batches: Vec::new() },
                     Some(piece),
                 ),
                 None => {
@@ -106,7 +106,7 @@ impl Sender {
         source: Source<'_>,
         readers: &mut Readers,
     ) {
-        for Piece { origin, replica, batches } in readers.take_pieces() {
+        for Chunk { origin, replica, batches } in readers.take_chunks() {
             let end = batches.last().map(StoredBatch::end_offset);
             let is_last = is_last_piece(end, source.log.end(), source.state.next_offset);
             // State that does not fit the frame goes in the next chunk, without these batches.
@@ -116,7 +116,7 @@ impl Sender {
                 self.refuse_state(env, outbox, source.replica, origin, replica);
                 continue;
             }
-            self.send_chunk(env, outbox, raft, source, Piece { origin, replica, batches }, state);
+            self.send_chunk(env, outbox, raft, source, Chunk { origin, replica, batches }, state);
         }
     }
 
@@ -126,7 +126,7 @@ impl Sender {
         outbox: &mut Outbox,
         raft: &mut Raft,
         source: Source<'_>,
-        Piece { origin, replica, batches }: Piece,
+        Chunk { origin, replica, batches }: Chunk,
         state: Option<StatePiece>,
     ) {
         let meta = |batch: &StoredBatch| copy_log_ok::Batch {
@@ -158,10 +158,10 @@ impl Sender {
     /// The follower has all batches, but the state does not fit a frame. The lag notification is repeated after a
     /// delay.
     fn refuse_state(&mut self, env: &Env, outbox: &mut Outbox, own: &Replica, origin: Origin, replica: ReplicaId) {
-        self.told.insert(replica, env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS));
+        self.next_notice.insert(replica, env.now.mono.plus_ms(REPEAT_WARNING_MS));
         let message = format!(
             "replica {replica} of partition {} is lagging and cannot be sent the partition's cursors and producers: \
-             at most {PIECE_BYTES_MAX} bytes can be sent; delete unused cursors (idle producers expire automatically)",
+             at most {CHUNK_BYTES_MAX} bytes can be sent; delete unused cursors (idle producers expire automatically)",
             own.partition
         );
         outbox.log_about(Level::Error, About::default().of(own.partition), message.as_str());
@@ -169,7 +169,7 @@ impl Sender {
     }
 
     pub(crate) fn maintain(&mut self, env: &Env, raft: &mut Raft, group: GroupId) {
-        self.outgoing.look_after(env, raft, group);
+        self.outgoing.maintain(env, raft, group);
     }
 }
 
@@ -183,7 +183,7 @@ fn is_last_piece(end: Option<Offset>, log_end: Offset, state_end: Offset) -> boo
 /// Whether these batches and the state fit one frame.
 fn fit_a_frame(batches: &[StoredBatch], chunks: &[Bytes]) -> bool {
     let batches = batches.iter().map(|batch| batch.batch.len());
-    batches.chain(chunks.iter().map(Bytes::len)).sum::<usize>() <= PIECE_BYTES_MAX
+    batches.chain(chunks.iter().map(Bytes::len)).sum::<usize>() <= CHUNK_BYTES_MAX
 }
 
 #[cfg(test)]
@@ -193,11 +193,11 @@ mod tests {
     use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 
     use super::*;
-    use crate::limits::COPY_BYTES;
+    use crate::limits::TRANSFER_CHUNK_BYTES;
 
     #[test]
     fn a_piece_is_never_larger_than_a_frame() {
-        let mut chunks = vec![Bytes::from(vec![0; 1 << 20]); PIECE_BYTES_MAX >> 20];
+        let mut chunks = vec![Bytes::from(vec![0; 1 << 20]); CHUNK_BYTES_MAX >> 20];
         assert!(fit_a_frame(&[], &chunks));
         // The maximum number of batches, with the largest field values.
         let batch = copy_log_ok::Batch {
@@ -208,7 +208,7 @@ mod tests {
             count: u32::MAX,
             bytes: u32::MAX,
         };
-        let body = proto::CopyLogOk { batches: vec![batch; COPY_BYTES / HEADER_BYTES], ..Default::default() };
+        let body = proto::CopyLogOk { batches: vec![batch; TRANSFER_CHUNK_BYTES / HEADER_BYTES], ..Default::default() };
         let frame = OutFrame::new(FrameKind::Response, 1, &body, chunks.clone());
         assert!(frame.size() <= HARD_MAX_FRAME_BYTES as usize);
         chunks.push(Bytes::from_static(b"x"));

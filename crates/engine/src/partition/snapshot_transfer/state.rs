@@ -9,7 +9,7 @@ use lockgate_consensus::Base;
 use lockgate_wire::proto::copy_log_ok;
 use lockgate_wire::{GroupId, LogIndex, MonoTime, ReplicaId};
 
-use crate::config::limits::{COPY_PIECE_MS, STATE_PIECE_BYTES};
+use crate::config::limits::{CHUNK_TIMEOUT_MS, STATE_CHUNK_BYTES};
 use crate::runtime::{Env, Raft};
 use crate::service::{Snapshot, State};
 
@@ -42,7 +42,7 @@ impl Outgoing {
     fn piece(&mut self, env: &Env, replica: ReplicaId, mut snapshot: Snapshot) -> StatePiece {
         let (base, first_chunk) = (snapshot.base, snapshot.taken);
         // An older build would take the first chunk for the whole state.
-        let chunks = snapshot.take(if env.has_features(GROUPS) { STATE_PIECE_BYTES } else { usize::MAX });
+        let chunks = snapshot.take(if env.has_features(GROUPS) { STATE_CHUNK_BYTES } else { usize::MAX });
         let description = copy_log_ok::State {
             index: base.index.0,
             term: base.term.0,
@@ -58,13 +58,13 @@ impl Outgoing {
 
     /// A large state takes longer to checkpoint than the log keeps entries for a transfer by itself.
     pub(super) fn retain_entries(&mut self, now: MonoTime, replica: ReplicaId, (index, bytes): (LogIndex, u64)) {
-        if bytes > STATE_PIECE_BYTES as u64 {
-            self.retained.insert(replica, (index, bytes, now.plus_ms(COPY_PIECE_MS + bytes / SETTLED_BYTES_PER_MS)));
+        if bytes > STATE_CHUNK_BYTES as u64 {
+            self.retained.insert(replica, (index, bytes, now.plus_ms(CHUNK_TIMEOUT_MS + bytes / SETTLED_BYTES_PER_MS)));
         }
     }
 
     /// Keeps entries for the replicas that have not caught up, and releases the snapshots of those that stopped asking.
-    pub(super) fn look_after(&mut self, env: &Env, raft: &mut Raft, group: GroupId) {
+    pub(super) fn maintain(&mut self, env: &Env, raft: &mut Raft, group: GroupId) {
         let now = env.now.mono;
         self.retained.retain(|replica, (.., until)| {
             now < *until && raft.host.followers(group).any(|other| other.replica == *replica && !other.is_in_sync)
@@ -72,7 +72,7 @@ impl Outgoing {
         self.retained
             .values()
             .for_each(|(index, bytes, _)| raft.host.retain_for_snapshot(group, *index, *bytes as usize));
-        self.snapshots.retain(|_, (_, used)| now.ms_since(*used) < 2 * COPY_PIECE_MS);
+        self.snapshots.retain(|_, (_, used)| now.ms_since(*used) < 2 * CHUNK_TIMEOUT_MS);
     }
 }
 

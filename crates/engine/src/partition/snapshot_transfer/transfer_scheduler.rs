@@ -10,7 +10,7 @@ use lockgate_wire::{MonoTime, NodeId, PartitionId};
 
 use super::pacer::Pacer;
 use crate::api::output::Level;
-use crate::config::limits::{BOUND_TOLD_EVERY_MS, COPIES_AT_ONCE};
+use crate::config::limits::{REPEAT_WARNING_MS, TRANSFERS_AT_ONCE};
 use crate::runtime::{Env, Outbox};
 
 /// Schedules the chunk requests of a shard's snapshot transfers.
@@ -39,7 +39,7 @@ impl TransferScheduler {
     /// Logs the start of a transfer, at a bounded rate: after an hour of downtime, thousands start.
     pub(crate) fn log_start(&mut self, env: &Env, outbox: &mut Outbox, id: PartitionId, node: NodeId) {
         if self.next_log <= env.now.mono {
-            self.next_log = env.now.mono.plus_ms(BOUND_TOLD_EVERY_MS);
+            self.next_log = env.now.mono.plus_ms(REPEAT_WARNING_MS);
             let message = format!(
                 "partitions of shard {} lag beyond their leaders' in-memory logs and are catching up by snapshot \
                  transfer; one is {id}, led by node {node}",
@@ -69,7 +69,7 @@ impl Turns {
     /// partition can fail or be deleted while it holds one.
     fn give(&mut self, has_turn: impl Fn(PartitionId) -> bool) -> Option<PartitionId> {
         self.in_flight.retain(|id| has_turn(*id));
-        if self.in_flight.len() >= COPIES_AT_ONCE {
+        if self.in_flight.len() >= TRANSFERS_AT_ONCE {
             return None;
         }
         let mut behind = self.waiting.range((Bound::Excluded(self.last), Bound::Unbounded));
@@ -112,7 +112,7 @@ mod tests {
     fn a_turn_is_free_as_soon_as_its_partition_does_not_have_it_any_more() {
         let mut turns = wanted_by(10);
         let given: Vec<PartitionId> = std::iter::from_fn(|| turns.give(|_| true)).collect();
-        assert_eq!(given.len(), COPIES_AT_ONCE);
+        assert_eq!(given.len(), TRANSFERS_AT_ONCE);
         assert!(turns.give(|id| id != given[0]).is_some_and(|next| !given.contains(&next)));
         assert_eq!(turns.give(|_| true), None);
     }

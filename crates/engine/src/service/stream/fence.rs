@@ -10,7 +10,7 @@ use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::context::StreamContext;
 use crate::api::Fence;
-use crate::config::limits::FENCE_TOLD_EVERY_MS;
+use crate::config::limits::FENCE_REPORT_EVERY_MS;
 use crate::replica::{Phase, Replica};
 use crate::service::{Change, State, entry};
 
@@ -22,7 +22,7 @@ pub(crate) struct Fencing {
     /// The newest one that is durable.
     up: Fence,
     /// When that fence may next be reported to the controller.
-    next_tell: MonoTime,
+    next_report: MonoTime,
 }
 
 impl Fencing {
@@ -38,7 +38,7 @@ impl Fencing {
 
     /// Records a durable fence, which is reported to the controller at once.
     pub(crate) fn put_up(&mut self, fence: Fence) {
-        (self.up, self.next_tell) = (fence, MonoTime::default());
+        (self.up, self.next_report) = (fence, MonoTime::default());
     }
 
     /// Whether a fence waits to be proposed.
@@ -55,14 +55,14 @@ impl Fencing {
 
     /// The fence to report to the controller now. Reports may be lost, so they repeat until the expansion is complete.
     pub(crate) fn next_report(&mut self, replica: &Replica, now: MonoTime) -> Option<Fence> {
-        let fence = self.awaited_fence(replica).filter(|_| self.next_tell <= now)?;
-        self.next_tell = now.plus_ms(FENCE_TOLD_EVERY_MS);
+        let fence = self.awaited_fence(replica).filter(|_| self.next_report <= now)?;
+        self.next_report = now.plus_ms(FENCE_REPORT_EVERY_MS);
         Some(fence)
     }
 
     /// When the next report is due.
     pub(crate) fn deadline(&self, replica: &Replica) -> Option<MonoTime> {
-        self.awaited_fence(replica).map(|_| self.next_tell)
+        self.awaited_fence(replica).map(|_| self.next_report)
     }
 
     /// Proposes the wanted fence. Without journal space, it is tried again in the next round.

@@ -14,13 +14,13 @@ use super::context::StreamContext;
 use super::deferred::{Deferred, Effect, purge_refusal};
 use super::fence::{Fencing, partitioning_refusal};
 use super::loss::LossMarker;
-use super::pipeline::{Pipeline, Publish, answer_remembered};
+use super::pipeline::{Pipeline, Publish, acknowledge_remembered};
 use super::producer_expiry::{ProducerExpiry, warn_of_first_eviction};
 use super::producers::Check;
 use super::reads::{list_cursors, list_offsets, subscribe};
 use super::state::{CommitCursor, DeleteCursor};
 use crate::api::{Origin, ReaderId, StreamRequest};
-use crate::config::limits::{LEAD_UNFLUSHED_MS, LEAD_WITHOUT_ROOM_MS, PROPOSE_EARLY_BYTES, SHARED_ENTRY_BYTES};
+use crate::config::limits::{LEAD_UNFLUSHED_MS, LEAD_WITHOUT_SPACE_MS, PROPOSE_EARLY_BYTES, SHARED_ENTRY_BYTES};
 use crate::log::readers::Subscribe;
 use crate::replica::{Phase, Replica};
 use crate::runtime::Raft;
@@ -180,7 +180,7 @@ impl StreamService {
     /// Checks that a service may store data now, as for a publish.
     pub(crate) fn check_space(cx: &mut StreamContext<'_>) -> Result<(), Error> {
         if let Some(error) = cx.storage_refusal(Purpose::Publish) {
-            cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_ROOM_MS);
+            cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_SPACE_MS);
             return Err(error);
         }
         cx.replica.out_of_space_since = None;
@@ -199,7 +199,7 @@ impl StreamService {
                     cx.outbox.metrics.publish_duplicates += 1;
                     let term = cx.term();
                     let at = (batch.base_offset, batch.append_time);
-                    return answer_remembered(cx.outbox, origin, cx.replica.partition.partition, at, term, true);
+                    return acknowledge_remembered(cx.outbox, origin, cx.replica.partition.partition, at, term, true);
                 }
                 Check::Refused(error) => {
                     cx.state.stream.producers.withdraw_later_adoption(&producer);
@@ -243,7 +243,7 @@ impl StreamService {
     /// Proposes queued publishes, as far as capacity allows.
     fn propose_now(&mut self, cx: &mut StreamContext<'_>) {
         if let Some(error) = cx.storage_refusal(Purpose::Publish) {
-            cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_ROOM_MS);
+            cx.replica.yield_for_space(cx.env, cx.raft, LEAD_WITHOUT_SPACE_MS);
             return self.refuse_waiting(cx, &error);
         }
         if cx.log.unflushed_bytes() >= cx.env.node.limits.unflushed_bytes_per_partition {

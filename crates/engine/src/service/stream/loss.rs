@@ -49,9 +49,9 @@ impl LossMarker {
             Fsync::Interval { .. } => cx.env.node.boot,
         };
         let before = self.logged_boot.unwrap_or(cx.state.stream.boot);
-        let told_in = cx.state.stream.loss.map_or(Term(0), |loss| loss.term);
+        let reported_in = cx.state.stream.loss.map_or(Term(0), |loss| loss.term);
         // A recovery skips terms, which also shows after a crash before the loss was recorded.
-        let has_skipped = |status: GroupStatus| status.term.0 >= told_in.0 + RECOVERY_TERMS;
+        let has_skipped = |status: GroupStatus| status.term.0 >= reported_in.0 + RECOVERY_TERMS;
         let is_recovered = assignment.recovery.is_some()
             && self.logged_boot.is_none()
             && cx.raft.host.status(cx.replica.group).is_some_and(has_skipped);
@@ -67,7 +67,7 @@ impl LossMarker {
         // Both are 0 for a topic that has always used `fsync = always`.
         let lost_power = is_cut_off && before != boot && before != cx.env.node.boot;
         // With several replicas the others may have what this one gave up.
-        let is_repaired = is_recovered || (repaired_in > told_in && cx.raft.host.is_sole(cx.replica.group));
+        let is_repaired = is_recovered || (repaired_in > reported_in && cx.raft.host.is_sole(cx.replica.group));
         // An unwritten journal keeps its unclean end. Writing this entry to it lets the next shutdown close it cleanly.
         let (says_again, is_buffered) = (is_cut_off && boot != 0, cx.replica.journal() == JournalKind::Buffered);
         let left = Found { is_cut_off: says_again && !is_buffered, repaired_in: Term(0) };

@@ -213,7 +213,7 @@ impl Pipeline {
             if proposed.ack == Ack::Leader
                 && let Some(origin) = proposed.origin.take()
             {
-                answer_appended(outbox, origin, partition, proposed);
+                acknowledge_appended(outbox, origin, partition, proposed);
             }
         }
     }
@@ -227,11 +227,11 @@ impl Pipeline {
             let Some(mut done) = self.proposed.pop_front() else { break };
             self.persisted = self.persisted.saturating_sub(1);
             if let Some(origin) = done.origin.take() {
-                answer_appended(outbox, origin, partition, &done);
+                acknowledge_appended(outbox, origin, partition, &done);
             }
             for origin in done.resends {
                 outbox.metrics.publish_duplicates += 1;
-                answer(outbox, origin, partition, &done.stamp, done.term, true);
+                respond(outbox, origin, partition, &done.stamp, done.term, true);
             }
         }
         release_memory(&mut self.proposed);
@@ -278,19 +278,19 @@ fn stamp_of(publish: &Publish, base_offset: Offset, append_time: WallMs) -> Stam
     Stamp { base_offset, append_time, count, bytes }
 }
 
-fn answer_appended(outbox: &mut Outbox, origin: Origin, partition: u32, proposed: &Proposed) {
+fn acknowledge_appended(outbox: &mut Outbox, origin: Origin, partition: u32, proposed: &Proposed) {
     let Proposed { ack, stamp, term, .. } = proposed;
     outbox.metrics.publish_records[*ack as usize] += u64::from(stamp.count);
     outbox.metrics.publish_bytes[*ack as usize] += u64::from(stamp.bytes);
-    answer(outbox, origin, partition, stamp, *term, false);
+    respond(outbox, origin, partition, stamp, *term, false);
 }
 
-fn answer(outbox: &mut Outbox, origin: Origin, partition: u32, stamp: &Stamp, term: Term, duplicate: bool) {
-    answer_remembered(outbox, origin, partition, (stamp.base_offset, stamp.append_time), term, duplicate);
+fn respond(outbox: &mut Outbox, origin: Origin, partition: u32, stamp: &Stamp, term: Term, duplicate: bool) {
+    acknowledge_remembered(outbox, origin, partition, (stamp.base_offset, stamp.append_time), term, duplicate);
 }
 
 /// Responds to a publish, or repeats the response for a duplicate.
-pub(crate) fn answer_remembered(
+pub(crate) fn acknowledge_remembered(
     outbox: &mut Outbox,
     origin: Origin,
     partition: u32,

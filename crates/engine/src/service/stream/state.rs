@@ -274,7 +274,7 @@ mod tests {
     use lockgate_wire::name::MAX_NAME_BYTES;
 
     use super::*;
-    use crate::config::limits::{PIECE_BYTES_MAX, REMEMBERED_BATCHES};
+    use crate::config::limits::{CHUNK_BYTES_MAX, REMEMBERED_BATCHES};
     use crate::config::settings::{Plain, SETTINGS};
 
     #[test]
@@ -295,6 +295,6 @@ mod tests {
         let producer = StreamItem { producers: vec![producer], ..StreamItem::default() };
         let cursors = most("limits.cursors_per_partition") * cursor.encoded_len();
         let producers = most("limits.producers_per_partition") * producer.encoded_len();
-        assert!(cursors + producers + MAX_CHUNK_BYTES <= PIECE_BYTES_MAX, "{cursors} and {producers}");
+        assert!(cursors + producers + MAX_CHUNK_BYTES <= CHUNK_BYTES_MAX, "{cursors} and {producers}");
     }
 }

@@ -1,10 +1,10 @@
 //! The pacing of replica moves.
 
-use lockgate_engine::limits::COPY_BYTES;
+use lockgate_engine::limits::TRANSFER_CHUNK_BYTES;
 
 use super::*;
 
-const RATE: u64 = COPY_BYTES as u64 / 2;
+const RATE: u64 = TRANSFER_CHUNK_BYTES as u64 / 2;
 const STORED: u64 = 8 * RATE;
 
 /// A partition with one replica, and the node to which its second one is about to be copied at [`RATE`].

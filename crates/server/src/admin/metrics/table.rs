@@ -278,7 +278,7 @@ const BROKER_METRICS: &[Metric] = &[
     }),
     counter("lockgate_entries_applied_total", "Log entries applied.", |p| p.engine.entries_applied),
     counter("lockgate_partitions_looked_after_total", "Partition visits by the shard event loops.", |p| {
-        p.engine.partitions_looked_after
+        p.engine.partitions_maintained
     }),
     counter("lockgate_checkpoints_total", "Checkpoints written.", |p| p.engine.checkpoints),
     counter("lockgate_segments_expired_total", "Segments removed by retention.", |p| p.engine.segments_expired),

@@ -19,7 +19,7 @@ use super::message::{builder_for, record_bytes};
 use super::records::{Records, Stage};
 use crate::api::output::{About, Level};
 use crate::api::{Outcome, Request};
-use crate::config::limits::BOUND_TOLD_EVERY_MS;
+use crate::config::limits::REPEAT_WARNING_MS;
 use crate::runtime::Ticket;
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Death, Failure};
@@ -127,7 +127,7 @@ impl DeadLetters {
     /// A leader change of the target is routine, so only a failure that lasts is logged.
     fn failed(&mut self, cx: &mut Leader<'_>, group: &str, why: String) {
         self.retry_at = cx.now().plus_ms(RETRY_MS);
-        let pause_ms = if self.has_warned { BOUND_TOLD_EVERY_MS } else { 10 * RETRY_MS };
+        let pause_ms = if self.has_warned { REPEAT_WARNING_MS } else { 10 * RETRY_MS };
         if cx.now().ms_since(*self.failing_since.get_or_insert(cx.now())) >= pause_ms {
             (self.failing_since, self.has_warned) = (Some(cx.now()), true);
             let message =

@@ -126,13 +126,18 @@ impl Dispatcher {
         &mut self,
         cx: &mut Leader<'_>,
         origin: Origin,
-        asked: WorkSubscription,
+        requested: WorkSubscription,
         tag: u64,
     ) -> Result<(), Error> {
-        let link = Link::Subscribed { subscription: (origin.session(), asked.subscription), slot_is_free: true };
-        self.members.attach(cx.outbox, asked.member, link, (asked.prefetch as usize, asked.prefetch_bytes))?;
-        self.members.set_announces_starts(asked.member, asked.announces_starts);
-        self.backlog.requeue(self.members.release(asked.member, asked.keep_below));
+        let link = Link::Subscribed { subscription: (origin.session(), requested.subscription), slot_is_free: true };
+        self.members.attach(
+            cx.outbox,
+            requested.member,
+            link,
+            (requested.prefetch as usize, requested.prefetch_bytes),
+        )?;
+        self.members.set_announces_starts(requested.member, requested.announces_starts);
+        self.backlog.requeue(self.members.release(requested.member, requested.keep_below));
         let (earliest_offset, high_watermark, leader_epoch) = (cx.log.start().0, cx.end(), cx.term.0 as u32);
         cx.outbox
             .respond(origin, proto::SubscribeOk { next_offset: tag, earliest_offset, high_watermark, leader_epoch });

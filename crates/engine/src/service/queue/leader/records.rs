@@ -146,7 +146,7 @@ impl Records {
             cursor.read_bytes = CATCH_UP_BYTES_MIN;
         }
         cursor.scan.read_at_once(cursor.read_bytes);
-        match cursor.scan.look(cx.log) {
+        match cursor.scan.poll(cx.log) {
             Found::Batches => cursor.scan.take(cx.log, 0).pop(),
             Found::Read(op) => {
                 cx.outbox.metrics.cold_reads += 1;

@@ -84,9 +84,9 @@ fn no_more_producers_are_known_by_their_refused_batches_than_the_bound() {
         producers.take(&nth(id, 0), 0, Serial(id as u64));
     }
     producers.untake_from(Serial(0));
-    let told = |id| kind(producers.check(&nth(id, 1), 1, u32::MAX)).0;
-    assert_eq!(told(REFUSED_PRODUCERS - 1), ErrorKind::SequenceAhead);
-    assert_eq!(told(REFUSED_PRODUCERS), ErrorKind::ProducerUnknown);
+    let response = |id| kind(producers.check(&nth(id, 1), 1, u32::MAX)).0;
+    assert_eq!(response(REFUSED_PRODUCERS - 1), ErrorKind::SequenceAhead);
+    assert_eq!(response(REFUSED_PRODUCERS), ErrorKind::ProducerUnknown);
     assert_eq!(producers.check(&nth(REFUSED_PRODUCERS, 0), 0, u32::MAX), Check::Append);
 }
 
