@@ -102,7 +102,7 @@ impl<D: Driver> ShardLoop<D> {
         }
     }
 
-    fn send(&mut self, to: ShardId, message: Message) {
+    pub(super) fn send(&mut self, to: ShardId, message: Message) {
         let inbox = &self.inboxes[usize::from(to.0)];
         self.mesh[usize::from(to.0)].push(message, |message| inbox.try_put(message));
         self.pending_wakes.insert(to);

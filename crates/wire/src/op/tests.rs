@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use prost::Message;
 
 use super::*;
+use crate::TopicId;
 
 /// What a decoder makes of bytes: the message's operation and whether it took them.
 type Decoder = fn(&[u8]) -> (Op, bool);
