@@ -101,7 +101,7 @@ const browser = await launchBrowser();
 try {
   const brokers = [];
   for (const topics of options.topics.map(Number)) {
-    const server = await startServer([], { LOCKGATE_SHARDS_COUNT: undefined, LOCKGATE_JOURNAL_FILE_BYTES: undefined });
+    const server = await startServer({});
     log(`${topics} topics × ${await fill(server, topics)} partitions`);
     const loads = {};
     for (const [name, route, text] of PAGES) {
@@ -118,5 +118,5 @@ try {
   if (options.json) console.log(JSON.stringify({ brokers }));
 } finally {
   await browser.close();
-  stopAll();
+  await stopAll();
 }

@@ -8,7 +8,7 @@ import { test } from "node:test";
 
 import { click, notified, shown } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
-import { pathOf } from "./support/server.js";
+import { TIMEOUT_MS, pathOf } from "./support/server.js";
 
 const fixture = useFixture();
 const markup = (place) => `<img class=injected src=x onerror=alert(1)><b class=injected>${place}</b>`;
@@ -29,7 +29,7 @@ async function hello(address, id) {
   const [host, port] = address.split(":");
   const socket = connect(Number(port), host);
   socket.write(Buffer.concat([header, body]));
-  await once(socket, "data");
+  await once(socket, "data", { signal: AbortSignal.timeout(TIMEOUT_MS) });
   return socket;
 }
 

@@ -128,5 +128,5 @@ try {
   process.exitCode = page.problems.length ? 1 : 0;
 } finally {
   await browser.close();
-  stopAll();
+  await stopAll();
 }

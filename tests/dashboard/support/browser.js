@@ -19,7 +19,7 @@ export function launchBrowser() {
     .map((one) => join(one, "chromium"))
     .find(existsSync);
   if (!executablePath) throw new Error("chromium is not on PATH");
-  return chromium.launch({ executablePath, args: FLAGS });
+  return chromium.launch({ executablePath, args: FLAGS, timeout: 6 * TIMEOUT_MS });
 }
 
 /** Serves the files from a directory, with the server's own policy, so that a change needs no rebuild. */

@@ -28,7 +28,7 @@ export function useFixture(prepare = () => {}, start = startServer) {
   });
   after(async () => {
     await fixture.browser?.close();
-    stopAll();
+    await stopAll();
   });
   return fixture;
 }

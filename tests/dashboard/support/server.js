@@ -2,34 +2,50 @@
 
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { createServer } from "node:net";
+import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
 if (!process.env.LOCKGATE_BINARY) throw new Error("set LOCKGATE_BINARY to a lockgate binary");
 const binary = resolve(process.env.LOCKGATE_BINARY);
 const inherited = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("LOCKGATE_")));
-const children = new Set();
+const clients = new Set();
+/** The running instances of brokers.py. */
+const launchers = [];
+const SETTINGS = { shards_count: 1, journal_file_bytes: "8MiB" };
 
-export const TIMEOUT_MS = 30_000;
+function timeoutFactor() {
+  const text = process.env.LOCKGATE_TEST_TIMEOUT_FACTOR || "1";
+  const factor = Number(text);
+  if (Number.isFinite(factor) && factor > 0) return factor;
+  throw new Error(`LOCKGATE_TEST_TIMEOUT_FACTOR is "${text}"; expected a positive number`);
+}
+
+/** Every timeout of the suite derives from this one. */
+export const TIMEOUT_MS = Math.ceil(30_000 * timeoutFactor());
 export const directory = mkdtempSync(join(tmpdir(), "lockgate-dashboard-"));
 
-export function stopAll() {
-  children.forEach((child) => child.kill("SIGKILL"));
+const killClients = () => clients.forEach((client) => client.kill("SIGKILL"));
+
+/** Kills all clients and brokers. Fails if a broker has panicked. */
+export async function stopAll() {
+  killClients();
+  await Promise.all(launchers.splice(0).map((launcher) => launcher.close()));
 }
 
 process.on("exit", () => {
-  stopAll();
+  killClients();
   rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
 });
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
 
 /** Resolves to the first truthy result of a check. */
-export async function until(what, check, timeoutMs = TIMEOUT_MS) {
-  for (const deadline = Date.now() + timeoutMs; Date.now() < deadline; await sleep(50)) {
+export async function until(what, check) {
+  for (const deadline = Date.now() + TIMEOUT_MS; Date.now() < deadline; await sleep(50)) {
     const result = await check();
     if (result) return result;
   }
@@ -37,10 +53,10 @@ export async function until(what, check, timeoutMs = TIMEOUT_MS) {
 }
 
 /** Starts a command in the background. */
-export function launch(args, env = {}, stdio = "ignore") {
-  const child = spawn(binary, args, { cwd: directory, env: { ...inherited, ...env }, stdio });
-  children.add(child);
-  child.on("exit", () => children.delete(child));
+export function launch(args, env = {}) {
+  const child = spawn(binary, args, { cwd: directory, env: { ...inherited, ...env }, stdio: "ignore" });
+  clients.add(child);
+  child.on("exit", () => clients.delete(child));
   return child;
 }
 
@@ -57,8 +73,8 @@ export function pathOf(name, kind = "topics") {
 }
 
 class Server {
-  constructor(child, client, url, key) {
-    Object.assign(this, { child, client, url, key, env: { LOCKGATE_SERVER: client, LOCKGATE_API_KEY: key } });
+  constructor({ client, url, key }, stop) {
+    Object.assign(this, { client, url, key, stop, env: { LOCKGATE_SERVER: client, LOCKGATE_API_KEY: key } });
   }
 
   /** Calls the API as the administrator. */
@@ -96,61 +112,45 @@ class Server {
       async () => (await this.api("GET", `${pathOf(name)}/dead-letters`)).items.length >= count,
     );
   }
+}
 
-  async stop() {
-    if (this.child.kill("SIGKILL")) await once(this.child, "exit");
-  }
+/** Starts brokers through brokers.py, which describes the protocol. */
+async function startBrokers(nodes) {
+  const [script, shared] = ["brokers.py", "../../shared"].map((path) => fileURLToPath(new URL(path, import.meta.url)));
+  const child = spawn("python3", ["-B", script, String(TIMEOUT_MS / 1000), JSON.stringify(nodes)], {
+    env: { ...process.env, LOCKGATE_BINARY: binary, PYTHONPATH: shared },
+  });
+  let errors = "";
+  child.stderr.on("data", (text) => (errors += text));
+  const closed = once(child, "close");
+  const close = async () => {
+    child.stdin.end();
+    const [status] = await closed;
+    if (status !== 0) throw new Error(`the launcher failed: ${errors}`);
+  };
+  launchers.push({ close });
+
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  const response = async () => {
+    const { done, value } = await lines.next();
+    if (done) await close();
+    return JSON.parse(value);
+  };
+  const kill = async (index) => {
+    child.stdin.write(`${index}\n`);
+    await response();
+  };
+  return (await response()).map((broker, index) => new Server(broker, () => kill(index)));
 }
 
 /** Starts a broker. It is in development mode until it has a user or a key. */
-export async function startServer(args = [], env = {}) {
-  const data = mkdtempSync(join(directory, "node-"));
-  const child = launch(
-    ["server", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--data-dir", data, ...args],
-    { LOCKGATE_SHARDS_COUNT: "1", LOCKGATE_JOURNAL_FILE_BYTES: "8MiB", ...env },
-    ["ignore", "pipe", "pipe"],
-  );
-  let [output, log] = ["", ""];
-  child.stdout.on("data", (text) => (output += text));
-  child.stderr.on("data", (text) => (log = (log + text).slice(-4000)));
-  const [, client, url] = await until("the server to be ready", () => {
-    if (child.exitCode !== null) throw new Error(`the server exited: ${log}`);
-    return /is ready: clients (\S+), admin (\S+),/.exec(output);
-  });
-  return new Server(child, client, url, readFileSync(join(data, "admin-key"), "utf8").trim());
-}
-
-async function freeAddresses(count) {
-  // No other process binds this loopback address or connects from it, so a port that is found free stays free.
-  const host = `127.${128 + (process.pid >> 16)}.${(process.pid >> 8) & 255}.${process.pid & 255}`;
-  const listeners = Array.from({ length: count }, () => createServer().listen(0, host));
-  await Promise.all(listeners.map((listener) => once(listener, "listening")));
-  const addresses = listeners.map((listener) => `${host}:${listener.address().port}`);
-  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
-  return addresses;
-}
+export const startServer = async (settings = SETTINGS) => (await startBrokers([{ arguments: [], settings }]))[0];
 
 /** Starts a broker for each `public` or `private` in the list. */
-export async function startCluster(visibilities) {
-  await run(["cluster", "secret", "--file", "secret"]);
-  const peers = await freeAddresses(visibilities.length);
-  return Promise.all(
-    visibilities.map((visibility, at) =>
-      startServer(
-        [
-          "--node-id",
-          String(at + 1),
-          "--visibility",
-          visibility,
-          "--cluster-secret-file",
-          "secret",
-          "--join",
-          peers.join(","),
-          "--peer-listen",
-          peers[at],
-        ],
-        { LOCKGATE_NODE_ZONE: `rack-${at + 1}` },
-      ),
-    ),
+export const startCluster = (visibilities) =>
+  startBrokers(
+    visibilities.map((visibility, at) => ({
+      arguments: ["--visibility", visibility],
+      settings: { ...SETTINGS, node_zone: `rack-${at + 1}` },
+    })),
   );
-}
