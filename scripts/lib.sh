@@ -1,6 +1,17 @@
 # shellcheck shell=bash
 # Functions shared by ./test, .ci/ and scripts/. Source this file from the repository root.
 
+if [[ ! ${LOCKGATE_TEST_TIMEOUT_FACTOR:-1} =~ ^[0-9]*\.?[0-9]+$ || ${LOCKGATE_TEST_TIMEOUT_FACTOR:-1} != *[1-9]* ]]; then
+    echo "LOCKGATE_TEST_TIMEOUT_FACTOR is '$LOCKGATE_TEST_TIMEOUT_FACTOR'; it must be a positive number, such as 2.5" >&2
+    exit 2
+fi
+
+# Prints a timeout multiplied by LOCKGATE_TEST_TIMEOUT_FACTOR, rounded up to an integer.
+bound() {
+    LC_ALL=C awk -v timeout="$1" -v factor="${LOCKGATE_TEST_TIMEOUT_FACTOR:-1}" \
+        'BEGIN { scaled = timeout * factor; printf "%d\n", int(scaled) + (scaled > int(scaled)) }'
+}
+
 # Prints Cargo's target directory, which the environment or a Cargo configuration file can relocate.
 target_directory() {
     cargo metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'
@@ -11,7 +22,7 @@ with_apt_lock() {
     local directory=${XDG_CACHE_HOME:-$HOME/.cache}/lockgate
     mkdir -p "$directory"
     # --close keeps the lock from a service that a package starts.
-    flock --close --wait 1800 "$directory/apt.lock" "$@"
+    flock --close --wait "$(bound 1800)" "$directory/apt.lock" "$@"
 }
 
 # Installs the Debian packages of missing programs. Each argument is PROGRAM:PACKAGE[,PACKAGE...].

@@ -20,7 +20,7 @@ require_venv() {
     venv=$cache/$1-$({ python3 -VV; cat "$2"; } | sha256sum | cut -c1-16)
     mkdir -p "$cache"
     (
-        flock --wait 600 9
+        flock --wait "$(bound 600)" 9
         [[ -e $venv/complete ]] && exit
         # Debian packages ensurepip separately, and it has no program of its own.
         python3 -c 'import ensurepip' 2>/dev/null || require_programs ensurepip:python3-venv
@@ -36,7 +36,7 @@ require_node_modules() {
     (
         cd "$1" || exit
         exec 9<.
-        flock --wait 600 9
+        flock --wait "$(bound 600)" 9
         cmp -s package-lock.json node_modules/installed-lock.json && exit
         npm ci --ignore-scripts --no-audit --no-fund >&2
         cp package-lock.json node_modules/installed-lock.json

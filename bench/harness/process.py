@@ -12,10 +12,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from timeouts import bound
+
 ROOT = Path(__file__).resolve().parents[2]
-COMMAND_SECONDS = 3600
-START_SECONDS = 60
-STOP_SECONDS = 10
+COMMAND_SECONDS = bound(3600)
+START_SECONDS = bound(60)
+STOP_SECONDS = bound(10)
 
 Command = Sequence[object]
 
@@ -24,13 +26,22 @@ class BenchError(Exception):
     """A benchmark could not be run, or its result is unusable."""
 
 
+def environment(variables: Mapping[str, str] | None) -> dict[str, str]:
+    """The caller's environment, with these variables in place of its Lockgate settings."""
+    inherited = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("LOCKGATE_") or name == "LOCKGATE_TEST_TIMEOUT_FACTOR"
+    }
+    return {**inherited, **(variables or {})}
+
+
 @contextlib.contextmanager
 def running(
     command: Command, variables: Mapping[str, str] | None = None, **options: Any
 ) -> Iterator["subprocess.Popen[str]"]:
     """Runs a command in its own process group, without the caller's Lockgate settings."""
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith("LOCKGATE_")}
-    options = {"cwd": ROOT, "stdin": subprocess.DEVNULL, "env": {**inherited, **(variables or {})}, **options}
+    options = {"cwd": ROOT, "stdin": subprocess.DEVNULL, "env": environment(variables), **options}
     with subprocess.Popen([str(part) for part in command], text=True, process_group=0, **options) as process:
         try:
             yield process
@@ -52,7 +63,7 @@ def output(
         try:
             text, _ = process.communicate(timeout=COMMAND_SECONDS)
         except subprocess.TimeoutExpired:
-            raise BenchError(f"{shown} did not finish within {COMMAND_SECONDS} s") from None
+            raise BenchError(f"{shown} did not finish within {COMMAND_SECONDS:g} s") from None
     if process.returncode not in codes or not text.strip():
         raise BenchError(f"{shown} exited with code {process.returncode}: {text.strip() or 'no output'}")
     return text
@@ -70,10 +81,10 @@ def wait_until_ready(process: "subprocess.Popen[str]", log: Path, message: str) 
     deadline = time.monotonic() + START_SECONDS
     while message not in log.read_text():
         if process.poll() is not None or time.monotonic() > deadline:
-            raise BenchError(f"{process.args!r} exited or was not ready within {START_SECONDS} s:\n{log.read_text()}")
+            raise BenchError(f"{process.args!r} exited or was not ready within {START_SECONDS:g} s:\n{log.read_text()}")
         time.sleep(0.05)
 
 
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return int(probe.getsockname()[1])

@@ -11,32 +11,54 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from harness.process import BenchError, free_ports, output, running, wait_until_ready
+from launcher import BrokerProcess, create_secret, free_address
+
+from harness.process import (
+    START_SECONDS,
+    BenchError,
+    Command,
+    environment,
+    free_port,
+    output,
+    running,
+    wait_until_ready,
+)
+
+
+class Broker(BrokerProcess):
+    def __init__(self, directory: Path, command: Command, settings: dict[str, str]) -> None:
+        super().__init__(directory, START_SECONDS)
+        self.command, self.settings = command, settings
+
+    def server_command(self) -> list[str]:
+        return [str(part) for part in self.command]
+
+    def server_environment(self) -> dict[str, str]:
+        return environment(self.settings)
 
 
 @contextlib.contextmanager
 def cluster(lockgate: Path, settings: dict[str, str]) -> Iterator[str]:
     """Starts three brokers and yields their addresses. The brokers of `bench produce --own` cannot take settings."""
-    addresses = [f"127.0.0.1:{port}" for port in free_ports(6)]
-    clients, peers = addresses[:3], addresses[3:]
+    clients, peers = ([free_address() for _ in range(3)] for _ in range(2))
     with tempfile.TemporaryDirectory(prefix="lockgate-cluster-") as directory, contextlib.ExitStack() as stack:
-        Path(directory, "secret").write_text(output([lockgate, "cluster", "secret"]))
+        secret = create_secret(Path(directory), START_SECONDS, str(lockgate))
         brokers = []
         for node, (client, peer) in enumerate(zip(clients, peers, strict=True), 1):
-            command = [lockgate, "server", "--node-id", node, "--data-dir", f"node-{node}", "--end-with-stdin"]
+            command = [lockgate, "server", "--node-id", node, "--end-with-stdin"]
             command += ["--listen", client, "--admin", "127.0.0.1:0", "--peer-listen", peer]
-            command += ["--join", ",".join(peers), "--cluster-secret-file", "secret"]
-            log = Path(directory, f"log-{node}")
-            file = stack.enter_context(log.open("w"))
-            broker = running(command, settings, cwd=directory, stdin=subprocess.PIPE, stdout=file, stderr=file)
-            brokers.append((stack.enter_context(broker), log))
-        for process, log in brokers:
-            wait_until_ready(process, log, "lockgate is ready")
+            command += ["--join", ",".join(peers), "--cluster-secret-file", secret]
+            broker = Broker(Path(directory, f"node-{node}"), command, settings)
+            # A graceful shutdown would checkpoint data that is about to be removed.
+            stack.callback(broker.kill)
+            broker.launch(stdin=subprocess.PIPE, process_group=0)
+            brokers.append(broker)
+        for broker in brokers:
+            try:
+                broker.wait_ready()
+            except AssertionError as error:
+                raise BenchError(f"{broker.directory.name} did not start: {error}") from None
         yield ",".join(clients)
-        # A graceful shutdown would checkpoint data that is about to be removed.
-        for process, _ in brokers:
-            process.kill()
-            process.wait()
 
 
 @contextlib.contextmanager
@@ -52,7 +74,7 @@ def postgres() -> Iterator[Path]:
             account = pwd.getpwnam("nobody")
             os.chown(directory, account.pw_uid, account.pw_gid)
             options |= {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": []}
-        password, (port,) = secrets.token_hex(), free_ports(1)
+        password, port = secrets.token_hex(), free_port()
         Path(directory, "password").write_text(password)
         login = ["--username=lockgate", "--auth=scram-sha-256", "--pwfile=password"]
         output([initdb, "--no-sync", "--no-locale", *login, "data"], **options)

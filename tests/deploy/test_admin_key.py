@@ -3,20 +3,32 @@
 import os
 import pty
 import socket
-import subprocess
 from pathlib import Path
 
 import pytest
+from launcher import BINARY, BrokerProcess
 
 from support import chart, image
-from support.tools import BINARY, DEPLOY, PATIENCE, until
+from support.tools import DEPLOY, PATIENCE, until
+
+
+class Broker(BrokerProcess):
+    def __init__(self, directory: Path, environment: dict[str, str]) -> None:
+        super().__init__(directory, PATIENCE)
+        self.environment = environment
+
+    def server_command(self) -> list[str]:
+        return [BINARY, "server", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
+
+    def server_environment(self) -> dict[str, str]:
+        return {**self.environment, "LOCKGATE_SHARDS_COUNT": "1"}
 
 
 def channel(kind: str, directory: Path) -> tuple[int, int]:
     """Returns the descriptors for reading and for writing."""
     if kind == "file":
-        writer = os.open(directory / "out", os.O_WRONLY | os.O_CREAT)
-        return os.open(directory / "out", os.O_RDONLY), writer
+        writer = os.open(directory / "channel", os.O_WRONLY | os.O_CREAT)
+        return os.open(directory / "channel", os.O_RDONLY), writer
     if kind == "socket":
         first, second = socket.socketpair()
         return first.detach(), second.detach()
@@ -26,22 +38,20 @@ def channel(kind: str, directory: Path) -> tuple[int, int]:
 def prints_key(directory: Path, kind: str, environment: dict[str, str]) -> bool:
     reader, writer = channel(kind, directory)
     os.set_blocking(reader, False)
-    command = [BINARY, "server", "--data-dir", "data", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]
-    environment = {**environment, "LOCKGATE_SHARDS_COUNT": "1"}
+    broker = Broker(directory, environment)
     output = bytearray()
     with open(reader, "rb", buffering=0) as source, open(writer, "wb") as sink:
-        server = subprocess.Popen(command, cwd=directory, env=environment, stdout=sink, stderr=sink)
+        broker.launch(stdout=sink, stderr=sink)
 
         def has_named_the_file() -> bool:
             output.extend(source.read(1 << 16) or b"")
-            assert server.poll() is None, output
+            assert broker.is_running(), output
             return b"\n" in output.partition(b"data/admin-key")[2]
 
         try:
             until(has_named_the_file)
         finally:
-            server.kill()
-            server.wait(PATIENCE)
+            broker.kill()
     return (directory / "data/admin-key").read_bytes().strip() in output
 
 

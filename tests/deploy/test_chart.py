@@ -6,11 +6,12 @@ import tomllib
 import kubernetes_validate
 import pytest
 import yaml
+from launcher import BINARY
 
 from support import chart, image
 from support.chart import pods, render, selected
 from support.layouts import DISKLESS, EVERY_OPTION, LAYOUTS, SEPARATE
-from support.tools import BINARY, run
+from support.tools import run
 
 PUBLIC = {"lockgate-broker-101"}
 PRIVATE = {"lockgate-private-1001", "lockgate-private-1002"}

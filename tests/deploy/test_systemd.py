@@ -2,8 +2,10 @@
 
 import shlex
 
+from launcher import BINARY
+
 from support.container import Container, make_directory
-from support.tools import BINARY, DEPLOY, attempt, run, until
+from support.tools import DEPLOY, attempt, run, until
 
 TEXT = (DEPLOY / "systemd" / "lockgate.service").read_text()
 UNIT = dict(line.split("=", 1) for line in TEXT.splitlines() if "=" in line and not line.startswith("#"))

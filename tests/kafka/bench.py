@@ -16,13 +16,14 @@ from functools import partial
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+from timeouts import bound
 
 from support import brokers
 from support.wire import Wire, batches
 
 BUDGET = 1.2
 MAX_SECONDS = 90
-STEP_SECONDS = 20
+STEP_SECONDS = bound(20)
 # A round reads its topic several times, because a read is much cheaper than a write.
 READS = 2
 

@@ -2,6 +2,7 @@
 
 import pytest
 from kafka import errors
+from timeouts import bound
 
 from support.records import Record, numbered, values
 from support.waiting import until
@@ -122,7 +123,7 @@ def test_a_transactional_batch_is_rejected(cluster, wire):
 def test_a_waiting_fetch_returns_when_any_partition_has_min_bytes(cluster, wire):
     topic = create(cluster, wire, 4)
     # The broker waits for up to 30 s, so a fetch that is not woken fails the test.
-    wire.socket.settimeout(25)
+    wire.socket.settimeout(bound(25))
     request = wire.send_fetch(topic, [0] * 4, max_wait_ms=30_000, min_bytes=1000)
     cluster.write(topic, [Record(value=b"small", partition=2)])
     cluster.write(topic, [Record(value=b"x" * 1000, partition=3)])

@@ -18,6 +18,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from timeouts import bound
+
 from harness.caches import Cache, default_cache
 from harness.reference import redis_server
 from support import brokers
@@ -29,7 +31,7 @@ DEPTHS = (1, 16)
 KEYSPACE = 100_000
 # The format of redis-benchmark's random keys.
 KEY = b"key:%012d"
-STEP_SECONDS = 120
+STEP_SECONDS = bound(120)
 # Time for a checkpoint in progress to release its copy of the keys.
 SETTLE_SECONDS = 5
 

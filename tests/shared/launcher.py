@@ -8,8 +8,9 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
-BINARY = os.environ["LOCKGATE_BINARY"]
+BINARY = os.environ.get("LOCKGATE_BINARY") or str(Path(__file__).resolve().parents[2] / "target/debug/lockgate")
 # No other process binds this loopback address or connects from it, so a port that is found free stays free.
 HOST = f"127.{128 + (os.getpid() >> 16)}.{os.getpid() >> 8 & 255}.{os.getpid() & 255}"
 _addresses: set[str] = set()
@@ -30,10 +31,10 @@ def variables(settings: Mapping[str, object]) -> dict[str, str]:
     return {f"LOCKGATE_{name.upper()}": str(value) for name, value in settings.items()}
 
 
-def create_secret(directory: Path, timeout: float) -> Path:
+def create_secret(directory: Path, timeout: float, binary: str = BINARY) -> Path:
     """Returns the path of a new cluster secret."""
     secret = directory / "secret"
-    subprocess.run([BINARY, "cluster", "secret", "--file", secret], check=True, capture_output=True, timeout=timeout)
+    subprocess.run([binary, "cluster", "secret", "--file", secret], check=True, capture_output=True, timeout=timeout)
     return secret
 
 
@@ -54,10 +55,12 @@ class BrokerProcess(ABC):
     def server_environment(self) -> Mapping[str, str]:
         """The whole environment of the next start."""
 
-    def launch(self) -> None:
+    def launch(self, **options: Any) -> None:
+        """Options go to `Popen`. `wait_ready` needs the default `stdout`, and `log` the default `stderr`."""
         command, env = [*self.server_command(), "--data-dir", "data"], self.server_environment()
         with (self.directory / "out").open("w") as out, (self.directory / "log").open("a") as log:
-            self.process = subprocess.Popen(command, cwd=self.directory, env=env, stdout=out, stderr=log)
+            options = {"stdout": out, "stderr": log, **options}
+            self.process = subprocess.Popen(command, cwd=self.directory, env=env, **options)
 
     def wait_ready(self) -> None:
         """Waits for the ready line, then sets `ready_line`, the admin `url` and the admin `key`."""

@@ -9,8 +9,10 @@ import signal
 import subprocess
 from pathlib import Path
 
+from launcher import BINARY
+
 from support import image
-from support.tools import BINARY, PATIENCE, attempt, program
+from support.tools import PATIENCE, attempt, program
 
 SYSTEM = ["/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/etc/ssl/certs"]
 

@@ -3,11 +3,13 @@
 import itertools
 import re
 
+from launcher import BINARY
+
 from support import chart, image
 from support.client import Client
 from support.container import Container, make_directory
 from support.network import http_get, ip
-from support.tools import BINARY, run, until
+from support.tools import run, until
 
 # The load balancer's name, and the only address that hosts outside can reach.
 PUBLIC_HOST = "lockgate.example"

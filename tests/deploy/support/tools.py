@@ -7,12 +7,12 @@ import time
 from pathlib import Path
 
 import pytest
+from timeouts import bound
 
 ROOT = Path(__file__).resolve().parents[3]
 DEPLOY = ROOT / "deploy"
-BINARY = os.environ["LOCKGATE_BINARY"]
 # Seconds.
-PATIENCE = 60 * float(os.environ.get("LOCKGATE_TEST_PATIENCE", "1"))
+PATIENCE = bound(60)
 
 FROM_CONDA = "or install micromamba, with which tests/deploy/run gets it from conda-forge"
 REMEDIES = {

@@ -10,6 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from timeouts import bound
 
 from .api import unique
 
@@ -105,7 +106,7 @@ class Provider(ThreadingHTTPServer):
         if self.certificate:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(*self.certificate)
-            connection.settimeout(5)
+            connection.settimeout(bound(5))
             connection = context.wrap_socket(connection, server_side=True)
         return connection, address
 

@@ -1,11 +1,12 @@
 """Bounded waits and concurrency."""
 
-import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from timeouts import bound
+
 # Seconds. It is below the longest long poll, so a poll that is never woken fails a test.
-PATIENCE = 25 * float(os.environ.get("LOCKGATE_TEST_PATIENCE", "1"))
+PATIENCE = bound(25)
 MAX_THREADS = 128
 
 

@@ -1,12 +1,13 @@
 """Bounded waits, concurrency and names."""
 
 import itertools
-import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from timeouts import bound
+
 # Seconds. It is below the default session timeout of most clients, so a lost LeaveGroup fails a test.
-PATIENCE = 40 * float(os.environ.get("LOCKGATE_TEST_PATIENCE", "1"))
+PATIENCE = bound(40)
 _numbers = itertools.count(1)
 
 
