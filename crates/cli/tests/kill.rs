@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use crate::support::{Broker, Random, Scratch, number_from_env, shown, wait_until};
+use crate::support::{Broker, Random, Scratch, bound_arg, number_from_env, shown, wait_until};
 
 const TOPIC: &str = "lines";
 const PARTITIONS: u32 = 3;
@@ -73,7 +73,8 @@ fn produce(scratch: &Scratch, broker: &Broker, input: &Path, acks: &Path) -> Chi
     let (input, acks) = (input.to_str().unwrap(), acks.to_str().unwrap());
     let mut arguments = vec!["produce", TOPIC, "--file", input, "--acks", acks, "--json", "--batch-bytes", "8192"];
     // What is handed over early waits for many restarts.
-    arguments.extend(["--timeout", "600"]);
+    let timeout = bound_arg(600);
+    arguments.extend(["--timeout", timeout.as_str()]);
     scratch.lockgate(broker, &arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 

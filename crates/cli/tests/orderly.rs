@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::support::says::assert_says;
 use crate::support::{Running, Scratch, bound, shown, wait_until};
@@ -121,7 +121,7 @@ fn without_a_broker_every_command_ends_within_two_seconds_and_says_what_to_do() 
             let output = scratch.command(command).args(["--server", &servers]).output().unwrap();
             let took = begin.elapsed();
             assert_eq!(output.status.code(), Some(1), "{command:?} {servers}: {}", shown(&output));
-            assert!(took < Duration::from_secs(2), "{command:?} {servers}: {took:?}");
+            assert!(took < bound(2), "{command:?} {servers}: {took:?}");
             let error = error_of(&output);
             assert!(servers.split(',').all(|server| error.contains(server)), "{error}");
             // Where somebody took the connection, another broker could not listen.

@@ -28,6 +28,9 @@ mod random;
 mod run;
 mod shard_loop;
 mod status;
+#[cfg(test)]
+#[path = "../../cli/tests/support/timeouts.rs"]
+mod timeouts;
 pub mod tls;
 
 pub use admin::metrics;

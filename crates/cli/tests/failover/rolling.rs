@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use super::cluster::{Cluster, NODES, nodes};
 use crate::support::traffic::{Extent, Traffic};
-use crate::support::wait_until;
+use crate::support::{bound, wait_until};
 
 /// What is acknowledged between two restarts at least.
 const RECORDS_A_ROUND: u64 = 500;
@@ -14,7 +14,7 @@ const RECORDS_A_ROUND: u64 = 500;
 async fn restart_one_after_the_other() {
     let nodes = nodes();
     let mut cluster = Cluster::start(&nodes).await;
-    let timeout = Duration::from_secs(30);
+    let timeout = bound(30);
     let extent = Extent { producers: 2, readers: 2, pause: Some(Duration::from_millis(2)), timeout };
     let traffic = Traffic::begin(&cluster.clients(), extent).await;
     for node in 0..NODES {

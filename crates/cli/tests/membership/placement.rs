@@ -1,5 +1,6 @@
 //! Draining nodes, replacing dead ones, and controlling moves.
 
+use crate::support::bound_arg;
 use crate::support::members::{Members, node};
 
 #[test]
@@ -7,7 +8,7 @@ fn a_drained_node_leads_nothing_across_a_restart_until_it_is_resumed() {
     let mut members = Members::of(3);
     members.run("topic create t --partitions 6 --replicas 3");
     assert_ne!(node(&members.settle(), 2)["leads"], 0);
-    members.run("node drain 2 --wait --timeout 60");
+    members.run(&format!("node drain 2 --wait --timeout {}", bound_arg(60)));
     members.stop(2);
     members.wait_for_metric(r#"lockgate_node_transitions_total{from="draining",to="left"}"#);
     members.restart(2);
@@ -45,7 +46,7 @@ fn the_replicas_of_a_dead_node_are_rebuilt_once_there_is_a_place_for_them() {
     members.join([4], &[]);
     members.until("it is replaced", |status| node(status, 3)["holds"] == 0);
     assert!(members.replicas("t").iter().all(|nodes| nodes.len() == 3 && nodes.contains(&4)));
-    members.run("node remove 3 --wait --timeout 60");
+    members.run(&format!("node remove 3 --wait --timeout {}", bound_arg(60)));
     assert_eq!(members.settle()["health"], "healthy");
     assert_eq!(members.run("consume t"), "one\n");
     drop(gone);

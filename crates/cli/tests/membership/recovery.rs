@@ -6,7 +6,7 @@ use std::io::Write as _;
 use serde_json::json;
 
 use crate::support::members::{Members, node};
-use crate::support::{shown, terminal};
+use crate::support::{bound_arg, shown, terminal};
 
 /// Waits until every replica of `t` has all of its records.
 fn wait_until_in_sync(members: &Members) {
@@ -50,7 +50,7 @@ fn a_cluster_that_lost_two_of_three_disks_continues_from_the_third() {
     let flags = members.join_flags(2, &crate::support::members::peer_address(&members.nodes[&2].scratch));
     members.restart_with(2, &flags, &[]);
     members.join([4], &[]);
-    members.run("node remove 1 --wait --timeout 60");
+    members.run(&format!("node remove 1 --wait --timeout {}", bound_arg(60)));
     let status = members.settle();
     assert!(
         [2, 3, 4].iter().all(|id| node(&status, *id)["voter"] == true && node(&status, *id)["holds"] == 2),
@@ -105,7 +105,7 @@ fn a_lost_partition_is_given_up_so_that_its_node_can_be_removed() {
     assert!(
         members.run(&format!("cluster recover --give-up --topic t --partition {lost} --yes")).contains("gave up 1")
     );
-    members.run("node remove 3 --wait --timeout 60");
+    members.run(&format!("node remove 3 --wait --timeout {}", bound_arg(60)));
     members.produce(&format!("t --partition {lost}"), "new\n");
     for partition in 0..3 {
         let expected = if partition == lost { "new\n".to_owned() } else { format!("{partition}\n") };

@@ -1,7 +1,6 @@
 //! Every operation of the native protocol, for every kind of principal, in two tenants, direct and forwarded.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use lockgate_client::core::Resend;
 use lockgate_client::{Ack, Client, ClientConfig, ClientError, Credentials};
@@ -12,8 +11,8 @@ use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::{self as p, start_position::At};
 use lockgate_wire::{Op, TopicName};
 
-use crate::support::identity_provider;
 use crate::support::members::Members;
+use crate::support::{bound, identity_provider};
 
 /// What an operation needs.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -92,7 +91,7 @@ struct Target {
 type Outcome = (Op, Need, Result<(), ClientError>);
 
 async fn send<B: Body, A: Body>(client: &Client, need: Need, request: B) -> Outcome {
-    (B::OP, need, client.request::<B, A>(&request, Duration::from_secs(5), Resend::Safe).await.map(drop))
+    (B::OP, need, client.request::<B, A>(&request, bound(5), Resend::Safe).await.map(drop))
 }
 
 async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {

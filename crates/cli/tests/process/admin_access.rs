@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::process::Stdio;
 
-use crate::support::{LOCKGATE, Running, Scratch, begin, may_mount, wait_until};
+use crate::support::{LOCKGATE, Running, Scratch, begin, bound_arg, may_mount, wait_until};
 
 const TOKEN: &str = "0123456789abcdef-token";
 const WITH_TOKEN: (&str, &str) = ("LOCKGATE_ADMIN_TOKEN_FILE", "token");
@@ -31,7 +31,7 @@ impl Exposed {
     fn get(&self, path: &str, token: Option<&str>) -> (u16, String) {
         let mut curl = self.scratch.program("nsenter");
         curl.args(["--net", "--target", &self.server.0.id().to_string(), "curl", "-s", "--noproxy", "*"]);
-        curl.args(["--max-time", "20", "-w", "%{http_code}", "-H", "Host: broker.example"]);
+        curl.args(["--max-time", &bound_arg(20), "-w", "%{http_code}", "-H", "Host: broker.example"]);
         curl.args(token.iter().flat_map(|token| ["--oauth2-bearer", token]));
         let output = curl.arg(format!("http://127.0.0.1:7480{path}")).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use crate::support::{Broker, Scratch, shown};
+use crate::support::{Broker, Scratch, bound_arg, shown};
 
 /// The line with this number, from 1.
 fn line(number: usize, bytes: usize) -> String {
@@ -33,7 +33,7 @@ impl Load {
     /// The same by a command that lacks only the arguments, runs in the scratch directory and knows the broker.
     pub(crate) fn begin_by(mut producer: Command, scratch: &Scratch, line_bytes: usize, batch_bytes: usize) -> Self {
         let batch_bytes = batch_bytes.to_string();
-        producer.args(["produce", "t", "--acks", "acks", "--timeout", "60", "--batch-bytes", &batch_bytes]);
+        producer.args(["produce", "t", "--acks", "acks", "--timeout", &bound_arg(60), "--batch-bytes", &batch_bytes]);
         let producer = producer.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut producer = producer.spawn().unwrap();
         let mut input = producer.stdin.take().unwrap();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::support::{Scratch, bound, shown, wait_until};
+use crate::support::{Scratch, bound, bound_arg, shown, wait_until};
 
 /// Three missed heartbeats of this are the end of a connection.
 const SETTINGS: &[(&str, &str)] = &[("LOCKGATE_SESSIONS_HEARTBEAT", "200ms")];
@@ -21,7 +21,7 @@ fn a_broker_that_stands_still_under_load_loses_and_doubles_nothing() {
     let arguments = ["produce", "t", "--file", "input", "--acks", "acks", "--json", "--batch-bytes", "2048"];
     let producer = scratch
         .lockgate(&broker, &arguments)
-        .args(["--timeout", "600"])
+        .args(["--timeout", &bound_arg(600)])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

@@ -1,18 +1,16 @@
 //! A broker that is stopped in order and started again under full load, as in every deployment: no producer fails, and what they
 //! were told is true.
 
-use std::time::Duration;
-
 use rustix::process::Signal;
 
 use crate::support::traffic::{Extent, Traffic};
-use crate::support::{Broker, Scratch, number_from_env, wait_until};
+use crate::support::{Broker, Scratch, bound, number_from_env, wait_until};
 
 /// What is acknowledged between two restarts at least.
 const RECORDS_A_ROUND: u64 = 20_000;
 
 async fn restart_again_and_again(scratch: &Scratch, mut broker: Broker, rounds: u64) {
-    let extent = Extent { producers: 4, readers: 2, pause: None, timeout: Duration::from_secs(30) };
+    let extent = Extent { producers: 4, readers: 2, pause: None, timeout: bound(30) };
     let traffic = Traffic::begin(&[&broker.client], extent).await;
     for _ in 0..rounds {
         let target = traffic.acknowledged() + RECORDS_A_ROUND;

@@ -7,13 +7,12 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use crate::support::raw::Raw;
-use crate::support::{Scratch, begin_under, wait_until};
+use crate::support::{Scratch, begin_under, bound_arg, wait_until};
 
 /// Makes standard error a pipe of which the broker itself is the only reader.
 const UNREAD: &[&str] = &["sh", "-c", "exec \"$@\" 2<>unread", "sh"];
-/// The same, and the pipe is full. Whatever does not end is ended.
-const FULL: &[&str] =
-    &["timeout", "-s", "KILL", "60", "sh", "-c", "exec 2<>unread; timeout 1 cat /dev/zero >&2; exec \"$@\"", "sh"];
+/// The same, and the pipe is full.
+const FULL: &[&str] = &["sh", "-c", "exec 2<>unread; timeout 1 cat /dev/zero >&2; exec \"$@\"", "sh"];
 /// Connections that are closed with a line each: more than a pipe takes.
 const CLOSED: usize = 1_000;
 
@@ -45,6 +44,8 @@ fn a_broker_that_cannot_start_ends_although_nobody_reads_why() {
     let scratch = Scratch::new();
     assert!(Command::new("mkfifo").arg(scratch.file("unread")).status().unwrap().success());
     std::fs::write(scratch.file("data"), "not a directory").unwrap();
-    let Err((status, _)) = begin_under(&scratch, FULL, &[]).outcome() else { panic!("it started") };
+    let timeout = bound_arg(60);
+    let launcher = [["timeout", "-s", "KILL", timeout.as_str()].as_slice(), FULL].concat();
+    let Err((status, _)) = begin_under(&scratch, &launcher, &[]).outcome() else { panic!("it started") };
     assert_eq!(status.code(), Some(1));
 }

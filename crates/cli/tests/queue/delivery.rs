@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::{Fixture, numbers};
+use crate::support::bound_arg;
 
 #[test]
 fn take_prints_each_message_once_and_leaves_the_rest_without_failures() {
@@ -72,7 +73,7 @@ fn a_full_queue_rejects_messages_until_workers_make_room() {
     assert!(String::from_utf8_lossy(&rejected.stderr).contains("max_messages"), "{rejected:?}");
     // Far more than fits at once, so the producer has to cap its batches.
     let _worker = fixture.work("--concurrency 4", "true");
-    fixture.pipe("queue put q --timeout 120", &numbers(40));
+    fixture.pipe(&format!("queue put q --timeout {}", bound_arg(120)), &numbers(40));
     fixture.wait_for("q", "acked", 50);
 }
 

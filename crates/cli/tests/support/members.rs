@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::bootstrap::{self, ready};
-use super::{Broker, LOCKGATE, Scratch, Starting, shown, wait_until};
+use super::{Broker, LOCKGATE, Scratch, Starting, bound_arg, shown, wait_until};
 
 /// Lines of each log that a failed test shows.
 const SHOWN_LINES: usize = 60;
@@ -129,7 +129,7 @@ impl Members {
 
     /// Removes a node through a connection to itself, and waits until its process has exited.
     pub(crate) fn remove(&mut self, id: u32) -> Member {
-        self.run(&format!("node remove {id} --wait --timeout 60 --server {}", self.broker(id).client));
+        self.run(&format!("node remove {id} --wait --timeout {} --server {}", bound_arg(60), self.broker(id).client));
         self.wait_for_exit(id);
         self.nodes.remove(&id).unwrap()
     }

@@ -9,6 +9,7 @@ pub(crate) mod names;
 pub(crate) mod not_run;
 pub(crate) mod raw;
 pub(crate) mod says;
+mod timeouts;
 pub(crate) mod traffic;
 pub(crate) mod workload;
 
@@ -22,6 +23,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use rustix::pty::{self, OpenptFlags};
+
+pub(crate) use timeouts::bound;
 
 /// The binary under test.
 pub(crate) const LOCKGATE: &str = env!("CARGO_BIN_EXE_lockgate");
@@ -51,10 +54,9 @@ pub(crate) fn may_mount(what: &str) -> bool {
     may_mount
 }
 
-/// A generous bound, scaled for slow machines by `LOCKGATE_TEST_PATIENCE`.
-pub(crate) fn bound(seconds: u64) -> Duration {
-    let factor = std::env::var("LOCKGATE_TEST_PATIENCE").ok().and_then(|text| text.parse::<f64>().ok());
-    Duration::from_secs(seconds).mul_f64(factor.unwrap_or(1.0))
+/// A [`bound`] in whole seconds, for a command line.
+pub(crate) fn bound_arg(seconds: u64) -> String {
+    bound(seconds).as_secs().max(1).to_string()
 }
 
 /// Waits until the condition holds; fails naming it when it does not within a generous bound.

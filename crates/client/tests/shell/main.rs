@@ -7,21 +7,20 @@ mod cluster;
 mod connecting;
 mod producing;
 mod reading;
+#[path = "../../../cli/tests/support/timeouts.rs"]
+mod timeouts;
 mod traces;
 
 use std::time::Duration;
 
 use lockgate_client::{Client, ClientConfig, ClientError};
 
-/// A bound for what must happen soon; generous for slow machines.
-const SOON: Duration = Duration::from_secs(30);
-
 async fn connect(broker: &broker::Broker) -> Client {
     Client::connect(ClientConfig::with_seeds(broker.seeds()).unwrap()).await.expect("the broker answers")
 }
 
 async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(SOON, future).await.expect("it happens soon")
+    tokio::time::timeout(timeouts::bound(30), future).await.expect("it happens soon")
 }
 
 /// Waits until a condition holds.

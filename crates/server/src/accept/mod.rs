@@ -274,6 +274,7 @@ mod tests {
     use crate::driver::{Driver, epoll::EpollDriver};
     use crate::inbox::inbox;
     use crate::net::BoundSocket;
+    use crate::timeouts::bound;
 
     struct World {
         drivers: Vec<EpollDriver>,
@@ -305,7 +306,7 @@ mod tests {
     }
 
     fn accepted(world: &World, shard: usize) -> (ConnectionId, TcpStream) {
-        match world.receivers[shard].recv_timeout(Duration::from_secs(20)).unwrap() {
+        match world.receivers[shard].recv_timeout(bound(20)).unwrap() {
             Message::Accepted { connection, stream, .. } => (connection, stream),
             other => panic!("{other:?}"),
         }
@@ -349,7 +350,7 @@ mod tests {
             .map(|_| (TcpStream::connect(world.address).unwrap(), accepted(&world, 0)))
             .collect();
         let mut refused = TcpStream::connect(world.address).unwrap();
-        refused.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        refused.set_read_timeout(Some(bound(20))).unwrap();
         assert_eq!(refused.read(&mut [0]).unwrap(), 0);
         assert_eq!(world.status.connections_refused.load(Ordering::Relaxed), 1);
         world.acceptor.stop();
@@ -362,13 +363,13 @@ mod tests {
         let world = start(2, 100, 3);
         let kept: Vec<_> = (0..3).map(|_| TcpStream::connect(world.address).unwrap()).collect();
         let mut refused = TcpStream::connect(world.address).unwrap();
-        refused.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        refused.set_read_timeout(Some(bound(20))).unwrap();
         assert_eq!(refused.read(&mut [0]).unwrap(), 0);
         accepted(&world, 0);
         world.status.shards[0].connections.fetch_sub(1, Ordering::Relaxed);
         world.admission.extra_descriptors.store(1, Ordering::Relaxed);
         let mut refused = TcpStream::connect(world.address).unwrap();
-        refused.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        refused.set_read_timeout(Some(bound(20))).unwrap();
         assert_eq!(refused.read(&mut [0]).unwrap(), 0, "extra descriptors count against the limit");
         world.admission.extra_descriptors.store(0, Ordering::Relaxed);
         let _next = TcpStream::connect(world.address).unwrap();
@@ -400,7 +401,7 @@ mod tests {
             world.acceptor.stop();
             sender.send(()).unwrap();
         });
-        stopped.recv_timeout(Duration::from_secs(20)).expect("it stops");
+        stopped.recv_timeout(bound(20)).expect("it stops");
         drop((world.receivers, world.drivers));
     }
 }

@@ -12,6 +12,7 @@ use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use super::metrics::{METRICS, MetricKind, documentation};
 use super::*;
 use crate::status::{LoopMetrics, Published};
+use crate::timeouts::bound;
 use crate::tls::{TlsFile, TlsFiles};
 
 fn settings(telemetry: Option<Telemetry>) -> AdminSettings {
@@ -34,7 +35,7 @@ fn get(address: SocketAddr, path: &str) -> (u16, String) {
 
 fn get_of(host: &str, address: SocketAddr, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(bound(20))).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
@@ -175,7 +176,7 @@ fn idle_connections_do_not_lock_out_probes() {
         held[0].write_all(follow.as_bytes()).unwrap();
         held[0].read_exact(&mut [0; 12]).unwrap();
         assert_eq!(get(address, "/v1/system/live").0, 200);
-        held[0].set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        held[0].set_read_timeout(Some(bound(20))).unwrap();
         // Read the data already sent, and then the EOF.
         held[0].read_to_end(&mut Vec::new()).unwrap();
         held[1].set_read_timeout(Some(Duration::from_millis(50))).unwrap();
@@ -198,7 +199,7 @@ fn names_follow_the_rules() {
 /// Accepts one request on a new connection and responds with `status`. Returns the request's head and body.
 fn take_report(collector: &TcpListener, status: &str) -> (String, serde_json::Value) {
     let (mut stream, _) = collector.accept().unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(bound(20))).unwrap();
     let mut bytes = Vec::new();
     loop {
         let mut part = [0; 65536];
@@ -281,7 +282,7 @@ fn a_certificate_whose_file_is_read_without_an_end_holds_up_no_stop() {
         match open() {
             Ok(silent) => break silent,
             Err(error) => {
-                assert!(begin.elapsed() < Duration::from_secs(20), "the certificate is never polled: {error}")
+                assert!(begin.elapsed() < bound(20), "the certificate is never polled: {error}")
             }
         }
         std::thread::sleep(Duration::from_millis(1));
@@ -291,6 +292,6 @@ fn a_certificate_whose_file_is_read_without_an_end_holds_up_no_stop() {
         admin.stop();
         told.send(()).unwrap();
     });
-    stopped.recv_timeout(Duration::from_secs(20)).expect("it stops");
+    stopped.recv_timeout(bound(20)).expect("it stops");
     drop(silent);
 }

@@ -18,6 +18,7 @@ use super::uring::UringDriver;
 use super::*;
 use crate::feed::{Feed, FeedDriver, FeedError, FeedResult};
 use crate::not_run::not_run;
+use crate::timeouts::bound;
 use closes::unread_input_does_not_destroy_the_last_response;
 use fairness::{
     a_deferred_client_counts_as_alive, expensive_frames_are_spread_over_rounds,
@@ -29,7 +30,9 @@ use nodes::{
 };
 
 /// The timeout for expected events. Tests never sleep for it.
-const TIMEOUT: Duration = Duration::from_secs(20);
+fn max_wait() -> Duration {
+    bound(20)
+}
 
 /// Generates one test per property and driver.
 macro_rules! every_driver_keeps {
@@ -175,8 +178,8 @@ impl<K: Kernel> World<K> {
     }
     fn connect_by(&mut self, listener: Arc<Listener>) -> (ConnectionId, TcpStream) {
         let client = TcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
-        client.set_read_timeout(Some(TIMEOUT)).unwrap();
-        client.set_write_timeout(Some(TIMEOUT)).unwrap();
+        client.set_read_timeout(Some(max_wait())).unwrap();
+        client.set_write_timeout(Some(max_wait())).unwrap();
         let id = ConnectionId(self.next);
         self.next += 1;
         self.driver.open(id, self.listener.accept().unwrap().0, listener).unwrap();
@@ -194,7 +197,7 @@ impl<K: Kernel> World<K> {
     fn until(&mut self, what: &str, done: impl Fn(&Recorder) -> bool) {
         let begin = Instant::now();
         while !done(&self.recorder) {
-            assert!(begin.elapsed() < TIMEOUT, "never happened: {what}");
+            assert!(begin.elapsed() < max_wait(), "never happened: {what}");
             self.round();
         }
     }
@@ -245,7 +248,7 @@ fn ten_thousand_small_frames_are_read_and_answered<K: Kernel>(mut world: World<K
     let mut answered = 0;
     let begin = Instant::now();
     while world.recorder.written.get(&id).copied().unwrap_or(0) < COUNT * answer_bytes {
-        assert!(begin.elapsed() < TIMEOUT);
+        assert!(begin.elapsed() < max_wait());
         world.round();
         for (_, received) in &world.recorder.frames[answered..] {
             world.driver.send(id, frame(received.request_id, 20));
@@ -331,7 +334,7 @@ fn an_idle_connection_holds_no_buffer_and_a_large_frame_only_its_own<K: Kernel>(
     client.write_all(&big[..100_000]).unwrap();
     let begin = Instant::now();
     while world.driver.held(id) == 0 {
-        assert!(begin.elapsed() < TIMEOUT);
+        assert!(begin.elapsed() < max_wait());
         world.round();
     }
     world.until("what was sent", |recorder| recorder.progressed > 0);
@@ -489,13 +492,13 @@ fn a_wake_ends_a_wait_and_many_wakes_are_one<K: Kernel>(mut world: World<K>) {
     let wake = world.driver.wake_handle();
     let thread = std::thread::spawn(move || (0..1000).for_each(|_| wake.wake()));
     let begin = Instant::now();
-    world.driver.wait(Some(TIMEOUT)).unwrap();
-    assert!(begin.elapsed() < TIMEOUT);
+    world.driver.wait(Some(max_wait())).unwrap();
+    assert!(begin.elapsed() < max_wait());
     thread.join().unwrap();
     world.driver.wake_handle().arm();
     world.driver.wake_handle().wake();
-    world.driver.wait(Some(TIMEOUT)).unwrap();
-    assert!(begin.elapsed() < TIMEOUT, "a wake-up after arming is seen");
+    world.driver.wait(Some(max_wait())).unwrap();
+    assert!(begin.elapsed() < max_wait(), "a wake-up after arming is seen");
 }
 
 fn a_paused_connection_that_sends_on_is_held_up_and_loses_nothing<K: Kernel>(mut world: World<K>) {
@@ -540,7 +543,7 @@ fn dropping_the_driver_aborts_in_flight_io<K: Kernel>(mut world: World<K>) {
     (0..10).for_each(|_| world.round());
     let begin = Instant::now();
     drop(world.driver);
-    assert!(begin.elapsed() < TIMEOUT / 5, "a stalled client does not delay the drop");
+    assert!(begin.elapsed() < max_wait() / 5, "a stalled client does not delay the drop");
     let mut got = Vec::new();
     stuck.read_to_end(&mut got).unwrap();
     assert!(got.len() < 30_000_000 && frame(1, 30_000_000).to_bytes().starts_with(&got));
@@ -561,7 +564,7 @@ fn feed_with(mut responses: impl FnMut() -> OutFrame) -> Result<FeedResult, Feed
     driver.open(ConnectionId(1), TcpStream::connect(listener.local_addr().unwrap()).unwrap(), Arc::default()).unwrap();
     let (mut recorder, begin) = (Recorder::default(), Instant::now());
     loop {
-        assert!(begin.elapsed() < TIMEOUT, "the client never ended");
+        assert!(begin.elapsed() < max_wait(), "the client never ended");
         driver.wait(Some(Duration::from_millis(5))).unwrap();
         driver.receive(MonoTime::default(), &mut recorder);
         for (id, frame) in recorder.frames.drain(..) {

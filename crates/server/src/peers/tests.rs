@@ -12,11 +12,14 @@ use super::*;
 use crate::driver::Driver;
 use crate::driver::epoll::EpollDriver;
 use crate::inbox::inbox;
+use crate::timeouts::bound;
 
 const LINK: PeerLink = PeerLink { node: NodeId(7), class: LinkClass::Forward };
 
 /// The timeout for expected events. Tests never sleep for it.
-const TIMEOUT: Duration = Duration::from_secs(20);
+fn max_wait() -> Duration {
+    bound(20)
+}
 
 struct Node {
     shards: Vec<Receiver<Message>>,
@@ -62,11 +65,11 @@ impl Node {
 
     /// The next connection handed to a shard.
     fn connection(&self, shard: usize) -> (ConnectionId, TcpStream, Arc<str>, Option<PeerLink>) {
-        match self.shards[shard].recv_timeout(TIMEOUT).unwrap() {
+        match self.shards[shard].recv_timeout(max_wait()).unwrap() {
             Message::Peer { connection, stream, peer, dialled, .. } => {
                 // Use blocking reads, as the `io_uring` driver does.
                 stream.set_nonblocking(false).unwrap();
-                stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+                stream.set_read_timeout(Some(max_wait())).unwrap();
                 (connection, stream, peer, dialled)
             }
             other => panic!("{other:?}"),
@@ -74,7 +77,7 @@ impl Node {
     }
 
     fn why_not(&self, shard: usize) -> String {
-        match self.shards[shard].recv_timeout(TIMEOUT).unwrap() {
+        match self.shards[shard].recv_timeout(max_wait()).unwrap() {
             Message::DialFailed { link: LINK, why } => why,
             other => panic!("{other:?}"),
         }
@@ -87,7 +90,7 @@ impl Node {
 
 fn stranger(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(max_wait())).unwrap();
     stream
 }
 
@@ -137,7 +140,7 @@ fn a_missing_or_invalid_preamble_closes_only_that_connection() {
     node.connection(0);
     let begin = Instant::now();
     assert!(is_closed(&silent) && is_closed(&half));
-    assert!(begin.elapsed() < Duration::from_millis(PREAMBLE_MS) + TIMEOUT / 2);
+    assert!(begin.elapsed() < Duration::from_millis(PREAMBLE_MS) + max_wait() / 2);
     while node.refused() < before + 3 {
         std::thread::yield_now();
     }
@@ -184,7 +187,7 @@ fn nodes_that_come_at_once_take_no_place_of_each_other() {
         };
         tokio::select! {
             error = &mut serving => panic!("{error}"),
-            given = tokio::time::timeout(TIMEOUT, all) => given.expect("the shard gets all of them"),
+            given = tokio::time::timeout(max_wait(), all) => given.expect("the shard gets all of them"),
         }
     });
 }

@@ -2,12 +2,12 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::time::Duration;
 
 use super::*;
 use crate::config::{Machine, Sources};
 use crate::data_dir::{DataDirError, Identity};
 use crate::disk::RealDisk;
+use crate::timeouts::bound;
 
 fn config(data: &Path) -> Config {
     let flags = vec![
@@ -23,7 +23,7 @@ fn config(data: &Path) -> Config {
 
 fn http_code(address: SocketAddr, path: &str) -> u16 {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(bound(20))).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();

@@ -15,6 +15,7 @@ use crate::data_dir::DataDir;
 use crate::driver::epoll::EpollDriver;
 use crate::inbox::inbox;
 use crate::not_run::not_run;
+use crate::timeouts::bound;
 
 const BLOCK: usize = 4096;
 
@@ -278,7 +279,7 @@ fn a_shard_that_has_stopped_hands_over_what_waits_as_long_as_another_has_not() {
         std::thread::sleep(RETRY);
     }
     for _ in 0..waiting {
-        assert!(beside.untaken.recv_timeout(Duration::from_secs(5)).is_ok(), "what waited for room is lost");
+        assert!(beside.untaken.recv_timeout(bound(5)).is_ok(), "what waited for room is lost");
     }
     drop(other);
     beside.shard.join().unwrap().unwrap();

@@ -17,8 +17,12 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
+use crate::timeouts::bound;
+
 /// The timeout for expected events.
-const TIMEOUT: Duration = Duration::from_secs(30);
+fn max_wait() -> Duration {
+    bound(30)
+}
 
 /// The files and addresses that nodes need before any of them starts.
 struct Cluster {
@@ -96,7 +100,7 @@ fn node_for(shard: u8, address: SocketAddr) -> TcpStream {
 
 fn stranger(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(max_wait())).unwrap();
     stream
 }
 
@@ -135,7 +139,7 @@ fn metric(server: &Server, name: &str) -> u64 {
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !holds() {
-        assert!(begin.elapsed() < TIMEOUT, "never happened: {what}");
+        assert!(begin.elapsed() < max_wait(), "never happened: {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -8,4 +8,6 @@ mod cluster;
 mod node;
 #[path = "../../../cli/tests/support/not_run.rs"]
 mod not_run;
+#[path = "../../../cli/tests/support/timeouts.rs"]
+mod timeouts;
 mod transports;

@@ -16,8 +16,12 @@ use lockgate_wire::proto::{
 };
 use lockgate_wire::{Frame, FrameKind, OutFrame};
 
+use crate::timeouts::bound;
+
 /// The timeout for expected events.
-const TIMEOUT: Duration = Duration::from_secs(30);
+fn max_wait() -> Duration {
+    bound(30)
+}
 const PARTITIONS: u32 = 4;
 
 fn start(data: &Path, settings: &[(&'static str, &str)]) -> Server {
@@ -47,7 +51,7 @@ struct Client {
 impl Client {
     fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_read_timeout(Some(max_wait())).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, buffer: BytesMut::new(), next_request: 1 }
     }
@@ -215,7 +219,7 @@ fn a_stop_answers_what_was_taken_and_ends_every_connection() {
     let begin = Instant::now();
     std::thread::sleep(Duration::from_millis(300));
     server.stop().unwrap();
-    assert!(begin.elapsed() < Duration::from_secs(8), "the stop waited for its timeout");
+    assert!(begin.elapsed() < bound(8), "the stop waited for its timeout");
     let acknowledged = busy.join().unwrap();
     assert!(!acknowledged.is_empty());
     let server = start(&data, &[]);

@@ -23,9 +23,12 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tungstenite::{Message, WebSocket};
 
 use crate::not_run::not_run;
+use crate::timeouts::bound;
 
 /// The timeout for expected events.
-const TIMEOUT: Duration = Duration::from_secs(60);
+fn max_wait() -> Duration {
+    bound(60)
+}
 
 trait Stream: Read + Write {}
 impl<S: Read + Write> Stream for S {}
@@ -122,7 +125,7 @@ impl World {
             return Client::new(Wire::Stream(Box::new(quic::Connection::new(self).stream())));
         }
         let socket = TcpStream::connect(self.server.client_address()).unwrap();
-        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        socket.set_read_timeout(Some(max_wait())).unwrap();
         socket.set_nodelay(true).unwrap();
         let stream: Box<dyn Stream> = match &self.tls {
             None => Box::new(socket),

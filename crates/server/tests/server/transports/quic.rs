@@ -13,7 +13,8 @@ use quinn::{ConnectionError, Endpoint, RecvStream, SendStream, TransportErrorCod
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use super::{Client, TIMEOUT, Transport, Wire, World};
+use super::{Client, Transport, Wire, World, max_wait};
+use crate::timeouts::bound;
 
 /// A connection in a runtime of its own.
 #[derive(Clone)]
@@ -55,7 +56,7 @@ impl Connection {
 
     /// Waits for an expected result.
     fn wait<T>(&self, what: impl Future<Output = T>) -> T {
-        self.0.runtime.block_on(async { timeout(TIMEOUT, what).await }).expect("it comes")
+        self.0.runtime.block_on(async { timeout(max_wait(), what).await }).expect("it comes")
     }
 
     pub(super) fn stream(&self) -> Stream {
@@ -168,5 +169,5 @@ fn a_client_that_has_vanished_is_not_waited_for() {
     drop((client, connection));
     let began = Instant::now();
     world.server.stop().unwrap();
-    assert!(began.elapsed() < Duration::from_secs(50), "{:?}", began.elapsed());
+    assert!(began.elapsed() < bound(50), "{:?}", began.elapsed());
 }

@@ -5,7 +5,7 @@ use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_catalog::voters;
 use lockgate_wire::NodeId;
 
-use crate::harness::{Cluster, in_zone};
+use super::harness::{Cluster, in_zone};
 
 /// The next change while node 1 leads.
 fn next(cluster: &Cluster, max: usize) -> Option<ClusterChange> {

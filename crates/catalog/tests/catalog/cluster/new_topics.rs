@@ -8,7 +8,7 @@ use lockgate_catalog::{Command, placement, plan};
 use lockgate_wire::{ErrorKind, NodeId};
 use proptest::prelude::*;
 
-use crate::harness::{Cluster, TIME, assert_even, nodes_of};
+use super::harness::{Cluster, TIME, assert_even, nodes_of};
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]

@@ -6,7 +6,7 @@ use lockgate_catalog::movement::MoveReason;
 use lockgate_wire::{ErrorKind, NodeId, WallMs};
 use proptest::prelude::*;
 
-use crate::harness::{Cluster, TIME, nodes_of, start};
+use super::harness::{Cluster, TIME, nodes_of, start};
 
 const ADVANCE: Step = Step::Advance(());
 const CANCEL: Step = Step::Cancel(());

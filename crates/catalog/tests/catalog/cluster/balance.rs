@@ -5,7 +5,7 @@ use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_catalog::planner::{Plan, ineligibility};
 use lockgate_wire::NodeId;
 
-use crate::harness::{Cluster, assert_even, in_zone, nodes_of};
+use super::harness::{Cluster, assert_even, in_zone, nodes_of};
 
 #[test]
 fn a_join_evens_out_the_cluster_with_few_moves() {

@@ -7,7 +7,7 @@ use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_wire::NodeId;
 use proptest::prelude::*;
 
-use crate::harness::{Cluster, TIME, assert_even, in_zone, nodes_of};
+use super::harness::{Cluster, TIME, assert_even, in_zone, nodes_of};
 
 const ZONES: [&str; 4] = ["", "a", "b", "c"];
 

@@ -5,7 +5,7 @@ use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_catalog::{Command, NodeView};
 use lockgate_wire::{Error, ErrorKind, NodeId, Uid};
 
-use crate::harness::{Cluster, TIME, node};
+use super::harness::{Cluster, TIME, node};
 
 #[track_caller]
 fn assert_refused(result: Result<(), Error>, reason: &str) {

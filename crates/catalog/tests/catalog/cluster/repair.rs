@@ -6,7 +6,7 @@ use lockgate_catalog::node::{NodeIntent, NodeState};
 use lockgate_catalog::planner::{MAX_UNPLACEABLE_LISTED, Plan, ineligibility};
 use lockgate_wire::NodeId;
 
-use crate::harness::{Cluster, assert_even, nodes_of, start};
+use super::harness::{Cluster, assert_even, nodes_of, start};
 
 fn moves(cluster: &Cluster) -> Vec<(u32, u32, MoveReason)> {
     cluster.started.iter().map(|start| (start.from, start.to, start.reason())).collect()

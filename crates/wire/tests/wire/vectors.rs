@@ -154,7 +154,7 @@ impl TryFrom<String> for Hex {
 }
 
 fn vectors() -> Vectors {
-    serde_json::from_str(include_str!("../vectors/wire.json")).expect("the vectors have the shape above")
+    serde_json::from_str(include_str!("../../vectors/wire.json")).expect("the vectors have the shape above")
 }
 
 fn received(bytes: &Bytes) -> Frame {
