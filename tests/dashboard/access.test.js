@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { click, fillDialog, notified, shown } from "./support/browser.js";
+import { click, fillDialog, notified, shown, stated } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
 import { startServer } from "./support/server.js";
 
@@ -83,9 +83,33 @@ test("a tenant's administrator sees only that tenant, and causes no rejected req
 test("a user is created, its grants are narrowed, and it is deleted", async (t) => {
   const page = await fixture.open(t, "access", { key: fixture.server.key });
   await click(page, "Create user");
-  await fillDialog(page, { Name: "acme/app", Password: "long enough", Grants: "publish:topic:acme/*/*" }, "Create");
+  await click(page, "Add grant");
+  await fillDialog(
+    page,
+    {
+      Name: "acme/app",
+      Password: "long enough",
+      "Permission of grant 1": "Publish to topics",
+      "Target topic of grant 1": "acme/*/*",
+    },
+    "Add grant",
+  );
+  await fillDialog(page, { "Permission of grant 2": "Manage a tenant", "Target tenant of grant 2": "acme" }, "Create");
   await click(page, "Grants of acme/app");
-  await fillDialog(page, { Grants: "publish:topic:acme/default/a\nsubscribe:topic:acme/default/b" }, "Save");
+  assert.deepEqual(await grantsOf("users", "acme/app"), ["publish:topic:acme/*/*", "manage:tenant:acme"]);
+
+  const suggestions = page.locator("#targets-topic option");
+  await suggestions.first().waitFor({ state: "attached" });
+  assert.deepEqual(await suggestions.evaluateAll((all) => all.map((one) => one.value)), [
+    "acme/*/*",
+    "acme/default/*",
+    "acme/default/acme-orders",
+  ]);
+  assert.doesNotMatch(await page.getByLabel("Permission of grant 1").innerText(), /cluster|node/);
+  await click(page, "Remove grant 2");
+  await click(page, "Add grant");
+  const targets = { "Target topic of grant 1": "acme/default/a", "Target topic of grant 2": "acme/default/b" };
+  await fillDialog(page, targets, "Save");
   await notified(page, "Saved");
   assert.deepEqual(await grantsOf("users", "acme/app"), [
     "publish:topic:acme/default/a",
@@ -134,13 +158,21 @@ test("an identity provider and a certificate rule are added", async (t) => {
     "Create",
   );
   await shown(page, "API key other/admin");
+  await click(page, "Create rule");
+  await fillDialog(page, { "Name in the certificate": "uri:spiffe://example.org/app", Principal: "admin" }, "Create");
+  await stated(page, "already exists");
+
+  await page.visit("access/other");
+  await click(page, "Delete");
+  await stated(page, "0 users, 1 API key, 1 role");
 });
 
 test("the first key ends development mode after a warning, and signs in", async (t) => {
   const page = await fixture.open(t, "access?tab=keys", { server: await startServer(), expected: UNAUTHENTICATED });
   await click(page, "Create API key");
   assert.match(await page.getByRole("dialog").innerText(), /ends development mode/);
-  await fillDialog(page, { Name: "first", Grants: "view:cluster:*" }, "Create");
+  await click(page, "Add grant");
+  await fillDialog(page, { Name: "first", "Permission of grant 1": "View the cluster" }, "Create");
   await shown(page, "Development mode has ended");
   const key = await page.locator(".secret").innerText();
   await click(page, "Done");

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { click, fillDialog, notified, shown } from "./support/browser.js";
+import { click, fillDialog, notified, shown, stated } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
 import { launch, startCluster } from "./support/server.js";
 
@@ -27,6 +27,7 @@ test("the map separates private brokers, and shows a drained and a dead node", a
   const intent = async () => (await fixture.server.api("GET", "nodes/2")).intent;
   const page = await open(t, "cluster");
   await click(page, "Drain node 2");
+  await stated(page, /leadership of \d+ partition/);
   await fillDialog(page, {}, "Drain");
   await shown(page, "Not eligible");
   assert.equal(await intent(), "drain");

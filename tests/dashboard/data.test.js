@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { click, fillDialog, notified, shown } from "./support/browser.js";
+import { lagTrend } from "../../crates/http/dashboard/lib/lag.js";
+import { readMerged } from "../../crates/http/dashboard/lib/merge.js";
+import { click, fillDialog, notified, shown, stated } from "./support/browser.js";
 import { useFixture } from "./support/fixture.js";
 import { pathOf, until } from "./support/server.js";
 
@@ -55,6 +57,7 @@ test("a topic is created, published to, browsed, changed and deleted", async (t)
   );
 
   await click(page, "Delete");
+  await stated(page, "deletes 2 records");
   await fillDialog(page, { "Type orders to confirm": "order" }, "Delete topic");
   assert.match(await page.getByRole("alert").innerText(), /does not match/);
   await fillDialog(page, { "Type orders to confirm": "orders" }, "Delete topic");
@@ -86,6 +89,50 @@ test("the browser starts at the newest record, the oldest, an offset or a time",
   await fixture.server.publish("history", [{ value: "v3", partition: 0 }]);
   await click(page, "Load following");
   await listed(page, ["v3"]);
+});
+
+test("browsing from a time merges the partitions, and the filter states its reach", async (t) => {
+  await fixture.server.createTopic("merged", { partitions: 4 });
+  const start = Date.UTC(2030, 0, 1);
+  const all = Array.from({ length: 400 }, (_, n) => `v${n}`);
+  await fixture.server.publish(
+    "merged",
+    all.map((value, n) => ({ value, partition: n % 3, timestamp_ms: start + n * 1000 })),
+  );
+  const page = await fixture.open(t, "topics/merged", { timezoneId: "UTC" });
+  await page.getByLabel("From").selectOption("Time");
+  await page.getByLabel("Start time").fill("2030-01-01T00:01");
+  await listed(page, all.slice(60, 85));
+  await click(page, "Load following");
+  await listed(page, all.slice(160, 185));
+
+  await page.getByRole("searchbox").fill("v59");
+  await shown(page, "No match in the messages loaded (100)");
+  await page.getByLabel("From").selectOption("Oldest");
+  await listed(page, ["v59"]);
+  assert.equal(await page.getByRole("searchbox").inputValue(), "v59");
+});
+
+test("merged pages of uneven partitions are complete and repeatable", async () => {
+  const { server } = fixture;
+  await server.createTopic("uneven", { partitions: 12 });
+  const times = Array.from({ length: 90 }, (_, n) => Date.UTC(2030, 0, 1) + n);
+  await server.publish(
+    "uneven",
+    times.map((timestamp_ms, n) => ({ value: "v", timestamp_ms, partition: n > 20 && n < 70 ? 3 : (n * n) % 11 })),
+  );
+  const read = (parameters) => server.api("GET", `${pathOf("uneven")}/records?${new URLSearchParams(parameters)}`);
+  let cursors;
+  for (let at = 0; at <= 100; at += 20) {
+    for (const after of [cursors, cursors]) {
+      const page = await readMerged(read, "earliest", 20, after);
+      assert.deepEqual(
+        page.items.map((one) => one.timestamp_ms),
+        times.slice(at, at + 20),
+      );
+      cursors = page.cursors;
+    }
+  }
 });
 
 test("the live tail adds records, and keeps input, focus, selection and expanded rows", async (t) => {
@@ -141,22 +188,96 @@ test("dead letters are redriven, and a queue is paused, resumed and purged", asy
   await click(page, "Purge");
   await fillDialog(page, {}, "Cancel");
   assert.deepEqual(await group().then(({ paused, counts }) => [paused, counts.ready]), [false, 2]);
+  await page.getByRole("searchbox").fill("first");
   await click(page, "Purge");
+  await stated(page, "removes 2 unsettled messages");
+  assert.equal(await page.locator("dialog form").evaluate((form) => form.checkValidity()), false);
+  await page.getByLabel("Purge the whole work group").check();
   await fillDialog(page, {}, "Purge");
   await shown(page, "No unsettled messages");
 });
 
-test("a consumer group shows its lag, and is reset", async (t) => {
+test("a redrive states its count, and moves hidden dead letters only on request", async (t) => {
+  const { server } = fixture;
+  await server.createTopic("tasks-failed", { kind: "queue" });
+  await server.createTopic("tasks", { kind: "queue", settings: { dead_letter: "tasks-failed" } });
+  await server.publish(
+    "tasks",
+    [1, 2, 3, 4].map((n) => ({ value: `task-${n}` })),
+  );
+  await server.reject("tasks", 4);
+  const path = `${pathOf("tasks")}/dead-letters`;
+  const dead = async () => (await server.api("GET", path)).items.map((one) => one.value);
+  const all = await dead();
+  const page = await fixture.open(t, "queues/tasks?tab=dead-letters");
+  const redrive = async (filter, text) => {
+    await page.getByRole("searchbox").fill(filter);
+    await click(page.locator("main"), "Redrive");
+    await stated(page, text);
+  };
+
+  await redrive(all[0], "redrives 1 dead letter.");
+  await fillDialog(page, {}, "Redrive");
+  await notified(page, "Redrove 1 message");
+  assert.deepEqual(await dead(), all.slice(1));
+
+  await redrive(all[1], "shows 1 of 3");
+  await server.api("POST", `${path}/redrive`, { max: 1 });
+  await fillDialog(page, {}, "Redrive");
+  await stated(page, "changed after you opened");
+  await click(page, "Cancel");
+
+  await redrive(all[3], "cannot redrive just the rows shown");
+  await fillDialog(page, {}, "Redrive");
+  await stated(page, "Nothing was redriven");
+  assert.deepEqual(await dead(), all.slice(2));
+  await page.getByLabel("Include hidden ones").check();
+  await stated(page, "redrives 2 dead letters");
+  await fillDialog(page, {}, "Redrive");
+  await shown(page, "No dead letters");
+});
+
+test("a consumer group shows its lag and the trend, and is reset", async (t) => {
   const { server } = fixture;
   await server.createTopic("events");
-  await server.publish("events", [{ value: "a" }, { value: "b" }, { value: "c" }]);
+  await server.publish("events", [{ value: "a" }]);
   await server.api("POST", `${pathOf("audit", "groups")}/reset`, { to: "earliest", topics: ["events"] });
-  const page = await fixture.open(t, "groups");
+  const page = await fixture.open(t, "caches");
+  const now = Date.now();
+  await page.clock.setFixedTime(now);
+  await page.visit("groups");
+  await shown(page, "measuring");
+  await server.publish("events", [{ value: "b" }, { value: "c" }]);
+  await page.clock.setFixedTime(now + 10_000);
   await page.getByRole("link", { name: "audit" }).click();
   assert.equal(await tile(page, "Lag"), "3");
+  await shown(page, "rising");
+  assert.match(await page.getByLabel("Lag over time").innerText(), /Records 3/);
   await click(page, "Reset offsets");
+  await stated(page, "resets 1 offset.");
   await fillDialog(page, { "Reset to": "An offset", Offset: "2" }, "Reset");
   await until("a lag of 1", async () => (await tile(page, "Lag")) === "1");
+  await click(page, "Delete");
+  await stated(page, "1 committed offset.");
+});
+
+test("the lag trend covers the known samples of the last minute", () => {
+  const trend = (...lags) => lagTrend(lags.map((lag, at) => ({ time: at * 30_000, lag })));
+  assert.deepEqual([trend(9000, 0, 30, 60), trend(120, undefined, 0), trend(7, 7)], [1, -2, 0]);
+  assert.deepEqual([trend(), trend(5), trend(5, 5, undefined)], [undefined, undefined, undefined]);
+});
+
+test("a topic lists the groups that read it, with their lag in it", async (t) => {
+  const { server } = fixture;
+  for (const name of ["clicks", "views"]) {
+    await server.createTopic(name);
+    await server.publish(name, [{ value: "a" }, { value: "b" }]);
+  }
+  for (const [name, topics] of Object.entries({ both: ["clicks", "views"], unrelated: ["views"] }))
+    await server.api("POST", `${pathOf(name, "groups")}/reset`, { to: "earliest", topics });
+  const page = await fixture.open(t, "topics/clicks?tab=groups");
+  await shown(page, "Lag in this topic");
+  assert.deepEqual(await page.getByRole("cell").allInnerTexts(), ["both", "empty", "0", "2"]);
 });
 
 test("a long list is paged and searched, and only its visible rows are described", async (t) => {

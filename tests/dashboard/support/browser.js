@@ -72,5 +72,8 @@ export async function fillDialog(page, values, submit) {
   await click(dialog, submit);
 }
 
+/** Waits until the open dialog contains a text. */
+export const stated = (page, text) => page.getByRole("dialog").filter({ hasText: text }).waitFor();
+
 /** Waits for a notification. */
 export const notified = (page, text) => page.locator(".toast", { hasText: text }).last().waitFor();

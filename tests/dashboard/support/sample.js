@@ -9,6 +9,7 @@ export const PAGES = [
   ["topics", "topics", "payments"],
   ["messages", "topics/default/default/orders", "messages loaded"],
   ["partitions", "topics/default/default/orders?tab=partitions", "Add partitions"],
+  ["topic-groups", "topics/default/default/orders?tab=groups", "billing"],
   ["topic-settings", "topics/default/default/orders?tab=settings", "retention_ms"],
   ["queues", "queues", "emails"],
   ["queue", "queues/default/default/emails", "template"],

@@ -1,12 +1,13 @@
 // Users, API keys, roles and certificate rules.
 
-import { segment, send } from "../lib/api.js";
+import { getAll, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, lines, time } from "../lib/format.js";
+import { NONE, time } from "../lib/format.js";
 import { identity, isDevelopmentMode, may } from "../lib/identity.js";
 import { confirm, copyButton, field, fieldRow, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import { button, chips, loaded, notice, pageHeader, rowButton, tabs } from "../ui/widgets.js";
+import { GrantEditor } from "./grants.js";
 import { tenantsTab } from "./tenants.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
@@ -19,19 +20,6 @@ const ROLES = { path: "roles", noun: "role", hint: "A role is a named set of gra
 const END_OF_DEVELOPMENT =
   "Creating the first user or API key ends development mode for good. Every client, and this " +
   "dashboard, then needs credentials. The administrator's key is in the file admin-key in the data directory.";
-
-/** @param {string[]} grants */
-function grantsField(grants) {
-  const tenant = identity.current?.tenant;
-  const examples = tenant
-    ? `publish:topic:${tenant}/*/*, manage:tenant:${tenant}`
-    : "publish:topic:orders*, view:cluster:*";
-  return field("grants", "Grants", {
-    rows: 5,
-    value: grants.join("\n"),
-    hint: `One per line, such as ${examples} or assume:role:NAME.`,
-  });
-}
 
 const passwordField = () =>
   field("password", "Password", { type: "password", required: true, autocomplete: "new-password" });
@@ -47,21 +35,22 @@ const showKey = (key) =>
 /** @param {Kind} kind @param {Refresh} refresh */
 function create(kind, refresh) {
   const tenant = identity.current?.tenant;
+  const [prefix, editor] = [tenant ? `${tenant}/` : "", new GrantEditor([], kind === ROLES)];
   openDialog({
     title: `Create ${kind.noun}`,
     submit: "Create",
-    content: () => [
+    content: ({ name = prefix }) => [
       isDevelopmentMode() && kind !== ROLES && notice("warn", END_OF_DEVELOPMENT),
       field("name", "Name", {
         required: true,
-        value: tenant ? `${tenant}/` : "",
+        value: prefix,
         hint: "TENANT/NAME if it belongs to a tenant.",
       }),
       kind === USERS && passwordField(),
-      grantsField([]),
+      editor.draw(name),
     ],
-    action: async ({ name, password, grants }) => {
-      const created = await send("POST", kind.path, { name: name.trim(), password, grants: lines(grants) });
+    action: async ({ name, password }) => {
+      const created = await send("POST", kind.path, { name: name.trim(), password, grants: editor.grants });
       if (kind === KEYS) showKey(created.api_key);
       await refresh();
       return `Created ${kind.noun} ${name}`;
@@ -70,13 +59,14 @@ function create(kind, refresh) {
 }
 
 /** @param {Kind} kind @param {Api.Principal} principal @param {Refresh} refresh */
-const editGrants = (kind, { name, grants }, refresh) =>
+function editGrants(kind, { name, grants }, refresh) {
+  const editor = new GrantEditor(grants, kind === ROLES);
   openDialog({
     title: `Grants of ${kind.noun} ${name}`,
     submit: "Save",
-    content: () => grantsField(grants),
-    action: async (values) => {
-      const wanted = lines(values.grants);
+    content: () => editor.draw(name),
+    action: async () => {
+      const wanted = editor.grants;
       const revoke = grants.filter((grant) => !wanted.includes(grant));
       // Revoking a pattern also removes the narrower grants within it, so those that should stay are granted again.
       const grant = revoke.length ? wanted : wanted.filter((one) => !grants.includes(one));
@@ -85,6 +75,7 @@ const editGrants = (kind, { name, grants }, refresh) =>
       return `Saved the grants of ${name}`;
     },
   });
+}
 
 /** @param {string} name */
 const setPassword = (name) =>
@@ -176,6 +167,9 @@ const mapCertificate = (refresh) =>
       ),
     ],
     action: async ({ name, kind, principal }) => {
+      // The request would replace an existing rule.
+      if ((await getAll("certificate-rules")).some((rule) => rule.name === name.trim()))
+        throw new Error(`a rule for ${name.trim()} already exists; delete it first`);
       await send("PUT", `certificate-rules/${segment(name.trim())}`, { kind, principal: principal.trim() });
       await refresh();
       return `Mapped ${name}`;

@@ -3,13 +3,15 @@
 import { ApiError, get, pathOf, query } from "../lib/api.js";
 import { h, withValue } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
+import { readMerged } from "../lib/merge.js";
 import { Scope } from "../lib/scope.js";
 import { MAX_VALUE_BYTES, recordKey, recordTable } from "../ui/record.js";
 import { button, loaded, notice, select } from "../ui/widgets.js";
 
 /** @import { Resource } from "../lib/scope.js" */
 /** @typedef {{ start: string, partition: string, offset: string, time: string }} Selection */
-/** @typedef {Api.Records & { hasSkipped?: boolean }} Batch */
+/** @typedef {{ next?: string, cursors?: import("../lib/merge.js").Cursors }} Continuation */
+/** @typedef {Omit<Api.Records, "next"> & Continuation & { hasSkipped?: boolean }} Batch */
 
 const LIMIT = 100;
 /** The most records that the live tail keeps. */
@@ -47,22 +49,23 @@ export function messageBrowser(parent, name, topic, changes) {
   let isLive = false;
 
   /**
-   * @param {string} from
-   * @param {string | undefined} positions
+   * @param {Record<string, string | number | undefined>} parameters
    * @param {AbortSignal} signal
-   * @returns {Promise<Batch>}
+   * @returns {Promise<Api.Records>}
    */
-  const read = (from, positions, signal) =>
-    get(
-      `${pathOf("topics", name)}/records${query({
-        from,
-        positions,
-        partition: selection.partition,
-        limit: LIMIT,
-        max_value_bytes: MAX_VALUE_BYTES,
-      })}`,
-      signal,
-    );
+  const read = (parameters, signal) => {
+    const defaults = { partition: selection.partition, limit: LIMIT, max_value_bytes: MAX_VALUE_BYTES };
+    return get(`${pathOf("topics", name)}/records${query({ ...defaults, ...parameters })}`, signal);
+  };
+
+  /** @param {Continuation | undefined} after @param {AbortSignal} signal @returns {Promise<Batch>} */
+  const readPage = async (after, signal) => {
+    const from = startOf(selection);
+    if (from !== "newest" && !selection.partition)
+      return readMerged((parameters) => read(parameters, signal), from, LIMIT, after?.cursors);
+    const page = await read({ from, positions: after?.next }, signal);
+    return from === "newest" ? { ...page, items: page.items.toReversed() } : page;
+  };
 
   /**
    * The records after a batch. A topic that outruns the tail is sampled.
@@ -70,26 +73,25 @@ export function messageBrowser(parent, name, topic, changes) {
    * @param {AbortSignal} signal
    */
   const follow = async (last, signal) => {
-    const more = await read("newest", last.next, signal).catch((error) => {
+    const more = await read({ from: "newest", positions: last.next }, signal).catch((error) => {
       if (!(error instanceof ApiError && error.kind === "offset_out_of_range")) throw error;
     });
     const hasSkipped = !more || more.items.length === LIMIT;
-    const fresh = more && !hasSkipped ? more : await read("newest", undefined, signal);
+    const fresh = more && !hasSkipped ? more : await read({ from: "newest" }, signal);
     const known = new Set(last.items.map(recordKey));
     const all = [...fresh.items.filter((record) => !known.has(recordKey(record))).reverse(), ...last.items];
     const items = all.filter((record, at) => at < MAX_KEPT || table.expanded.has(recordKey(record)));
     return { ...fresh, items, hasSkipped: hasSkipped || last.hasSkipped };
   };
 
-  /** @param {{ positions?: string, keep?: Batch }} [options] Where to continue, or what to show meanwhile. */
-  const load = ({ positions, keep } = {}) => {
+  /** @param {{ after?: Continuation, keep?: Batch }} [options] Where to continue, or what to show meanwhile. */
+  const load = ({ after, keep } = {}) => {
     scope?.close();
     scope = new Scope(parent);
     let last = isLive ? keep : undefined;
     batch = scope.poll(isLive ? TAIL_INTERVAL_MS : 0, async (signal) => {
       if (last && isLive) return (last = await follow(last, signal));
-      const first = await read(startOf(selection), positions, signal);
-      return (last = { ...first, items: selection.start === "newest" ? first.items.toReversed() : first.items });
+      return (last = await readPage(after, signal));
     });
     batch.data = keep;
     table.page = 0;
@@ -156,14 +158,14 @@ export function messageBrowser(parent, name, topic, changes) {
 
   /** @param {Batch} shown */
   const results = (shown) => {
-    const { items, next, unavailable_partitions: unavailable, hasSkipped } = shown;
+    const { items, unavailable_partitions: unavailable, hasSkipped } = shown;
     const hasMore = selection.start !== "newest" && items.length > 0;
     const note = `${plural(items.length, "message")} loaded${hasSkipped ? "; the tail skipped some to keep up" : ""}`;
     return [
       unavailable.length > 0 && notice("warn", `${plural(unavailable.length, "partition")} could not be read.`),
       table.draw(
         items,
-        hasMore && button("Load following", () => load({ positions: next, keep: shown })),
+        hasMore && button("Load following", () => load({ after: shown, keep: shown })),
         items.length > 0 && note,
       ),
     ];

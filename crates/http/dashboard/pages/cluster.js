@@ -37,7 +37,7 @@ const nodeDetails = (node) =>
   ]);
 
 /** @param {Api.Node} node @param {() => Promise<void>} refresh */
-function nodeAction({ id, intent }, refresh) {
+function nodeAction({ id, intent, leads }, refresh) {
   /** @param {string} verb @param {string} outcome */
   const action = (verb, outcome) => () =>
     send("POST", `nodes/${id}/${verb}`)
@@ -48,7 +48,9 @@ function nodeAction({ id, intent }, refresh) {
   return rowButton("Drain", `node ${id}`, () =>
     confirm({
       title: `Drain node ${id}?`,
-      text: "It transfers its leaderships and accepts no new replicas until you resume it. It keeps its data.",
+      text:
+        `It transfers the leadership of ${plural(leads, "partition")}, and accepts no new replicas until you ` +
+        "resume it. It keeps its data.",
       submit: "Drain",
       action: action("drain", `Draining node ${id}`),
     }),

@@ -1,10 +1,12 @@
 // Consumer groups: their lag, members and offsets.
 
-import { get, pathOf, send } from "../lib/api.js";
+import { pathOf, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, count, plural, shortName } from "../lib/format.js";
+import { NONE, compact, count, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
+import { lagTrend, sampleGroup } from "../lib/lag.js";
 import { href } from "../lib/route.js";
+import { chart } from "../ui/chart.js";
 import { confirm, field, fieldRow, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import {
@@ -16,12 +18,14 @@ import {
   lazyCell,
   loaded,
   meter,
+  muted,
   nameLink,
   notice,
   pageHeader,
   tiles,
 } from "../ui/widgets.js";
 
+/** @import { LagSample } from "../lib/lag.js" */
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
 /** @type {Record<string, import("../ui/widgets.js").Tone>} */
@@ -34,6 +38,16 @@ const TARGETS = [
   ["offset", "An offset"],
 ];
 const MAX_NAMED = 12;
+/** A lag that changes by fewer records per second is steady. */
+const MIN_TREND = 0.05;
+
+/** @param {LagSample[]} samples */
+function trend(samples) {
+  const rate = lagTrend(samples);
+  if (rate === undefined) return muted(samples.at(-1)?.lag === undefined ? "unknown" : "measuring…");
+  if (Math.abs(rate) < MIN_TREND) return badge("steady");
+  return rate > 0 ? badge(`rising ${compact(rate)}/s`, "warn") : badge(`falling ${compact(-rate)}/s`, "good");
+}
 
 /** @param {{ state: string }} group */
 const stateBadge = ({ state }) => badge(state, STATES[state]);
@@ -50,9 +64,8 @@ export function groupsPage(scope) {
   /** @type {Resource<Api.GroupSummary[]>} */
   const groups = scope.list(5000, "groups");
   const details = scope.rows(5000, async (name, signal) => {
-    /** @type {Api.Group} */
-    const group = await get(pathOf("groups", name), signal);
-    return { lag: group.lag, topics: topicsOf(group).map(shortName) };
+    const group = await sampleGroup(name, signal);
+    return { lag: group.lag, samples: group.samples, topics: topicsOf(group).map(shortName) };
   });
   /** @type {Table<Api.GroupSummary>} */
   const table = new Table({
@@ -62,12 +75,17 @@ export function groupsPage(scope) {
     search: (group) => shortName(group.name),
     onShow: (rows) => details.show(rows.map((group) => group.name)),
     columns: [
-      { title: "Name", cell: (group) => nameLink("groups", group.name), sort: (group) => shortName(group.name) },
-      { title: "State", cell: stateBadge, sort: (group) => group.state },
+      {
+        title: "Name",
+        cell: (group) => [nameLink("groups", group.name), h("div.narrow", stateBadge(group))],
+        sort: (group) => shortName(group.name),
+      },
+      { title: "State", class: "wide", cell: (group) => stateBadge(group), sort: (group) => group.state },
       { title: "Topics", class: "wide", cell: ({ name }) => lazyCell(details.get(name), ({ topics }) => some(topics)) },
       { title: "Members", class: "num wide", cell: (group) => count(group.members), sort: (group) => group.members },
       { title: "Clients", class: "wide", cell: (group) => (group.protocol_type ? "Kafka" : group.members ? "Native" : "") },
       { title: "Lag", class: "num", cell: ({ name }) => lazyCell(details.get(name), ({ lag }) => count(lag)) },
+      { title: "Trend", class: "num", cell: ({ name }) => lazyCell(details.get(name), (one) => trend(one.samples)) },
     ],
   });
   return () => [
@@ -83,12 +101,22 @@ export function groupsPage(scope) {
 function resetOffsets(group, refresh) {
   /** @type {[string, string][]} */
   const topics = topicsOf(group).map((topic) => [topic, shortName(topic)]);
+  /** @param {import("../ui/dialog.js").Values} values */
+  const affected = ({ topic, partition }) =>
+    group.partitions.filter(
+      (one) => (!topic || one.topic === topic) && (!partition || one.partition === Number(partition)),
+    ).length;
   openDialog({
     title: `Reset the offsets of ${shortName(group.name)}`,
     submit: "Reset",
     isDestructive: true,
-    content: ({ to }) => [
-      h("p", "Consumers then skip records or read them again. The current offsets are not kept."),
+    content: ({ to, ...values }) => [
+      h(
+        "p",
+        "This resets ",
+        h("strong", plural(affected(values), "offset")),
+        ". Consumers then skip records or read them again. The current offsets are not kept.",
+      ),
       field("to", "Reset to", { choices: TARGETS }),
       to === "time" && field("time", "Time", { type: "datetime-local", step: 1, required: true }),
       to === "offset" && field("offset", "Offset", { type: "number", min: 0, required: true }),
@@ -100,7 +128,7 @@ function resetOffsets(group, refresh) {
     action: async ({ to, time, offset, topic, partition }) => {
       const { items } = await send("POST", `${pathOf("groups", group.name)}/reset`, {
         to: { time: `time:${new Date(time).getTime()}`, offset }[to] ?? to,
-        topics: topic ? [topic] : [],
+        topics: topic ? [topic] : topicsOf(group),
         partition: partition ? Number(partition) : undefined,
       });
       await refresh();
@@ -109,11 +137,12 @@ function resetOffsets(group, refresh) {
   });
 }
 
-/** @param {string} name */
-const deleteGroup = (name) =>
+/** @param {Api.Group} group */
+function deleteGroup({ name, partitions }) {
+  const committed = partitions.filter((one) => one.committed !== null);
   confirm({
     title: `Delete ${shortName(name)}?`,
-    text: "This deletes the group's committed offsets. It cannot be undone.",
+    text: `This deletes the group and its ${plural(committed.length, "committed offset")}. It cannot be undone.`,
     submit: "Delete group",
     action: async () => {
       await send("DELETE", pathOf("groups", name));
@@ -121,6 +150,7 @@ const deleteGroup = (name) =>
       return `Deleted ${shortName(name)}`;
     },
   });
+}
 
 /** @param {() => number} highest The largest lag of a partition. @returns {Table<Api.Progress>} */
 const progressTable = (highest) =>
@@ -165,8 +195,8 @@ function memberTable() {
 
 /** @param {Scope} scope @param {string} name */
 export function groupPage(scope, name) {
-  /** @type {Resource<Api.Group>} */
-  const group = scope.poll(3000, (signal) => get(pathOf("groups", name), signal));
+  const group = scope.poll(3000, (signal) => sampleGroup(name, signal));
+  const lagChart = chart("Lag over time", [["Records", (/** @type {LagSample} */ sample) => sample.lag]], compact);
   let highest = 0;
   const [partitions, members] = [progressTable(() => highest), memberTable()];
   return () => {
@@ -181,18 +211,19 @@ export function groupPage(scope, name) {
         data &&
           topicsOf(data).every((topic) => may.topic("subscribe", topic)) && [
             button("Reset offsets", () => resetOffsets(data, group.refresh), { disabled }),
-            button("Delete", () => deleteGroup(name), { class: "danger", disabled }),
+            button("Delete", () => deleteGroup(data), { class: "danger", disabled }),
           ],
       ),
       loaded(group, (own) => [
         own.partitions.some((one) => one.high_watermark === null) &&
           notice("warn", "The lag leaves out unavailable partitions."),
         tiles(
-          ["Lag", count(own.lag)],
+          ["Lag", count(own.lag), trend(own.samples)],
           ["Members", count(own.members.length)],
           ["Partitions", count(own.partitions.length)],
           ["Generation", count(own.generation)],
         ),
+        lagChart(own.samples),
         card("Partitions", partitions.draw(own.partitions)),
         card("Members", members.draw(own.members)),
       ]),

@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import { NONE, count, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { currentRoute, href, hrefWith } from "../lib/route.js";
-import { confirm, field, fieldRow, openDialog, perform } from "../ui/dialog.js";
+import { field, loadThenOpen, openDialog, perform } from "../ui/dialog.js";
 import { MAX_VALUE_BYTES, recordTable } from "../ui/record.js";
 import { settingsTable } from "../ui/settings.js";
 import {
@@ -23,6 +23,7 @@ import {
 } from "../ui/widgets.js";
 import { publishRecord } from "./publish.js";
 import { chooseGroup, queueBadge } from "./queues.js";
+import { deadHeader, redrive } from "./redrive.js";
 import { fullName } from "./topic.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
@@ -34,10 +35,10 @@ import { fullName } from "./topic.js";
  * @property {Resource<Api.Topic>} topic
  * @property {Resource<Api.WorkGroupDescription>} group
  * @property {EventTarget} changes Emits `change` after each action of the user.
+ * @property {() => boolean} [showsOtherRows] Whether the open tab lists something other than what a purge removes.
  */
 
 const PEEK = query({ limit: 100, max_value_bytes: MAX_VALUE_BYTES });
-const DEAD_REASONS = ["rejected", "max_attempts", "expired", "malformed"];
 /** @type {Record<string, import("../ui/widgets.js").Tone>} */
 const STATES = { ready: "good", leased: "info", blocked: "warn", dead: "bad" };
 
@@ -61,6 +62,7 @@ function messagesTab(scope, queue) {
   const table = recordTable("unsettled messages", "The group has settled every message.", [
     { title: "State", cell: ({ state = "" }) => badge(state, STATES[state]) },
   ]);
+  queue.showsOtherRows = () => !scope.signal.aborted && table.isFiltered;
   return () =>
     h(
       "div.card",
@@ -68,36 +70,11 @@ function messagesTab(scope, queue) {
     );
 }
 
-/** @param {Queue} queue */
-function redrive({ name, changes }) {
-  openDialog({
-    title: "Redrive dead letters",
-    submit: "Redrive",
-    content: () => [
-      h("p", `Each returns to the work group of ${shortName(name)} in which it died, with a fresh attempt count.`),
-      fieldRow(
-        field("reason", "Reason", {
-          choices: [["", "Any"], ...DEAD_REASONS.map((one) => /** @type {[string, string]} */ ([one, one]))],
-        }),
-        field("group", "Work group", { placeholder: "any" }),
-        field("max", "At most", { type: "number", min: 1, max: 100_000, placeholder: "100000" }),
-      ),
-    ],
-    action: async ({ reason, group, max }) => {
-      const only = { reason: reason || undefined, group: group.trim() || undefined, max: Number(max) || undefined };
-      const { redriven, skipped } = await send("POST", `${pathOf("topics", name)}/dead-letters/redrive`, only);
-      announce(changes);
-      return `Redrove ${plural(redriven, "message")}${skipped ? `; skipped ${count(skipped)}` : ""}`;
-    },
-  });
-}
-
 /** @param {Scope} scope @param {Queue} queue */
 function deadLettersTab(scope, queue) {
   const letters = peek(scope, queue, `${pathOf("topics", queue.name)}/dead-letters`);
   /** @param {Api.Message} message @param {string} name */
-  const header = (message, name) =>
-    message.headers.find((one) => one.name === `lockgate-dead-${name}`)?.value?.slice(0, 30) ?? NONE;
+  const header = (message, name) => deadHeader(message, name)?.slice(0, 30) ?? NONE;
   const table = recordTable(
     "dead letters",
     "Messages arrive here when they are rejected, expire or run out of attempts.",
@@ -106,6 +83,7 @@ function deadLettersTab(scope, queue) {
       { title: "Group", class: "wide nowrap", cell: (message) => header(message, "group") },
     ],
   );
+  queue.showsOtherRows = () => !scope.signal.aborted;
   return () => [
     queue.group.data?.settings.dead_letter === "none" &&
       notice(
@@ -120,7 +98,10 @@ function deadLettersTab(scope, queue) {
           [
             button("Refresh", letters.refresh),
             may.topic("publish", queue.name) &&
-              button("Redrive", () => redrive(queue), { class: "primary", disabled: !all.items.length }),
+              button("Redrive", () => redrive(queue.name, table.matching(all.items), () => announce(queue.changes)), {
+                class: "primary",
+                disabled: !all.items.length,
+              }),
           ],
           peekNote(all),
         ),
@@ -157,24 +138,46 @@ function settingsTab({ name, path, topic, group }) {
     );
 }
 
+/** @param {Queue} queue @param {Api.WorkGroupDescription} group */
+function confirmPurge({ name, path, changes, showsOtherRows }, { name: group, counts }) {
+  const { ready, delayed, leased, blocked, dead, unavailable_partitions: unavailable } = counts;
+  const total = plural(ready + delayed + leased + blocked + dead, "unsettled message");
+  openDialog({
+    title: `Purge ${shortName(name)}?`,
+    submit: "Purge",
+    isDestructive: true,
+    content: () => [
+      h(
+        "p",
+        "This removes ",
+        h("strong", unavailable.length ? `at least ${total}` : total),
+        ` (${count(leased)} leased) from the work group ${group}, and any that arrive before you confirm. `,
+        "It cannot be undone.",
+      ),
+      showsOtherRows?.() &&
+        field("all", "Purge the whole work group, regardless of the rows shown", { type: "checkbox", required: true }),
+    ],
+    action: async () => {
+      const { discarded } = await send("POST", `${path}/purge`);
+      announce(changes);
+      return `Purged ${plural(discarded, "message")}`;
+    },
+  });
+}
+
 /** @param {Queue} queue @param {Api.WorkGroup} group */
-function groupActions({ name, path, changes }, { name: group, paused }) {
+function groupActions(queue, { paused }) {
+  const { path, changes } = queue;
   const pause = async () => {
     await send("PATCH", path, { paused: !paused });
     announce(changes);
     return paused ? "Resumed deliveries" : "Paused deliveries";
   };
   const purge = () =>
-    confirm({
-      title: `Purge ${shortName(name)}?`,
-      text: `This removes all unsettled messages of the work group ${group}, including leased ones. It cannot be undone.`,
-      submit: "Purge",
-      action: async () => {
-        const { discarded } = await send("POST", `${path}/purge`);
-        announce(changes);
-        return `Purged ${plural(discarded, "message")}`;
-      },
-    });
+    loadThenOpen(
+      () => get(path),
+      (group) => confirmPurge(queue, group),
+    );
   return [button(paused ? "Resume" : "Pause", () => perform(pause)), button("Purge", purge, { class: "danger" })];
 }
 

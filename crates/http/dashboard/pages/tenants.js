@@ -1,11 +1,11 @@
 // Tenants and their namespaces.
 
-import { get, segment, send } from "../lib/api.js";
+import { get, getAll, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { count, sum } from "../lib/format.js";
+import { count, plural, sum } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
-import { confirm, field, openDialog } from "../ui/dialog.js";
+import { confirm, field, loadThenOpen, openDialog } from "../ui/dialog.js";
 import { Table } from "../ui/table.js";
 import { badge, button, card, loaded, nameLink, notice, pageHeader, rowButton } from "../ui/widgets.js";
 import { tokenSettings } from "./providers.js";
@@ -55,6 +55,14 @@ export function tenantsTab(scope) {
     );
 }
 
+/** Such as "2 users, 1 API key, 0 roles". @param {string} tenant */
+async function countPrincipals(tenant) {
+  const counts = Object.entries({ users: "user", "api-keys": "API key", roles: "role" }).map(async ([path, noun]) =>
+    plural((await getAll(path)).filter(({ name }) => name.startsWith(`${tenant}/`)).length, noun),
+  );
+  return (await Promise.all(counts)).join(", ");
+}
+
 /** @param {Api.Tenant} tenant @param {Refresh} refresh */
 function tenantActions({ name, description, is_registered }, refresh) {
   const path = `tenants/${segment(name)}`;
@@ -70,10 +78,12 @@ function tenantActions({ name, description, is_registered }, refresh) {
           .then(refresh)
           .then(() => "Saved the description"),
     });
-  const remove = () =>
+  const remove = () => loadThenOpen(() => countPrincipals(name), confirmDeletion);
+  /** @param {string} principals */
+  const confirmDeletion = (principals) =>
     confirm({
       title: `Delete tenant ${name}?`,
-      text: "This deletes its users, API keys, roles and every grant within it. It must have no topics.",
+      text: `This deletes ${principals} and every grant within the tenant. It must have no topics.`,
       submit: "Delete tenant",
       name,
       action: async () => {

@@ -2,18 +2,21 @@
 
 import { get, nameParts, pathOf, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, bytes, count, sentence, shortName, time } from "../lib/format.js";
+import { NONE, bytes, count, plural, sentence, shortName, time } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { href } from "../lib/route.js";
-import { confirm, field, openDialog } from "../ui/dialog.js";
+import { confirm, field, loadThenOpen, openDialog } from "../ui/dialog.js";
 import { settingsTable } from "../ui/settings.js";
 import { Table } from "../ui/table.js";
 import { backLink, badge, button, loaded, pageHeader, switcher, tabs, tiles } from "../ui/widgets.js";
 import { messageBrowser } from "./browser.js";
 import { publishRecord } from "./publish.js";
+import { groupsTab } from "./topic-groups.js";
 import { healthBadge, totals } from "./topics.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
+
+const COUNT_TIMEOUT_MS = 5000;
 
 /** @param {Api.Partition} partition */
 function partitionState({ error, in_sync, replicas, last_possible_loss: loss }) {
@@ -130,11 +133,31 @@ function settingsTab(name, topic) {
     );
 }
 
+/** What a deletion removes. An unavailable topic cannot be counted, but can be deleted. @param {Api.Topic} topic */
+async function describeContents({ name, kind }) {
+  const read = (/** @type {string} */ part) =>
+    get(`${pathOf("topics", name)}/${part}`, AbortSignal.timeout(COUNT_TIMEOUT_MS));
+  try {
+    if (kind === "cache") return plural((await read("cache")).keys, "key");
+    const all = totals((await read("partitions")).items);
+    return `${all.unavailable ? "at least " : ""}${plural(all.records, "record")} (${bytes(all.bytes)})`;
+  } catch {
+    return `an unknown number of ${kind === "cache" ? "keys" : "records"}`;
+  }
+}
+
 /** @param {Api.Topic} topic */
-const deleteTopic = ({ name, kind }) =>
+const deleteTopic = (topic) =>
+  loadThenOpen(
+    () => describeContents(topic),
+    (contents) => confirmDeletion(topic, contents),
+  );
+
+/** @param {Api.Topic} topic @param {string} contents */
+const confirmDeletion = ({ name, kind }, contents) =>
   confirm({
     title: `Delete ${shortName(name)}?`,
-    text: `This deletes all its ${kind === "cache" ? "keys" : "records, cursors and work groups"}. It cannot be undone.`,
+    text: `This deletes ${contents}${kind === "cache" ? "" : " and all cursors and work groups"}. It cannot be undone.`,
     submit: "Delete topic",
     name: shortName(name),
     action: async () => {
@@ -157,11 +180,13 @@ export function topicPage(scope, given) {
     topic.refresh();
     published.dispatchEvent(new Event("published"));
   };
-  /** @param {boolean} hasMessages */
-  const views = (hasMessages) => (/** @type {Scope} */ inner) =>
+  /** @param {string} kind */
+  const views = (kind) => (/** @type {Scope} */ inner) =>
     tabs(inner, [
-      hasMessages && ["messages", "Messages", (tab) => messageBrowser(tab, name, topic, published)],
+      kind !== "cache" &&
+        may.topic("subscribe", name) && ["messages", "Messages", (tab) => messageBrowser(tab, name, topic, published)],
       ["partitions", "Partitions", () => partitionsTab(topic)],
+      kind === "stream" && ["groups", "Groups", (tab) => groupsTab(tab, name)],
       ["settings", "Settings", () => settingsTab(name, topic)],
     ]);
   const show = switcher(scope);
@@ -189,7 +214,7 @@ export function topicPage(scope, given) {
           ["Partitions", count(partitions.length)],
           ["Replicas", replication_factor],
         ),
-        show(kind, views(!isCache && may.topic("subscribe", name))),
+        show(kind, views(kind)),
       ]),
     ];
   };

@@ -117,7 +117,7 @@ export function topicsPage(scope) {
         class: "num wide",
         cell: ({ name, kind }) => (kind === "cache" ? NONE : lazyCell(details.get(name), (all) => count(all.records))),
       },
-      { title: "Size", class: "num wide", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
+      { title: "Size", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
       { title: "Health", cell: ({ name }) => lazyCell(details.get(name), healthBadge) },
     ],
   });

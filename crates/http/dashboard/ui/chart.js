@@ -1,11 +1,10 @@
-// A line chart of recent traffic. The plot stretches to its container, and the labels are ordinary text.
+// A line chart of recent samples. The plot stretches to its container, and the labels are ordinary text.
 
 import { h } from "../lib/dom.js";
 import { clock } from "../lib/format.js";
 import { INTERVAL_MS } from "../lib/traffic.js";
 
-/** @import { Sample } from "../lib/traffic.js" */
-/** @typedef {[label: string, value: (sample: Sample) => number | undefined]} Series */
+/** @template Sample @typedef {[label: string, value: (sample: Sample) => number | undefined]} Series */
 
 const MIN_SPAN_MS = 30_000;
 /** Samples further apart than this are not connected. */
@@ -19,8 +18,9 @@ function roundUp(value, base) {
 }
 
 /**
+ * @template {{ time: number }} [Sample=import("../lib/traffic.js").Sample]
  * @param {string} title
- * @param {Series[]} series
+ * @param {Series<Sample>[]} series
  * @param {(value: number | undefined) => string} format
  * @param {number} [base] The ratio between the format's units.
  */
@@ -80,7 +80,8 @@ export function chart(title, series, format, base = 1000) {
 
 /**
  * The SVG paths of each unbroken run of values.
- * @param {Sample[]} samples @param {Series[1]} value @param {(sample: Sample) => number} x @param {number} top
+ * @template {{ time: number }} Sample
+ * @param {Sample[]} samples @param {Series<Sample>[1]} value @param {(sample: Sample) => number} x @param {number} top
  */
 function curves(samples, value, x, top) {
   /** @type {Sample[][]} */

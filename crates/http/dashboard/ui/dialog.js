@@ -130,6 +130,20 @@ export function confirm({ title, text, submit, name, action }) {
   });
 }
 
+/**
+ * Loads the current figures for a dialog, and opens it unless the user has moved on.
+ * @template T @param {() => Promise<T>} load @param {(data: T) => void} open
+ */
+export async function loadThenOpen(load, open) {
+  const [route, dialog] = [location.hash, lastId];
+  try {
+    const data = await load();
+    if (location.hash === route && lastId === dialog) open(data);
+  } catch (thrown) {
+    toast(sentence(asError(thrown).message), "bad");
+  }
+}
+
 /** Closes the forms of a page that is being left. */
 export function closeDialogs() {
   document.querySelectorAll("dialog").forEach((dialog) => dialog.matches(".transient") && dialog.close());

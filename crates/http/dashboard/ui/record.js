@@ -125,6 +125,7 @@ export function recordTable(noun, hint, columns = []) {
     key: recordKey,
     expand: details,
     searchLabel: "Filter loaded messages",
+    searchHint: `Other messages, binary data and text after the first ${bytes(MAX_VALUE_BYTES)} were not searched.`,
     search: (record) =>
       [record.key, record.value, ...record.headers.map((one) => `${one.name}=${one.value}`)].join("\n"),
     columns: [

@@ -23,6 +23,7 @@ import { button, empty } from "./widgets.js";
  * @property {(row: T) => string} key
  * @property {(row: T) => string} [search] The text that the search box matches.
  * @property {string} [searchLabel]
+ * @property {Child} [searchHint] Shown if no row matches.
  * @property {Child} [hint] Shown if there are no rows.
  * @property {(row: T) => Child} [expand]
  * @property {(rows: T[]) => void} [onShow] Gets the rows of the page at each draw.
@@ -47,24 +48,26 @@ export class Table {
 
   /** @param {T[]} all @param {Child} [tools] Controls beside the search box. @param {Child} [note] For the footer. */
   draw(all, tools, note) {
-    const { noun, search, hint, onShow, pageSize = 25 } = this.#options;
-    const rows = this.#select(all);
+    const { noun, search, searchHint, hint, onShow, pageSize = 25 } = this.#options;
+    const rows = this.matching(all);
     this.page = Math.max(0, Math.min(this.page, Math.ceil(rows.length / pageSize) - 1));
     const start = this.page * pageSize;
     const shown = rows.slice(start, start + pageSize);
     onShow?.(shown);
-    const oninput = withValue((text) => ([this.#search, this.page] = [text.trim().toLowerCase(), 0]));
+    const oninput = withValue((text) => ([this.#search, this.page] = [text, 0]));
     const label = this.#options.searchLabel ?? `Search ${noun}`;
+    // The rows may be only a part of what the server has.
+    const noMatch = `No match in the ${noun} loaded (${count(all.length)})`;
     return h(
       "div.table",
       (search || tools) &&
         h(
           "div.toolbar",
-          search && h("input", { type: "search", placeholder: label, "aria-label": label, oninput }),
+          search && h("input", { type: "search", placeholder: label, "aria-label": label, value: this.#search, oninput }),
           h("div.actions", tools),
         ),
       shown.length > 0 && this.#grid(shown),
-      shown.length === 0 && (all.length ? empty(`No ${noun} match the search`) : empty(`No ${noun}`, hint)),
+      shown.length === 0 && (all.length ? empty(noMatch, searchHint) : empty(`No ${noun}`, hint)),
       (rows.length > pageSize || note) &&
         h(
           "footer",
@@ -80,10 +83,14 @@ export class Table {
     );
   }
 
-  /** @param {T[]} all */
-  #select(all) {
-    const [{ search }, by] = [this.#options, this.#sorted?.sort];
-    const rows = search && this.#search ? all.filter((row) => search(row).toLowerCase().includes(this.#search)) : all;
+  get isFiltered() {
+    return this.#search.trim() !== "";
+  }
+
+  /** The rows of all pages. @param {T[]} all */
+  matching(all) {
+    const [{ search }, by, text] = [this.#options, this.#sorted?.sort, this.#search.trim().toLowerCase()];
+    const rows = search && text ? all.filter((row) => search(row).toLowerCase().includes(text)) : all;
     return by ? rows.toSorted((a, b) => this.#direction * (Number(by(a) > by(b)) - Number(by(a) < by(b)))) : rows;
   }
 

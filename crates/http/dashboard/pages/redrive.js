@@ -1,0 +1,105 @@
+// Redrives dead letters. The API selects the first ones of a reason and a work group, and not single messages.
+
+import { get, pathOf, query, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { count, plural, shortName } from "../lib/format.js";
+import { field, fieldRow, loadThenOpen, openDialog } from "../ui/dialog.js";
+import { recordKey } from "../ui/record.js";
+import { notice } from "../ui/widgets.js";
+
+/** @typedef {{ reason?: string, group?: string, max: number }} Selection */
+/** @typedef {{ letters: Api.Message[], isLowerBound?: boolean, selection?: Selection }} Plan */
+
+const MAX_COUNTED = 1000;
+const MAX_REDRIVEN = 100_000;
+/** @type {[string, string][]} */
+const REASONS = ["", "rejected", "max_attempts", "expired", "malformed"].map((one) => [one, one || "Any"]);
+const NOT_SELECTABLE =
+  "The broker selects dead letters only by reason and work group, so it cannot redrive just the rows shown. " +
+  "Change the filter, or include the hidden ones.";
+
+/** @param {Api.Message} letter @param {string} name */
+export const deadHeader = (letter, name) =>
+  letter.headers.find((one) => one.name === `lockgate-dead-${name}`)?.value ?? undefined;
+
+/** Work groups can have different dead-letter topics, whose offsets overlap. @param {Api.Message} letter */
+const identify = (letter) => `${deadHeader(letter, "group")} ${recordKey(letter)}`;
+
+/** The dead letters that the broker moves for a selection. @param {Api.Message[]} letters @param {Selection} selection */
+const select = (letters, { reason, group, max }) =>
+  letters
+    .filter((one) => one.state !== "leased")
+    .filter((one) => !reason || deadHeader(one, "reason") === reason)
+    .filter((one) => !group || deadHeader(one, "group") === group)
+    .slice(0, max);
+
+/** The selection that moves exactly the wanted ones, if any. @param {Api.Message[]} wanted @param {Api.Message[]} all */
+function exactSelection(wanted, all) {
+  const [reason, group] = ["reason", "group"].map((name) => {
+    const values = new Set(wanted.map((one) => deadHeader(one, name)));
+    return values.size === 1 ? [...values][0] : undefined;
+  });
+  const selection = { reason, group, max: wanted.length };
+  return select(all, selection).map(identify).join() === wanted.map(identify).join() ? selection : undefined;
+}
+
+/**
+ * @param {Api.Message[]} shown
+ * @param {Api.Messages} all
+ * @param {import("../ui/dialog.js").Values} values
+ * @returns {Plan}
+ */
+function plan(shown, all, { reason, group = "", max, hidden }) {
+  const only = { reason: reason || undefined, group: group.trim() || undefined, max: Number(max) || MAX_REDRIVEN };
+  const letters = select(hidden ? all.items : shown, only);
+  if (hidden && all.more && letters.length < only.max) return { letters, isLowerBound: true, selection: only };
+  return { letters, selection: exactSelection(letters, all.items) };
+}
+
+/** @param {Plan} plan @param {string} topic */
+function summary({ letters, isLowerBound, selection }, topic) {
+  if (!selection) return notice("warn", NOT_SELECTABLE);
+  const amount = `${isLowerBound ? `${count(letters.length)} to ` : ""}${plural(selection.max, "dead letter")}`;
+  const effect = `Each returns to the work group of ${shortName(topic)} in which it died, with a fresh attempt count.`;
+  return h("p", "This redrives ", h("strong", amount), `. ${effect}`);
+}
+
+/** @param {string} topic @param {Api.Message[]} rows Those that match the filter. @param {() => void} onChange */
+export function redrive(topic, rows, onChange) {
+  const path = `${pathOf("topics", topic)}/dead-letters`;
+  /** @returns {Promise<Api.Messages>} */
+  const list = () => get(path + query({ limit: MAX_COUNTED, max_value_bytes: 0 }));
+  return loadThenOpen(list, (all) => {
+    const keys = new Set(rows.map(identify));
+    const shown = all.items.filter((one) => keys.has(identify(one)));
+    const total = `${count(all.items.length)}${all.more ? " or more" : ""}`;
+    openDialog({
+      title: "Redrive dead letters",
+      submit: "Redrive",
+      content: (values) => [
+        summary(plan(shown, all, values), topic),
+        (all.more || shown.length < all.items.length) &&
+          field("hidden", `Include hidden ones: the list shows ${count(shown.length)} of ${total}`, {
+            type: "checkbox",
+          }),
+        fieldRow(
+          field("reason", "Reason", { choices: REASONS }),
+          field("group", "Work group", { placeholder: "any" }),
+          field("max", "At most", { type: "number", min: 1, max: MAX_REDRIVEN }),
+        ),
+      ],
+      action: async (values) => {
+        const { letters, selection } = plan(shown, all, values);
+        if (!selection?.max) throw new Error("nothing was redriven; change the selection");
+        // If a dead letter has left since, a hidden one would take its place.
+        if (!values.hidden && !exactSelection(letters, (await list()).items)) {
+          onChange();
+          throw new Error("the dead letters changed after you opened this form; close it and check the list");
+        }
+        const { redriven, skipped } = await send("POST", `${path}/redrive`, selection);
+        onChange();
+        return `Redrove ${plural(redriven, "message")}${skipped ? `; skipped ${count(skipped)}` : ""}`;
+      },
+    });
+  });
+}

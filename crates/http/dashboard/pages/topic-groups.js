@@ -1,0 +1,67 @@
+// The consumer groups that read a topic.
+
+import { ApiError, get } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { count, plural, sum } from "../lib/format.js";
+import { sampleGroup } from "../lib/lag.js";
+import { mapConcurrently } from "../lib/scope.js";
+import { Table } from "../ui/table.js";
+import { loaded, muted, nameLink, notice } from "../ui/widgets.js";
+
+/** @typedef {{ name: string, state: string, members: number, lag: number | undefined }} Reader */
+
+/** The listing does not name a group's topics, so each group costs a request. */
+const MAX_DESCRIBED = 200;
+
+/** @param {Api.Group} group @param {string} topic @returns {Reader[]} Empty if the group does not read the topic. */
+function asReader({ name, state, members, partitions }, topic) {
+  const own = partitions.filter((one) => one.topic === topic);
+  const lag = own.some((one) => one.lag === null) ? undefined : sum(own, (one) => one.lag ?? 0);
+  return own.length ? [{ name, state, members: members.length, lag }] : [];
+}
+
+/** @param {string} topic @param {AbortSignal} signal */
+async function findReaders(topic, signal) {
+  /** @type {Api.List<Api.GroupSummary>} */
+  const { items } = await get("groups", signal);
+  // A group reads only topics of its own namespace.
+  const namespace = topic.slice(0, topic.lastIndexOf("/") + 1);
+  const candidates = items.filter(({ name }) => name.startsWith(namespace));
+  const results = await mapConcurrently(candidates.slice(0, MAX_DESCRIBED), async ({ name }) => {
+    try {
+      return asReader(await sampleGroup(name, signal), topic);
+    } catch (error) {
+      if (!(error instanceof ApiError) || error.status === 0) throw error;
+      return error.status === 404 ? [] : undefined;
+    }
+  });
+  const checked = results.filter((result) => result !== undefined);
+  return { readers: checked.flat(), unchecked: candidates.length - checked.length };
+}
+
+/** @param {import("../lib/scope.js").Scope} scope @param {string} topic A full name. */
+export function groupsTab(scope, topic) {
+  const found = scope.poll(10_000, (signal) => findReaders(topic, signal));
+  /** @type {Table<Reader>} */
+  const table = new Table({
+    noun: "consumer groups",
+    hint: "A group appears here once it has joined this topic or committed an offset in it.",
+    key: (one) => one.name,
+    columns: [
+      { title: "Name", cell: (one) => nameLink("groups", one.name), sort: (one) => one.name },
+      { title: "State", class: "wide", cell: (one) => one.state, sort: (one) => one.state },
+      { title: "Members", class: "num", cell: (one) => count(one.members), sort: (one) => one.members },
+      {
+        title: "Lag in this topic",
+        class: "num",
+        cell: ({ lag }) => (lag === undefined ? muted("unknown") : count(lag)),
+        sort: ({ lag }) => lag ?? -1,
+      },
+    ],
+  });
+  return () =>
+    loaded(found, ({ readers, unchecked }) => [
+      unchecked > 0 && notice("warn", `${plural(unchecked, "group")} of this namespace could not be checked.`),
+      h("div.card", table.draw(readers)),
+    ]);
+}
