@@ -26,7 +26,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::Router;
-use axum::http::HeaderMap;
+use axum::body::HttpBody;
+use axum::extract::Request;
+use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Response};
 use lockgate_catalog::ClusterView;
 use lockgate_wire::{ErrorKind, HostPort, NodeId, proto};
@@ -43,6 +45,8 @@ use crate::token::provider_keys::ProviderKeys;
 
 /// The memory of the request bodies that are held at once, including their parsed items.
 const BODY_BYTES_IN_FLIGHT: usize = 256 << 20;
+/// See [`is_lightweight`].
+const LIGHTWEIGHT_BODY_BYTES: u64 = 16 << 10;
 
 /// What the API needs of the node that serves it.
 pub trait Node: Send + Sync + 'static {
@@ -142,6 +146,14 @@ impl Api {
         drop(self.0.node.draining().wait_for(|is_draining| *is_draining).await);
         ApiError::new(ErrorKind::ShuttingDown, "the node is shutting down; retry through another one")
     }
+}
+
+/// Whether a request's handler never computes for long, so that it may share a thread with the probes: a publish or a
+/// settle with a small body.
+pub fn is_lightweight(request: &Request) -> bool {
+    request.method() == Method::POST
+        && matches!(request.uri().path().rsplit('/').next(), Some("records" | "settle" | "extend"))
+        && request.body().size_hint().exact().is_some_and(|bytes| bytes <= LIGHTWEIGHT_BODY_BYTES)
 }
 
 fn now_ms() -> i64 {

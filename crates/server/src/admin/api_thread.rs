@@ -1,7 +1,7 @@
-//! The thread that runs the HTTP API's handlers and their native sessions.
+//! The thread that runs the HTTP API's expensive handlers.
 //!
-//! A handler may compute for long without yielding, as when it parses a large body or lists a large catalog. The admin
-//! thread keeps the connections and serves the probes itself, so a probe never waits for a handler.
+//! A handler may compute for long without yielding, as when it parses a large body or lists a large catalog. The
+//! connections' threads serve only probes and lightweight requests, so a probe never waits for such a handler.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -56,6 +56,9 @@ impl ApiHandle {
     /// The routes of the API and the dashboard.
     pub(super) fn router(&self) -> Router {
         let forward = async |State(handle): State<Self>, request: Request, next: Next| {
+            if lockgate_http::is_lightweight(&request) {
+                return next.run(request).await;
+            }
             handle.run(next.run(request)).await.unwrap_or_else(aborted)
         };
         self.api.router().layer(from_fn_with_state(self.clone(), forward))

@@ -57,6 +57,9 @@ const METRICS_PATH: &str = "/metrics";
 /// How long shutdown waits for the collector to accept the final export.
 const FINAL_EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Connections get one thread per shard, up to this number.
+const MAX_THREADS: usize = 8;
+
 /// Called with a signal's name.
 pub(crate) type OnSignal = Box<dyn Fn(&'static str) + Send>;
 
@@ -66,6 +69,8 @@ pub(crate) struct AdminSettings {
     telemetry: Option<Telemetry>,
     trusted_providers: Vec<HostPort>,
     pub(crate) max_connections: usize,
+    /// The threads that serve connections.
+    threads: usize,
 }
 
 impl AdminSettings {
@@ -76,6 +81,7 @@ impl AdminSettings {
             telemetry: config.telemetry.clone(),
             trusted_providers: config.oidc_trusted_hosts.clone(),
             max_connections: config.admin_max_connections.min(share).max(MIN_CONNECTIONS),
+            threads: usize::from(config.shards).min(MAX_THREADS),
         }
     }
 }
@@ -95,11 +101,15 @@ impl Admin {
         listener: TcpListener,
         status: Arc<NodeStatus>,
         access: Access,
-        AdminSettings { node: id, telemetry, trusted_providers, max_connections }: AdminSettings,
+        AdminSettings { node: id, telemetry, trusted_providers, max_connections, threads }: AdminSettings,
         on_signal: Option<OnSignal>,
         on_failure: impl FnOnce(io::Error) + Send + 'static,
     ) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .thread_name("http")
+            .enable_all()
+            .build()?;
         let guard = runtime.enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let signals = match on_signal {

@@ -16,7 +16,13 @@ use crate::timeouts::bound;
 use crate::tls::{TlsFile, TlsFiles};
 
 fn settings(telemetry: Option<Telemetry>) -> AdminSettings {
-    AdminSettings { node: NodeId(1), telemetry, trusted_providers: Vec::new(), max_connections: MIN_CONNECTIONS }
+    AdminSettings {
+        node: NodeId(1),
+        telemetry,
+        trusted_providers: Vec::new(),
+        max_connections: MIN_CONNECTIONS,
+        threads: 1,
+    }
 }
 
 fn start(shards: u16) -> (Admin, Arc<NodeStatus>, SocketAddr) {
