@@ -201,3 +201,9 @@ def test_a_work_group_is_configured_paused_purged_and_deleted(api):
     assert api.counts(queue)["ready"] == 2
     api.delete(group)
     assert failure(api.send("GET", group)) == (404, "group_not_found")
+
+
+def test_a_publish_may_exceed_one_partition_of_a_bounded_queue(api):
+    queue = api.create_queue(partitions=2, max_messages="32")
+    assert len(api.publish(queue, *["job"] * 48)) == 48
+    assert api.counts(queue)["ready"] == 48

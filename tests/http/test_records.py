@@ -197,3 +197,22 @@ def test_cursors_move_backwards_only_by_force(api):
     assert api.items(f"{topic}/cursors", partition=0) == []
     api.delete(cursor)
     assert api.items(f"{topic}/cursors") == []
+
+
+def test_a_request_larger_than_a_batch_keeps_its_order(api):
+    topic, sent = api.create_topic(), [str(number) * 300_000 for number in range(10)]
+    assert [position["offset"] for position in api.publish(topic, *sent)] == list(range(10))
+    assert values(read_all(api, topic)) == sent
+
+
+def test_publishes_follow_added_partitions_and_a_recreated_topic(api, pool):
+    name, keyed = unique("topic"), [{"key": str(number)} for number in range(50)]
+    topic = api.create_topic(name)
+    publishing = pool.submit(lambda: [position for _ in range(20) for position in api.publish(topic, *keyed)])
+    for partitions in (2, 3, 4):
+        api.post(f"{topic}/partitions", partitions=partitions)
+    acknowledged = sorted((one["partition"], one["offset"]) for one in publishing.result())
+    assert sorted((one["partition"], one["offset"]) for one in read_all(api, topic)) == acknowledged
+    assert {position["partition"] for position in api.publish(topic, *keyed)} == {0, 1, 2, 3}
+    api.delete(topic)
+    assert api.publish(api.create_topic(name), "first") == [{"partition": 0, "offset": 0}]

@@ -88,7 +88,9 @@ impl<T: DeserializeOwned, const MAX: usize, const ITEMS: usize> FromRequest<Api>
         }
         let text = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&body);
         let text = if text.is_empty() { b"{}" } else { text };
-        let for_items = reserve(api, count_items(text, ITEMS)? * ITEM_BYTES)?;
+        // An item takes at least two bytes, so a tiny body is within every bound.
+        let is_tiny = text.len() / 2 <= ITEMS.min(BODY_BYTES / ITEM_BYTES);
+        let for_items = if is_tiny { None } else { reserve(api, count_items(text, ITEMS)? * ITEM_BYTES)? };
         let mut json = serde_json::Deserializer::from_slice(text);
         let value = serde_path_to_error::deserialize(&mut json).map_err(|error| malformed("body", error))?;
         json.end().map_err(|error| malformed("body", error))?;

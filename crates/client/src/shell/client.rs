@@ -371,6 +371,21 @@ impl Client {
         batch: Bytes,
         ack: Ack,
     ) -> Result<Receipt, ClientError> {
+        self.publish_batch_within(topic, partition, batch, ack, self.timeout()).await
+    }
+
+    /// Like [`publish_batch`](Self::publish_batch), with this timeout instead of `call_timeout`.
+    ///
+    /// # Errors
+    /// As [`publish_batch`](Self::publish_batch).
+    pub async fn publish_batch_within(
+        &self,
+        topic: &Topic,
+        partition: u32,
+        batch: Bytes,
+        ack: Ack,
+        timeout: Duration,
+    ) -> Result<Receipt, ClientError> {
         BatchHeader::parse(&batch).map_err(|error| ClientError::InvalidArgument(error.to_string()))?;
         let limit = MAX_BATCH_BYTES.min(topic.max_batch_bytes as usize);
         if batch.len() > limit {
@@ -386,7 +401,6 @@ impl Client {
             self.tell(&publish, batch).await?;
             return Ok(Receipt { partition, offset: None, append_time_ms: None, duplicate: false });
         }
-        let timeout = self.inner.config.call_timeout;
         let (ok, _) =
             self.exchange::<proto::Publish, proto::PublishOk>(&publish, Some(batch), timeout, Resend::Never).await?;
         Ok(Receipt {

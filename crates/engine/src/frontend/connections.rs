@@ -6,9 +6,9 @@ use std::sync::Arc;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, MonoTime, OutFrame, proto};
 
 use super::rejections::Rejections;
-use crate::api::SessionKey;
 use crate::api::metrics::ShardMetrics;
 use crate::api::output::{Level, Output};
+use crate::api::{Departure, SessionKey};
 use crate::config::limits::{
     AWAY_MS, BACKPRESSURE_REPORTED_AFTER_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, Limits, REPEAT_WARNING_MS,
     SWEEP_EVERY_MS,
@@ -122,7 +122,14 @@ impl Connections {
     pub(crate) fn closed(&mut self, outbox: &mut Outbox, sessions: &Sessions, id: ConnectionId) -> bool {
         self.paused.remove(&id);
         let session = sessions.get(SessionKey::direct(id));
-        outbox.metrics.connections_lost += u64::from(session.is_some_and(|session| session.phase != Phase::Closed));
+        match session.filter(|session| session.phase != Phase::Closed) {
+            // The HTTP API abandons a long poll by closing its session.
+            Some(session) if session.is_typed && session.departure == Departure::Closed => {
+                outbox.metrics.connections_left += 1
+            }
+            Some(_) => outbox.metrics.connections_lost += 1,
+            None => {}
+        }
         self.open.remove(&id).is_some()
     }
 

@@ -15,7 +15,7 @@ use super::{Routes, TopicPath};
 use crate::error::{ApiError, Result, bounded};
 use crate::extract::{Body, Path};
 use crate::now_ms;
-use crate::publisher::{self, Item};
+use crate::publisher::{self, Batching, Item};
 use crate::session::Session;
 
 /// The largest request.
@@ -79,9 +79,16 @@ async fn publish(
             error
         })
     };
-    let mut items: Vec<_> = body.records.into_iter().enumerate().map(convert).collect::<Result<_>>()?;
-    let seed = RandomState::new().hash_one(()) as u32;
-    let Err(mut error) = publisher::publish(&session, &topic, &mut items, seed).await.map_err(ApiError::from) else {
+    let items: Result<Vec<_>> = body.records.into_iter().enumerate().map(convert).collect();
+    if items.is_err() {
+        // An expired token takes precedence, and the cached topic has not checked for one.
+        session.topology(&topic.name).await?;
+    }
+    let mut items = items?;
+    let max_records = session.api.view()?.topic(topic.id).map_or(0, |topic| topic.max_batch_records() as usize);
+    let batching = Batching { seed: RandomState::new().hash_one(()) as u32, max_records };
+    let Err(mut error) = publisher::publish(&session, &topic, &mut items, batching).await.map_err(ApiError::from)
+    else {
         let positions = items.iter().filter_map(|item| item.position);
         return Ok(Json(Published {
             items: positions.map(|(partition, offset)| Position { partition, offset }).collect(),

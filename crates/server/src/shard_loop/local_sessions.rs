@@ -89,7 +89,11 @@ impl LocalSessions {
     }
 
     pub(super) fn close(&mut self, connection: ConnectionId) {
-        self.sessions.entry(connection).and_modify(|session| session.is_closing = true);
+        // Release the callers now: after a shutdown's last round, `run` is not called again.
+        if let Some(session) = self.sessions.get_mut(&connection) {
+            let closed = std::mem::replace(session, Session { is_closing: true, ..Session::default() });
+            closed.queued.into_iter().for_each(|(_, caller)| reject(caller));
+        }
         self.due.push(connection);
     }
 
