@@ -21,6 +21,7 @@ use crate::{Configuration, GroupStatus, ProposeError, Proposed, Role};
 mod eligibility;
 mod followers;
 mod force;
+mod implicit_heartbeat;
 mod in_flight;
 mod members;
 mod peers;
@@ -189,6 +190,11 @@ impl Group {
         (rank, others.count() + 1)
     }
 
+    /// The term, the role and the leader.
+    fn standing(&self) -> (u64, StateRole, u64) {
+        (self.node.raft.term, self.node.raft.state, self.node.raft.leader_id)
+    }
+
     /// Updates derived state. Must follow every call that can change the library's state.
     fn stepped(&mut self, before: (u64, u64)) {
         let (rank, candidates) = self.rank();
@@ -271,7 +277,11 @@ impl Group {
         }
         raft.bcast_append();
         self.uncommitted_bytes += bytes;
-        Ok(Proposed { term: Term(raft.term), index: LogIndex(raft.raft_log.last_index()) })
+        let index = LogIndex(raft.raft_log.last_index());
+        if let Some(peers) = &mut self.peers {
+            peers.leading.implicit.proposed(index, peers.ticks, peers.now);
+        }
+        Ok(Proposed { term: Term(raft.term), index })
     }
 
     /// Records that the engine has applied the entries up to `index`, which may now leave memory.

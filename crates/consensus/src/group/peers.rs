@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lockgate_wire::replication::Envelope;
 use lockgate_wire::{LogIndex, MonoTime, NodeId, ReplicaId, Term};
 
+use super::implicit_heartbeat::ImplicitHeartbeat;
 use super::probe::Probe;
 use super::quiescence::QuiesceRequest;
 use super::snapshot::Restored;
@@ -69,6 +70,7 @@ pub(super) struct LeaderState {
     pub(super) probes: BTreeMap<ReplicaId, Probe>,
     /// The last two samples of the commit index, older first.
     pub(super) committed: [LogIndex; 2],
+    pub(super) implicit: ImplicitHeartbeat,
     /// The outstanding request to quiesce.
     pub(super) quiesce_request: Option<QuiesceRequest>,
 }
@@ -210,9 +212,9 @@ impl Peers {
                 _ if *voter == own => MonoTime(u64::MAX),
                 seen => seen.copied().unwrap_or_default(),
             };
-            let mut times: Vec<_> = voters.iter().map(seen).collect();
-            times.sort_unstable_by(|one, other| other.cmp(one));
-            times[voters.len() / 2]
+            let has_majority =
+                |time: &MonoTime| voters.iter().filter(|voter| seen(voter) >= *time).count() > voters.len() / 2;
+            voters.iter().map(seen).filter(has_majority).max().unwrap_or_default()
         };
         majorities.map(quorum_acked_at).min().unwrap_or_default()
     }

@@ -41,7 +41,11 @@ impl Group {
             self.persisted = ready.last.or(self.persisted);
             if let Some(peers) = &mut self.peers {
                 peers.restored = ready.restored.or(peers.restored.take());
-                peers.outbox.append(&mut ready.messages);
+                if peers.outbox.is_empty() {
+                    peers.outbox = ready.messages;
+                } else {
+                    peers.outbox.append(&mut ready.messages);
+                }
             }
         }
         // The library identifies entries by index and term alone, so it would mistake an entry that is being rewritten
@@ -96,8 +100,9 @@ impl Group {
             written.buffered = written.buffered.max(in_flight.buffered);
             self.last_buffered = self.last_buffered.max(in_flight.buffered);
             let committed = ready.take_committed_entries();
-            let mut messages = ready.take_messages();
-            messages.append(&mut ready.take_persisted_messages());
+            // A ready has messages of only one of the two kinds.
+            let messages =
+                if ready.messages().is_empty() { ready.take_persisted_messages() } else { ready.take_messages() };
             self.node.advance_append_async(ready);
             self.note_probes(&messages);
             self.send_or_hold(messages, &mut in_flight, journals);
@@ -137,9 +142,9 @@ impl Group {
         let ballot = self.in_flight.iter_mut().rev().find(|ready| ready.has_ballot);
         match ballot {
             _ if !is_leader => {
-                let (at_once, later): (Vec<Envelope>, Vec<Envelope>) = envelopes.partition(is_keepalive);
-                peers.outbox.extend(at_once);
-                in_flight.messages.extend(later);
+                for envelope in envelopes {
+                    if is_keepalive(&envelope) { &mut peers.outbox } else { &mut in_flight.messages }.push(envelope);
+                }
             }
             _ if in_flight.has_ballot => in_flight.messages.extend(envelopes),
             Some(ballot) => ballot.messages.extend(envelopes),

@@ -13,7 +13,7 @@ use super::Group;
 use super::eligibility::Eligibility;
 use super::peers::Peers;
 use super::snapshot::OFFSET_BYTES;
-use crate::election::HEARTBEAT_TICKS;
+use crate::election::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS};
 use crate::message::{self, Piggyback};
 use crate::record::{self, SNAPSHOT_INDEX};
 use crate::{Configuration, Damage, TERM_MAX};
@@ -26,6 +26,14 @@ impl Group {
             return;
         }
         match self.admit(&mut envelope) {
+            // While a leader's own term is being replicated, no derived state can change without the standing.
+            Ok(true) if self.written_in.0 == self.node.raft.term && is_replication(&envelope.message) => {
+                let (before, standing) = (self.end(), self.standing());
+                drop(self.node.step(message::to_library(envelope)));
+                if self.standing() != standing {
+                    self.stepped(before);
+                }
+            }
             Ok(true) => {
                 let before = self.end();
                 // The library rejects only responses from non-members, which can be ignored.
@@ -229,9 +237,17 @@ impl Group {
         if !may_campaign {
             return keepalive_to.is_some();
         }
+        // Most ticks only count. With thousands of groups, each further cache line that they touch is expensive.
+        let raft = &self.node.raft;
+        if !is_leader && raft.leader_id != raft::INVALID_ID && raft.election_elapsed < 2 * HEARTBEAT_TICKS {
+            self.node.tick();
+            return keepalive_to.is_some();
+        }
+        if is_leader && self.tick_between_heartbeats() {
+            return false;
+        }
         let before = self.end();
         if is_leader {
-            self.note_committed();
             self.tick_leader();
             if self.eligibility == Eligibility::Ineligible {
                 self.abdicate();
@@ -243,6 +259,25 @@ impl Group {
         let has_work =
             |peers: &Peers| peers.transfer_aborted || peers.led.is_some() || peers.leading.transfer.is_some();
         self.node.has_ready() || self.peers.as_deref().is_some_and(has_work)
+    }
+
+    /// Advances a leader by a tick in which it has nothing to send or check. Returns false if this tick is not one.
+    fn tick_between_heartbeats(&mut self) -> bool {
+        self.note_committed();
+        let is_changing = !self.live.configuration.voters_outgoing.is_empty()
+            || self.eligibility != Eligibility::Eligible
+            || self.peers.as_ref().is_some_and(|peers| peers.leading.transfer.is_some());
+        if is_changing {
+            return false;
+        }
+        if self.node.raft.heartbeat_elapsed() + 1 >= HEARTBEAT_TICKS {
+            return self.postpones_heartbeat();
+        }
+        let checks_quorum = self.node.raft.election_elapsed + 1 >= ELECTION_TICKS_MIN;
+        if !checks_quorum {
+            self.node.tick();
+        }
+        !checks_quorum
     }
 
     /// Handles a message that was not sent or is known to be lost. Replication restarts from the follower's match
@@ -307,6 +342,13 @@ impl Group {
         self.step_down();
         self.stepped(before);
     }
+}
+
+fn is_replication(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Append { .. } | Message::Appended { .. } | Message::Heartbeat { .. } | Message::HeartbeatSeen { .. }
+    )
 }
 
 /// Whether a leader of this term could have these entries.

@@ -8,6 +8,7 @@ use crate::group::{MESSAGE_BYTES_MAX, MESSAGES_IN_FLIGHT_MAX};
 use crate::{Base, ChangeError, Damage, TICK_MS};
 
 mod eligibility;
+mod heartbeats;
 mod losses;
 mod members;
 mod probes;
