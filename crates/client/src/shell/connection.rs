@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 
 use super::shared::Shared;
 use super::tls::explained;
+use super::turn::Turn;
 use crate::core::{Input, LinkId};
 
 /// The buffer that is read into.
@@ -153,6 +154,7 @@ where
 async fn read(shared: &Arc<Shared>, link: LinkId, mut stream: impl AsyncRead + Unpin, max_frame_bytes: u32) -> String {
     let mut buffer = BytesMut::new();
     let mut frames = Vec::new();
+    let mut turn = Turn::RECEIVING;
     loop {
         let missing = match Frame::missing(&buffer, max_frame_bytes) {
             Ok(missing) => missing,
@@ -165,7 +167,7 @@ async fn read(shared: &Arc<Shared>, link: LinkId, mut stream: impl AsyncRead + U
             // What is left is the alert of somebody who expected TLS.
             Ok(0) if buffer.starts_with(&[0x15, 3]) => return "it requires TLS; connect with TLS (--tls)".into(),
             Ok(0) => return "the broker closed the connection".into(),
-            Ok(_) => {}
+            Ok(bytes) => turn.charge(bytes),
             Err(error) => return explained(&error),
         }
         let broken = loop {
@@ -183,6 +185,7 @@ async fn read(shared: &Arc<Shared>, link: LinkId, mut stream: impl AsyncRead + U
                     state.input(now, Input::Received { link, frame });
                 }
             });
+            turn.yield_if_over().await;
         }
         if let Some(reason) = broken {
             return reason;

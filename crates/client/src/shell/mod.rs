@@ -21,6 +21,7 @@ mod shared;
 mod spans;
 mod tenants;
 mod tls;
+mod turn;
 mod work_groups;
 mod worker;
 

@@ -9,6 +9,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::client::Client;
 use super::cursors::Cursors;
+use super::turn::Turn;
 use crate::config::ReaderConfig;
 use crate::core::{ReaderKey, Take, Taken, Topic, Unpacker};
 use crate::error::ClientError;
@@ -56,6 +57,7 @@ pub struct Reader {
     key: ReaderKey,
     ready: Arc<Notify>,
     unpacker: Unpacker,
+    turn: Turn,
     failed: Option<u32>,
 }
 
@@ -100,7 +102,9 @@ impl Reader {
             Ok(Some(key))
         })?;
         let unpacker = Unpacker::new(BTreeMap::new());
-        Ok(key.map(|key| (Self { client, topic: topic.clone(), key, ready, unpacker, failed: None }, opened)))
+        Ok(key.map(|key| {
+            (Self { client, topic: topic.clone(), key, ready, unpacker, turn: Turn::DECODING, failed: None }, opened)
+        }))
     }
 
     /// Returns the reader's topic.
@@ -152,7 +156,8 @@ impl Reader {
     /// As [`next`](Self::next).
     pub async fn next_batch(&mut self) -> Option<Result<Vec<Item>, ClientError>> {
         loop {
-            let records: Vec<Item> = self.unpacker.by_ref().map(Item::Record).collect();
+            let mut records = Vec::with_capacity(self.unpacker.size_hint().1.unwrap_or(0));
+            records.extend(self.unpacker.by_ref().map(Item::Record));
             if !records.is_empty() {
                 return Some(Ok(records));
             }
@@ -168,6 +173,7 @@ impl Reader {
     async fn take(&mut self) -> Option<Result<Option<Item>, ClientError>> {
         // A caller that only reads must let the connection's tasks run now and then.
         tokio::task::consume_budget().await;
+        self.turn.yield_if_over().await;
         loop {
             let (unpacker, key) = (&mut self.unpacker, self.key);
             let taken = self.client.inner.shared.with(|state, now| {
@@ -188,6 +194,7 @@ impl Reader {
             return Some(match taken {
                 Taken::Chunk(chunk) => {
                     let partition = chunk.partition;
+                    self.turn.charge(chunk.batch.len());
                     self.unpacker.load(chunk).map(|()| None).inspect_err(|_| {
                         self.abandon(partition);
                         self.failed = Some(partition);

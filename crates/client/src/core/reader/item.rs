@@ -116,6 +116,7 @@ impl Unpacker {
 impl Iterator for Unpacker {
     type Item = ReceivedRecord;
 
+    #[inline]
     fn next(&mut self) -> Option<ReceivedRecord> {
         let chunk = self.chunk.as_ref()?;
         let fits = |record: &Record| chunk.filter.as_ref().is_none_or(|filter| filter.fits(record));
