@@ -80,6 +80,8 @@ impl Partition {
         self.log.trim(tail_bytes);
         if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
             self.run_periodic_tasks(env, outbox, raft, is_stopping);
+        } else if self.replica.durability.is_choice_urgent() {
+            self.replica.durability.choose_journal(raft, self.replica.group);
         }
         self.replica.advance_move(env, outbox, raft, self.damaged.is_of_log(&self.log));
         self.sender.maintain(env, raft, self.replica.group);

@@ -10,11 +10,17 @@ use crate::runtime::{Env, Raft};
 /// A batch below this part of `journal.external_min_bytes` is small, whatever accompanies it.
 pub(crate) const SMALL_PART: u64 = 4;
 
+/// After this many bytes of large batches, a partition leaves the buffered journal without waiting for its next
+/// maintenance. Its publishes stall until all that it wrote there is synced.
+const EARLY_SWITCH_BYTES: u64 = 16 << 20;
+
 /// See the module.
 pub(crate) struct Durability {
     fsync: Fsync,
     /// How many more large batches than small ones have arrived since the journal was last chosen.
     large_surplus: i64,
+    /// The bytes of the large ones.
+    large_bytes: u64,
     /// Most batches are large enough to be written ahead of the journal.
     has_large_batches: bool,
     /// The record in the synced journal that says that the buffered journal is in use.
@@ -23,7 +29,7 @@ pub(crate) struct Durability {
 
 impl Default for Durability {
     fn default() -> Self {
-        Self { fsync: Fsync::Always, large_surplus: 0, has_large_batches: false, mark: None }
+        Self { fsync: Fsync::Always, large_surplus: 0, large_bytes: 0, has_large_batches: false, mark: None }
     }
 }
 
@@ -51,6 +57,12 @@ impl Durability {
         let backlog = bytes + in_flight_bytes;
         let is_large = bytes >= min_bytes / SMALL_PART && backlog >= min_bytes.saturating_mul(2);
         self.large_surplus += if is_large { 1 } else { -1 };
+        self.large_bytes += if is_large { bytes } else { 0 };
+    }
+
+    /// Whether the journal should be chosen before the next maintenance.
+    pub(crate) fn is_choice_urgent(&self) -> bool {
+        self.large_bytes >= EARLY_SWITCH_BYTES && self.large_surplus > 0 && self.journal() == JournalKind::Buffered
     }
 
     /// While most batches are large, a partition with `fsync = interval` writes them only once, as with `always`. The
@@ -62,6 +74,7 @@ impl Durability {
         }
         let before = self.journal();
         let surplus = std::mem::take(&mut self.large_surplus);
+        self.large_bytes = 0;
         if surplus != 0 {
             self.has_large_batches = surplus > 0;
         }

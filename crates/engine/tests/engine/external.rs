@@ -500,3 +500,14 @@ fn a_topic_that_was_synced_by_interval_and_is_always_now_writes_ahead_like_any_o
     let mut node = node.crash();
     assert_eq!(values(&mut node, topic, 0), [(0, 's', 5), (1, 'a', LARGE)]);
 }
+
+#[test]
+fn a_flood_of_large_batches_leaves_the_buffered_journal_before_the_next_maintenance() {
+    let (mut node, topic) = interval_topic_with_large_batches();
+    for offset in 2..60 {
+        assert_eq!(say(&mut node, topic, &large("b")), Ok(offset));
+    }
+    assert!(node.metrics(0).journal.external_records > 0);
+    node.disk.lose_unsynced();
+    assert_eq!(values(&mut node.crash(), topic, 0).len(), 60);
+}

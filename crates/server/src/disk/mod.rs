@@ -10,6 +10,7 @@ mod handles;
 mod lock;
 #[cfg(test)]
 mod tests;
+mod write_back;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry, write_zeros};
 use rustix::fs::{AtFlags, StatxFlags};
 
+pub(crate) use direct::MIN_BYTES as DIRECT_MIN_BYTES;
 use handles::Handles;
 pub(crate) use lock::DirectoryLock;
 
@@ -225,10 +227,12 @@ impl Disk for RealDisk {
 
     fn write(&self, path: &str, offset: u64, pieces: &[Bytes]) -> DiskResult<()> {
         let file = self.handle("write", path, true)?;
-        let written = if pieces.iter().map(Bytes::len).sum::<usize>() >= direct::MIN_BYTES {
+        let bytes = pieces.iter().map(Bytes::len).sum::<usize>();
+        let written = if bytes >= direct::MIN_BYTES {
             direct::write(&file, &self.locate("write", path)?, offset, pieces)
         } else {
             write_all_at(&file, offset, pieces)
+                .inspect(|()| write_back::pace(&file, path, offset..offset + bytes as u64))
         };
         self.handles.written(path);
         written.map_err(|e| error("write", path, &e))

@@ -118,7 +118,8 @@ impl Incoming {
         let missing = missing(&self.bytes, limit).unwrap_or(0);
         if missing > OWN_ALLOCATION_BYTES {
             self.large_bytes = self.bytes.len() + missing;
-            self.large = self.bytes.to_vec();
+            self.large = Vec::with_capacity(self.allocation_for(self.bytes.len()));
+            self.large.extend_from_slice(&self.bytes);
             self.bytes = BytesMut::new();
         }
     }
@@ -127,9 +128,12 @@ impl Incoming {
     fn grow(&mut self) {
         let have = self.large.len();
         if have == self.large.capacity() {
-            let size = (2 * have).max(FIRST_ALLOCATION_BYTES).min(self.large_bytes);
-            self.large.reserve_exact(size - have);
+            self.large.reserve_exact(self.allocation_for(have) - have);
         }
+    }
+
+    fn allocation_for(&self, received: usize) -> usize {
+        (2 * received).max(FIRST_ALLOCATION_BYTES).min(self.large_bytes)
     }
 
     /// Whether part of a frame is buffered.

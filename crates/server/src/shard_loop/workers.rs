@@ -19,7 +19,7 @@ use super::journal_thread::{JournalFiles, WriteMode};
 use super::outbox::Outbox;
 use super::secrets;
 use crate::cpus::Placement;
-use crate::disk::RealDisk;
+use crate::disk::{DIRECT_MIN_BYTES, RealDisk};
 use crate::inbox::{InboxSender, Message};
 use crate::status::NodeStatus;
 
@@ -92,8 +92,9 @@ fn try_send<T>(channel: &SyncSender<T>, job: T) -> Option<T> {
 }
 
 /// Executes file operations in order. Consecutive directory creations, as for a topic with many partitions, are batched
-/// so that each parent is synced once.
-fn run_lane(jobs: &Receiver<FileJob>, disk: &RealDisk, done: impl Fn(FileToken, DiskResult<Bytes>)) {
+/// so that each parent is synced once. `done` is also told whether a cached write follows, whose completion can share the
+/// shard's wake-up.
+fn run_lane(jobs: &Receiver<FileJob>, disk: &RealDisk, done: impl Fn(FileToken, DiskResult<Bytes>, bool)) {
     let mut next = None;
     while let Some(first) = next.take().or_else(|| jobs.recv().ok()) {
         let mut batch = vec![first];
@@ -110,9 +111,15 @@ fn run_lane(jobs: &Receiver<FileJob>, disk: &RealDisk, done: impl Fn(FileToken, 
         let are_created = batch.len() > 1 && disk.create_directories(batch.iter().filter_map(directory_of)).is_ok();
         for FileJob { token, op } in batch {
             // If the batch failed, retry each creation separately.
-            done(token, if are_created { Ok(Bytes::new()) } else { op.execute(disk) });
+            let result = if are_created { Ok(Bytes::new()) } else { op.execute(disk) };
+            next = next.or_else(|| jobs.try_recv().ok());
+            done(token, result, is_cached_write(&op) && next.as_ref().is_some_and(|job| is_cached_write(&job.op)));
         }
     }
+}
+
+fn is_cached_write(op: &FileOp) -> bool {
+    matches!(op, FileOp::Write { pieces, .. } if pieces.iter().map(Bytes::len).sum::<usize>() < DIRECT_MIN_BYTES)
 }
 
 /// The directory that a job creates, if any.
@@ -144,8 +151,15 @@ impl WorkerContext {
             LANE_CAPACITY,
             inbox.clone(),
             move |jobs: Receiver<FileJob>| {
-                run_lane(&jobs, &disk, |token, result| {
-                    inbox.send(Message::FileDone { token, result });
+                run_lane(&jobs, &disk, |token, result, has_more| {
+                    match inbox.try_put(Message::FileDone { token, result }) {
+                        Some(message) => {
+                            inbox.wake();
+                            inbox.send(message);
+                        }
+                        None if has_more => {}
+                        None => inbox.wake(),
+                    }
                 });
             },
         )
@@ -221,7 +235,7 @@ mod tests {
         }
         drop(sender);
         let reported = RefCell::new(Vec::new());
-        run_lane(&jobs, &disk, |token, result| reported.borrow_mut().push((token.0, result.is_ok())));
+        run_lane(&jobs, &disk, |token, result, _| reported.borrow_mut().push((token.0, result.is_ok())));
         assert_eq!(reported.into_inner(), [(1, true), (2, true), (3, true), (4, false), (5, true)]);
         assert_eq!(disk.list("p").unwrap().len(), 3);
     }

@@ -205,6 +205,8 @@ pub const FLUSH_AFTER_MS: u64 = 1_000;
 /// Staggers the flushes of partitions that get their first batches together, modulo the flush delay. A prime, so that a
 /// thousand partitions get distinct times.
 pub const FLUSH_APART_MS: u64 = 619;
+/// Flush timers fire at multiples of this, so that several partitions share a round and a wake-up of the file worker.
+pub const FLUSH_TIMER_SLACK_MS: u64 = 10;
 /// Distinct read failures that a partition logs; further ones are only returned to the client.
 pub const LOGGED_READ_FAILURES: usize = 64;
 /// Bytes of batches inspected at once for a filtered subscription; always at least one batch.

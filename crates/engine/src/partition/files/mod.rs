@@ -13,6 +13,7 @@ use lockgate_wire::{LogIndex, MonoTime, PartitionId};
 use self::checkpoint::Checkpointer;
 use self::retention::{Queue, SegmentLifecycle};
 use crate::api::output::{About, Level};
+use crate::config::limits::FLUSH_TIMER_SLACK_MS;
 use crate::config::partition_directory;
 use crate::log::{Flush, Log};
 use crate::replica::Replica;
@@ -293,7 +294,9 @@ impl Files {
 
     pub(crate) fn deadline(&self, log: &Log, now: MonoTime) -> Option<MonoTime> {
         let encoding = self.checkpoints.is_encoding().then_some(now);
-        [self.flush_deadline(log), self.background.deadline(), encoding].into_iter().flatten().min()
+        let slack = MonoTime(0).plus_ms(FLUSH_TIMER_SLACK_MS).0;
+        let flush = self.flush_deadline(log).map(|at| MonoTime(at.0.next_multiple_of(slack)));
+        [flush, self.background.deadline(), encoding].into_iter().flatten().min()
     }
 }
 
