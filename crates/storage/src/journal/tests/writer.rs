@@ -340,21 +340,3 @@ fn settings_that_do_not_fit_each_other_are_refused_with_the_rule() {
     let message = JournalConfig { file_bytes: 1, ..good }.validate().unwrap_err().to_string();
     assert_eq!(message, "journal.file_bytes is 1, but it must be a multiple of 4096 from 8192 to 4294967296");
 }
-
-#[test]
-fn a_burst_in_the_small_first_file_does_not_wait_for_zeros() {
-    let max_write_bytes = (256 * BLOCK_BYTES) as u32;
-    for (blocks, has_zeros) in [(1, true), (4, false)] {
-        let sizes =
-            JournalConfig { file_bytes: 1024 * BLOCK, max_write_bytes, allocates_on_demand: true, ..config(Synced) };
-        let (mut rig, _) = Rig::start(MemoryDisk::new(), sizes);
-        rig.write_blocks(1, 1);
-        let next = (0..100).find_map(|_| {
-            rig.append(1, blocks * BLOCK_BYTES - 1024);
-            let write = rig.writer.start_write(rig.now).unwrap();
-            rig.writer.finished(write.execute(&rig.disk), rig.now).unwrap();
-            rig.writer.prepare()
-        });
-        assert!(matches!(next, Some(FileOp::Zero { written, .. }) if written == has_zeros), "{blocks}: {next:?}");
-    }
-}

@@ -13,9 +13,6 @@ const PREPARE_RETRY_MS: u64 = 1000;
 /// From this average write size on, new files are only reserved and not zero-filled. Each write then waits for a file
 /// system metadata update, which takes a slow device about as long as writing this many zeros.
 const LARGE_WRITE_BYTES: u64 = 128 * 1024;
-/// The same for the successor of an incarnation's small first file, which a burst fills long before a whole file of
-/// zeros is written.
-const BURST_WRITE_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 /// On demand, an incarnation's second file is prepared once this fraction of the smallest file is written. An idle
 /// broker writes less.
 const DEMAND_PART: u64 = 16;
@@ -96,11 +93,7 @@ impl JournalWriter {
     /// Whether the average write since startup is large. A recent window would gain little: new files are created only
     /// until recycling begins, so there are few decisions.
     fn has_large_writes(&self) -> bool {
-        let (bytes, writes) = (self.counters.bytes, self.counters.writes.max(1));
-        if self.file.as_ref().is_some_and(|file| file.bytes < self.config.file_bytes) {
-            return bytes + self.pending_bytes as u64 >= BURST_WRITE_BYTES * writes;
-        }
-        bytes >= LARGE_WRITE_BYTES * writes
+        self.counters.bytes >= LARGE_WRITE_BYTES * self.counters.writes.max(1)
     }
 
     /// Completes a preallocation. Lack of space, descriptors or memory is not fatal: it is retried after a delay, with
