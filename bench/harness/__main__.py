@@ -22,10 +22,10 @@ FAILURES = (BenchError, OSError, subprocess.SubprocessError, LookupError, ValueE
 
 def parse_options() -> argparse.Namespace:
     names = [group.name for group in GROUPS]
-    epilog = f"Groups: {', '.join(names)}. `targets` stands for the first {len(TARGETS)}."
+    epilog = f"Groups: {', '.join(names)}. `targets` stands for the first {len(TARGETS)}, which are in the page."
     parser = argparse.ArgumentParser(prog="bench/run", description=__doc__, epilog=epilog)
     add = parser.add_argument
-    add("--only", nargs="+", metavar="GROUP", choices=["targets", *names], default=names, help="keep all other rows")
+    add("--only", nargs="+", metavar="GROUP", choices=["targets", *names], default=["targets", "sweep"])
     add("--runs", type=int, default=5, metavar="N", help="runs of each group (default: 5)")
     add("--seconds", type=int, default=10, metavar="S", help="duration of a timed publish workload (default: 10)")
     add("--kills", type=int, default=100, metavar="N", help="leader stops per failover run (default: 100)")
@@ -48,7 +48,7 @@ def select(names: list[str]) -> list[Group]:
 
 def save(group: Group, reports: list[Report], lines: dict[str, str]) -> None:
     # The page is read again each time, so that edits made during a long run survive.
-    text = page.update_table(PAGE.read_text(), GROUPS, lines)
+    text = page.update_table(PAGE.read_text(), TARGETS, lines)
     if group is SWEEP:
         plot.draw(reports, PAGE.parent / plot.IMAGE)
         text = page.replace(text, "plot", plot.section(reports))

@@ -48,6 +48,8 @@ class Row:
     read: Callable[[Report], Figure | None]
     target: Target | None = None
     unit: str = "×"
+    # An internal budget is printed, but is not in the page.
+    is_internal: bool = False
 
 
 @dataclass(frozen=True)

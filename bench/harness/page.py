@@ -64,7 +64,7 @@ def update_table(page: str, groups: Sequence[Group], measured: dict[str, str]) -
     existing = split(page, "results")[1].splitlines(keepends=True)
     lines = [line(HEADER), "|---" * len(HEADER) + "|\n"]
     for group in groups:
-        for row in group.rows:
+        for row in (row for row in group.rows if not row.is_internal):
             start = key(group, row)
             kept = next((old for old in existing if old.startswith(start)), None)
             lines.append(measured.get(start) or kept or render(group, row, []))

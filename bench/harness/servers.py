@@ -36,6 +36,25 @@ class Broker(BrokerProcess):
     def server_environment(self) -> dict[str, str]:
         return environment(self.settings)
 
+    def wait_ready(self) -> None:
+        try:
+            super().wait_ready()
+        except AssertionError as error:
+            raise BenchError(f"{self.directory.name} did not start: {error}") from None
+
+
+@contextlib.contextmanager
+def single(lockgate: Path) -> Iterator[tuple[Broker, str]]:
+    """Starts a broker with the default settings, and yields it with its client address."""
+    address = free_address()
+    command = [lockgate, "server", "--end-with-stdin", "--listen", address, "--admin", "127.0.0.1:0"]
+    with tempfile.TemporaryDirectory(prefix="lockgate-") as directory, contextlib.ExitStack() as stack:
+        broker = Broker(Path(directory), command, {})
+        stack.callback(broker.kill)
+        broker.launch(stdin=subprocess.PIPE, process_group=0)
+        broker.wait_ready()
+        yield broker, address
+
 
 @contextlib.contextmanager
 def cluster(lockgate: Path, settings: dict[str, str]) -> Iterator[str]:
@@ -54,10 +73,7 @@ def cluster(lockgate: Path, settings: dict[str, str]) -> Iterator[str]:
             broker.launch(stdin=subprocess.PIPE, process_group=0)
             brokers.append(broker)
         for broker in brokers:
-            try:
-                broker.wait_ready()
-            except AssertionError as error:
-                raise BenchError(f"{broker.directory.name} did not start: {error}") from None
+            broker.wait_ready()
         yield ",".join(clients)
 
 

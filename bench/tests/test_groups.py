@@ -4,7 +4,7 @@ from xml.etree import ElementTree
 import pytest
 
 from harness import plot
-from harness.groups import peers, streams
+from harness.groups import http, peers, streams
 from harness.process import BenchError, output, parse_json
 
 
@@ -56,3 +56,9 @@ def test_a_missed_target_is_a_result_and_a_crash_is_not():
     assert parse_json(output(missed, codes=(0, 1))) == [1]
     with pytest.raises(BenchError, match="code 1: no output"):
         output([sys.executable, "-c", "exit(1)"], codes=(0, 1))
+
+
+def test_rejected_http_requests_are_not_throughput():
+    assert http.parse_wrk("Requests/sec:   8460.48\n") == {"records_per_second": 8460.48}
+    with pytest.raises(BenchError, match="failed requests"):
+        http.parse_wrk("  Non-2xx or 3xx responses: 9\nRequests/sec:   8460.48\n")

@@ -1,20 +1,27 @@
-"""Every benchmark group, in the order of the table."""
+"""Every benchmark group."""
 
-from harness.groups import cluster, interfaces, peers, streams
+from harness.groups import bandwidth, cluster, http, interfaces, peers, streams
 from harness.groups.peers import SWEEP
 
 __all__ = ["GROUPS", "SWEEP", "TARGETS"]
 
-# The main targets of the write path.
-TARGETS = (
-    peers.PIPELINED,
-    peers.LONE,
-    streams.SYNCED,
-    streams.INTERVAL,
-    streams.PARTITIONS,
-    streams.PARTITIONS_R3,
-    streams.RESTART,
-    streams.AMPLIFICATION,
-    cluster.FAILOVER,
+ALL = {
+    group.name: group for module in (peers, streams, bandwidth, cluster, http, interfaces) for group in module.GROUPS
+}
+# The groups of the page, in the order of its table. The others are internal budgets.
+PUBLISHED = (
+    "peers",
+    "partitions-r3",
+    "interval",
+    "recent",
+    "cold",
+    "rabbitmq",
+    "redis",
+    "http",
+    "kafka",
+    "forward",
+    "failover",
+    "rebalance",
 )
-GROUPS = (*TARGETS, *peers.OTHERS, *streams.OTHERS, *cluster.OTHERS, *interfaces.GROUPS)
+TARGETS = tuple(ALL[name] for name in PUBLISHED)
+GROUPS = (*TARGETS, *(group for name, group in ALL.items() if name not in PUBLISHED))

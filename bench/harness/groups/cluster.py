@@ -52,7 +52,8 @@ FAILOVER = Group(
     lambda context: context.bench("failover", "--kills", context.kills),
     (Row("Write stall, leader killed: p99", stall, at_most(441), "ms"),),
 )
-OTHERS = (
+GROUPS = (
+    FAILOVER,
     Group(
         "shutdown",
         lambda context: context.bench("failover", "--planned", "--kills", context.kills),
@@ -67,23 +68,31 @@ OTHERS = (
             Row(
                 "Forwarded publishing beside a client that stops reading, against without",
                 lambda run: forwarded(run["publish_with_stalled_subscriber"]),
+                is_internal=True,
             ),
             Row(
                 "Memory per idle forwarded session, both brokers",
                 lambda run: Figure(run["idle_sessions"]["forwarding_bytes_per_session"] / 1024),
                 at_most(20),
                 "KiB",
+                is_internal=True,
             ),
-            Row("Sockets between brokers added by 5,000 forwarded sessions", added_sockets, at_most(0), ""),
+            Row(
+                "Sockets between brokers added by 5,000 forwarded sessions",
+                added_sockets,
+                at_most(0),
+                "",
+                is_internal=True,
+            ),
         ),
     ),
     Group(
         "rebalance",
         lambda context: context.bench("rebalance"),
         (
-            Row("Imbalance after a join, 3 to 4 nodes", imbalance, at_most(10), "%"),
-            Row("… replicas moved, against the necessary moves", moved, at_most(1.2)),
-            Row("… publish p99 during the moves, against before the join", moves_p99, at_most(2)),
+            Row("Imbalance after a join, 3 to 4 nodes", imbalance, at_most(10), "%", is_internal=True),
+            Row("… replicas moved, against the necessary moves", moved, at_most(1.2), is_internal=True),
+            Row("Publish p99 during a rebalance, against before it", moves_p99, at_most(2)),
         ),
     ),
     Group(

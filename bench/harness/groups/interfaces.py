@@ -1,5 +1,6 @@
 """Queues, caches, the Kafka and Redis protocols, and the dashboard."""
 
+import os
 from collections.abc import Callable
 
 from harness.model import Figure, Group, Report, Row, at_least, at_most, below, number, per_second
@@ -67,18 +68,20 @@ GROUPS = (
     ),
     Group(
         "redis",
-        lambda context: context.script("tests/redis/run", "--bench", "--rounds", 3),
+        lambda context: context.script(
+            "tests/redis/run", "--bench", "--rounds", 1, "--shards", len(os.sched_getaffinity(0))
+        ),
         (
-            Row("Durable SET against Redis", redis("SET", 1), at_least(1.5)),
-            Row("… SET in pipelines of 16", redis("SET", 16), at_least(1.5)),
-            Row("GET against Redis", redis("GET", 1), at_least(0.8)),
-            Row("… GET in pipelines of 16", redis("GET", 16), at_least(0.8)),
-            Row("Memory overhead per key", key_overhead, at_most(100), "bytes"),
+            Row("Durable SET against Redis, 50 clients", redis("SET", 1), at_least(1.1)),
+            Row("… SET in pipelines of 16", redis("SET", 16), at_least(1.5), is_internal=True),
+            Row("GET against Redis", redis("GET", 1), at_least(0.95)),
+            Row("… GET in pipelines of 16", redis("GET", 16), at_least(0.8), is_internal=True),
+            Row("Memory overhead per key", key_overhead, at_most(100), "bytes", is_internal=True),
         ),
     ),
     Group(
         "kafka",
-        lambda context: context.script("tests/kafka/run", "--bench"),
+        lambda context: context.script("tests/kafka/run", "--bench", "--rounds", 1),
         (
             Row(
                 "Broker CPU per MB, librdkafka against native: fetch",

@@ -52,7 +52,7 @@ PIPELINED = Group(
     "peers",
     lambda context: context.peers("--brokers", "lockgate,nats,redis", "--no-read"),
     (
-        Row("Single records, 256 in flight, against unsynced NATS", throughput("lockgate", "nats"), at_least(1.5)),
+        Row("Single records, 256 in flight, against unsynced NATS", throughput("lockgate", "nats"), at_least(2)),
         Row("… against Redis with `appendfsync always`", throughput("lockgate", "redis"), at_least(5)),
         Row("… p99 against unsynced NATS", p99("lockgate", "nats"), at_most(1)),
     ),
@@ -67,7 +67,9 @@ LONE = Group(
     ("peers",),
 )
 SWEEP = Group("sweep", sweep, (), OPTIONAL)
-OTHERS = (
+GROUPS = (
+    PIPELINED,
+    LONE,
     Group(
         "peers-more",
         lambda context: context.peers("--brokers", "lockgate,lockgate-producer,nats,redis,valkey"),
@@ -92,8 +94,12 @@ OTHERS = (
         "rabbitmq",
         lambda context: context.peers("--only", "queues"),
         (
-            Row("Single records, 256 in flight, against a RabbitMQ quorum queue", throughput("lockgate", "rabbitmq")),
-            Row("Durable lease and ack, prefetch 256, against that queue", lease_and_ack, at_least(10)),
+            Row(
+                "Single records, 256 in flight, against a RabbitMQ quorum queue",
+                throughput("lockgate", "rabbitmq"),
+                is_internal=True,
+            ),
+            Row("Durable lease and ack, prefetch 256, against a RabbitMQ quorum queue", lease_and_ack, at_least(10)),
         ),
         ("optional-peers",),
     ),

@@ -27,12 +27,8 @@ def produce(context: Context, *load: object, replicas: int = 1, warmup: int = 1)
         return context.bench(*command, "--replicas", replicas, "--server", addresses)
 
 
-def interval(context: Context) -> Report:
-    return [produce(context, *BATCHES, "--fsync", fsync) for fsync in ("always", "interval:1000")]
-
-
-def partitions(context: Context, replicas: int) -> Report:
-    loads = [(*SINGLES, "--partitions", count) for count in (1, 1000)]
+def partitions(context: Context, replicas: int, counts: tuple[int, ...] = (1, 1000)) -> Report:
+    loads = [(*SINGLES, "--partitions", count) for count in counts]
     return [produce(context, *load, replicas=replicas, warmup=SETTLING_SECONDS) for load in loads]
 
 
@@ -49,6 +45,11 @@ def records_ratio(pair: Report) -> Figure:
 def bytes_ratio(pair: Report) -> Figure:
     baseline, measured = (report["bytes_per_second"] / 1e6 for report in pair)
     return Figure(measured / baseline, f"{number(measured)} against {number(baseline)} MB/s")
+
+
+def p99_ratio(pair: Report) -> Figure:
+    baseline, measured = (report["latency_us"]["p99"] / 1000 for report in pair)
+    return Figure(measured / baseline, f"{number(measured)} against {number(baseline)} ms")
 
 
 def counted(report: Report, field: str) -> Figure:
@@ -82,9 +83,6 @@ SYNCED = built_in(
     ),
     Row("… against 64 KiB appends with `fdatasync`", work("publish, ", has_detail=False), at_least(0.8)),
 )
-INTERVAL = Group(
-    "interval", interval, (Row("64 KiB batches with `fsync = interval`, against `always`", bytes_ratio, at_least(1)),)
-)
 PARTITIONS = Group(
     "partitions",
     lambda context: partitions(context, 1),
@@ -92,8 +90,16 @@ PARTITIONS = Group(
 )
 PARTITIONS_R3 = Group(
     "partitions-r3",
-    lambda context: partitions(context, 3),
-    (Row("… with three replicas", records_ratio, at_least(0.6)),),
+    lambda context: partitions(context, 3, (1, 100, 1000)),
+    (
+        Row(
+            "Three replicas, single records, 64 in flight: 100 partitions against one",
+            lambda run: records_ratio(run[:2]),
+            at_least(0.65),
+        ),
+        Row("… 1,000 partitions against one", lambda run: records_ratio(run[::2]), at_least(0.5)),
+        Row("… their p99 against one partition's", lambda run: p99_ratio(run[::2]), at_most(2)),
+    ),
 )
 RESTART = built_in(
     "restart",
@@ -112,7 +118,12 @@ AMPLIFICATION = built_in(
         "",
     ),
 )
-OTHERS = (
+GROUPS = (
+    SYNCED,
+    PARTITIONS,
+    PARTITIONS_R3,
+    RESTART,
+    AMPLIFICATION,
     built_in(
         "sustained",
         Row("1 MiB batches for 20 s, against direct synced appends", work("the same through TCP"), at_least(0.8)),
@@ -124,7 +135,7 @@ OTHERS = (
         Row("… idempotent and unbatched, 5 in flight: syncs per record", work(".*idempotent.*syncs"), unit=""),
     ),
     built_in("tailing", Row("Tailing reader: p99 to delivery, against acknowledgement", work("tailing"), at_most(2))),
-    built_in("cold", Row("Cold read, against reading the files", work("cold read"), at_least(0.7))),
+    built_in("cold", Row("Cold read, against reading the files", work("cold read"), at_least(0.8))),
     built_in(
         "partitions-p99",
         Row("1,000 partitions against one: p99 at equal rates", work(r"the same, \d+ records/s to each"), at_most(2)),
