@@ -1,8 +1,8 @@
 //! `consume --group`: sharing partitions, rebalances and commits.
 
 use std::fs::File;
-use std::process::Stdio;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::Signal;
 
 use super::{Fixture, all, array, assert_contains, shares, sorted};
@@ -69,15 +69,19 @@ fn a_member_with_blocked_output_loses_its_partitions_after_the_release_timeout_a
     let fixture = Fixture::new(2);
     // Far more than a pipe holds.
     fixture.produce("t", 0..50_000);
-    let mut blocked = fixture.command("consume t --group g --follow --release-timeout 1 --quiet");
-    let mut blocked = Running(blocked.stdout(Stdio::piped()).spawn().unwrap());
-    fixture.wait_for_members(1);
+    let blocked = fixture.command("consume t --group g --follow --release-timeout 1 --quiet");
+    let (mut reader, writer) = std::io::pipe().unwrap();
+    let mut blocked = Running({ blocked }.stdout(writer.try_clone().unwrap()).spawn().unwrap());
+    // A member that is not blocked yet would release one partition in time, and rightly keep the other.
+    wait_until("the pipe is full", move || {
+        poll(&mut [PollFd::new(&writer, PollFlags::OUT)], Some(&Timespec::default())).unwrap() == 0
+    });
     let _other = fixture.member("other", "");
     fixture.wait_for_commits();
 
     blocked.0.kill().unwrap();
     let mut output = File::create(fixture.scratch.file("blocked")).unwrap();
-    std::io::copy(&mut blocked.0.stdout.take().unwrap(), &mut output).unwrap();
+    std::io::copy(&mut reader, &mut output).unwrap();
     fixture.wait_for_values(&["blocked", "other"], 0..50_000);
 }
 
