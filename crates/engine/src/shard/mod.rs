@@ -449,6 +449,11 @@ impl Shard {
         groups.filter_map(move |group| Some((group, host.status(group)?, host.committed_term(group))))
     }
 
+    /// Whether a replica here would serve a read at this time. For comparing nodes.
+    pub fn has_leader_lease(&self, group: GroupId, now: MonoTime) -> bool {
+        self.raft.host.has_lease(group, now)
+    }
+
     /// A running replica's id, and the voters of its group as far as it has applied the log. For comparing nodes.
     pub fn group_voters(&self, group: GroupId) -> Option<(ReplicaId, impl Iterator<Item = ReplicaId> + '_)> {
         let configuration = self.raft.host.configuration(group)?;

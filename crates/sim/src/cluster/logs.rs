@@ -7,7 +7,9 @@ use lockgate_wire::replication::Envelope;
 
 use super::stages::directory_of;
 use super::{Cluster, SimEvent};
-use crate::invariants::{committed_logs_agree, fenced_replicas_stay_out, only_retired_replicas_are_deleted};
+use crate::invariants::{
+    committed_logs_agree, fenced_replicas_stay_out, leader_leases_never_overlap, only_retired_replicas_are_deleted,
+};
 use crate::time::{MS, Time};
 
 /// The sampling interval.
@@ -16,7 +18,20 @@ const CHECK_INTERVAL: Time = 50 * MS;
 impl Cluster {
     pub(super) fn check_logs(&mut self) {
         (0..self.machines.len()).for_each(|node| self.check_logs_of(node));
+        self.check_leader_leases();
         self.queue.push(self.now + CHECK_INTERVAL, SimEvent::CheckLogs);
+    }
+
+    fn check_leader_leases(&mut self) {
+        let mut leases = Vec::new();
+        for machine in &self.machines {
+            for shard in machine.shards.iter().map(|slot| &slot.shard) {
+                let now = machine.read_clock(self.now).mono;
+                let held = shard.group_statuses().filter(|(group, ..)| shard.has_leader_lease(*group, now));
+                leases.extend(held.map(|(group, status, _)| (group, status.term)));
+            }
+        }
+        self.enforce(leader_leases_never_overlap::NAME, leader_leases_never_overlap::check(leases));
     }
 
     /// Checks all replicas of a running node.

@@ -20,6 +20,7 @@ mod generations_fence_commits;
 mod high_watermark_never_falls;
 pub mod journals_stay_bounded;
 mod keys_keep_their_order;
+pub mod leader_leases_never_overlap;
 #[cfg(test)]
 mod loss_tests;
 mod no_duplicate_batches;
