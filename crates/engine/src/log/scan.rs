@@ -164,7 +164,7 @@ impl Scan {
     /// that. If the log still lists the file, it is lost. A failure is ignored while batches are buffered, since it
     /// recurs once they are consumed.
     pub(crate) fn arrived(&mut self, log: &Log, result: DiskResult<Bytes>) -> Result<(), SegmentError> {
-        let (position, requested) = self.reading.take().expect("one read is under way");
+        let (position, requested) = self.reading.take().expect("one read is in flight");
         let taken = self.buffer(log, position, requested, result);
         if taken.is_err() && !self.ahead.is_empty() {
             self.at = None;

@@ -52,7 +52,7 @@ impl Partition {
             PartitionRequest::Copy(request) => {
                 let source = Source { replica: &self.replica, log: &self.log, state: &self.state };
                 if let Some(from) = self.sender.handle(env, outbox, raft, source, origin, request) {
-                    self.readers.copy(origin, request.replica, from);
+                    self.readers.copy(origin, request.replica, from, source.chunk_bytes(env, request.replica));
                 }
             }
         }

@@ -76,7 +76,9 @@ impl Partition {
         self.staging.maintain(env, raft, &self.replica, &mut self.log, &mut self.files);
         // Less than that is flushed late in any case.
         let rides_along = self.log.unflushed_bytes() >= FLUSH_BYTES && self.rides_along(env, raft);
-        self.files.flush(env, &mut self.log, is_stopping, rides_along);
+        // A move's small chunks are written as they arrive, so that they do not add up to a burst.
+        let flushes_all = is_stopping || (self.receiver.is_unfinished() && self.replica.is_moving_here());
+        self.files.flush(env, &mut self.log, flushes_all, rides_along);
         self.log.trim(tail_bytes);
         if self.schedule.is_due(env, &self.replica, &self.state) || is_stopping {
             self.run_periodic_tasks(env, outbox, raft, is_stopping);

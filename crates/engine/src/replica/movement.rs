@@ -4,7 +4,7 @@ use lockgate_catalog::change::{ClusterChange, PartitionChange, Step};
 use lockgate_catalog::view::Assignment;
 use lockgate_catalog::{Command, NodeView};
 use lockgate_consensus::Role;
-use lockgate_wire::{MonoTime, Offset, proto};
+use lockgate_wire::{MonoTime, Offset, ReplicaId, proto};
 
 use super::{Phase, Replica};
 use crate::config::limits::{MOVE_STEP_MS, RECOVERY_TERMS, REGISTER_EVERY_MS, RETURN_LEAD_MS};
@@ -148,6 +148,10 @@ impl Replica {
 
     /// Whether this replica is the target of a move, whose copying is paced.
     pub(crate) fn is_moving_here(&self) -> bool {
-        self.placed.as_ref().is_some_and(|(assignment, _)| assignment.adding() == Some(self.id))
+        self.is_move_target(self.id)
+    }
+
+    pub(crate) fn is_move_target(&self, replica: ReplicaId) -> bool {
+        self.placed.as_ref().is_some_and(|(assignment, _)| assignment.adding() == Some(replica))
     }
 }

@@ -291,7 +291,8 @@ pub const PEER_PING_MS: u64 = 500;
 pub const PEER_KEEPALIVE_MS: u64 = 2 * PEER_PING_MS;
 /// A node from which no byte comes for this long is taken for unreachable, and dialled anew.
 pub const PEER_SILENCE_MS: u64 = 2_000;
-const _: () = assert!(PEER_KEEPALIVE_MS + PEER_PING_MS < PEER_SILENCE_MS, "whoever is heard learns of it in time");
+const _: () =
+    assert!(PEER_KEEPALIVE_MS + PEER_PING_MS < PEER_SILENCE_MS, "a keepalive arrives before the silence timeout");
 /// Unsent bytes queued for a peer. Further messages are dropped, and the replicas are notified.
 pub const PEER_UNWRITTEN_BYTES: usize = 64 << 20;
 /// Unauthenticated peer connections. One more evicts the oldest.
@@ -364,7 +365,7 @@ const _: () = assert!(PEER_PAUSE_MS_MAX + 2 * DIAL_MS <= UNHEARD_MS, "a node tha
 /// group has been leaderless for as long.
 pub const LEADERLESS_REPORTED_AFTER_MS: u64 = 10_000;
 const _: () =
-    assert!(PEER_SILENCE_MS + UNHEARD_MS < LEADERLESS_REPORTED_AFTER_MS, "what nodes mend by themselves is no news");
+    assert!(PEER_SILENCE_MS + UNHEARD_MS < LEADERLESS_REPORTED_AFTER_MS, "a routine failover is not reported");
 /// When a read hits damage in one of two replicas, readers get a retryable error for this long while leadership moves
 /// to the other…
 pub const RELIEF_MS: u64 = 5_000;

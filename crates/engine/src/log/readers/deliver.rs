@@ -11,7 +11,7 @@ use super::payload::payload;
 use super::{Chunk, Copy, Fetch, Next, Subscription};
 use crate::api::output::Lane;
 use crate::api::{Closed, Delivery, ReaderId, Reply, Response};
-use crate::config::limits::{FILTER_AT_ONCE_BYTES, TRANSFER_CHUNK_BYTES};
+use crate::config::limits::FILTER_AT_ONCE_BYTES;
 use crate::log::Log;
 use crate::log::scan::{Found, Scan};
 use crate::runtime::{Env, FileOwner, Outbox};
@@ -202,7 +202,7 @@ pub(super) fn read_chunk(
             outbox.reject(copy.origin, &out_of_range(partition, log, copy.scan.next()));
             return Next::Drop;
         }
-        Found::Batches => copy.scan.take(log, TRANSFER_CHUNK_BYTES),
+        Found::Batches => copy.scan.take(log, copy.max_bytes),
     };
     pieces.push(Chunk { origin: copy.origin, replica: copy.replica, batches });
     Next::Drop

@@ -30,7 +30,7 @@ use super::Log;
 use super::scan::Scan;
 use crate::api::output::{About, EventKind, FileToken, Level};
 use crate::api::{Closed, Departures, Origin, ReaderId, Reply, SessionRef};
-use crate::config::limits::LOGGED_READ_FAILURES;
+use crate::config::limits::{LOGGED_READ_FAILURES, READ_AHEAD_BYTES};
 use crate::runtime::{Env, Outbox};
 
 /// Fetches and searches: found without going through subscriptions, of which there may be thousands.
@@ -45,6 +45,7 @@ enum Reader {
 
 /// A follower's request for a snapshot chunk.
 struct Copy {
+    max_bytes: usize,
     scan: Scan,
     origin: Origin,
     replica: ReplicaId,
@@ -189,8 +190,10 @@ impl Readers {
     }
 
     /// Reads a snapshot chunk for a follower.
-    pub(crate) fn copy(&mut self, origin: Origin, replica: ReplicaId, from: Offset) {
-        self.once(Reader::Copy(Copy { scan: Scan::new(from), origin, replica }));
+    pub(crate) fn copy(&mut self, origin: Origin, replica: ReplicaId, from: Offset, max_bytes: usize) {
+        let mut scan = Scan::new(from);
+        scan.read_at_once(max_bytes.min(READ_AHEAD_BYTES));
+        self.once(Reader::Copy(Copy { max_bytes, scan, origin, replica }));
     }
 
     pub(crate) fn take_chunks(&mut self) -> Vec<Chunk> {

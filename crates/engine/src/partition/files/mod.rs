@@ -181,8 +181,8 @@ impl Files {
     }
 
     /// Plans a flush of applied batches if one is due. `rides_along`: they can wait for the next write-ahead.
-    pub(crate) fn flush(&mut self, env: &Env, log: &mut Log, is_stopping: bool, rides_along: bool) {
-        let how = match is_stopping {
+    pub(crate) fn flush(&mut self, env: &Env, log: &mut Log, flushes_all: bool, rides_along: bool) {
+        let how = match flushes_all {
             true => Flush::All,
             false if rides_along => Flush::Late,
             false => Flush::Large,

@@ -7,6 +7,9 @@ use lockgate_wire::{MonoTime, NodeId, PartitionId};
 use crate::config::NodeConfig;
 use crate::config::limits::TRANSFER_CHUNK_BYTES;
 
+const CHUNKS_PER_SECOND: u64 = 256;
+const CHUNK_BYTES_MIN: usize = 256 << 10;
+
 /// A chunk's size is known only on arrival, so a request reserves the time of a full one and the rest is refunded.
 #[derive(Default)]
 pub(crate) struct Pacer {
@@ -24,7 +27,7 @@ impl Pacer {
         let is_free = self.is_free(node, now);
         self.waiting.retain(|(other, _)| *other != id);
         if is_free {
-            self.free_at = now.plus_ms(cost_ms(node, TRANSFER_CHUNK_BYTES));
+            self.free_at = MonoTime(now.0 + cost_ns(node, move_chunk_bytes(node)));
             self.rate = node.limits.cluster.move_bytes_per_second;
         } else {
             self.waiting.push_back((id, leader));
@@ -34,8 +37,8 @@ impl Pacer {
 
     /// A chunk has arrived.
     pub(crate) fn received(&mut self, node: &NodeConfig, bytes: usize) {
-        let charged = self.free_at.plus_ms(cost_ms(node, bytes));
-        self.free_at = MonoTime(charged.0.saturating_sub(MonoTime(0).plus_ms(cost_ms(node, TRANSFER_CHUNK_BYTES)).0));
+        let charged = self.free_at.0 + cost_ns(node, bytes);
+        self.free_at = MonoTime(charged.saturating_sub(cost_ns(node, move_chunk_bytes(node))));
     }
 
     /// The partition that has waited longest, if it may go on.
@@ -56,6 +59,12 @@ impl Pacer {
     }
 }
 
-fn cost_ms(node: &NodeConfig, bytes: usize) -> u64 {
-    bytes as u64 * 1_000 * u64::from(node.shards) / node.limits.cluster.move_bytes_per_second.max(1)
+/// A chunk occupies the shards and the disk in one burst, and publishes wait behind it. So it is as small as the rate allows.
+pub(crate) fn move_chunk_bytes(node: &NodeConfig) -> usize {
+    ((node.limits.cluster.move_bytes_per_second / CHUNKS_PER_SECOND) as usize)
+        .clamp(CHUNK_BYTES_MIN, TRANSFER_CHUNK_BYTES)
+}
+
+fn cost_ns(node: &NodeConfig, bytes: usize) -> u64 {
+    bytes as u64 * 1_000_000_000 / node.limits.cluster.move_bytes_per_second.max(1) * u64::from(node.shards)
 }

@@ -7,10 +7,11 @@ use lockgate_storage::segment::StoredBatch;
 use lockgate_wire::proto::{self, copy_log_ok};
 use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, MonoTime, Offset, OutFrame, ReplicaId};
 
+use super::pacer::move_chunk_bytes;
 use super::state::{Outgoing, StatePiece};
 use crate::api::output::{About, Level};
 use crate::api::{CopyRequest, Origin, Response};
-use crate::config::limits::{CHUNK_BYTES_MAX, LAG_NOTICE_EVERY_MS, REPEAT_WARNING_MS};
+use crate::config::limits::{CHUNK_BYTES_MAX, LAG_NOTICE_EVERY_MS, REPEAT_WARNING_MS, TRANSFER_CHUNK_BYTES};
 use crate::log::Log;
 use crate::log::readers::{Chunk, Readers};
 use crate::replica::Replica;
@@ -23,6 +24,13 @@ pub(crate) struct Source<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) log: &'a Log,
     pub(crate) state: &'a State,
+}
+
+impl Source<'_> {
+    /// The log bytes in one chunk for this follower.
+    pub(crate) fn chunk_bytes(&self, env: &Env, follower: ReplicaId) -> usize {
+        if self.replica.is_move_target(follower) { move_chunk_bytes(&env.node) } else { TRANSFER_CHUNK_BYTES }
+    }
 }
 
 /// See the module.
@@ -193,7 +201,6 @@ mod tests {
     use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 
     use super::*;
-    use crate::limits::TRANSFER_CHUNK_BYTES;
 
     #[test]
     fn a_piece_is_never_larger_than_a_frame() {

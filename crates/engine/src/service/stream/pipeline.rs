@@ -55,6 +55,7 @@ pub(crate) struct Pipeline {
     waiting: VecDeque<Taken>,
     waiting_bytes: usize,
     proposed: VecDeque<Proposed>,
+    proposed_bytes: u64,
     /// How many at the front of `proposed` are already acknowledged at level `leader`.
     persisted: usize,
     /// The offset of the next record to be proposed.
@@ -86,7 +87,7 @@ impl Pipeline {
 
     /// Bytes that were proposed and are not applied yet.
     pub(crate) fn proposed_bytes(&self) -> u64 {
-        self.proposed.iter().map(|proposed| u64::from(proposed.stamp.bytes)).sum()
+        self.proposed_bytes
     }
 
     /// The records and bytes that were taken and are not applied yet.
@@ -159,6 +160,7 @@ impl Pipeline {
                 let stamp = stamp_of(&publish, self.next_offset, append_time);
                 self.next_offset = self.next_offset.plus(u64::from(stamp.count));
                 self.waiting_bytes -= publish.batch.len();
+                self.proposed_bytes += u64::from(stamp.bytes);
                 self.proposed.push_back(Proposed {
                     serial: taken.serial,
                     index: proposed.index,
@@ -226,6 +228,7 @@ impl Pipeline {
             assert_eq!((front.index, front.term), (index, term), "a leader's own entries are applied in order");
             let Some(mut done) = self.proposed.pop_front() else { break };
             self.persisted = self.persisted.saturating_sub(1);
+            self.proposed_bytes -= u64::from(done.stamp.bytes);
             if let Some(origin) = done.origin.take() {
                 acknowledge_appended(outbox, origin, partition, &done);
             }
@@ -255,7 +258,7 @@ impl Pipeline {
             ErrorKind::OutcomeUnknown,
             "the partition's leader stopped before the publish was committed; it may or may not be in the log",
         );
-        self.persisted = 0;
+        (self.persisted, self.proposed_bytes) = (0, 0);
         for proposed in self.proposed.drain(..) {
             for origin in proposed.origin.into_iter().chain(proposed.resends) {
                 outbox.reject(origin, &error);
