@@ -33,6 +33,10 @@ pub const CLONES: u64 = 1 << 11;
 pub const GIVE_UP: u64 = 1 << 12;
 /// The log entry that records how far a queue's time is from the wall clock.
 pub const CLOCK_OFFSETS: u64 = 1 << 13;
+/// Replicated leases, fencing numbers, deduplication ids and redrives by the broker.
+pub const DURABLE_LEASES: u64 = 1 << 14;
+/// Compacted segments, their topic settings, and the messages that release tombstones.
+pub const COMPACTION: u64 = 1 << 15;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -48,7 +52,9 @@ pub const SUPPORTED: u64 = FORWARDING
     | WRITE_ONCE
     | CLONES
     | GIVE_UP
-    | CLOCK_OFFSETS;
+    | CLOCK_OFFSETS
+    | DURABLE_LEASES
+    | COMPACTION;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -67,6 +73,8 @@ pub fn names(features: u64) -> String {
         (CLONES, "clones"),
         (GIVE_UP, "give up"),
         (CLOCK_OFFSETS, "clock offsets"),
+        (DURABLE_LEASES, "durable leases"),
+        (COMPACTION, "compaction"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -42,8 +42,13 @@ pub fn create_topic(view: &ClusterView, limits: &TopicLimits, topic: NewTopic, t
     let partitions = if partitions == 0 { 1 } else { partitions };
     let replication_factor =
         if replication_factor == 0 { default_replication_factor(view) } else { replication_factor };
-    let placement = place(view, name.as_str(), partitions, replication_factor)?;
-    let settings = settings::parse(kind, &settings, limits)?.canonical(settings);
+    // Callers that create a topic unless it exists must get that error before any other.
+    let exists = |error| match view.topic_by_name(name.as_str()) {
+        Some(topic) => Error::new(ErrorKind::TopicExists, format!("topic {name} already exists (id {})", topic.id)),
+        None => error,
+    };
+    let placement = place(view, name.as_str(), partitions, replication_factor).map_err(exists)?;
+    let settings = settings::parse(kind, &settings, limits).map_err(exists)?.canonical(settings);
     let name = name.to_string();
     Ok(Command::CreateTopic { name, kind, partitions, replication_factor, settings, placement, time })
 }
@@ -155,7 +160,7 @@ pub fn change_access(view: &ClusterView, command: Command) -> Result<Command, Er
 fn users_topic(name: &str) -> Result<TopicName, Error> {
     let name = TopicName::parse(name)?;
     if name.is_system() {
-        let message = format!("{name}: names that start with __ are reserved for the system");
+        let message = format!("{name}: this name is reserved for the system; choose another");
         return Err(Error::new(ErrorKind::InvalidName, message));
     }
     Ok(name)

@@ -20,7 +20,7 @@ mod table;
 mod tests;
 mod value;
 
-pub use config::{Eviction, Fsync, Ordering, Overflow, Timestamps, TopicConfig};
+pub use config::{Cleanup, Eviction, Fsync, Ordering, Overflow, Timestamps, TopicConfig};
 pub use durability::durability_words;
 pub use table::{SEGMENT_BYTES_DEFAULT, SETTINGS, Setting};
 use value::Unit;
@@ -154,6 +154,11 @@ pub fn describe(kind: TopicKind, config: &TopicConfig) -> Vec<SettingView> {
             description: setting.description,
         })
         .collect()
+}
+
+/// The cluster features that a command with these settings needs.
+pub fn needed_features(set: &BTreeMap<String, String>) -> u64 {
+    SETTINGS.iter().filter(|setting| set.contains_key(setting.name)).fold(0, |all, setting| all | setting.feature)
 }
 
 fn settings_of(kind: TopicKind) -> impl Iterator<Item = &'static Setting> {

@@ -53,6 +53,17 @@ pub(crate) fn time_text(ms: i64) -> String {
     EPOCH.saturating_add(SignedDuration::from_millis(ms.max(0))).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
+/// A time as people say it, in one unit.
+pub(crate) fn duration(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
 /// A warning if `ms` looks like a present-day Unix time in another unit.
 pub(crate) fn unit_warning(ms: i64) -> Option<String> {
     let (unit, corrected) = match ms.checked_ilog10()? {

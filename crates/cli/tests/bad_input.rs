@@ -301,7 +301,7 @@ fn http_on_the_client_port_is_told_where_http_is() {
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap();
     let answer = String::from_utf8_lossy(&answer);
-    assert!(answer.starts_with("HTTP/1.1 426 ") && answer.contains("metrics are on the admin port"), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 421 ") && answer.contains("metrics are on the admin port"), "{answer}");
     world.check();
 }
 

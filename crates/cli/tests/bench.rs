@@ -54,6 +54,14 @@ fn the_queue_benchmark_reports_both_rates_and_the_memory_per_message() {
     assert!(found["bytes_per_ready_message"].is_f64() && found["bytes_per_delayed_message"].is_f64(), "{found}");
 }
 
+#[test]
+fn the_queue_benchmark_measures_key_ordered_and_retried_messages() {
+    for (option, figure) in [("--keys 50", "backlog_records_per_second"), ("--retried", "retried_ratio")] {
+        let found = standalone(&format!("queue --records 500 --backlog 500 --no-memory {option}"));
+        assert!(found[figure].as_f64().unwrap() > 0.0, "{found}");
+    }
+}
+
 /// Runs a benchmark that needs no broker, or starts its own.
 fn standalone(arguments: &str) -> Value {
     let scratch = Scratch::new();

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lockgate_wire::batch::Codec;
-use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES, MAX_FRAME_BYTES_BEFORE_HELLO};
+use lockgate_wire::frame::{HARD_MAX_FRAME_BYTES, MAX_FRAME_BYTES_BEFORE_HELLO};
 use lockgate_wire::name::{check_client_id, check_cursor_name};
 use lockgate_wire::{HostPort, Offset, proto};
 
@@ -40,7 +40,8 @@ pub struct ClientConfig {
     /// 10 s longer, and a broker that returns a retriable error, such as `overloaded`, is retried for up to
     /// `call_timeout`. Default: 2 s.
     pub connect_timeout: Duration,
-    /// Maximum size of a received frame, 64 KiB to 64 MiB. Default: 8 MiB.
+    /// Maximum size of a received frame, 64 KiB to 64 MiB. A broker rejects a client whose maximum is below its own
+    /// `limits.frame_bytes`. Default: 64 MiB.
     pub max_frame_bytes: u32,
     /// TLS configuration. Default: plain TCP.
     pub tls: Option<TlsConfig>,
@@ -70,7 +71,7 @@ impl Default for ClientConfig {
             credentials: None,
             call_timeout: Duration::from_secs(30),
             connect_timeout: Duration::from_secs(2),
-            max_frame_bytes: DEFAULT_MAX_FRAME_BYTES,
+            max_frame_bytes: HARD_MAX_FRAME_BYTES,
             tls: None,
         }
     }

@@ -53,6 +53,13 @@ impl Record {
         self.with_duration(header::TTL, ttl)
     }
 
+    /// Makes the publish safe to repeat: within the topic's `dedup_window_ms`, a partition stores only the first record
+    /// with this id, of 1 to 1 024 bytes. For a record without a key, the id selects the partition.
+    pub fn with_dedup_id(mut self, id: impl Into<Bytes>) -> Self {
+        self.headers.retain(|known| known.name != header::DEDUP_ID);
+        self.with_header(header::DEDUP_ID, id)
+    }
+
     fn with_duration(mut self, name: &'static str, duration: Duration) -> Self {
         self.headers.retain(|header| header.name != name);
         self.with_header(name, milliseconds(duration).to_string())
@@ -94,6 +101,7 @@ pub struct Receipt {
     pub offset: Option<Offset>,
     /// When the leader appended it, as Unix time in milliseconds; `None` with [`Ack::None`](crate::Ack::None).
     pub append_time_ms: Option<i64>,
-    /// An earlier attempt had already appended the batch; this is that attempt's result.
+    /// An earlier attempt had already appended the batch, or a record with the same deduplication id. The offset is that
+    /// attempt's.
     pub duplicate: bool,
 }

@@ -15,8 +15,9 @@ use crate::error::ClientError;
 pub struct WorkerConfig {
     /// The work group, which is created if it does not exist. Default: `default`.
     pub group: String,
-    /// Maximum unsettled messages per partition, buffered or held by the application: 1 to 65 535. Lower values spread
-    /// slow jobs more evenly among workers; higher values raise the throughput. Default: 64.
+    /// The unsettled messages that the worker keeps, buffered or held by the application: 1 to 65 535. While the
+    /// application keeps asking for more, each partition may supply this many; a surplus that waits for 50 ms goes to
+    /// other workers. Lower values spread slow jobs more evenly; higher values raise the throughput. Default: 64.
     pub prefetch: u32,
     /// A partition delivers no further message while this many bytes are unsettled; at least 1. Default: 16 MiB.
     pub prefetch_bytes: u64,
@@ -63,7 +64,7 @@ impl WorkerConfig {
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub enum SettleError {
-    /// The lease expired, or ended with its session or its leader, so another worker may have the message. A settle that
+    /// The lease expired, was cancelled or ended with its session, so another worker may have the message. A settle that
     /// was applied also reports this if its response was lost and it had to be resent.
     LeaseLost,
     /// The request failed. Unless it was applied, the message is redelivered when its lease ends.

@@ -258,7 +258,7 @@ impl Group {
         if self.node.raft.state != StateRole::Leader {
             return Err(ProposeError::NotLeader);
         }
-        if self.is_transferring() {
+        if self.is_transferring() && !self.peers.as_ref().is_some_and(|peers| peers.leading.defers_transfer) {
             return Err(ProposeError::TransferInProgress);
         }
         if context.is_empty() && data.is_empty() {

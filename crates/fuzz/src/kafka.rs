@@ -22,7 +22,8 @@ pub(crate) fn run(bytes: &[u8]) {
         client_host: "127.0.0.1".into(),
         seed: [1; 32],
         decoy_seed: [2; 32],
-        access: Box::new(Arc::default),
+        view: Box::new(Arc::default),
+        memory: Arc::default(),
     };
     let mut now = MonoTime::default();
     let (mut connection, mut buffer) = (Connection::new(environment, now), BytesMut::from(bytes));

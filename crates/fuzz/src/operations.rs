@@ -55,6 +55,7 @@ bodies! {
     PeerHello, PeerHelloOk, PeerProof, PeerProofOk, Replicate, AskController, AskControllerOk, Led, DescribePartition,
     DescribePartitionOk, Fenced, Lagging, CopyLog, CopyLogOk, Forward, ForwardedSession, ForwardedSessionOk,
     Lease, LeaseOk, Settle, SettleOk, Extend, ExtendOk, DescribeWork, DescribeWorkOk, ListMessages, ListMessagesOk,
+    Redrive, RedriveOk, Compacted,
     Discard, DiscardOk, ChangeWorkGroup, ChangeWorkGroupOk, ListWorkGroups, ListWorkGroupsOk, OpenGroups, OpenGroupsOk,
     GroupHeartbeat, GroupHeartbeatOk, LeaveGroup, LeaveGroupOk, CommitOffsets, CommitOffsetsOk, DescribeGroup,
     DescribeGroupOk, ListGroups, ListGroupsOk, DeleteGroup, DeleteGroupOk, AskLeader, AskLeaderOk,

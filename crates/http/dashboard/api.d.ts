@@ -106,8 +106,9 @@ declare namespace Api {
     partitions: Partition[];
   };
   type Header = { name: string; value: string | null; value_base64?: string };
-  /** A record, or with `state` and `failures` a work group's message. */
+  /** A record, or with `topic`, `state` and `failures` a work group's message. */
   type Message = {
+    topic?: string;
     partition: number;
     offset: number;
     timestamp_ms: number;
@@ -133,6 +134,9 @@ declare namespace Api {
     acked: number;
     dead_lettered: number;
     dropped: number;
+    oldest_age_ms: number | null;
+    next_due_ms: number | null;
+    waiting: string[];
     members: number;
     dead_letter_error: string | null;
     unavailable_partitions: number[];

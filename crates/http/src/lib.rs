@@ -9,6 +9,7 @@ mod json;
 
 mod counts;
 mod dashboard;
+mod data_routes;
 mod error;
 mod extract;
 mod history;
@@ -29,6 +30,7 @@ use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method};
+use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use lockgate_catalog::ClusterView;
 use lockgate_wire::{ErrorKind, HostPort, NodeId, proto};
@@ -50,12 +52,13 @@ const LIGHTWEIGHT_BODY_BYTES: u64 = 16 << 10;
 
 /// What the API needs of the node that serves it.
 pub trait Node: Send + Sync + 'static {
-    /// Opens a session for typed requests on behalf of an HTTP client. It may block briefly.
-    fn open_session(&self, client: SocketAddr) -> io::Result<Box<dyn LocalConnection>>;
-
-    /// Opens a native connection to this node, for a redrive's idempotent producers. It may block briefly, and needs
-    /// the context of a tokio runtime.
-    fn connect(&self, client: SocketAddr) -> io::Result<Box<dyn Transport>>;
+    /// Opens a session for typed requests on behalf of an HTTP client, with the names in its verified certificate. It
+    /// may block briefly.
+    fn open_session(
+        &self,
+        client: SocketAddr,
+        certificate: Option<Arc<[String]>>,
+    ) -> io::Result<Box<dyn LocalConnection>>;
 
     /// The catalog's versions as this node has received them.
     fn history(&self) -> &History;
@@ -69,7 +72,7 @@ pub trait Node: Send + Sync + 'static {
 pub struct Settings {
     /// The serving node.
     pub node: NodeId,
-    /// Whether the port is local, so that requests without credentials may reach the engine.
+    /// Whether the admin port is local, so that requests without credentials may reach the engine.
     pub is_local: bool,
     /// Identity providers that may be reached at private addresses or without TLS.
     pub trusted_providers: Vec<HostPort>,
@@ -80,8 +83,24 @@ pub struct Settings {
 pub struct Peer {
     /// The client's address.
     pub address: SocketAddr,
-    /// Set once a request on this connection has presented valid credentials.
+    /// Where it has connected.
+    pub port: Port,
+    /// Set once a request on this connection has presented valid credentials or, on a client listener, needed none.
     pub is_authenticated: Arc<AtomicBool>,
+}
+
+/// The kind of port that has accepted a connection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Port {
+    /// The admin port.
+    Admin,
+    /// A client listener.
+    Client {
+        /// Whether all client listeners are local, so that requests without credentials may reach the engine.
+        is_local: bool,
+        /// The names in the client's verified certificate.
+        certificate: Option<Arc<[String]>>,
+    },
 }
 
 /// The state that all handlers share.
@@ -106,13 +125,21 @@ impl Api {
 
     /// The routes of the API and the dashboard. Each authenticates its own requests.
     pub fn router(&self) -> Router {
+        self.routes().layer(from_fn(extract::close_after_unread_body))
+    }
+
+    /// The routes that a client listener serves.
+    pub fn data_router(&self) -> Router {
+        self.routes().layer(from_fn(data_routes::enforce)).layer(from_fn(extract::close_after_unread_body))
+    }
+
+    fn routes(&self) -> Router {
         let (router, description) = routes::all().split_for_parts();
         router
             .merge(openapi::router(description))
             .merge(dashboard::router())
             .method_not_allowed_fallback(async || ApiError::http(405, "this route does not support the method"))
             .fallback(async || ApiError::http(404, "no such route; /v1/openapi.json lists all"))
-            .layer(axum::middleware::from_fn(extract::close_after_unread_body))
             .with_state(self.clone())
     }
 

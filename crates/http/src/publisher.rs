@@ -32,8 +32,8 @@ pub(crate) struct Item {
     pub(crate) record: Record,
     /// The partition that the caller has chosen.
     pub(crate) partition: Option<u32>,
-    /// Its partition and offset, once it is published.
-    pub(crate) position: Option<(u32, u64)>,
+    /// Its partition and offset once it is published, and whether those are an earlier copy's.
+    pub(crate) position: Option<(u32, (u64, bool))>,
 }
 
 struct Batch<'a> {
@@ -89,7 +89,7 @@ fn batches<'a>(
 ) -> Result<BTreeMap<u32, Vec<Batch<'a>>>, ClientError> {
     let (mut all, mut sticky) = (BTreeMap::<u32, Vec<Batch<'a>>>::new(), batching.seed % topic.partitions);
     for item in items.iter_mut().filter(|item| item.position.is_none()) {
-        let by_key = || item.record.key.as_ref().map(|key| partition_of_key(key, topic.partitions));
+        let by_key = || item.record.routing_key().map(|key| partition_of_key(key, topic.partitions));
         let partition = item.partition.or_else(by_key).unwrap_or_else(|| {
             if all
                 .get(&sticky)
@@ -123,9 +123,10 @@ async fn send(
             let last = format!("partition {partition} did not accept all batches in time");
             ClientError::Unavailable { after: started.elapsed(), last }
         })?;
-        let receipt = client.publish_batch_within(topic, partition, builder.build(None), Ack::Quorum, left).await?;
-        for (item, offset) in items.into_iter().zip(receipt.offset.unwrap_or_default().0..) {
-            item.position = Some((partition, offset));
+        let (receipt, repeats) =
+            client.publish_batch_within(topic, partition, builder.build(None), Ack::Quorum, left).await?;
+        for (item, index) in items.into_iter().zip(0..) {
+            item.position = Some((partition, repeats.locate(receipt.offset.unwrap_or_default().0, index)));
         }
     }
     Ok(())

@@ -4,10 +4,8 @@
 //! same credentials and client address, which saves hashing a password for every request.
 
 use std::collections::VecDeque;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
-use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -19,14 +17,14 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lockgate_client::core::Resend;
-use lockgate_client::{Client, ClientConfig, Connector, Credentials, Topic, Transport};
+use lockgate_client::{Client, ClientConfig, Credentials, Topic};
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::op::Body;
 use lockgate_wire::{ErrorKind, HostPort};
 use ring::digest::{SHA256, digest};
 
 use crate::error::{ApiError, Result};
-use crate::{Api, Node, Peer};
+use crate::{Api, Peer, Port};
 
 /// How long a native request is retried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,6 +39,8 @@ const MAX_CREDENTIAL_BYTES: usize = 32 << 10;
 struct Key {
     /// A digest of the `Authorization` header.
     credentials: Vec<u8>,
+    /// The names in the client certificate, if that authenticates the session.
+    certificate: Option<Arc<[String]>>,
     client: IpAddr,
     /// A session that was revoked under other access rules must not reject credentials that are valid again.
     access_version: u64,
@@ -100,21 +100,32 @@ impl Session {
         let authorization = headers.get(header::AUTHORIZATION);
         let credentials = authorization.map(parse_credentials).transpose()?;
         let view = api.view()?;
-        if credentials.is_none() {
-            check_anonymous(api.0.settings.is_local && !view.access.is_required, headers)?;
+        let (is_local, certificate) = match &peer.port {
+            Port::Admin => (api.0.settings.is_local, None),
+            Port::Client { is_local, certificate } => (*is_local, certificate.clone()),
+        };
+        // Explicit credentials take precedence, as in the native protocol.
+        let certificate =
+            certificate.filter(|names| credentials.is_none() && view.access.certificate_principal(names).is_some());
+        if certificate.is_some() {
+            // A browser presents its certificate on behalf of any page. TLS already rules out DNS rebinding.
+            check_origin(headers)?;
+        } else if credentials.is_none() {
+            check_anonymous(is_local && !view.access.is_required, headers)?;
         }
         let key = Key {
             credentials: authorization
                 .map(|value| digest(&SHA256, value.as_bytes()).as_ref().into())
                 .unwrap_or_default(),
+            certificate: certificate.clone(),
             client: peer.address.ip(),
             access_version: view.access.version,
         };
         let (client, topic) = match api.0.sessions.take(&key) {
             Some(idle) => (idle.client, idle.topic),
-            None => (Box::pin(connect(api, peer.address, credentials)).await?, None),
+            None => (Box::pin(connect(api, peer.address, credentials, certificate)).await?, None),
         };
-        peer.is_authenticated.fetch_or(authorization.is_some(), Ordering::Relaxed);
+        peer.is_authenticated.fetch_or(authorization.is_some() || peer.port != Port::Admin, Ordering::Relaxed);
         Ok(Self { client, key, topic, is_reusable: true, api: api.clone() })
     }
 
@@ -173,19 +184,12 @@ impl FromRequestParts<Api> for Session {
     }
 }
 
-struct InProcess {
-    node: Arc<dyn Node>,
+async fn connect(
+    api: &Api,
     client: SocketAddr,
-}
-
-impl Connector for InProcess {
-    fn connect(&self, _: &HostPort) -> Pin<Box<dyn Future<Output = io::Result<Box<dyn Transport>>> + Send + '_>> {
-        let (node, client) = (self.node.clone(), self.client);
-        Box::pin(async move { tokio::task::spawn_blocking(move || node.connect(client)).await? })
-    }
-}
-
-async fn connect(api: &Api, client: SocketAddr, credentials: Option<Credentials>) -> Result<Client> {
+    credentials: Option<Credentials>,
+    certificate: Option<Arc<[String]>>,
+) -> Result<Client> {
     let config = ClientConfig {
         seeds: vec![HostPort { host: "this-node".into(), port: 0 }],
         client_id: "http-api".into(),
@@ -194,10 +198,10 @@ async fn connect(api: &Api, client: SocketAddr, credentials: Option<Credentials>
         max_frame_bytes: HARD_MAX_FRAME_BYTES,
         ..ClientConfig::default()
     };
-    let (node, connector) = (api.0.node.clone(), Arc::new(InProcess { node: api.0.node.clone(), client }));
-    let opened = async { tokio::task::spawn_blocking(move || node.open_session(client)).await? };
+    let node = api.0.node.clone();
+    let opened = async { tokio::task::spawn_blocking(move || node.open_session(client, certificate)).await? };
     let connection = opened.await.map_err(|error| ApiError::http(503, format!("{error}; retry shortly")))?;
-    Ok(Client::local(config, connection, connector).await?)
+    Ok(Client::local(config, connection).await?)
 }
 
 fn parse_credentials(header: &HeaderValue) -> Result<Credentials> {
@@ -227,10 +231,14 @@ fn check_anonymous(is_allowed: bool, headers: &HeaderMap) -> Result<()> {
     if !is_allowed {
         return Err(unauthenticated());
     }
-    let host = headers.get(header::HOST);
-    if !host.is_none_or(is_local_host) {
+    if !headers.get(header::HOST).is_none_or(is_local_host) {
         return Err(ApiError::http(421, "without credentials, the Host must be localhost or an IP address"));
     }
+    check_origin(headers)
+}
+
+fn check_origin(headers: &HeaderMap) -> Result<()> {
+    let host = headers.get(header::HOST);
     let is_own = |origin: &HeaderValue| {
         let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
         authority.zip(host).is_some_and(|((_, authority), host)| host == authority)

@@ -10,46 +10,51 @@ use lockgate_wire::{OutFrame, proto};
 use crate::context::Cx;
 use crate::errors::{Code, Fatal, Result};
 use crate::handlers::{
-    configs, fetch, group_admin, group_offsets, membership, metadata, offsets, produce, sasl, topic_admin,
+    acls, configs, fetch, group_admin, group_offsets, membership, metadata, offsets, produce, replicas, sasl,
+    topic_admin, unsupported,
 };
 use crate::reader::{MAX_ANONYMOUS_ITEMS, Reader};
 use crate::response::{Body, encode};
 use crate::topics;
 
-/// An API, its lowest and highest version, and its first version with the flexible encoding.
-pub(crate) const APIS: &[(ApiKey, i16, i16, i16)] = &[
-    (ApiKey::Produce, 3, 9, 9),
-    (ApiKey::Fetch, 4, 12, 12),
-    (ApiKey::ListOffsets, 1, 6, 6),
-    (ApiKey::Metadata, 0, 12, 9),
-    (ApiKey::OffsetCommit, 2, 8, 8),
-    (ApiKey::OffsetFetch, 1, 7, 6),
-    (ApiKey::FindCoordinator, 0, 4, 3),
-    (ApiKey::JoinGroup, 0, 7, 6),
-    (ApiKey::Heartbeat, 0, 4, 4),
-    (ApiKey::LeaveGroup, 0, 4, 4),
-    (ApiKey::SyncGroup, 0, 5, 4),
-    (ApiKey::DescribeGroups, 0, 5, 5),
-    (ApiKey::ListGroups, 0, 4, 3),
-    (ApiKey::SaslHandshake, 0, 1, i16::MAX),
-    (ApiKey::ApiVersions, 0, 4, 3),
-    (ApiKey::CreateTopics, 2, 7, 5),
-    (ApiKey::DeleteTopics, 1, 5, 4),
-    (ApiKey::DeleteRecords, 0, 2, 2),
-    (ApiKey::InitProducerId, 0, 4, 2),
-    (ApiKey::DescribeConfigs, 1, 4, 4),
-    (ApiKey::AlterConfigs, 0, 2, 2),
-    (ApiKey::SaslAuthenticate, 0, 2, 2),
-    (ApiKey::CreatePartitions, 0, 3, 2),
-    (ApiKey::DeleteGroups, 0, 2, 2),
-    (ApiKey::IncrementalAlterConfigs, 0, 1, 1),
-    (ApiKey::OffsetDelete, 0, 0, i16::MAX),
-    (ApiKey::DescribeCluster, 0, 1, 0),
+/// An API, and its lowest and highest version.
+pub(crate) const APIS: &[(ApiKey, i16, i16)] = &[
+    (ApiKey::Produce, 3, 12),
+    (ApiKey::Fetch, 4, 12),
+    (ApiKey::ListOffsets, 0, 10),
+    (ApiKey::Metadata, 0, 13),
+    (ApiKey::OffsetCommit, 0, 9),
+    (ApiKey::OffsetFetch, 0, 9),
+    (ApiKey::FindCoordinator, 0, 6),
+    (ApiKey::JoinGroup, 0, 9),
+    (ApiKey::Heartbeat, 0, 4),
+    (ApiKey::LeaveGroup, 0, 5),
+    (ApiKey::SyncGroup, 0, 5),
+    (ApiKey::DescribeGroups, 0, 6),
+    (ApiKey::ListGroups, 0, 5),
+    (ApiKey::SaslHandshake, 0, 1),
+    (ApiKey::ApiVersions, 0, 4),
+    (ApiKey::CreateTopics, 0, 7),
+    (ApiKey::DeleteTopics, 0, 6),
+    (ApiKey::DeleteRecords, 0, 2),
+    (ApiKey::InitProducerId, 0, 5),
+    (ApiKey::DescribeConfigs, 0, 4),
+    (ApiKey::AlterConfigs, 0, 2),
+    (ApiKey::SaslAuthenticate, 0, 2),
+    (ApiKey::CreatePartitions, 0, 3),
+    (ApiKey::DeleteGroups, 0, 2),
+    (ApiKey::IncrementalAlterConfigs, 0, 1),
+    (ApiKey::OffsetDelete, 0, 0),
+    (ApiKey::DescribeCluster, 0, 2),
+    (ApiKey::DescribeAcls, 0, 3),
+    (ApiKey::DescribeLogDirs, 0, 4),
+    // It always fails. Unless it is advertised, librdkafka waits for it without reporting an error.
+    (ApiKey::ConsumerGroupHeartbeat, 0, 1),
 ];
 
 /// The supported API keys, each with its lowest and highest version.
 pub fn versions() -> Vec<(i16, i16, i16)> {
-    APIS.iter().map(|&(api, min, max, _)| (api as i16, min, max)).collect()
+    APIS.iter().map(|&(api, min, max)| (api as i16, min, max)).collect()
 }
 
 pub(crate) fn is_produce(request: &[u8]) -> bool {
@@ -64,29 +69,34 @@ pub(crate) async fn serve(cx: Cx, request: Bytes) -> Result<Option<OutFrame>> {
     let mut reader = Reader::new(request);
     let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
     let mut header = BytesMut::from(&correlation_id.to_be_bytes()[..]);
-    let supported = APIS.iter().find(|(api, min, max, _)| *api as i16 == key && (*min..=*max).contains(&version));
-    let Some(&(api, .., flexible_from)) = supported else {
-        return match ApiKey::try_from(key) {
-            // In the layout of version 0, which every client can read.
-            Ok(ApiKey::ApiVersions) => Ok(frame(header, api_versions(0, Code::UnsupportedVersion.code())?)),
-            Ok(api) => Err(Fatal(format!("Kafka's {api:?} version {version} is not supported"))),
-            Err(()) => Err(Fatal(format!("Kafka's API {key} is not supported"))),
-        };
-    };
+    let api = ApiKey::try_from(key).map_err(|()| Fatal(format!("Kafka's API {key} is not supported")))?;
+    let is_supported = APIS.iter().any(|&(one, min, max)| one == api && (min..=max).contains(&version));
+    if !is_supported && api == ApiKey::ApiVersions {
+        // In the layout of version 0, which every client can read.
+        return Ok(frame(header, api_versions(0, Code::UnsupportedVersion.code())?));
+    }
+    if !(0..=api.valid_versions().max).contains(&version) {
+        return Err(Fatal(format!("Kafka's {api:?} version {version} is not supported")));
+    }
     let in_request = |Fatal(why)| Fatal(format!("invalid Kafka request {api:?} version {version}: {why}"));
     let client_id = reader.string().map_err(in_request)?;
-    (reader.version, reader.is_flexible) = (version, version >= flexible_from);
+    (reader.version, reader.is_flexible) = (version, api.request_header_version(version) >= 2);
     reader.tagged_fields().map_err(in_request)?;
     if reader.is_flexible && api != ApiKey::ApiVersions {
         header.put_u8(0);
     }
-    cx.pipelines.borrow_mut().is_submitting = api == ApiKey::Produce;
+    cx.pipelines.borrow_mut().is_submitting = is_supported && api == ApiKey::Produce;
     open_session(&cx, &client_id).await?;
+    let (bytes, limit) = (reader.remaining(), cx.frame_bytes());
+    if api != ApiKey::Produce && bytes > limit {
+        return Err(in_request(Fatal(format!("it has {bytes} bytes, and limits.frame_bytes is {limit}"))));
+    }
     let is_login = matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
     if !is_login && topics::namespace(&cx).await.is_err() {
         reader.max_items = MAX_ANONYMOUS_ITEMS;
     }
     let body = match api {
+        _ if !is_supported => unsupported::reject(api, &mut reader),
         // The frequent ones avoid the allocation for the largest state of all the others.
         ApiKey::Produce => produce::produce(&cx, &mut reader).await,
         ApiKey::Fetch => fetch::fetch(&cx, &mut reader).await,
@@ -138,12 +148,14 @@ async fn dispatch(cx: &Cx, api: ApiKey, request: &mut Reader, client_id: &str) -
         ApiKey::DescribeConfigs => configs::describe(cx, request).await,
         ApiKey::AlterConfigs => configs::alter(cx, request).await,
         ApiKey::IncrementalAlterConfigs => configs::alter_incrementally(cx, request).await,
-        _ => Err(Fatal("it has no handler".into())),
+        ApiKey::DescribeAcls => acls::describe(cx, request).await,
+        ApiKey::DescribeLogDirs => replicas::describe_log_dirs(cx, request).await,
+        _ => unsupported::reject(api, request),
     }
 }
 
 fn api_versions(version: i16, error_code: i16) -> Result<Body> {
-    let apis = APIS.iter().map(|&(api, min, max, _)| {
+    let apis = APIS.iter().map(|&(api, min, max)| {
         // Some librdkafka versions silently send uncompressed batches unless Produce is advertised from version 0.
         let min = if api == ApiKey::Produce { 0 } else { min };
         ApiVersion::default().with_api_key(api as i16).with_min_version(min).with_max_version(max)

@@ -8,10 +8,11 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use lockgate_wire::typed::{Outcome, Push, Response};
-use lockgate_wire::{ErrorKind, MonoTime, OutFrame};
+use lockgate_wire::{ErrorKind, MonoTime, OutFrame, WallMs};
 
 use crate::context::{Context, Cx};
 use crate::errors::{Fatal, Result};
+use crate::memory::Reservation;
 use crate::{Environment, ToEngine, api};
 
 /// Produce requests in flight.
@@ -27,6 +28,18 @@ const STALL_TIMEOUT_MS: u64 = 60_000;
 /// How long a connection stays open after a failed login. Some clients discard a response that arrives with the close.
 const LINGER_MS: u64 = 1_000;
 
+/// How often a connection checks its reservation, which other shards may unblock.
+const MEMORY_POLL_MS: u64 = 10;
+/// How long a large request may wait for memory, and then how long it may take to arrive.
+const LARGE_REQUEST_MS: u64 = 60_000;
+
+/// A request above the frame limit that has not arrived completely.
+struct Large {
+    reservation: Reservation,
+    is_granted: bool,
+    deadline: MonoTime,
+}
+
 enum Task {
     Running(Pin<Box<dyn Future<Output = Result<Option<OutFrame>>>>>),
     Done(Option<OutFrame>),
@@ -37,6 +50,9 @@ pub struct Connection {
     cx: Cx,
     /// A request that has not started.
     waiting: Option<Bytes>,
+    large: Option<Large>,
+    /// Why the login has ended. Earlier Produce requests still get their responses, or the client would resend them.
+    logged_out: Option<String>,
     tasks: VecDeque<Task>,
     responses: VecDeque<OutFrame>,
     unsent_bytes: usize,
@@ -53,6 +69,8 @@ impl Connection {
         Self {
             cx: Context::new(environment, now),
             waiting: None,
+            large: None,
+            logged_out: None,
             tasks: VecDeque::new(),
             responses: VecDeque::new(),
             unsent_bytes: 0,
@@ -65,11 +83,42 @@ impl Connection {
     /// Whether it takes another request. If it does, the engine has all that earlier Produce requests contained.
     pub fn may_read(&self) -> bool {
         let is_submitting = self.cx.pipelines.borrow().is_submitting;
-        self.waiting.is_none() && self.end.is_none() && !is_submitting && !self.has_requests()
+        let has_memory = self.large.as_ref().is_none_or(|large| large.is_granted);
+        has_memory && self.waiting.is_none() && self.end.is_none() && !is_submitting && !self.has_requests()
+    }
+
+    /// Reserves memory for the next request. [`may_read`](Self::may_read) is false until that is granted.
+    pub fn reserve(&mut self, bytes: usize, now: MonoTime) {
+        self.large.get_or_insert_with(|| {
+            let reservation = self.cx.environment.memory.reserve(bytes);
+            Large { is_granted: reservation.is_granted(), reservation, deadline: now.plus_ms(LARGE_REQUEST_MS) }
+        });
+    }
+
+    fn poll_reservation(&mut self, now: MonoTime) {
+        let Some(large) = &mut self.large else { return };
+        if !large.is_granted && large.reservation.is_granted() {
+            (large.is_granted, large.deadline) = (true, now.plus_ms(LARGE_REQUEST_MS));
+        } else if large.deadline <= now {
+            let why = match large.is_granted {
+                true => "its request has not arrived within a minute; lower the client's request size",
+                false => "its request has waited a minute for memory; raise kafka.request_memory_bytes",
+            };
+            (self.end, self.large) = (Some(why.into()), None);
+        }
+    }
+
+    /// Sets the time against which tokens and record timestamps are measured.
+    pub fn set_wall_time(&mut self, now: WallMs) {
+        self.cx.wall.set(now);
     }
 
     /// A request has arrived, without its length.
     pub fn received(&mut self, request: Bytes, now: MonoTime) {
+        let request = match self.large.take() {
+            Some(large) => large.reservation.attach(request),
+            None => request,
+        };
         (self.waiting, self.active_at) = (Some(request), now);
     }
 
@@ -85,7 +134,10 @@ impl Connection {
         match &mut response {
             // Kafka clients authenticate again when they reconnect.
             Err(error) if error.kind == ErrorKind::Unauthenticated && self.cx.login.borrow().is_established() => {
-                self.end = Some(error.message.clone());
+                if self.cx.abandon(request_id) {
+                    self.logged_out = Some(error.message.clone());
+                }
+                return;
             }
             Ok(Response::Fetch(_, payload)) if !payload.is_empty() && self.cx.held_bytes() >= MAX_HELD_BYTES => {
                 payload.clear()
@@ -113,8 +165,13 @@ impl Connection {
             };
             self.end = self.cx.login.borrow().failure().or(Some(why.into()));
         }
+        self.poll_reservation(now);
         (0..self.tasks.len()).for_each(|at| self.advance(at));
         self.collect(now);
+        if self.end.is_none() && (self.tasks.is_empty() || !self.cx.is_released.get() || self.cx.calls_in_flight() == 0)
+        {
+            self.end = self.logged_out.take();
+        }
         if self.tasks.is_empty() && self.waiting.is_some() && self.end.is_none() {
             self.end = self.cx.login.borrow().failure();
         }
@@ -132,7 +189,10 @@ impl Connection {
         let overlaps = self.cx.is_released.get()
             && self.tasks.len() < MAX_PIPELINED
             && self.waiting.as_deref().is_some_and(api::is_produce);
-        self.end.is_none() && self.unsent_bytes < MAX_UNSENT_BYTES && (self.tasks.is_empty() || overlaps)
+        self.logged_out.is_none()
+            && self.end.is_none()
+            && self.unsent_bytes < MAX_UNSENT_BYTES
+            && (self.tasks.is_empty() || overlaps)
     }
 
     fn advance(&mut self, at: usize) {
@@ -188,6 +248,10 @@ impl Connection {
 
     /// When it has to be polled without another event.
     pub fn deadline(&self) -> Option<MonoTime> {
-        self.cx.wake_at.get().into_iter().chain(self.timeout()).min()
+        let large = self
+            .large
+            .as_ref()
+            .map(|large| if large.is_granted { large.deadline } else { self.cx.now.get().plus_ms(MEMORY_POLL_MS) });
+        self.cx.wake_at.get().into_iter().chain(large).chain(self.timeout()).min()
     }
 }

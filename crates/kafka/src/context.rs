@@ -6,12 +6,15 @@ use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use lockgate_catalog::ClusterView;
+use lockgate_catalog::features::COMPACTION;
 use lockgate_wire::op::Body;
 use lockgate_wire::typed::{Outcome, Request, Response};
-use lockgate_wire::{MonoTime, proto};
+use lockgate_wire::{MonoTime, WallMs, proto};
 use rustc_hash::FxHashMap;
 
 use crate::errors::NativeResult;
@@ -20,6 +23,11 @@ use crate::topics::Topics;
 use crate::{Environment, ToEngine};
 
 pub(crate) type Cx = Rc<Context>;
+
+/// Whether every node knows the compaction settings and publishes for any partitioning. A standalone node always does.
+pub(crate) fn has_compaction(view: &ClusterView) -> bool {
+    view.has_features(COMPACTION) || view.nodes.len() <= 1
+}
 
 #[derive(Default)]
 struct Calls {
@@ -33,6 +41,7 @@ struct Calls {
 pub(crate) struct Context {
     pub(crate) environment: Environment,
     pub(crate) now: Cell<MonoTime>,
+    pub(crate) wall: Cell<WallMs>,
     /// The earliest time that a handler waits for.
     pub(crate) wake_at: Cell<Option<MonoTime>>,
     /// Set by a handler once the next request may start beside it.
@@ -56,6 +65,7 @@ impl Context {
         Rc::new(Self {
             environment,
             now: now.into(),
+            wall: Cell::default(),
             wake_at: Cell::default(),
             is_released: Cell::default(),
             to_engine: RefCell::default(),
@@ -86,6 +96,23 @@ impl Context {
         let mut calls = self.calls.borrow_mut();
         calls.in_flight = calls.in_flight.saturating_sub(1);
         calls.wanted.entry(id).and_modify(|slot| *slot = Some(response));
+    }
+
+    /// Ends a call without a response, so that its handler never continues. Returns whether it was still wanted.
+    pub(crate) fn abandon(&self, id: u64) -> bool {
+        let mut calls = self.calls.borrow_mut();
+        calls.in_flight = calls.in_flight.saturating_sub(1);
+        calls.wanted.contains_key(&id)
+    }
+
+    pub(crate) fn view(&self) -> Arc<ClusterView> {
+        (self.environment.view)()
+    }
+
+    /// The session's frame limit.
+    pub(crate) fn frame_bytes(&self) -> usize {
+        let limit = self.hello.borrow().as_ref().map_or(0, |hello| hello.max_frame_bytes);
+        limit.max(lockgate_wire::frame::MAX_FRAME_BYTES_BEFORE_HELLO) as usize
     }
 
     pub(crate) fn calls_in_flight(&self) -> usize {

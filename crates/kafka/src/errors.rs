@@ -74,6 +74,14 @@ impl Failure {
         Self::new(code, error.message)
     }
 
+    /// For a request about the whole cluster.
+    pub(crate) fn of_cluster(error: Error) -> Self {
+        match error.kind {
+            Kind::Forbidden | Kind::Unauthenticated => Self::new(Code::ClusterAuthorizationFailed, error.message),
+            _ => Self::of_admin(error),
+        }
+    }
+
     /// For a request to the catalog.
     pub(crate) fn of_admin(error: Error) -> Self {
         let code = match (error.kind, error.advice()) {

@@ -1,9 +1,16 @@
 //! Recognizing a Kafka connection, and cutting its bytes into requests.
 
 use bytes::{Buf, Bytes, BytesMut};
-use lockgate_wire::frame::FrameError;
+use lockgate_wire::frame::{FrameError, MAX_FRAME_BYTES_BEFORE_HELLO};
 
 const LENGTH_BYTES: usize = 4;
+/// Kafka's default for `socket.request.max.bytes`, up to which some clients fill their requests.
+pub(crate) const MAX_PRODUCE_BYTES: u32 = 100 << 20;
+
+/// The largest request, with its length, on a connection with this frame limit. The low limit before a login stays.
+pub fn request_limit(frame_limit: u32) -> u32 {
+    if frame_limit > MAX_FRAME_BYTES_BEFORE_HELLO { MAX_PRODUCE_BYTES + LENGTH_BYTES as u32 } else { frame_limit }
+}
 
 /// Whether a connection that starts with these bytes speaks Kafka. `None`: there are too few to tell.
 ///

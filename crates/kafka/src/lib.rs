@@ -10,18 +10,21 @@ mod context;
 mod errors;
 pub mod framing;
 mod handlers;
+mod memory;
 mod reader;
 mod response;
 mod topics;
 
 use std::sync::Arc;
 
-use lockgate_catalog::access::{Access, Principal};
+use lockgate_catalog::ClusterView;
+use lockgate_catalog::access::Principal;
 use lockgate_wire::HostPort;
 use lockgate_wire::typed::Request;
 
 pub use crate::api::versions;
 pub use crate::connection::Connection;
+pub use crate::memory::RequestMemory;
 
 /// A node's configuration of the Kafka frontend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,8 +53,10 @@ pub struct Environment {
     pub seed: [u8; 32],
     /// Random bytes that are the same for all connections, for the SCRAM salts of users that do not exist.
     pub decoy_seed: [u8; 32],
-    /// Returns the current access rules, which have the SCRAM verifiers.
-    pub access: Box<dyn Fn() -> Arc<Access>>,
+    /// Returns the node's current catalog. It authorizes nothing, so a native request must precede any disclosure.
+    pub view: Box<dyn Fn() -> Arc<ClusterView>>,
+    /// The broker's memory for large requests.
+    pub memory: Arc<RequestMemory>,
 }
 
 /// What a connection has for the engine.

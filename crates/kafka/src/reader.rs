@@ -39,6 +39,10 @@ impl Reader {
 
     numbers!(i8: try_get_i8, i16: try_get_i16, i32: try_get_i32, i64: try_get_i64);
 
+    pub(crate) fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
     pub(crate) fn bool(&mut self) -> Result<bool> {
         Ok(self.i8()? != 0)
     }

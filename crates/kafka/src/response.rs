@@ -23,7 +23,8 @@ pub(crate) fn topic_name(name: impl Into<String>) -> TopicName {
     TopicName(text(name))
 }
 
-/// Writes a body by hand, so that record batches become pieces of it without being copied.
+/// Writes a body by hand, so that record batches become pieces of it without being copied, or in a version that
+/// `kafka_protocol` lacks.
 pub(crate) struct Writer {
     pub(crate) bytes: BytesMut,
     pieces: Body,
@@ -33,6 +34,25 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) fn new(is_flexible: bool) -> Self {
         Self { bytes: BytesMut::new(), pieces: Vec::new(), is_flexible }
+    }
+
+    /// Starts with a throttle time of 0.
+    pub(crate) fn unthrottled(is_flexible: bool) -> Self {
+        Self { bytes: BytesMut::zeroed(4), ..Self::new(is_flexible) }
+    }
+
+    /// An array of structures.
+    pub(crate) fn structs<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+        write: impl Fn(&mut Self, T),
+    ) {
+        let items = items.into_iter();
+        self.length(items.len());
+        for item in items {
+            write(self, item);
+            self.end_struct();
+        }
     }
 
     /// The length of an array or of bytes.

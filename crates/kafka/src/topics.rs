@@ -18,13 +18,13 @@ pub(crate) struct Topic {
     pub(crate) id: u64,
     pub(crate) partitioning_version: u32,
     pub(crate) partitions: u32,
-    pub(crate) is_stream: bool,
+    pub(crate) has_records: bool,
 }
 
 impl From<&proto::TopicTopology> for Topic {
     fn from(topic: &proto::TopicTopology) -> Self {
-        let (partitions, is_stream) = (topic.partitions.len() as u32, topic.kind() == proto::TopicKind::Stream);
-        Self { id: topic.topic_id, partitioning_version: topic.partitioning_version, partitions, is_stream }
+        let (partitions, has_records) = (topic.partitions.len() as u32, topic.kind() != proto::TopicKind::Cache);
+        Self { id: topic.topic_id, partitioning_version: topic.partitioning_version, partitions, has_records }
     }
 }
 
@@ -123,5 +123,23 @@ pub(crate) async fn coordinators(cx: &Cx) -> NativeResult<proto::TopicTopology> 
             look_up(cx, GROUPS_TOPIC).await
         }
         found => found,
+    }
+}
+
+/// The names and ids of the namespace's streams and queues that the principal can see.
+pub(crate) async fn list(cx: &Cx, namespace: &Namespace) -> NativeResult<Vec<(String, u64)>> {
+    let (mut all, mut after) = (Vec::new(), namespace.0.to_string());
+    loop {
+        let page: proto::ListTopicsOk = cx.call(proto::ListTopics { after, limit: 0 }).await?;
+        all.extend(
+            page.topics
+                .iter()
+                .filter(|topic| topic.kind() != proto::TopicKind::Cache)
+                .filter_map(|topic| Some((namespace.own(&topic.name)?.to_owned(), topic.topic_id))),
+        );
+        match page.topics.last() {
+            Some(last) if page.more && namespace.own(&last.name).is_some() => after = last.name.clone(),
+            _ => return Ok(all),
+        }
     }
 }

@@ -73,6 +73,8 @@ pub(crate) enum LocalEvent {
     /// The shard holds `liveness` until the session ends.
     Opened {
         peer: Arc<str>,
+        /// The names in the client's verified certificate.
+        certificate: Option<Arc<[String]>>,
         liveness: Arc<()>,
     },
     Request(Box<Request>, oneshot::Sender<Outcome>),

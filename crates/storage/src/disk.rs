@@ -7,7 +7,7 @@ pub mod dry_run;
 pub mod memory;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
@@ -131,6 +131,30 @@ pub trait Disk {
     fn sync_directory(&self, path: &str) -> DiskResult<()>;
 }
 
+/// Work that takes many steps on a file worker, and keeps its own outcome.
+pub trait Job: Send {
+    /// Does a bounded amount of it.
+    fn step(&mut self, disk: &dyn Disk);
+}
+
+/// A [`Job`] that its owner shares with the file worker. They take turns, so the lock is never contended.
+#[derive(Clone)]
+pub struct SharedJob(pub(crate) Arc<Mutex<dyn Job>>);
+
+impl PartialEq for SharedJob {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for SharedJob {}
+
+impl fmt::Debug for SharedJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("job")
+    }
+}
+
 /// A file operation that the engine plans and a file worker executes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FileOp {
@@ -212,6 +236,8 @@ pub enum FileOp {
         /// Its new name.
         to: Path,
     },
+    /// The next step of a job. The operation itself always succeeds.
+    Step(SharedJob),
     /// Fails if the path names no file. A read would not, while the file is still open.
     Exists {
         /// The file.
@@ -263,6 +289,7 @@ impl FileOp {
                 disk.rename(from, to)?;
                 disk.sync_directory(parent(to))?;
             }
+            Self::Step(job) => job.0.lock().unwrap_or_else(PoisonError::into_inner).step(disk),
             Self::Exists { path } => _ = disk.size(path)?,
             Self::MoveFiles { from, to } => move_files(disk, from, to)?,
             Self::Remove { paths } => {

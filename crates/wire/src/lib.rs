@@ -6,6 +6,7 @@
 pub mod address;
 pub mod batch;
 pub mod cache;
+pub mod dedup;
 pub mod error;
 pub mod filter;
 pub mod frame;

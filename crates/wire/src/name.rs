@@ -13,8 +13,10 @@ pub const MAX_NAME_BYTES: usize = 249;
 pub const MAX_TOPIC_NAME_BYTES: usize = 3 * MAX_NAME_BYTES + 2;
 /// Longest client id or client name in Hello.
 pub const MAX_CLIENT_ID_BYTES: usize = 249;
-/// Names that begin so belong to the system.
+/// Tenants and namespaces with this prefix belong to the system.
 pub const SYSTEM_PREFIX: &str = "__";
+/// Lockgate's internal topic, and those that Kafka's tools would take for Kafka's.
+const SYSTEM_TOPICS: [&str; 3] = ["__groups", "__consumer_offsets", "__transaction_state"];
 /// How much of a wrong text an error repeats.
 const SHOWN_CHARS: usize = 80;
 
@@ -82,9 +84,10 @@ impl TopicName {
         }
     }
 
-    /// Whether a part begins with `__`, so that the name belongs to the system.
+    /// Whether it is reserved: an internal topic's name, or in a tenant or namespace that starts with `__`.
     pub fn is_system(&self) -> bool {
-        self.full.split('/').any(|part| part.starts_with(SYSTEM_PREFIX))
+        SYSTEM_TOPICS.contains(&self.topic())
+            || [self.tenant(), self.namespace()].iter().any(|part| part.starts_with(SYSTEM_PREFIX))
     }
 }
 

@@ -100,6 +100,8 @@ ops! {
     ChangeWorkGroup = 70,
     /// Lists a topic's work groups.
     ListWorkGroups = 71,
+    /// Moves dead letters back to their source topic.
+    Redrive = 72,
     /// Creates the system topic of consumer groups.
     OpenGroups = 80,
     /// Joins a consumer group, stays in it, and returns the member's assignment.
@@ -224,6 +226,8 @@ ops! {
     NodeHeartbeat = 236,
     /// A follower's long poll for catalog changes.
     WatchCatalog = 237,
+    /// Reports how far a replica has compacted its log.
+    Compacted = 238,
     /// Returns a node's copy of the catalog.
     ExportCatalog = 270,
     /// Continues the catalog from an export, or restores one into a new cluster.
@@ -277,6 +281,7 @@ bodies! {
     DescribePartition: DescribePartition;
     Fenced: Fenced;
     Lagging: Lagging;
+    Compacted: Compacted;
     CopyLog: CopyLog;
     Forward: Forward;
     ForwardedSession: ForwardedSession;

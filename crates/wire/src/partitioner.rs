@@ -26,6 +26,14 @@ pub fn murmur2(key: &[u8]) -> u32 {
     hash ^ hash >> 15
 }
 
+/// Identifies a key or a deduplication id. Nodes store and exchange it, so the function must never change.
+pub fn fingerprint(bytes: &[u8]) -> u128 {
+    siphasher::sip128::SipHasher13::new().hash(bytes).as_u128()
+}
+
+/// The partitioning version of a publish whose producer does not keep key order across partition expansions.
+pub const ANY_PARTITIONING: u32 = u32::MAX;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,5 +1,6 @@
 //! What clients and brokers agree on about work groups: limits and reserved record headers.
 
+use crate::batch::{BatchBuilder, Codec, Record, RecordHeader};
 use crate::error::{Error, ErrorKind};
 use crate::name::shown;
 
@@ -16,6 +17,13 @@ pub const MAX_LEASE_MS: u32 = 12 * 3_600_000;
 /// The longest relative delay or time to live.
 pub const MAX_DELAY_MS: u64 = 365 * 24 * 3_600_000;
 
+/// The longest error text of a dead letter.
+pub const MAX_ERROR_BYTES: usize = 1024;
+/// The longest deduplication id.
+pub const MAX_DEDUP_ID_BYTES: usize = 1024;
+/// A lower Unix time would be before 1974 in milliseconds, so it is one in seconds, or a duration.
+const MIN_UNIX_MS: i64 = 100_000_000_000;
+
 /// Reserved record headers. Numbers are decimal text.
 pub mod header {
     /// Milliseconds from the append until the first delivery. Queue topics only.
@@ -28,6 +36,8 @@ pub mod header {
     pub const EXPIRES: &str = "lockgate-expires";
     /// The only work group that receives the message. A redrive sets it.
     pub const GROUP: &str = "lockgate-group";
+    /// Of the records with the same id, a partition stores only the first within `dedup_window_ms`.
+    pub const DEDUP_ID: &str = "lockgate-dedup-id";
     /// The prefix of the headers that a dead letter gets.
     pub const DEAD_PREFIX: &str = "lockgate-dead-";
     /// A dead letter's reason: `rejected`, `max_attempts`, `expired` or `malformed`.
@@ -40,13 +50,15 @@ pub mod header {
     pub const DEAD_OFFSET: &str = "lockgate-dead-offset";
     /// The work group in which it died.
     pub const DEAD_GROUP: &str = "lockgate-dead-group";
+    /// The error that its worker reported for the last attempt, if any.
+    pub const DEAD_ERROR: &str = "lockgate-dead-error";
     /// Its failed attempts.
     pub const DEAD_ATTEMPTS: &str = "lockgate-dead-attempts";
 
     /// Whether a header directs the delivery or describes a dead letter. Dead-lettering removes these.
     pub fn is_reserved(name: &[u8]) -> bool {
         name.starts_with(DEAD_PREFIX.as_bytes())
-            || [DELAY, NOT_BEFORE, TTL, EXPIRES, GROUP].iter().any(|reserved| reserved.as_bytes() == name)
+            || [DELAY, NOT_BEFORE, TTL, EXPIRES, GROUP, DEDUP_ID].iter().any(|reserved| reserved.as_bytes() == name)
     }
 }
 
@@ -66,6 +78,22 @@ impl Default for Schedule {
 }
 
 impl Schedule {
+    /// Checks the headers of a new message.
+    pub fn check<'a>(headers: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Result<(), Error> {
+        for (name, value) in headers {
+            let mut one = Self::default();
+            one.read(name, value, MIN_UNIX_MS)?;
+            if let Some(ms) = [one.not_before, one.expires].into_iter().find(|ms| (1..MIN_UNIX_MS).contains(ms)) {
+                let message = format!(
+                    "header {} is {ms}; expected a Unix time in milliseconds, not seconds: at least {MIN_UNIX_MS}",
+                    name.escape_ascii()
+                );
+                return Err(Error::new(ErrorKind::BadBatch, message));
+            }
+        }
+        Ok(())
+    }
+
     /// Narrows the schedule by one header of a record that was appended at `append_time`. Other headers are ignored.
     pub fn read(&mut self, name: &[u8], value: Option<&[u8]>, append_time: i64) -> Result<(), Error> {
         let known = [header::DELAY, header::NOT_BEFORE, header::TTL, header::EXPIRES];
@@ -83,4 +111,29 @@ impl Schedule {
         }
         Ok(())
     }
+}
+
+/// The part of an error text that a dead letter keeps.
+pub fn error_text(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_ERROR_BYTES)]
+}
+
+/// Turns a dead letter back into a message for the group in which it died. `None` if its source, which has these work
+/// groups and this batch limit, cannot take it.
+pub fn revive(letter: &Record, groups: &[&str], max_batch_bytes: usize, dedup_id: Option<String>) -> Option<Record> {
+    let group =
+        letter.header(header::DEAD_GROUP).filter(|name| groups.iter().any(|group| *name == group.as_bytes()))?;
+    let mut record = letter.clone();
+    record.headers.retain(|one| !header::is_reserved(&one.name));
+    // A message of the maximum size has no space for these headers. With one group, it can do without both.
+    let required = record.headers.len() + usize::from(groups.len() > 1);
+    record.headers.push(RecordHeader { name: header::GROUP.into(), value: Some(group.clone()) });
+    record.headers.extend(dedup_id.map(|id| RecordHeader { name: header::DEDUP_ID.into(), value: Some(id.into()) }));
+    while BatchBuilder::new(Codec::None).size_with(&record) > max_batch_bytes {
+        if record.headers.len() == required {
+            return None;
+        }
+        record.headers.pop();
+    }
+    Some(record)
 }

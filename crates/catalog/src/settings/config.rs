@@ -15,8 +15,26 @@ pub struct TopicConfig {
     pub retention_bytes: Option<u64>,
     /// Size at which a partition begins its next segment.
     pub segment_bytes: u64,
+    /// The age at which a segment is closed; `None`: it follows from the other settings.
+    pub segment_ms: Option<u64>,
+    /// How a stream's old records are removed.
+    pub cleanup: Cleanup,
+    /// How long a tombstone stays after the values that it deletes are gone.
+    pub delete_retention_ms: u64,
+    /// The age before which a record is not compacted.
+    pub min_compaction_lag_ms: u64,
+    /// The age at which a record is compacted whatever the dirty ratio.
+    pub max_compaction_lag_ms: Option<u64>,
+    /// The uncompacted share of the sealed segments, in millionths, at which they are compacted.
+    pub min_dirty_ratio: u64,
+    /// How long a deduplication id is remembered; 0: ids are ignored.
+    pub dedup_window_ms: u64,
+    /// The most ids that a partition remembers.
+    pub dedup_max_ids: u64,
     /// Whose time a record carries.
     pub timestamps: Timestamps,
+    /// Kafka's configurations that have no setting of their own, as `NAME=VALUE;…`.
+    pub kafka_configs: Option<String>,
     /// How long a delivered message of a queue may stay unsettled.
     pub lease_ms: u64,
     /// Failures after which a message is dead; 0: never.
@@ -50,6 +68,11 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
+    /// Whether only the last record of each key has to be kept.
+    pub fn compacts(&self) -> bool {
+        self.cleanup != Cleanup::Delete
+    }
+
     /// When a replica counts a batch as durable, where there are so many. One that forgets what it acknowledged would need another protocol
     /// than Raft: who has others syncs always.
     pub fn fsync_with(&self, replicas: u32) -> Fsync {
@@ -63,7 +86,16 @@ impl TopicConfig {
         retention_ms: None,
         retention_bytes: None,
         segment_bytes: 0,
+        segment_ms: None,
+        cleanup: Cleanup::Delete,
+        delete_retention_ms: 0,
+        min_compaction_lag_ms: 0,
+        max_compaction_lag_ms: None,
+        min_dirty_ratio: 0,
+        dedup_window_ms: 0,
+        dedup_max_ids: 0,
         timestamps: Timestamps::Create,
+        kafka_configs: None,
         lease_ms: 0,
         max_attempts: 0,
         dead_letter: None,
@@ -150,5 +182,17 @@ choice! {
         Reject = "reject",
         /// It drops what was not used for longest.
         EvictLru = "evict_lru",
+    }
+}
+
+choice! {
+    /// How a stream's old records are removed.
+    Cleanup {
+        /// By the retention limits.
+        Delete = "delete",
+        /// When a later record has the same key.
+        Compact = "compact",
+        /// Both.
+        CompactDelete = "compact,delete",
     }
 }

@@ -29,10 +29,14 @@ pub(super) enum Field {
         get: fn(&TopicConfig) -> &'static str,
         set: fn(&mut TopicConfig, &str) -> bool,
     },
+    /// A decimal from 0 to 1, kept in millionths.
+    Ratio(At<u64>),
     /// `true` or `false`.
     Flag(At<bool>),
     /// A topic's name, or `none`.
     Topic(At<Option<String>>),
+    /// `NAME=VALUE` pairs between semicolons, or `none`.
+    Pairs(At<Option<String>>),
 }
 
 impl Field {
@@ -48,8 +52,18 @@ impl Field {
                     return Err("not one of the allowed values".into());
                 }
             }
+            Self::Ratio(at) => {
+                let ratio = text.trim().parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
+                (at.set)(config, (ratio.ok_or("not a ratio such as 0.5")? * 1e6).round() as u64);
+            }
             Self::Flag(at) => (at.set)(config, value::boolean(text).ok_or("not a boolean")?),
-            Self::Topic(at) if is_none(text) => (at.set)(config, None),
+            Self::Topic(at) | Self::Pairs(at) if is_none(text) => (at.set)(config, None),
+            Self::Pairs(at) => {
+                if text.contains(char::is_control) || !text.split(';').all(|pair| pair.contains('=')) {
+                    return Err("not a list of pairs".into());
+                }
+                (at.set)(config, Some(text.into()));
+            }
             Self::Topic(at) => {
                 let name = TopicName::parse(text).map_err(|error| error.message)?;
                 (at.set)(config, Some(name.to_string()));
@@ -69,8 +83,9 @@ impl Field {
             Self::Number { unit, at, .. } => unit.show((at.get)(config)),
             Self::Optional { unit, at, .. } => or_none((at.get)(config).map(|number| unit.show(number))),
             Self::Choice { get, .. } => get(config).into(),
+            Self::Ratio(at) => ((at.get)(config) as f64 / 1e6).to_string(),
             Self::Flag(at) => (at.get)(config).to_string(),
-            Self::Topic(at) => or_none((at.get)(config)),
+            Self::Topic(at) | Self::Pairs(at) => or_none((at.get)(config)),
         }
     }
 
@@ -85,7 +100,9 @@ impl Field {
             Self::Number { unit, min, max, .. } => format!("{} to {}", unit.show(*min), unit.show(*max)),
             Self::Optional { unit, min, max, .. } => format!("{} to {}, or none", unit.show(*min), unit.show(*max)),
             Self::Choice { words, .. } => words.join(", "),
+            Self::Ratio(_) => "0 to 1".into(),
             Self::Flag(_) => "true, false".into(),
+            Self::Pairs(_) => "NAME=VALUE pairs between semicolons, or none".into(),
             Self::Topic(_) => "a topic of the same tenant, or none".into(),
         }
     }

@@ -1,9 +1,10 @@
 //! The one table of topic settings. Reading, checking, defaults, `topic describe` and the documentation come from it.
 
-use super::config::{Eviction, Ordering, Overflow, Timestamps, TopicConfig};
+use super::config::{Cleanup, Eviction, Ordering, Overflow, Timestamps, TopicConfig};
 use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
+use crate::features::{COMPACTION, DURABLE_LEASES};
 use crate::limits::BATCH_HEADROOM_BYTES;
 
 /// A setting of a topic.
@@ -17,9 +18,15 @@ pub struct Setting {
     /// What it does, in a sentence.
     pub description: &'static str,
     pub(super) field: Field,
+    /// The cluster feature without which some node may not know it; 0 if all do.
+    pub feature: u64,
 }
 
 impl Setting {
+    const fn since(self, feature: u64) -> Self {
+        Self { feature, ..self }
+    }
+
     /// What is allowed, in words.
     pub fn bounds(&self) -> String {
         self.field.bounds()
@@ -73,7 +80,7 @@ const fn setting(
     field: Field,
     description: &'static str,
 ) -> Setting {
-    Setting { name, kinds, default, description, field }
+    Setting { name, kinds, default, description, field, feature: 0 }
 }
 
 const ALL: &[TopicKind] = &[Stream, Queue, Cache];
@@ -122,12 +129,85 @@ pub static SETTINGS: &[Setting] = &[
         "size at which a partition rolls to a new segment",
     ),
     setting(
+        "segment_ms",
+        LOGS,
+        "none",
+        optional!(Duration, 1, 36_500 * DAY, segment_ms),
+        "age at which a segment is closed, even an idle one; a compacted stream without it uses 7d",
+    )
+    .since(COMPACTION),
+    setting(
+        "cleanup",
+        STREAMS,
+        "delete",
+        choice!(Cleanup, cleanup),
+        "remove records by the retention limits, when a later record has the same key, or both",
+    )
+    .since(COMPACTION),
+    setting(
+        "delete_retention_ms",
+        STREAMS,
+        "1d",
+        number!(Duration, 0, 36_500 * DAY, delete_retention_ms),
+        "minimum time that a tombstone stays after every replica has compacted it",
+    )
+    .since(COMPACTION),
+    setting(
+        "min_compaction_lag_ms",
+        STREAMS,
+        "0ms",
+        number!(Duration, 0, 36_500 * DAY, min_compaction_lag_ms),
+        "age before which a record is not compacted",
+    )
+    .since(COMPACTION),
+    setting(
+        "max_compaction_lag_ms",
+        STREAMS,
+        "none",
+        optional!(Duration, 1, 36_500 * DAY, max_compaction_lag_ms),
+        "age at which a record becomes due for compaction, whatever the dirty ratio",
+    )
+    .since(COMPACTION),
+    setting(
+        "min_dirty_ratio",
+        STREAMS,
+        "0.5",
+        Field::Ratio(at!(min_dirty_ratio)),
+        "uncompacted share of a partition's closed segments at which they are compacted",
+    )
+    .since(COMPACTION),
+    setting(
+        "dedup_window_ms",
+        LOGS,
+        "5m",
+        number!(Duration, 0, 365 * DAY, dedup_window_ms),
+        "how long a deduplication id is remembered; 0 ignores the ids",
+    )
+    .since(DURABLE_LEASES),
+    setting(
+        "dedup_max_ids",
+        LOGS,
+        "250000",
+        number!(Count, 1, 10_000_000, dedup_max_ids),
+        "most deduplication ids per partition, at about 80 bytes each; beyond it the oldest are forgotten, with \
+         a warning",
+    )
+    .since(DURABLE_LEASES),
+    setting(
         "timestamps",
         LOGS,
         "create",
         choice!(Timestamps, timestamps),
         "source of record timestamps: the producer, or the leader at append time",
     ),
+    setting(
+        "kafka_configs",
+        LOGS,
+        "none",
+        Field::Pairs(at!(kafka_configs)),
+        "configurations from Kafka clients that have no setting of their own",
+    )
+    .since(COMPACTION),
     setting(
         "lease_ms",
         QUEUES,

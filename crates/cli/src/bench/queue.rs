@@ -54,6 +54,12 @@ pub(crate) struct Queue {
     /// The worker's prefetch
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_PREFETCH)))]
     prefetch: u32,
+    /// Use key-ordered queues, whose messages cycle through this many keys
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    keys: Option<u64>,
+    /// Also compare messages that have failed once with fresh ones
+    #[arg(long, conflicts_with = "keys")]
+    retried: bool,
     /// Skip the memory measurements
     #[arg(long, conflicts_with = "delayed")]
     no_memory: bool,
@@ -64,6 +70,7 @@ pub(crate) fn run(args: &Queue, global: &Global) -> Result<(), Failure> {
     let delayed = args.delayed.unwrap_or(backlog);
     let runtime = runtime()?;
     let [empty, deep] = runtime.block_on(args.throughput(backlog))?;
+    let retried = args.retried.then(|| runtime.block_on(args.fresh_and_retried())).transpose()?;
     let memory = match args.no_memory {
         true => None,
         false => {
@@ -80,6 +87,12 @@ pub(crate) fn run(args: &Queue, global: &Global) -> Result<(), Failure> {
             args.size,
             deep / empty
         );
+        if let Some(keys) = args.keys {
+            text += &format!("\nboth in key order, with {}", output::count(keys, "key"));
+        }
+        if let Some([fresh, retried]) = retried {
+            text += &format!("\nafter one failure: {retried:.0} messages/s, {:.2} × fresh messages", retried / fresh);
+        }
         if let Some((per_ready, per_delayed)) = memory {
             text += &format!(
                 "\nbroker memory: {per_ready:.1} bytes per ready message (of {backlog}), {per_delayed:.1} per delayed \
@@ -95,6 +108,9 @@ pub(crate) fn run(args: &Queue, global: &Global) -> Result<(), Failure> {
             "records_per_second": empty,
             "backlog_records_per_second": deep,
             "backlog_ratio": deep / empty,
+            "keys": args.keys,
+            "retried_records_per_second": retried.map(|[_, retried]| retried),
+            "retried_ratio": retried.map(|[fresh, retried]| retried / fresh),
             "bytes_per_ready_message": memory.map(|(ready, _)| ready),
             "bytes_per_delayed_message": memory.map(|(_, delayed)| delayed),
             "asked": { "size": args.size, "prefetch": args.prefetch, "backlog": backlog, "delayed": delayed },
@@ -107,14 +123,13 @@ impl Queue {
     /// Messages per second from the empty queue and from the backlog.
     async fn throughput(&self, backlog: u64) -> Result<[f64; 2], Failure> {
         let queues = ["empty", "backlog"];
-        let (_server, client) = start(&[], &queues).await?;
-        let record = Record::new(load::value(self.size as usize));
-        fill(&client, "backlog", &record, backlog).await?;
+        let ordering = if self.keys.is_some() { "key" } else { "none" };
+        let (_server, client) = start(&[], &queues, &[("ordering", ordering)]).await?;
+        publish(&client, "backlog", self.messages(backlog)).await?;
         let (mut left, mut took, mut order) = (self.records, [Duration::ZERO; 2], [0, 1]);
         while left > 0 {
-            let most = MAX_ROUND_MESSAGES.min(u64::from(self.prefetch) * MAX_ROUND_TRIPS);
-            let round = left.min(most).min(ROUND_BYTES / u64::from(self.size));
-            fill(&client, "empty", &record, round).await?;
+            let round = left.min(self.round());
+            publish(&client, "empty", self.messages(round)).await?;
             for index in order {
                 took[index] += self.drain(&client, queues[index], round).await?;
             }
@@ -123,6 +138,41 @@ impl Queue {
             left -= round;
         }
         Ok(took.map(|took| self.records as f64 / took.as_secs_f64()))
+    }
+
+    /// Messages per second from equal backlogs of fresh messages and of those that have failed once.
+    async fn fresh_and_retried(&self) -> Result<[f64; 2], Failure> {
+        let queues = ["fresh", "retried"];
+        let (_server, client) = start(&[], &queues, &[("retry_backoff_ms", "0"), ("lease_ms", "10m")]).await?;
+        let (mut left, mut took, mut order) = (self.records, [Duration::ZERO; 2], [0, 1]);
+        while left > 0 {
+            let round = left.min(self.round()).min(MAX_PREFETCH.into());
+            for index in order {
+                publish(&client, queues[index], self.messages(round)).await?;
+                if queues[index] == "retried" {
+                    let failed = tokio::time::timeout(STALL_TIMEOUT, fail_once(&client, queues[index], round as u32));
+                    failed.await.map_err(|_| stalled("retried"))??;
+                }
+            }
+            for index in order {
+                took[index] += self.drain(&client, queues[index], round).await?;
+            }
+            order.reverse();
+            left -= round;
+        }
+        Ok(took.map(|took| self.records as f64 / took.as_secs_f64()))
+    }
+
+    /// The most messages in a round.
+    fn round(&self) -> u64 {
+        let in_flight = u64::from(self.prefetch).min(self.keys.unwrap_or(u64::MAX));
+        MAX_ROUND_MESSAGES.min(in_flight * MAX_ROUND_TRIPS).min(ROUND_BYTES / u64::from(self.size))
+    }
+
+    fn messages(&self, count: u64) -> impl Iterator<Item = Record> {
+        let record = Record::new(load::value(self.size as usize));
+        let key = |number: u64| self.keys.map(|keys| (number % keys).to_string().into());
+        (0..count).map(move |number| Record { key: key(number), ..record.clone() })
     }
 
     async fn drain(&self, client: &Client, queue: &str, count: u64) -> Result<Duration, Failure> {
@@ -153,10 +203,24 @@ impl Queue {
     }
 }
 
+/// Leases all messages before it retries any, so that none fails twice.
+async fn fail_once(client: &Client, queue: &str, count: u32) -> Result<(), Failure> {
+    let mut config = WorkerConfig::default().with_prefetch(count);
+    config.prefetch_bytes = 2 * ROUND_BYTES;
+    let (mut worker, mut held) = (client.worker(queue, config).await?, Vec::new());
+    for _ in 0..count {
+        stop::check()?;
+        held.push(worker.next().await.ok_or(ClientError::Closed)??);
+    }
+    worker.stop();
+    held.into_iter().for_each(|message| drop(message.retry(None)));
+    if worker.close(Duration::ZERO).await.settled < count.into() { Err(stalled("retried")) } else { Ok(()) }
+}
+
 /// The growth of a new broker's resident memory over the last three quarters of the messages. The first quarter
 /// absorbs the buffers that any load allocates.
 async fn bytes_per_message(count: u64, delay: Option<Duration>) -> Result<f64, Failure> {
-    let (server, client) = start(&SMALL_CACHE, &["memory"]).await?;
+    let (server, client) = start(&SMALL_CACHE, &["memory"], &[]).await?;
     let record = Record::new(load::value(SMALL_VALUE_BYTES));
     let record = delay.into_iter().fold(record, Record::with_delay);
     let groups = client.work_groups("memory").await?;
@@ -181,23 +245,32 @@ async fn bytes_per_message(count: u64, delay: Option<Duration>) -> Result<f64, F
 }
 
 /// Starts a dedicated broker with these queues.
-async fn start(settings: &[(&str, &str)], queues: &[&str]) -> Result<(OwnServer, Client), Failure> {
+async fn start(
+    settings: &[(&str, &str)],
+    queues: &[&str],
+    queue_settings: &[(&str, &str)],
+) -> Result<(OwnServer, Client), Failure> {
     let server = OwnServer::start(settings)?;
     let address = HostPort::parse(&server.client).map_err(|error| Failure::Usage(error.to_string()))?;
     let client = Client::connect(client_config(vec![address])).await?;
     for queue in queues {
-        let spec = TopicSpec { name: (*queue).to_owned(), kind: TopicKind::Queue, ..TopicSpec::default() };
+        let settings = queue_settings.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+        let spec = TopicSpec { name: (*queue).to_owned(), kind: TopicKind::Queue, settings, ..TopicSpec::default() };
         client.admin().create_topic(spec).await?;
     }
     Ok((server, client))
 }
 
 pub(super) async fn fill(client: &Client, queue: &str, record: &Record, count: u64) -> Result<(), Failure> {
+    publish(client, queue, std::iter::repeat_n(record.clone(), count as usize)).await
+}
+
+async fn publish(client: &Client, queue: &str, records: impl Iterator<Item = Record>) -> Result<(), Failure> {
     let producer = client.producer(queue, ProducerConfig::default()).await?;
     let mut deliveries = VecDeque::new();
-    for _ in 0..count {
+    for record in records {
         stop::check()?;
-        deliveries.push_back(producer.send(record.clone()).await?);
+        deliveries.push_back(producer.send(record).await?);
         if deliveries.len() > FILL_WINDOW
             && let Some(oldest) = deliveries.pop_front()
         {

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::member::{self, Statuses};
 use crate::output;
+use crate::time::duration;
 
 pub(super) fn list_text(listed: &ListNodesOk) -> String {
     let rows = listed.nodes.iter().map(|node| {
@@ -148,17 +149,6 @@ fn state(node: &NodeSummary, answers: bool) -> String {
         (false, false) => format!("unreachable for {}: {}", duration(node.unreached_ms), node.unreached_why),
     };
     if node.leads_catalog { format!("{state}, catalog leader") } else { state }
-}
-
-/// A time as people say it, in one unit.
-fn duration(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use lockgate_client::{ClientError, Delivery, Receipt, Record};
+use lockgate_wire::queue::header;
+
+/// The most repeats whose positions are reported.
+const LISTED_REPEATS: usize = 10;
 
 /// See the module.
 pub(super) struct Ledger {
@@ -23,6 +27,10 @@ pub(super) struct Ledger {
     pub(super) partitions: BTreeMap<u32, Tally>,
     /// Of keys and values that were acknowledged.
     pub(super) bytes: u64,
+    /// The acknowledged records whose deduplication ids were already stored.
+    pub(super) duplicates: u64,
+    /// The first of them: the line, and the partition and offset of the stored record.
+    pub(super) repeats: Vec<(u64, u32, u64)>,
     pub(super) first_error: Option<(u64, ClientError)>,
     /// Why the file for acknowledgements got no more of them.
     pub(super) acks_error: Option<io::Error>,
@@ -33,6 +41,7 @@ pub(super) struct Ledger {
 struct Pending {
     line: u64,
     bytes: u64,
+    has_id: bool,
     delivery: Delivery,
 }
 
@@ -74,6 +83,8 @@ impl Ledger {
             unknown: Ranges::default(),
             partitions: BTreeMap::new(),
             bytes: 0,
+            duplicates: 0,
+            repeats: Vec::new(),
             first_error: None,
             acks_error: None,
             acks,
@@ -84,7 +95,8 @@ impl Ledger {
     pub(super) fn push(&mut self, line: u64, record: &Record, delivery: Delivery) {
         let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
         let bytes = (length(&record.key) + length(&record.value)) as u64;
-        self.pending.push_back(Pending { line, bytes, delivery });
+        let has_id = record.headers.iter().any(|one| one.name == header::DEDUP_ID);
+        self.pending.push_back(Pending { line, bytes, has_id, delivery });
     }
 
     /// The number of acknowledged records.
@@ -111,7 +123,13 @@ impl Ledger {
         let Some(first) = self.pending.front_mut() else { return };
         let mut answer = (&mut first.delivery).await;
         loop {
-            let Some(Pending { line, bytes, .. }) = self.pending.pop_front() else { break };
+            let Some(Pending { line, bytes, has_id, .. }) = self.pending.pop_front() else { break };
+            // Without an id, the flag only means that the producer has resent its batch.
+            if has_id && let Ok(Receipt { duplicate: true, partition, offset: Some(offset), .. }) = answer {
+                self.duplicates += 1;
+                self.repeats.push((line, partition, offset.0));
+                self.repeats.truncate(LISTED_REPEATS);
+            }
             self.settle(line, bytes, answer);
             let Some(next) = self.pending.front_mut() else { break };
             match Pin::new(&mut next.delivery).poll(&mut Context::from_waker(Waker::noop())) {

@@ -20,6 +20,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use lockgate_client::{Ack, Client, ClientError, Codec, MAX_IDEMPOTENT_IN_FLIGHT, Producer, ProducerConfig, Record};
 use lockgate_wire::proto::TopicKind;
+use lockgate_wire::queue::MAX_DEDUP_ID_BYTES;
 use tokio::sync::mpsc::Receiver;
 
 use self::ledger::Ledger;
@@ -69,6 +70,10 @@ pub(crate) struct Produce {
     /// Header for every record; repeatable
     #[arg(short = 'H', long = "header", value_name = "K=V", value_parser = parse_pair)]
     headers: Vec<(String, String)>,
+    /// Makes the command safe to repeat within the topic's deduplication window. The first record gets this id, and the
+    /// Nth `ID#record=N`
+    #[arg(long, value_name = "ID", value_parser = parse_dedup_id)]
+    dedup_id: Option<String>,
     /// Acknowledgement level
     #[arg(long, value_enum, default_value_t, allow_negative_numbers = true)]
     ack: AckArg,
@@ -93,6 +98,13 @@ pub(crate) struct Produce {
 fn codec_parser() -> impl TypedValueParser<Value = Codec> {
     let codec = |name: String| Codec::ALL.into_iter().find(|codec| codec.name() == name).ok_or("unknown codec");
     PossibleValuesParser::new(Codec::ALL.map(Codec::name)).try_map(codec)
+}
+
+fn parse_dedup_id(id: &str) -> Result<String, String> {
+    match id.len() {
+        1..=MAX_DEDUP_ID_BYTES => Ok(id.to_owned()),
+        bytes => Err(format!("it has {bytes} bytes; expected 1 to {MAX_DEDUP_ID_BYTES}")),
+    }
 }
 
 /// Why the loop ended.
@@ -127,7 +139,7 @@ pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> 
 
     let started = Instant::now();
     let mut ledger = Ledger::new(acks);
-    let mut has_warned = false;
+    let (mut has_warned, mut records) = (false, 0_u64);
     let parse = |line, text: Bytes| {
         if maker.is_blank(&text) {
             return Ok(None);
@@ -137,7 +149,11 @@ pub(crate) async fn run(args: &Produce, global: &Global) -> Result<(), Failure> 
         {
             output::note(global, format_args!("warning: line 1 {warning}"));
         }
-        let (partition, record) = maker.record(text)?;
+        let (partition, mut record) = maker.record(text)?;
+        records += 1;
+        if let Some(id) = &args.dedup_id {
+            record = record.with_dedup_id(if records == 1 { id.clone() } else { format!("{id}#record={records}") });
+        }
         if !has_warned && let Some(warning) = record.timestamp_ms.and_then(time::unit_warning) {
             output::note(global, format_args!("warning: line {line}: timestamp {warning}"));
             has_warned = true;
@@ -192,13 +208,26 @@ impl Produce {
             let topic = &self.topic;
             return Err(Failure::Usage(format!("--partition is {partition}, but {topic} has partitions 0 to {last}")));
         }
-        // Describing may need a permission that a publisher lacks, so only a definite answer counts.
-        if self.needs_queue
-            && client.admin().describe_topic(&self.topic).await.is_ok_and(|topic| topic.kind() != TopicKind::Queue)
-        {
-            return Err(Failure::Usage(format!("--delay and --ttl require a queue, and {} is not one", self.topic)));
+        if self.needs_queue || self.dedup_id.is_some() {
+            self.check_topic(&client).await?;
         }
         Ok((client, producer))
+    }
+
+    /// Rejects the options that the topic would ignore.
+    async fn check_topic(&self, client: &Client) -> Result<(), Failure> {
+        let name = &self.topic;
+        // Describing may need a permission that a publisher lacks, so only a definite answer counts.
+        let Ok(topic) = client.admin().describe_topic(name).await else { return Ok(()) };
+        if self.needs_queue && topic.kind() != TopicKind::Queue {
+            return Err(Failure::Usage(format!("--delay and --ttl require a queue, and {name} is not one")));
+        }
+        // A broker without deduplication lacks the setting.
+        let window = topic.settings.iter().find(|setting| setting.name == "dedup_window_ms");
+        if self.dedup_id.is_some() && window.is_none_or(|window| window.value.starts_with('0')) {
+            return Err(Failure::Usage(format!("--dedup-id requires a dedup_window_ms above 0 on {name}")));
+        }
+        Ok(())
     }
 
     fn config(&self) -> ProducerConfig {

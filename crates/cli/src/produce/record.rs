@@ -15,7 +15,7 @@ use crate::escape::quoted;
 const RECORD_NAMES: &[&str] =
     &["key", "key_base64", "value", "value_base64", "headers", "timestamp", "partition", "key_partition", "offset"];
 /// The members that `queue take` and `queue peek` add, which are ignored.
-const DELIVERY_NAMES: &[&str] = &["attempt", "redelivered", "state", "failures"];
+const DELIVERY_NAMES: &[&str] = &["attempt", "redelivered", "fencing", "state", "failures"];
 /// What a header may say.
 const HEADER_NAMES: &[&str] = &["name", "name_base64", "value", "value_base64"];
 /// An upper bound on JSON bytes per record byte. An escaped byte takes 6; the worst case is an empty header, whose 2

@@ -39,6 +39,12 @@ impl Report<'_> {
                 let _ = write!(text, ", up to offset {offset}");
             }
         }
+        if ledger.duplicates > 0 {
+            let _ = write!(text, "\n  {} not stored again", output::count(ledger.duplicates, "duplicate"));
+        }
+        for (line, partition, offset) in &ledger.repeats {
+            let _ = write!(text, "\n    line {line} repeats partition {partition} offset {offset}");
+        }
         if self.failure().is_some() {
             let lines = [
                 ("acknowledged", &ledger.acknowledged),
@@ -61,10 +67,15 @@ impl Report<'_> {
                 "first_offset": tally.first_offset, "last_offset": tally.last_offset,
             })
         });
+        let repeats = ledger.repeats.iter();
+        let repeats =
+            repeats.map(|(line, partition, offset)| json!({ "line": line, "partition": partition, "offset": offset }));
         let count = ledger.records();
         json!({
             "topic": self.topic,
             "acknowledged": count,
+            "duplicates": ledger.duplicates,
+            "repeats": repeats.collect::<Value>(),
             "partitions": partitions.collect::<Value>(),
             "lines": {
                 "acknowledged": ledger.acknowledged.0, "not_applied": ledger.refused.0, "unknown": ledger.unknown.0,

@@ -13,8 +13,10 @@ use rustix::io::retry_on_intr;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 use super::Target;
+use super::stderr::Stderr;
 
 const KEY: &str = "LOCKGATE_KEY";
+const FENCING: &str = "LOCKGATE_FENCING";
 const HEADER_PREFIX: &str = "LOCKGATE_HEADER_";
 /// With [`MAX_HEADERS`], keeps the environment far below the kernel's limit, which a message could otherwise exceed.
 const MAX_VARIABLE_BYTES: usize = 1024;
@@ -27,16 +29,17 @@ pub(super) struct Running {
 }
 
 impl Running {
-    pub(super) fn start(command_line: &[OsString], target: &Target, message: &Message) -> io::Result<Self> {
+    pub(super) fn start(command_line: &[OsString], target: &Target, message: &Message) -> io::Result<(Self, Stderr)> {
         // Unlike a pipe, a file never blocks this process, whether or not the command reads it.
         let mut input = File::from(memfd_create("lockgate-message", MemfdFlags::CLOEXEC)?);
         input.write_all(message.value())?;
         input.rewind()?;
+        let (stderr, pipe) = Stderr::relay()?;
         let mut command = Command::new(&command_line[0]);
         // Its own process group keeps a terminal's Ctrl-C from interrupting the command.
-        command.args(&command_line[1..]).stdin(input).process_group(0);
+        command.args(&command_line[1..]).stdin(input).stderr(pipe).process_group(0);
         describe(&mut command, target, message);
-        Ok(Self { child: command.spawn()?, has_exited: false })
+        Ok((Self { child: command.spawn()?, has_exited: false }, stderr))
     }
 
     pub(super) async fn wait(&mut self) -> io::Result<ExitStatus> {
@@ -69,10 +72,11 @@ fn describe(command: &mut Command, target: &Target, message: &Message) {
     ]);
     // Inherited ones would describe the message of an enclosing worker.
     for (name, _) in std::env::vars_os() {
-        if name == KEY || name.as_bytes().starts_with(HEADER_PREFIX.as_bytes()) {
+        if name == KEY || name == FENCING || name.as_bytes().starts_with(HEADER_PREFIX.as_bytes()) {
             command.env_remove(name);
         }
     }
+    command.envs(message.fencing().map(|number| (FENCING, number.to_string())));
     command.envs(record.key.as_deref().and_then(variable).map(|key| (KEY, key)));
     for header in record.headers.iter().take(MAX_HEADERS).filter(|header| header.name.len() <= MAX_VARIABLE_BYTES) {
         let letter = |byte: &u8| if byte.is_ascii_alphanumeric() { byte.to_ascii_uppercase().into() } else { '_' };

@@ -1,11 +1,41 @@
-//! `lockgate queue pause`, `resume` and `purge`.
+//! `lockgate queue pause`, `resume`, `cancel` and `purge`.
 
+use clap::Args;
+use lockgate_wire::Offset;
 use serde_json::json;
 
 use super::{Target, work_groups};
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::output;
+
+#[derive(Debug, Args)]
+pub(crate) struct Cancel {
+    #[command(flatten)]
+    target: Target,
+    /// The message's partition
+    #[arg(short, long, value_name = "P")]
+    partition: u32,
+    /// The message's offset, as `queue put` and `queue peek --json` print it
+    #[arg(short, long, value_name = "O")]
+    offset: u64,
+    /// Succeed if the message is already settled or does not exist
+    #[arg(long)]
+    if_exists: bool,
+}
+
+pub(super) async fn cancel(args: &Cancel, global: &Global) -> Result<(), Failure> {
+    let Cancel { target: Target { topic, group }, partition, offset, if_exists } = args;
+    let cancelled = work_groups(topic, global).await?.cancel(group, *partition, Offset(*offset)).await?;
+    let outcome = if cancelled { "cancelled the" } else { "there is no unsettled" };
+    let text = format!("{outcome} message at partition {partition} offset {offset} in work group {group} of {topic}");
+    if !cancelled && !if_exists {
+        return Err(Failure::Incomplete { what: format!("{text}; `queue peek --json` lists them"), unknown: false });
+    }
+    let json =
+        || json!({ "topic": topic, "group": group, "partition": partition, "offset": offset, "cancelled": cancelled });
+    output::confirm(global, || text, json)
+}
 
 pub(super) async fn set_paused(target: &Target, paused: bool, global: &Global) -> Result<(), Failure> {
     let Target { topic, group } = target;

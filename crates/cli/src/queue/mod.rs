@@ -7,6 +7,7 @@ mod peek;
 mod put;
 mod redrive;
 mod stats;
+mod stderr;
 mod take;
 mod work;
 
@@ -38,7 +39,7 @@ pub(crate) enum QueueCommand {
     Work(work::Work),
     /// Print unsettled messages without leasing them
     Peek(peek::Peek),
-    /// Show the message counts of each work group
+    /// Show the message counts of each work group, and why messages wait
     Stats(stats::Stats),
     /// Stop a work group's deliveries
     Pause(Target),
@@ -46,6 +47,8 @@ pub(crate) enum QueueCommand {
     Resume(Target),
     /// Move dead letters back to the queue that they came from
     Redrive(redrive::Redrive),
+    /// Remove one message from a work group, even a delayed or running one
+    Cancel(control::Cancel),
     /// Remove all unsettled messages of a work group
     Purge(Target),
     /// List, create, configure and delete work groups
@@ -80,6 +83,7 @@ pub(crate) async fn run(command: QueueCommand, global: &Global) -> Result<(), Fa
         QueueCommand::Pause(target) => control::set_paused(&target, true, global).await,
         QueueCommand::Resume(target) => control::set_paused(&target, false, global).await,
         QueueCommand::Redrive(args) => redrive::run(&args, global).await,
+        QueueCommand::Cancel(args) => control::cancel(&args, global).await,
         QueueCommand::Purge(target) => control::purge(&target, global).await,
         QueueCommand::Group(command) => group::run(command, global).await,
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use lockgate_client::WorkGroups;
+use lockgate_wire::Offset;
 use lockgate_wire::queue::{DEFAULT_GROUP, header};
 use serde_json::json;
 
@@ -22,6 +23,12 @@ pub(crate) struct Redrive {
     /// Only messages whose named header matches the pattern, such as lockgate-dead-reason=expired; repeatable
     #[arg(long, value_name = "HEADER=PATTERN", value_parser = parse_pair)]
     filter: Vec<(String, String)>,
+    /// The partition of the dead-letter topic that --offset refers to
+    #[arg(short, long, value_name = "P", requires = "offset")]
+    partition: Option<u32>,
+    /// Only the messages at these offsets of the dead-letter topic; repeatable, or separated by commas
+    #[arg(short, long, value_name = "O", value_delimiter = ',', requires = "partition")]
+    offset: Vec<u64>,
     /// Stop after this many messages
     #[arg(short = 'n', long, value_name = "N")]
     max: Option<u64>,
@@ -46,6 +53,16 @@ pub(super) async fn run(args: &Redrive, global: &Global) -> Result<(), Failure> 
         filter.push((header::DEAD_TOPIC.into(), named.topic().name.clone()));
     }
     redrive.filter = header_filter(&filter)?;
+    let from = Vec::from_iter(from);
+    if let Some(partition) = args.partition {
+        if from.len() > 1 {
+            let (topic, from) = (&args.topic, from.join(", "));
+            return Err(Failure::Usage(format!(
+                "--offset is ambiguous, because {topic} has the dead-letter topics {from}; name one of those instead"
+            )));
+        }
+        redrive.messages = Some(args.offset.iter().map(|offset| (partition, Offset(*offset))).collect());
+    }
 
     let (mut redriven, mut skipped) = (0, 0);
     for topic in &from {
@@ -53,12 +70,12 @@ pub(super) async fn run(args: &Redrive, global: &Global) -> Result<(), Failure> 
         let report = client.work_groups(topic).await?.redrive(&redrive).await?;
         (redriven, skipped) = (redriven + report.redriven, skipped + report.skipped);
     }
-    let from = Vec::from_iter(from);
     let text = || format!("redrove {} from {}", output::count(redriven, "message"), from.join(", "));
     let json = || json!({ "topic": args.topic, "from": from, "redriven": redriven, "skipped": skipped });
     output::confirm(global, text, json)?;
     if skipped > 0 {
-        let reasons = "leased, not a dead letter, too large for its source, or its source topic or group is gone";
+        let reasons =
+            "leased, settled, not a dead letter, too large for its source, or its source topic or group is gone";
         output::note(global, format_args!("warning: skipped {}: {reasons}", output::count(skipped, "message")));
     }
     Ok(())

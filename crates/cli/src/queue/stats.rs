@@ -1,5 +1,7 @@
 //! `lockgate queue stats`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use lockgate_client::proto::{DescribeWorkOk, WorkGroup};
 use serde_json::{Value, json};
@@ -8,7 +10,7 @@ use super::group::state;
 use super::work_groups;
 use crate::args::Global;
 use crate::failure::Failure;
-use crate::{escape, output};
+use crate::{escape, output, time};
 
 /// Reads one count of a partition.
 type Count = fn(&DescribeWorkOk) -> u64;
@@ -24,8 +26,20 @@ const COUNTS: [(&str, Count); 8] = [
     ("dead_lettered", |stats| stats.dead_lettered),
     ("dropped", |stats| stats.dropped),
 ];
-const HEADER: [&str; 11] =
-    ["GROUP", "STATE", "WORKERS", "READY", "DELAYED", "LEASED", "BLOCKED", "DEAD", "ACKED", "DEAD-LETTERED", "DROPPED"];
+const HEADER: [&str; 12] = [
+    "GROUP",
+    "STATE",
+    "WORKERS",
+    "READY",
+    "DELAYED",
+    "LEASED",
+    "BLOCKED",
+    "DEAD",
+    "ACKED",
+    "DEAD-LETTERED",
+    "DROPPED",
+    "OLDEST",
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct Stats {
@@ -56,12 +70,31 @@ pub(super) async fn run(args: &Stats, global: &Global) -> Result<(), Failure> {
     let json = || json!({ "topic": args.topic, "groups": all.iter().map(GroupStats::json).collect::<Value>() });
     output::print(global, || output::table(HEADER, all.iter().map(GroupStats::row)), json)?;
     for stats in &all {
+        for reason in waiting(&stats.partitions).into_iter().filter(|_| !global.json) {
+            output::line(format_args!("waiting in {}: {}", stats.group.name, escape::message(reason)))?;
+        }
         if let Some(error) = stats.dead_letter_error() {
             let (group, error) = (&stats.group.name, escape::message(error));
             output::note(global, format_args!("warning: work group {group} cannot publish its dead letters: {error}"));
         }
     }
     Ok(())
+}
+
+fn waiting(partitions: &[DescribeWorkOk]) -> BTreeSet<&str> {
+    partitions.iter().flat_map(|stats| &stats.waiting).map(String::as_str).collect()
+}
+
+fn oldest_age_ms(partitions: &[DescribeWorkOk]) -> Option<u64> {
+    partitions.iter().filter_map(|stats| stats.oldest_age_ms).max()
+}
+
+/// Adds how long and why the messages of these partitions wait.
+fn add_waits(json: &mut Value, partitions: &[DescribeWorkOk]) {
+    json["oldest_age_ms"] = oldest_age_ms(partitions).into();
+    json["ready_age_ms"] = partitions.iter().filter_map(|stats| stats.ready_age_ms).max().into();
+    json["next_due_ms"] = partitions.iter().filter_map(|stats| stats.next_due_ms).min().into();
+    json["waiting"] = waiting(partitions).into_iter().collect();
 }
 
 impl GroupStats {
@@ -80,8 +113,11 @@ impl GroupStats {
 
     fn row(&self) -> [String; HEADER.len()] {
         let counts = COUNTS.iter().map(|(_, count)| self.sum(*count).to_string());
-        let mut cells =
-            [self.group.name.clone(), state(&self.group), self.workers().to_string()].into_iter().chain(counts);
+        let oldest = oldest_age_ms(&self.partitions).map_or_else(|| "-".into(), time::duration);
+        let mut cells = [self.group.name.clone(), state(&self.group), self.workers().to_string()]
+            .into_iter()
+            .chain(counts)
+            .chain([oldest]);
         std::array::from_fn(|_| cells.next().unwrap_or_default())
     }
 
@@ -94,6 +130,7 @@ impl GroupStats {
                 "high_watermark": stats.high_watermark,
             });
             COUNTS.iter().for_each(|(name, count)| json[name] = count(stats).into());
+            add_waits(&mut json, std::slice::from_ref(stats));
             json
         });
         let mut json = json!({
@@ -104,6 +141,7 @@ impl GroupStats {
             "partitions": partitions.collect::<Value>(),
         });
         COUNTS.iter().for_each(|(name, count)| json[name] = self.sum(*count).into());
+        add_waits(&mut json, &self.partitions);
         json
     }
 }

@@ -30,6 +30,9 @@ pub(crate) struct Take {
     /// How to settle each message after printing it
     #[arg(long, value_enum, value_name = "ACTION", default_value_t)]
     settle: Action,
+    /// With --settle retry or fail: the error text for the message's dead letter
+    #[arg(long, value_name = "TEXT")]
+    error: Option<String>,
     #[command(flatten)]
     output: FormatArgs,
 }
@@ -46,6 +49,9 @@ enum Action {
 }
 
 pub(super) async fn run(args: &Take, global: &Global) -> Result<(), Failure> {
+    if args.error.is_some() && args.settle == Action::Ack {
+        return Err(Failure::Usage("--error requires --settle retry or --settle fail".into()));
+    }
     let format = args.output.select(global)?;
     let what = "interrupted: printed messages may be delivered again".into();
     let mut interrupt = Interrupt::with_deadline(global, &Failure::Incomplete { what, unknown: true })?;
@@ -79,11 +85,12 @@ impl Take {
                 worker.stop();
             }
             print(&mut out, format, &topic, &batch).map_err(output::write_failed)?;
+            let error = self.error.as_deref().unwrap_or_default();
             // The worker's report has the outcomes.
             batch.into_iter().for_each(|message| match self.settle {
                 Action::Ack => drop(message.ack()),
-                Action::Retry => drop(message.retry(None)),
-                Action::Fail => drop(message.fail()),
+                Action::Retry => drop(message.with_error(error).retry(None)),
+                Action::Fail => drop(message.with_error(error).fail()),
             });
         }
         Ok(())
@@ -93,7 +100,8 @@ impl Take {
 fn print(out: &mut impl Write, format: &Format, topic: &Topic, batch: &[Message]) -> io::Result<()> {
     for message in batch {
         let (attempt, redelivered) = (message.attempt(), message.redelivered());
-        let members = format_args!(r#""attempt":{attempt},"redelivered":{redelivered},"#);
+        let fencing = serde_json::Value::from(message.fencing());
+        let members = format_args!(r#""attempt":{attempt},"redelivered":{redelivered},"fencing":{fencing},"#);
         format::write_with(out, format, topic, message.record(), members)?;
     }
     out.flush()

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use clap::Args;
 use lockgate_client::{Message, SettleError, Worker};
-use lockgate_wire::queue::MAX_DELAY_MS;
+use lockgate_wire::queue::{MAX_DELAY_MS, MAX_PREFETCH};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::command::Running;
+use super::stderr::Stderr;
 use super::{Target, next_within};
 use crate::args::Global;
 use crate::escape::quoted;
@@ -25,6 +26,12 @@ pub(crate) struct Work {
     /// Number of commands to run at once, 1 to 256
     #[arg(short = 'j', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     concurrency: u32,
+    /// Messages to hold, running or waiting, over all partitions; defaults to --concurrency
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_PREFETCH)))]
+    prefetch: Option<u32>,
+    /// An exit code, 1 to 255, that dead-letters the message without a retry; repeatable, or separated by commas
+    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(1..=255))]
+    fail_code: Vec<i32>,
     /// Kill a command that runs longer than this, and retry its message; unlimited by default
     #[arg(long, value_name = "D", value_parser = units::duration(1..=MAX_DELAY_MS))]
     timeout: Option<Duration>,
@@ -35,7 +42,7 @@ pub(crate) struct Work {
     #[arg(short, long, value_name = "D", value_parser = units::duration(0..=MAX_DELAY_MS))]
     wait: Option<Duration>,
     /// The command and its arguments. It gets the value on standard input, and LOCKGATE_TOPIC, _GROUP, _PARTITION,
-    /// _OFFSET, _TIMESTAMP, _ATTEMPT, _REDELIVERED, _KEY and `_HEADER_<NAME>` in its environment
+    /// _OFFSET, _TIMESTAMP, _ATTEMPT, _REDELIVERED, _FENCING, _KEY and `_HEADER_<NAME>` in its environment
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -45,9 +52,18 @@ struct Outcome {
     /// Names the message in warnings.
     message: String,
     failure: Option<String>,
-    /// The command failed after standard output was closed, so the message was requeued.
-    is_output_closed: bool,
+    verdict: Verdict,
     settled: Result<(), SettleError>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Ack,
+    Retry,
+    Fail,
+    /// The command failed after standard output was closed, so the message is requeued.
+    OutputClosed,
+    LeaseLost,
 }
 
 /// The running commands, and the counts of the finished ones.
@@ -57,6 +73,7 @@ struct Jobs<'a> {
     running: JoinSet<Outcome>,
     acked: u64,
     retried: u64,
+    rejected: u64,
     unsettled: u64,
     /// Of the unsettled ones, those whose settle has an unknown outcome.
     failed_settles: u64,
@@ -64,8 +81,14 @@ struct Jobs<'a> {
 }
 
 pub(super) async fn run(args: &Work, global: &Global) -> Result<(), Failure> {
+    let (concurrency, prefetch) = (args.concurrency, args.prefetch.unwrap_or(args.concurrency));
+    if prefetch < concurrency {
+        return Err(Failure::Usage(format!(
+            "--prefetch is {prefetch}, but it includes the running commands; raise it to --concurrency, {concurrency}"
+        )));
+    }
     let mut interrupt = Interrupt::listen()?;
-    let worker = args.target.worker(args.concurrency, global);
+    let worker = args.target.worker(prefetch, global);
     let mut worker = interrupt.or_abort("no commands were run", worker).await?;
     let mut jobs = Jobs {
         args,
@@ -73,6 +96,7 @@ pub(super) async fn run(args: &Work, global: &Global) -> Result<(), Failure> {
         running: JoinSet::new(),
         acked: 0,
         retried: 0,
+        rejected: 0,
         unsettled: 0,
         failed_settles: 0,
         is_output_closed: false,
@@ -129,10 +153,10 @@ impl Jobs<'_> {
 
     /// A command that cannot be started is not the message's fault, so the message is requeued and the worker exits.
     fn start(&mut self, message: Message) -> Result<(), Failure> {
-        let Work { command, target, timeout, .. } = self.args;
+        let Work { command, target, timeout, fail_code, .. } = self.args;
         let what = format!("cannot run {}", quoted(command[0].as_encoded_bytes()));
-        let running = Running::start(command, target, &message).map_err(Failure::io(what))?;
-        self.running.spawn(supervise(running, message, timeout.unwrap_or(Duration::MAX)));
+        let (running, stderr) = Running::start(command, target, &message).map_err(Failure::io(what))?;
+        self.running.spawn(supervise(running, stderr, message, timeout.unwrap_or(Duration::MAX), fail_code.clone()));
         Ok(())
     }
 
@@ -166,8 +190,8 @@ impl Jobs<'_> {
     }
 
     fn count(&mut self, outcome: Option<Outcome>) {
-        let Some(Outcome { message, failure, is_output_closed, settled }) = outcome else { return };
-        if is_output_closed {
+        let Some(Outcome { message, failure, verdict, settled }) = outcome else { return };
+        if verdict == Verdict::OutputClosed {
             self.is_output_closed = true;
             return;
         }
@@ -175,7 +199,8 @@ impl Jobs<'_> {
             output::note(self.global, format_args!("warning: {message}: {failure}"));
         }
         match settled {
-            Ok(()) if failure.is_none() => self.acked += 1,
+            Ok(()) if verdict == Verdict::Ack => self.acked += 1,
+            Ok(()) if verdict == Verdict::Fail => self.rejected += 1,
             Ok(()) => self.retried += 1,
             Err(error) => {
                 self.unsettled += 1;
@@ -187,37 +212,64 @@ impl Jobs<'_> {
 
     /// Standard output belongs to the commands, so only the JSON report goes there.
     fn report(&self) -> Result<(), Failure> {
-        let Self { acked, retried, unsettled, args: Work { target: Target { topic, group }, .. }, .. } = self;
+        let Self { acked, retried, rejected, unsettled, args: Work { target: Target { topic, group }, .. }, .. } = self;
+        let failed = retried + rejected;
         if self.global.json {
-            let report =
-                json!({ "topic": topic, "group": group, "acked": acked, "retried": retried, "unsettled": unsettled });
+            let report = json!({
+                "topic": topic, "group": group,
+                "acked": acked, "retried": retried, "rejected": rejected, "unsettled": unsettled,
+            });
             // A command's output may not end with a newline.
-            let separator = if acked + retried + unsettled > 0 { "\n" } else { "" };
+            let separator = if acked + failed + unsettled > 0 { "\n" } else { "" };
             return output::line(format_args!("{separator}{report}"));
         }
-        output::note(self.global, format_args!("{acked} acknowledged, {retried} failed, {unsettled} not settled"));
+        output::note(self.global, format_args!("{acked} acknowledged, {failed} failed, {unsettled} not settled"));
         Ok(())
     }
 }
 
-async fn supervise(running: Running, message: Message, timeout: Duration) -> Outcome {
+async fn supervise(
+    running: Running,
+    stderr: Stderr,
+    message: Message,
+    timeout: Duration,
+    fail_codes: Vec<i32>,
+) -> Outcome {
     // Bound in this order, so that a cancelled job kills its command before its message is requeued.
-    let (message, mut running) = (message, running);
-    let failure = match tokio::time::timeout(timeout, running.wait()).await {
-        Ok(Ok(status)) if status.success() => None,
-        Ok(Ok(status)) => Some(format!("the command failed with {status}")),
-        Ok(Err(error)) => Some(format!("cannot wait for the command: {error}")),
-        Err(_) => Some(format!("the command was killed after {timeout:?}")),
+    let (mut message, mut running) = (message, running);
+    let ended = tokio::select! {
+        biased;
+        ended = tokio::time::timeout(timeout, running.wait()) => Some(ended),
+        () = message.lost() => None,
     };
     drop(running);
-    let name = format!("partition {} offset {}, attempt {}", message.partition(), message.offset(), message.attempt());
-    let is_output_closed = failure.is_some() && is_output_closed();
-    let settlement = match failure {
-        None => message.ack(),
-        Some(_) if is_output_closed => message.requeue(),
-        Some(_) => message.retry(None),
+    let (mut verdict, failure) = match ended {
+        Some(Ok(Ok(status))) if status.success() => (Verdict::Ack, None),
+        Some(Ok(Ok(status))) => {
+            let is_final = status.code().is_some_and(|code| fail_codes.contains(&code));
+            (if is_final { Verdict::Fail } else { Verdict::Retry }, Some(format!("the command failed with {status}")))
+        }
+        Some(Ok(Err(error))) => (Verdict::Retry, Some(format!("cannot wait for the command: {error}"))),
+        Some(Err(_)) => (Verdict::Retry, Some(format!("the command was killed after {timeout:?}"))),
+        None => (Verdict::LeaseLost, Some("the command was killed because its lease was lost".into())),
     };
-    Outcome { message: name, failure, is_output_closed, settled: settlement.await }
+    if matches!(verdict, Verdict::Retry | Verdict::Fail) && is_output_closed() {
+        verdict = Verdict::OutputClosed;
+    }
+    let tail = stderr.finish().await;
+    if let Some(failure) = &failure {
+        message = message.with_error(format!("{failure}\n{tail}").trim_end());
+    }
+    let name = format!("partition {} offset {}, attempt {}", message.partition(), message.offset(), message.attempt());
+    let settled = match verdict {
+        Verdict::Ack => message.ack().await,
+        Verdict::Retry => message.retry(None).await,
+        Verdict::Fail => message.fail().await,
+        Verdict::OutputClosed => message.requeue().await,
+        // Dropping the message requeues it, in case the broker still has the lease.
+        Verdict::LeaseLost => Err(SettleError::LeaseLost),
+    };
+    Outcome { message: name, failure, verdict, settled }
 }
 
 /// Whether standard output is a pipe without a reader. Every further command would fail then.

@@ -30,7 +30,19 @@ const ARROWS: &[(&str, &[&str])] = &[
 const PURE: &[(&str, &[&str])] = &[
     (
         "wire",
-        &["bytes", "crc32c", "encoding_rs", "flate2", "lz4_flex", "prost", "prost-build", "protox", "snap", "zstd"],
+        &[
+            "bytes",
+            "crc32c",
+            "encoding_rs",
+            "flate2",
+            "lz4_flex",
+            "prost",
+            "prost-build",
+            "protox",
+            "siphasher",
+            "snap",
+            "zstd",
+        ],
     ),
     ("storage", &["bytes", "crc32c", "rustc-hash"]),
     ("consensus", &["bytes", "raft", "rustc-hash", "slog"]),

@@ -137,6 +137,7 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         Subscribe: Extend -> ExtendOk { topic_id, partition, member: 1, };
         Subscribe: ListMessages -> ListMessagesOk { topic_id, partition, };
         Subscribe: Discard -> DiscardOk { topic_id, partition, };
+        ReadAndWrite: Redrive -> RedriveOk { topic_id, partition, source_topic_id: stream_id, };
         Subscribe: GroupHeartbeat -> GroupHeartbeatOk {
             topic_id: groups_id, partition: at, group: group(), member: name(), instance: 1, epoch: 9, topics: vec![stream_id],
         };

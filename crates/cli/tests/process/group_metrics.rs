@@ -59,7 +59,7 @@ fn work_group_metrics_follow_messages_through_every_state() {
         ("lease_ms", "1h"),
     ];
     let jobs = create(raw, "jobs", proto::TopicKind::Queue, &settings);
-    publish(raw, jobs, &batch(Codec::None, "expires", &[(header::EXPIRES, "1")]));
+    publish(raw, jobs, &batch(Codec::None, "expires", &[(header::EXPIRES, "1000000000000")]));
     publish(raw, jobs, &batch(Codec::None, "later", &[(header::DELAY, "3600000")]));
     for key in ["a", "a", "b"] {
         publish(raw, jobs, &batch(Codec::None, key, &[]));

@@ -7,6 +7,7 @@ mod access_matrix;
 mod admin_access;
 mod blocked;
 mod caches;
+mod compaction;
 mod copy_on_write;
 mod descriptors;
 mod ending;

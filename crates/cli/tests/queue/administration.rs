@@ -77,10 +77,8 @@ fn redrive_returns_dead_letters_to_their_group_given_either_topic() {
         ["redriven", "skipped"].map(|name| report[name].as_u64().unwrap())
     };
     assert_eq!(redrive("q --filter kind=s*"), [1, 0]);
-    assert_eq!(
-        fixture.run("queue take q --max 1 --wait 60 --format %k,%v,%h"),
-        "k,sms,kind=sms,lockgate-group=default"
-    );
+    let message = fixture.run("queue take q --max 1 --wait 60 --format %k,%v,%h");
+    assert!(message.starts_with("k,sms,kind=sms,lockgate-group=default,lockgate-dedup-id="), "{message}");
     assert_eq!(redrive("q --group audit"), [0, 0]);
     assert_eq!(redrive("q --max 10"), [10, 0]);
     assert_eq!(redrive("q"), [2_490, 0]);
@@ -101,4 +99,40 @@ fn a_dead_letter_whose_group_is_gone_is_not_redriven() {
     fixture.run("queue group delete q temporary");
     assert_eq!(fixture.json("queue redrive dead")[0]["skipped"], 1);
     assert_eq!(fixture.run("queue peek dead"), "job\n");
+}
+
+#[test]
+fn chosen_dead_letters_are_redriven_without_their_error_text() {
+    let fixture = Fixture::new("--set dead_letter=dead");
+    fixture.pipe("queue put q", &numbers(4));
+    fixture.fails("queue take q --error broken", 2, "--error requires --settle");
+    fixture.run("queue take q --max 4 --wait 60 --settle fail --error broken");
+    assert_eq!(fixture.dead_headers(4, "lockgate-dead-error"), ["broken"; 4]);
+    let report = &fixture.json("queue redrive q --partition 0 --offset 1,3 --offset 9")[0];
+    assert_eq!(json!([report["redriven"], report["skipped"]]), json!([2, 1]));
+    assert_eq!([fixture.run("queue peek q"), fixture.run("queue peek dead")], ["1\n3\n", "0\n2\n"]);
+    assert!(!fixture.run("queue peek q --json").contains("broken"));
+    fixture.run("queue create other");
+    fixture.run("queue group create q audit --set dead_letter=other");
+    fixture.fails("queue redrive q --partition 0 --offset 0", 2, "ambiguous");
+}
+
+#[test]
+fn stats_say_why_a_key_waits_and_cancelling_its_scheduled_job_frees_it() {
+    let fixture = Fixture::new("--set ordering=key");
+    let stats = || fixture.json("queue stats q")[0]["groups"][0].clone();
+    fixture.pipe("queue put q --key k --delay 1d", "tomorrow\n");
+    fixture.pipe("queue put q --key k", "next\n");
+    fixture.wait_for("q", "blocked", 1);
+    let (json, text) = (stats(), fixture.run("queue stats q"));
+    assert!(json["oldest_age_ms"].is_u64() && json["next_due_ms"].as_u64() > Some(80_000_000), "{json}");
+    for reason in ["a delay", "the same key"] {
+        assert!(text.contains(reason) && json["waiting"].to_string().contains(reason), "{text} {json}");
+    }
+    let cancel = "queue cancel q --partition 0 --offset 0";
+    assert_eq!(fixture.json(cancel)[0]["cancelled"], true);
+    fixture.fails(cancel, 1, "no unsettled message");
+    assert_eq!(fixture.json(&format!("{cancel} --if-exists"))[0]["cancelled"], false);
+    assert_eq!(fixture.run("queue take q --max 1 --wait 60"), "next\n");
+    assert_eq!(json!([stats()["oldest_age_ms"], stats()["waiting"]]), json!([null, []]));
 }

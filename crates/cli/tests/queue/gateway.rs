@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lockgate_client::proto::TopicKind;
-use lockgate_client::{Client, ProducerConfig, Record, SettleError, TopicSpec, WorkerConfig};
+use lockgate_client::{Client, ProducerConfig, Record, TopicSpec, WorkerConfig};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 
@@ -29,7 +29,11 @@ impl Cluster {
         let nodes: [Scratch; 3] = std::array::from_fn(|_| Scratch::new());
         let brokers = bootstrap::start(&nodes, &bootstrap::secret(&nodes[0], LOCKGATE), |node| {
             let visibility = if node == GATEWAY { "public" } else { "private" };
-            NodeOptions { settings: vec![("LOCKGATE_BROKER_VISIBILITY", visibility.into())], ..NodeOptions::default() }
+            let grace = ("LOCKGATE_SESSIONS_RECONNECT_GRACE", "60s".into());
+            NodeOptions {
+                settings: vec![("LOCKGATE_BROKER_VISIBILITY", visibility.into()), grace],
+                ..NodeOptions::default()
+            }
         });
         let client = connect(&brokers[GATEWAY - 1].client).await;
         // No lease expires during a test, so every redelivery is caused by its fault.
@@ -55,9 +59,9 @@ impl Cluster {
         assert_eq!(producer.close().await.unwrap().acknowledged, count);
     }
 
-    /// Acknowledges 10 of 100 messages and holds 10 while `fault` happens. All but the first 10 must then be delivered.
-    async fn redelivers_unsettled_messages_after(&mut self, fault: impl FnOnce(&mut Self)) {
-        self.publish(100).await;
+    /// Acknowledges 10 of 100 messages and holds 10 while `fault` happens. Only the other 80 must then be delivered.
+    async fn keeps_held_messages_through(&mut self, fault: impl FnOnce(&mut Self)) {
+        self.publish(98).await;
         let mut worker = self.client.worker(&self.queue, WorkerConfig::default().with_prefetch(20)).await.unwrap();
         for _ in 0..10 {
             next(&mut worker).await.ack().await.unwrap();
@@ -66,6 +70,10 @@ impl Cluster {
         while held.len() < 10 {
             held.push(next(&mut worker).await);
         }
+        // Leases are logged after 100 ms. A later publish is committed after them.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        self.publish(1).await;
+        self.publish(1).await;
         let gateway = &self.brokers[GATEWAY - 1];
         wait_until("the gateway has forwarded requests", || {
             gateway.metric_sum("lockgate_forward_requests_total") > 0.0
@@ -75,35 +83,34 @@ impl Cluster {
         wait_until("the worker loses its subscription", || self.client.stats().subscriptions_lost > lost);
 
         let mut offsets = Vec::new();
-        while offsets.len() < 90 {
+        while offsets.len() < 80 {
             let message = next(&mut worker).await;
-            assert!(message.offset().0 >= 20 || message.redelivered(), "{message:?}");
             assert_eq!(message.attempt(), 1);
             offsets.push(message.offset().0);
             message.ack().await.unwrap();
         }
         offsets.sort_unstable();
-        assert_eq!(offsets, Vec::from_iter(10..100));
+        assert_eq!(offsets, Vec::from_iter(20..100));
         for message in held {
-            assert_eq!(message.ack().await, Err(SettleError::LeaseLost));
+            assert_eq!(message.ack().await, Ok(()));
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn unsettled_messages_are_redelivered_after_the_owner_is_killed() {
+async fn held_messages_stay_leased_when_the_owner_is_killed() {
     let kill_owner = |cluster: &mut Cluster| cluster.brokers[cluster.owner - 1].kill();
-    Cluster::start("none").await.redelivers_unsettled_messages_after(kill_owner).await;
+    Cluster::start("none").await.keeps_held_messages_through(kill_owner).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn held_messages_are_redelivered_after_the_gateway_restarts() {
+async fn held_messages_stay_leased_when_the_gateway_restarts() {
     let restart_gateway = |cluster: &mut Cluster| {
         let gateway = &mut cluster.brokers[GATEWAY - 1];
         gateway.kill();
         *gateway = gateway.start_again(&cluster.nodes[GATEWAY - 1]);
     };
-    Cluster::start("none").await.redelivers_unsettled_messages_after(restart_gateway).await;
+    Cluster::start("none").await.keeps_held_messages_through(restart_gateway).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

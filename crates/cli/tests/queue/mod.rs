@@ -1,8 +1,11 @@
 //! Work queues with real brokers: the `queue` commands and the client's worker.
 
 mod administration;
+mod deduplication;
 mod delivery;
+mod fairness;
 mod gateway;
+mod long_jobs;
 mod work_command;
 mod worker;
 
@@ -14,6 +17,9 @@ use lockgate_client::{Client, ClientConfig, Message, Worker};
 use serde_json::Value;
 
 use crate::support::{Broker, Running, Scratch, bound, shown, wait_until};
+
+/// Records its message, then runs until the test creates the file `go` or removes its directory.
+const BLOCKING: &str = "echo $(cat) >> started; while [ -e started ] && [ ! -e go ]; do sleep 0.05; done";
 
 /// A broker and a directory to run commands in. Command lines are split at spaces.
 struct Fixture {
@@ -77,6 +83,23 @@ impl Fixture {
     fn work(&self, options: &str, script: &str) -> Running {
         let mut command = self.command(&format!("queue work q {options} -- sh -c"));
         Running(command.arg(script).stdout(Stdio::null()).spawn().unwrap())
+    }
+
+    fn wait_for_starts(&self, count: usize) {
+        wait_until("the commands start", || self.lines("started").len() >= count);
+    }
+
+    fn release(&self) {
+        fs::write(self.scratch.file("go"), "").unwrap();
+    }
+
+    /// One header of each of the `count` messages in `dead`, in the order of their values.
+    fn dead_headers(&self, count: u64, name: &str) -> Vec<String> {
+        self.wait_for("dead", "ready", count);
+        let mut letters = self.json("queue peek dead");
+        letters.sort_by_key(|letter| letter["value"].to_string());
+        let headers = letters.iter().flat_map(|letter| letter["headers"].as_array().unwrap());
+        headers.filter(|one| one["name"] == name).map(|one| one["value"].as_str().unwrap().to_owned()).collect()
     }
 
     /// The lines of a file that a script wrote; none if it does not exist.

@@ -1,29 +1,15 @@
 //! `queue work`.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use super::{Fixture, exit_code, numbers};
+use super::{BLOCKING, Fixture, exit_code, numbers};
 use crate::support::{Running, wait_until};
-
-/// Records its message, then runs until the test creates the file `go` or removes its directory.
-const BLOCKING: &str = "echo $(cat) >> started; while [ -e started ] && [ ! -e go ]; do sleep 0.05; done";
 
 fn signal(process: &Running, signal: Signal) {
     kill_process(Pid::from_child(&process.0), signal).unwrap();
-}
-
-impl Fixture {
-    fn wait_for_starts(&self, count: usize) {
-        wait_until("the commands start", || self.lines("started").len() >= count);
-    }
-
-    fn release(&self) {
-        fs::write(self.scratch.file("go"), "").unwrap();
-    }
 }
 
 #[test]
@@ -106,11 +92,11 @@ fn a_signal_lets_running_commands_finish_and_starts_no_more() {
     for partition in 0..2 {
         fixture.pipe(&format!("queue put q --partition {partition}"), &numbers(2));
     }
-    let mut worker = fixture.work("", BLOCKING);
+    let mut worker = fixture.work("--prefetch 4", BLOCKING);
     fixture.wait_for_starts(1);
-    fixture.wait_for("q", "leased", 2);
+    fixture.wait_for("q", "leased", 4);
     signal(&worker, Signal::TERM);
-    // The message that was prefetched from the other partition is returned at once.
+    // The prefetched messages are returned at once.
     fixture.wait_for("q", "leased", 1);
     fixture.release();
     assert_eq!(exit_code(&mut worker), Some(0));
@@ -149,7 +135,7 @@ fn a_message_that_crashes_its_worker_takes_no_prefetched_message_of_another_part
     let fixture = Fixture::new("--partitions 3 --set max_attempts=2 --set lease_ms=1h");
     fixture.pipe("queue put q --partition 0", "poison\n");
     for crash in 1..=2 {
-        let worker = fixture.work("", BLOCKING);
+        let worker = fixture.work("--prefetch 3", BLOCKING);
         fixture.wait_for_starts(crash);
         if crash == 1 {
             (1..3).for_each(|partition| drop(fixture.pipe(&format!("queue put q --partition {partition}"), "other\n")));
@@ -171,4 +157,60 @@ fn a_closed_output_ends_the_worker_and_costs_no_attempt() {
     let mut command = fixture.scratch.lockgate(&fixture.broker, &["queue", "work", "q", "--wait", "60", "--", "cat"]);
     assert_eq!(command.stdout(writer).status().unwrap().code(), Some(0));
     fixture.wait_for("q", "ready", 5);
+}
+
+#[test]
+fn a_fail_code_skips_the_retries_and_dead_letters_have_the_end_of_standard_error() {
+    let fixture = Fixture::new("--set dead_letter=dead --set max_attempts=2 --set retry_backoff_ms=0");
+    fixture.pipe("queue put q", "3\n65\n");
+    let script = r"seq 30000 >&2; printf '\377 attempt %s\n' $LOCKGATE_ATTEMPT >&2; exit $(cat)";
+    let output =
+        fixture.command("queue work q --max 3 --fail-code 64,65 --json -- sh -c").arg(script).output().unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(json!([report["retried"], report["rejected"]]), json!([2, 1]));
+    let passed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(passed.lines().filter(|line| line.parse::<u32>().is_ok()).count(), 90_000);
+    assert_eq!(fixture.dead_headers(2, "lockgate-dead-reason"), ["max_attempts", "rejected"]);
+    let errors = fixture.dead_headers(2, "lockgate-dead-error");
+    for (error, code, attempt) in [(&errors[0], 3, 2), (&errors[1], 65, 1)] {
+        assert!(error.starts_with(&format!("the command failed with exit status: {code}\n")), "{error}");
+        assert!(error.ends_with(&format!("30000\n\u{fffd} attempt {attempt}")), "{error}");
+    }
+}
+
+#[test]
+fn a_background_process_that_keeps_standard_error_open_does_not_delay_the_ack() {
+    let fixture = Fixture::new("");
+    fixture.pipe("queue put q", "job\n");
+    assert_eq!(exit_code(&mut fixture.work("--max 1", &format!("({BLOCKING}) &"))), Some(0));
+    fixture.wait_for_starts(1);
+    assert_eq!(fixture.count("q", "acked"), 1);
+}
+
+#[test]
+fn a_command_is_killed_when_its_lease_is_cancelled_or_cannot_be_renewed() {
+    for is_cancelled in [true, false] {
+        let mut fixture = Fixture::new("--set lease_ms=2s");
+        fixture.pipe("queue put q", "job\n");
+        let _worker = fixture.work("", &format!("echo /proc/$$ >> process; {BLOCKING}"));
+        fixture.wait_for_starts(1);
+        if is_cancelled {
+            fixture.run("queue cancel q --partition 0 --offset 0");
+        } else {
+            fixture.broker.kill();
+        }
+        wait_until("the command is killed", || !std::path::Path::new(&fixture.lines("process")[0]).exists());
+    }
+}
+
+#[test]
+fn the_fencing_number_grows_with_every_delivery_of_a_key() {
+    let fixture = Fixture::new("--set ordering=key --set retry_backoff_ms=0");
+    fixture.pipe("queue put q --key k", &numbers(2));
+    let script = "echo $LOCKGATE_FENCING >> seen; [ $LOCKGATE_ATTEMPT = 2 ]";
+    assert_eq!(exit_code(&mut fixture.work("--max 2", script)), Some(0));
+    let taken = &fixture.json("queue take q --max 1 --wait 60")[0];
+    let seen: Vec<u64> = fixture.lines("seen").iter().map(|line| line.parse().unwrap()).collect();
+    assert!(seen[0] < seen[1] && seen[1] < taken["fencing"].as_u64().unwrap(), "{seen:?} {taken}");
+    fixture.pipe("queue put q --format json", &taken.to_string());
 }

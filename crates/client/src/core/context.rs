@@ -1,16 +1,17 @@
 //! What calls, producers and readers share: the brokers and who leads, the requests that wait for answers, the timers, the outputs.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use lockgate_wire::dedup::Repeats;
 use lockgate_wire::op::Body;
 use lockgate_wire::{Error, ErrorKind, FrameKind, HostPort, Now, OutFrame, PartitionId, proto};
 use rustc_hash::FxHashMap;
 
 use super::Output;
 use super::brokers::Brokers;
-use super::ids::{CallId, ProducerKey, ReaderKey, Way};
+use super::ids::{BatchId, CallId, ProducerKey, ReaderKey, Way};
 use super::retry::{PAUSE_CEILING_LEADER_MS, Rng};
 use super::silence::Silence;
 use super::stats::Stats;
@@ -45,6 +46,8 @@ pub(super) struct Context {
     pub(super) outputs: VecDeque<Output>,
     /// The outcomes of workers' settles. They are not in [`Output`], whose variants are fixed.
     pub(super) settled: VecDeque<Settled>,
+    /// Of the batches whose `BatchDone` is among the outputs.
+    pub(super) repeats: BTreeMap<BatchId, Repeats>,
     /// Requests that are not answered, with where they were sent last. Looked up; the order in which some are dropped is nobody's.
     requests: FxHashMap<u64, (Way, Owner)>,
     last_request: u64,
@@ -66,6 +69,7 @@ impl Context {
             stats: Stats::default(),
             outputs: VecDeque::new(),
             settled: VecDeque::new(),
+            repeats: BTreeMap::new(),
             requests: FxHashMap::default(),
             last_request: 0,
             subscriptions: FxHashMap::default(),
@@ -153,6 +157,16 @@ impl Context {
 
     pub(super) fn output(&mut self, output: Output) {
         self.outputs.push_back(output);
+    }
+
+    pub(super) fn note_repeats(&mut self, batch: BatchId, repeats: &[u8]) {
+        if !repeats.is_empty() {
+            // A driver need not take them.
+            if self.outputs.is_empty() {
+                self.repeats.clear();
+            }
+            self.repeats.insert(batch, Repeats::decode(repeats));
+        }
     }
 
     /// A broker refused something for a partition. `Ok` if that can go to another broker at once; else what to wait with.

@@ -37,6 +37,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use lockgate_wire::dedup::Repeats;
 use lockgate_wire::op::Body;
 use lockgate_wire::{HostPort, MonoTime, Now, Offset, TopicId, batch, proto};
 
@@ -92,6 +93,11 @@ pub struct Core {
 }
 
 impl Core {
+    /// Takes the records of a batch whose deduplication ids were known. Call it on the batch's [`Output::BatchDone`].
+    pub fn take_repeats(&mut self, batch: BatchId) -> Repeats {
+        self.context.repeats.remove(&batch).unwrap_or_default()
+    }
+
     /// Returns the credentials that new connections present.
     pub fn credentials(&self) -> Option<&Credentials> {
         self.context.brokers.home_link().manners.credentials.as_ref()

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lockgate_wire::batch::BatchHeader;
+use lockgate_wire::dedup::Repeats;
 use lockgate_wire::op::Body;
 use lockgate_wire::{Frame, HostPort, Now, Offset, proto};
 use tokio::sync::oneshot;
@@ -104,25 +105,15 @@ impl Client {
         Self::connect_to(&Bytes::new(), config, Some(connector)).await
     }
 
-    /// A client inside a broker. It makes calls only, and opens no producers, readers or workers. A redrive needs a
-    /// producer, and gets its connection from `connector`.
+    /// A client inside a broker. It makes calls only, and opens no producers, readers or workers.
     #[doc(hidden)]
-    pub async fn local(
-        config: ClientConfig,
-        connection: Box<dyn LocalConnection>,
-        connector: Arc<dyn Connector>,
-    ) -> Result<Self, ClientError> {
+    pub async fn local(config: ClientConfig, connection: Box<dyn LocalConnection>) -> Result<Self, ClientError> {
         let (local, started) = (Local(connection), Instant::now());
         let mut core = Core::new(&config, read_clocks(started), seed())?;
         core.close(read_clocks(started));
         local.handshake(&config).await?;
-        let shared = Shared::new(core, started, config.max_frame_bytes, (None, Some(connector)), oneshot::channel().0);
+        let shared = Shared::new(core, started, config.max_frame_bytes, (None, None), oneshot::channel().0);
         Ok(Self { inner: Arc::new(Inner { shared, config, timer: None, local: Some(local) }) })
-    }
-
-    /// This client, or one that can open producers if this one is local.
-    pub(super) async fn with_connection(&self) -> Result<Self, ClientError> {
-        if self.inner.local.is_some() { self.beside().await } else { Ok(self.clone()) }
     }
 
     /// Replaces the credentials, such as a token that is about to expire, and reconnects with them. Readers, workers and
@@ -371,7 +362,7 @@ impl Client {
         batch: Bytes,
         ack: Ack,
     ) -> Result<Receipt, ClientError> {
-        self.publish_batch_within(topic, partition, batch, ack, self.timeout()).await
+        self.publish_batch_within(topic, partition, batch, ack, self.timeout()).await.map(|(receipt, _)| receipt)
     }
 
     /// Like [`publish_batch`](Self::publish_batch), with this timeout instead of `call_timeout`.
@@ -385,7 +376,7 @@ impl Client {
         batch: Bytes,
         ack: Ack,
         timeout: Duration,
-    ) -> Result<Receipt, ClientError> {
+    ) -> Result<(Receipt, Repeats), ClientError> {
         BatchHeader::parse(&batch).map_err(|error| ClientError::InvalidArgument(error.to_string()))?;
         let limit = MAX_BATCH_BYTES.min(topic.max_batch_bytes as usize);
         if batch.len() > limit {
@@ -399,16 +390,15 @@ impl Client {
         };
         if ack == Ack::None {
             self.tell(&publish, batch).await?;
-            return Ok(Receipt { partition, offset: None, append_time_ms: None, duplicate: false });
+            return Ok((
+                Receipt { partition, offset: None, append_time_ms: None, duplicate: false },
+                Repeats::default(),
+            ));
         }
-        let (ok, _) =
+        let (ok, repeats) =
             self.exchange::<proto::Publish, proto::PublishOk>(&publish, Some(batch), timeout, Resend::Never).await?;
-        Ok(Receipt {
-            partition,
-            offset: Some(Offset(ok.base_offset)),
-            append_time_ms: Some(ok.append_time_ms),
-            duplicate: ok.duplicate,
-        })
+        let (offset, append_time_ms) = (Some(Offset(ok.base_offset)), Some(ok.append_time_ms));
+        Ok((Receipt { partition, offset, append_time_ms, duplicate: ok.duplicate }, Repeats::decode(&repeats)))
     }
 
     /// Closes the client for all clones and handles: in-flight operations fail, and the connections are closed

@@ -4,6 +4,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use lockgate_wire::Offset;
+use lockgate_wire::dedup::Repeats;
+
 use crate::error::ClientError;
 use crate::record::Receipt;
 
@@ -16,15 +19,16 @@ pub(super) struct Completion {
 #[derive(Default)]
 struct State {
     result: Option<Result<Receipt, ClientError>>,
+    repeats: Repeats,
     wakers: Vec<Waker>,
     /// Where the records are answered instead, by their place.
     moved: Vec<Delivery>,
 }
 
 impl Completion {
-    pub(super) fn complete(&self, result: Result<Receipt, ClientError>) {
+    pub(super) fn complete(&self, result: Result<Receipt, ClientError>, repeats: Repeats) {
         let mut state = self.lock();
-        state.result = Some(result);
+        (state.result, state.repeats) = (Some(result), repeats);
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
@@ -70,10 +74,15 @@ impl Future for Delivery {
         loop {
             let mut state = this.completion.lock();
             if let Some(result) = &state.result {
-                let index = u64::from(this.index);
-                return Poll::Ready(
-                    result.clone().map(|receipt| Receipt { offset: receipt.offset.map(|o| o.plus(index)), ..receipt }),
-                );
+                return Poll::Ready(result.clone().map(|receipt| {
+                    let (offset, is_repeat) =
+                        receipt.offset.map(|base| state.repeats.locate(base.0, this.index)).unzip();
+                    Receipt {
+                        offset: offset.map(Offset),
+                        duplicate: receipt.duplicate || is_repeat == Some(true),
+                        ..receipt
+                    }
+                }));
             }
             if let Some(moved) = state.moved.get(this.index as usize) {
                 let moved = Delivery::new(Arc::clone(&moved.completion), moved.index);

@@ -7,11 +7,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use lockgate_wire::Offset;
-use lockgate_wire::queue::{MAX_DELAY_MS, MAX_LEASE_MS};
+use lockgate_wire::queue::{MAX_DELAY_MS, MAX_LEASE_MS, error_text};
 use tokio::sync::oneshot;
 
 use super::worker::Member;
-use crate::core::{Leased, Operation, milliseconds};
+use crate::core::{Leased, Operation, SettleId, WorkerAccess, milliseconds};
 use crate::error::ClientError;
 use crate::record::ReceivedRecord;
 use crate::work::SettleError;
@@ -25,11 +25,20 @@ pub struct Message {
     member: Arc<Member>,
     leased: Leased,
     is_settled: bool,
+    error: String,
+    watch: Watch,
+}
+
+/// The state of [`Message::lost`].
+enum Watch {
+    None,
+    Waiting(Settlement),
+    Lost,
 }
 
 impl Message {
     pub(super) fn new(member: Arc<Member>, leased: Leased) -> Self {
-        Self { member, leased, is_settled: false }
+        Self { member, leased, is_settled: false, error: String::new(), watch: Watch::None }
     }
 
     /// Returns the record. Its `append_time_ms` is that of the first message that was delivered together with it.
@@ -67,6 +76,32 @@ impl Message {
         Duration::from_millis(self.leased.lease_ms.into())
     }
 
+    /// Returns a number that grows with every delivery of this message and, with key ordering, of its key. A store that
+    /// rejects lower numbers than the last is safe from a worker that has lost its lease. `None` until every broker
+    /// supports it.
+    pub fn fencing(&self) -> Option<u64> {
+        Some(self.leased.fencing).filter(|number| *number > 0)
+    }
+
+    /// Completes when the lease is lost, so that the work can be abandoned: the broker has ended it, or has confirmed no
+    /// extension before it ran out. Cancel-safe.
+    pub async fn lost(&mut self) {
+        if let Watch::None = self.watch {
+            self.watch = Watch::Waiting(self.request(|worker| Ok(worker.watch_lease(&self.leased))));
+        }
+        if let Watch::Waiting(ended) = &mut self.watch {
+            drop(ended.await);
+        }
+        self.watch = Watch::Lost;
+    }
+
+    /// Sets the error text for [`retry`](Self::retry) or [`fail`](Self::fail). If the message dies of that, its dead
+    /// letter has the first 1 024 bytes in the header `lockgate-dead-error`.
+    pub fn with_error(mut self, error: impl fmt::Display) -> Self {
+        self.error = error_text(&error.to_string()).to_owned();
+        self
+    }
+
     /// Marks the message as done. Once the future resolves successfully, the group never delivers it again.
     pub fn ack(self) -> Settlement {
         self.settle(Operation::Ack)
@@ -86,13 +121,17 @@ impl Message {
             Some(ms) if ms > MAX_DELAY_MS => {
                 self.invalid(format!("the retry delay is {ms} ms, it must be at most {MAX_DELAY_MS} ms (365 days)"))
             }
-            delay_ms => self.settle(Operation::Retry { delay_ms }),
+            delay_ms => {
+                let error = self.error.clone();
+                self.settle(Operation::Retry { delay_ms, error })
+            }
         }
     }
 
     /// Dead-letters the message with the reason `rejected`, or drops it if the group has no dead-letter topic.
     pub fn fail(self) -> Settlement {
-        self.settle(Operation::Fail)
+        let error = self.error.clone();
+        self.settle(Operation::Fail { error })
     }
 
     /// Makes the lease end `lease` from now: 1 ms to 12 hours, otherwise [`ClientError::InvalidArgument`].
@@ -109,10 +148,14 @@ impl Message {
     }
 
     fn apply(&self, operation: Operation) -> Settlement {
+        self.request(|worker| worker.apply(&self.leased, operation))
+    }
+
+    fn request(&self, start: impl FnOnce(&mut WorkerAccess<'_>) -> Result<SettleId, ClientError>) -> Settlement {
         let (sender, outcome) = oneshot::channel();
         self.member.client.inner.shared.with(|state, now| {
             let worker = state.core.worker(now, self.member.key).ok_or(ClientError::Closed);
-            match worker.and_then(|mut worker| worker.apply(&self.leased, operation)) {
+            match worker.and_then(|mut worker| start(&mut worker)) {
                 Ok(id) => drop(state.settles.insert(id, sender)),
                 Err(error) => drop(sender.send(Err(error.into()))),
             }
@@ -139,7 +182,11 @@ impl Drop for Message {
     fn drop(&mut self) {
         if !self.is_settled {
             let is_failure = std::thread::panicking();
-            let operation = if is_failure { Operation::Retry { delay_ms: None } } else { Operation::Requeue };
+            let operation = if is_failure {
+                Operation::Retry { delay_ms: None, error: "the handler panicked".into() }
+            } else {
+                Operation::Requeue
+            };
             self.member.with(|worker| worker.release(&self.leased, operation));
         }
     }

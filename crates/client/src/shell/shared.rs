@@ -209,7 +209,7 @@ impl State {
             Output::BatchDone { batch, result } => {
                 self.spans.end_batch(batch, result.as_ref().err());
                 if let Some(completion) = self.batches.remove(&batch) {
-                    completion.complete(result);
+                    completion.complete(result, self.core.take_repeats(batch));
                 }
             }
             Output::BatchMoved { batch, to } => {

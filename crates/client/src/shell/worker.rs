@@ -17,8 +17,8 @@ use crate::work::{SettleError, WorkerConfig, WorkerReport};
 /// Leases messages from a work group, over all partitions of a queue or stream, including those added later. Created by
 /// [`Client::worker`].
 ///
-/// The workers of a group share its messages, and each message is delivered at least once. Leases survive a reconnect
-/// that resumes the session. After any other reconnect or a leader change, unsettled messages are redelivered.
+/// The workers of a group share its messages, and each message is delivered at least once. Leases survive leader changes,
+/// and reconnects within the broker's reconnect grace.
 ///
 /// Prefetched messages are requeued before their lease expires, so waiting in the buffer never counts as a failure.
 ///
@@ -27,7 +27,7 @@ pub struct Worker {
     member: Arc<Member>,
     topic: Topic,
     ready: Arc<Notify>,
-    /// A message that has failed before, while its start is announced by extending its lease. The broker then knows
+    /// A message that may crash workers, while its start is announced by extending its lease. The broker then knows
     /// which message to blame if the application crashes.
     starting: Option<(Message, Settlement, Instant)>,
 }
@@ -107,8 +107,8 @@ impl Worker {
             }
             match self.member.with(|worker| worker.take())? {
                 Next::Message(leased) => {
-                    let message = Message::new(Arc::clone(&self.member), leased);
-                    if message.attempt() == 1 {
+                    let (is_suspect, message) = (leased.is_suspect, Message::new(Arc::clone(&self.member), leased));
+                    if !is_suspect {
                         return Some(Ok(message));
                     }
                     let announced = message.extend(message.lease());

@@ -481,6 +481,7 @@ impl State {
                     append_time_ms: vec![1_234],
                     partitioning_version: 1,
                     leases: None,
+                    ..Default::default()
                 };
                 self.send(*connection, &OutFrame::new(FrameKind::Push, 0, &deliver, vec![batch.clone()]));
             }

@@ -236,7 +236,14 @@ impl Group {
             .is_none_or(|peers| peers.quorum_has_space(self.configuration(), self.replica, own_has_space))
     }
 
-    pub(super) fn is_transferring(&self) -> bool {
+    /// A transfer that is already in progress cannot be deferred.
+    pub(crate) fn defer_transfer(&mut self, defers: bool) {
+        if let Some(Peers { leading, .. }) = self.peers.as_deref_mut() {
+            leading.defers_transfer = defers && (leading.defers_transfer || leading.transfer.is_none());
+        }
+    }
+
+    pub(crate) fn is_transferring(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.leading.transfer.is_some())
     }
 
@@ -246,7 +253,10 @@ impl Group {
     pub(super) fn request_transfer(&mut self) {
         let Some(Peers { leading, .. }) = self.peers.as_deref_mut() else { return };
         let raft = &self.node.raft;
-        let Some((to, _)) = leading.transfer.filter(|_| raft.lead_transferee.is_none()) else { return };
+        let Some((to, _)) = leading.transfer.filter(|_| raft.lead_transferee.is_none() && !leading.defers_transfer)
+        else {
+            return;
+        };
         let log = &raft.raft_log;
         let has_all = raft.prs().get(to.0).is_some_and(|progress| progress.matched == log.last_index());
         if has_all && log.committed.min(log.persisted) == log.last_index() {

@@ -62,6 +62,8 @@ pub(super) struct LeaderState {
     pub(super) transfer_requested: bool,
     /// The transfer's target, and the tick at which it is aborted. Proposals are rejected until then.
     pub(super) transfer: Option<(ReplicaId, u64)>,
+    /// A transfer waits, and accepts proposals, until the engine has logged what the next leader needs.
+    pub(super) defers_transfer: bool,
     /// The tick until which entries are retained for a follower that is receiving a snapshot.
     pub(super) kept_until: u64,
     /// The tick since which each follower's snapshot message is unacknowledged.

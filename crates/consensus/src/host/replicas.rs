@@ -296,6 +296,21 @@ impl Host {
         self.with(group, |state| state.change(voters, learners)).unwrap_or(Err(ChangeError::NotServing))
     }
 
+    /// Whether this leader is transferring its leadership.
+    pub fn is_transferring(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(Group::is_transferring)
+    }
+
+    /// Makes a later transfer wait for further proposals, or lets it continue. It still times out, so the caller has to
+    /// poll [`Self::is_transferring`] meanwhile.
+    pub fn defer_transfer(&mut self, group: GroupId, defers: bool) {
+        if self.is_transferring(group) {
+            self.with(group, |state| state.defer_transfer(defers));
+        } else if let Some(state) = self.groups.get_mut(&group) {
+            state.defer_transfer(defers);
+        }
+    }
+
     /// Starts a leadership transfer to another voter. For at most 100 ms, proposals are rejected with
     /// [`crate::ProposeError::TransferInProgress`]. If the transfer times out, [`crate::Event::TransferAborted`]
     /// follows.

@@ -7,6 +7,7 @@ use lockgate_catalog::Command;
 use lockgate_catalog::access::tenant::TenancyChange;
 use lockgate_catalog::access::{ApiKey, Grant};
 use lockgate_catalog::features::{CACHES, GROUPS};
+use lockgate_catalog::settings::needed_features;
 use lockgate_catalog::work_group::WorkGroupChange;
 use lockgate_consensus::Base;
 use lockgate_wire::batch::BatchHeader;
@@ -45,6 +46,8 @@ pub(crate) enum StreamRequest {
         ack: Ack,
         partitioning_version: u32,
         header: BatchHeader,
+        /// The index and the deduplication id of each record that has one.
+        ids: Box<[(u32, u128)]>,
         batch: Bytes,
     },
     Subscribe {
@@ -154,11 +157,13 @@ impl PartitionRequest {
                 | Stream::AdoptProducer { .. } => needs(Readable),
             },
             Self::Service(ServiceRequest::Work(_, request)) => match request {
-                Work::Subscribe(_) => new_work(ServingAndReadable, 0),
+                Work::Subscribe(_) | Work::Redrive { .. } => new_work(ServingAndReadable, 0),
                 Work::Lease { max_bytes, .. } => new_work(ServingAndReadable, *max_bytes),
-                Work::Settle { .. } | Work::Extend { .. } | Work::Describe | Work::List { .. } | Work::Discard(_) => {
-                    needs(ServingAndReadable)
-                }
+                Work::Settle { .. }
+                | Work::Extend { .. }
+                | Work::Describe(_)
+                | Work::List { .. }
+                | Work::Discard(_) => needs(ServingAndReadable),
             },
             Self::Service(ServiceRequest::Group(_)) => needs(ServingAndReadable),
             Self::Service(ServiceRequest::Cache(request)) => match request {
@@ -279,6 +284,11 @@ impl ControllerRequest {
     pub(crate) fn needed_feature(&self) -> Option<u64> {
         match self {
             Self::CreateTopic(topic) if topic.kind() == proto::TopicKind::Cache => Some(CACHES),
+            Self::CreateTopic(proto::CreateTopic { settings: set, .. }) | Self::AlterTopic { set, .. }
+                if needed_features(set) != 0 =>
+            {
+                Some(needed_features(set))
+            }
             Self::CreateTopic(topic) if topic.kind() == proto::TopicKind::Queue => Some(GROUPS),
             Self::ChangeWorkGroup(_) | Self::OpenGroups => Some(GROUPS),
             _ => None,

@@ -1,11 +1,12 @@
 //! Admitted requests about work groups and consumer groups.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use lockgate_catalog::access::Principal;
 use lockgate_wire::proto::{ClassicGroup, GroupOffset, SettleAction, TopicPartitions};
-use lockgate_wire::{PartitionId, SubscriptionId};
+use lockgate_wire::{PartitionId, SubscriptionId, TopicId};
 
 /// A request for one work group in one partition.
 #[derive(Debug)]
@@ -16,25 +17,44 @@ pub(crate) enum WorkRequest {
         max_messages: u32,
         max_bytes: usize,
         max_wait_ms: u32,
+        pull: Pull,
     },
-    Settle {
-        member: u64,
-        action: SettleAction,
-        tags: Vec<u64>,
-        delay_ms: Option<u64>,
-    },
+    Settle(Settle),
     Extend {
         member: u64,
         tags: Vec<u64>,
         lease_ms: u32,
     },
-    Describe,
+    /// With the keys of the unsettled messages in this range, unless it is empty.
+    Describe(Range<u64>),
+    Redrive {
+        source: TopicId,
+        offsets: BTreeSet<u64>,
+    },
     List {
         from: u64,
         limit: usize,
     },
     /// `None`: all messages.
     Discard(Option<BTreeSet<u64>>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Settle {
+    pub(crate) member: u64,
+    pub(crate) action: SettleAction,
+    pub(crate) tags: Vec<u64>,
+    pub(crate) delay_ms: Option<u64>,
+    pub(crate) error: Option<Arc<str>>,
+    pub(crate) is_unstarted: bool,
+}
+
+/// The options of a Lease request, which the protocol describes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pull {
+    pub(crate) is_named: bool,
+    pub(crate) spans_partitions: bool,
+    pub(crate) holds_others: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +64,7 @@ pub(crate) struct WorkSubscription {
     pub(crate) prefetch: u32,
     pub(crate) prefetch_bytes: u64,
     pub(crate) announces_starts: bool,
+    pub(crate) is_throttled: bool,
     /// The member keeps its leases with lower tags.
     pub(crate) keep_below: u64,
 }

@@ -77,6 +77,8 @@ pub(crate) enum Message {
         from: NodeId,
         envelopes: Vec<Envelope>,
     },
+    /// Another replica of a partition of the target has compacted its log.
+    Compacted(PartitionId, proto::Compacted),
     /// A replica of the target needs a snapshot transfer.
     Lagging {
         from: NodeId,
@@ -166,6 +168,7 @@ impl fmt::Debug for MeshFrame {
                 write!(f, "{} leaderless replicas; {}", health.leaderless.len(), health.impairment)
             }
             Message::Replicas { from, envelopes } => write!(f, "{} Raft messages from node {from}", envelopes.len()),
+            Message::Compacted(partition, report) => write!(f, "partition {partition}: {report:?}"),
             Message::Lagging { from, partition, .. } => write!(f, "partition {partition} lags behind node {from}"),
             Message::LeaderIs { partition, term, node } => {
                 write!(f, "partition {partition} is led by node {node} in term {term}")

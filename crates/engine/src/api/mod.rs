@@ -22,7 +22,7 @@ mod snapshot_request;
 pub(crate) use lockgate_wire::typed::{Closed, Delivery, Outcome, Push, Request, Response, close_reason};
 
 pub(crate) use self::admitted::*;
-pub(crate) use self::groups::{GroupOp, GroupRequest, Heartbeat, WorkRequest, WorkSubscription};
+pub(crate) use self::groups::{GroupOp, GroupRequest, Heartbeat, Pull, Settle, WorkRequest, WorkSubscription};
 pub(crate) use self::operations::Properties;
 pub(crate) use self::origin::{
     Departure, Departures, Origin, ReaderId, ReplyTo, Serial, SessionKey, SessionRef, Subscriptions,

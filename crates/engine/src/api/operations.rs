@@ -95,6 +95,7 @@ impl Properties {
             Request::Lease(body) => poll(body.max_wait_ms, PARTITION_WRITE),
             Request::Settle(_) => PARTITION_WRITE,
             Request::Extend(_) | Request::DescribeWork(_) | Request::ListMessages(_) => PARTITION_READ,
+            Request::Redrive(_) => PARTITION_WRITE,
             Request::Discard(body) => audited_if(body.all, PARTITION_WRITE),
 
             Request::GroupHeartbeat(body) => poll(body.max_wait_ms.min(MAX_HEARTBEAT_WAIT_MS), PARTITION_READ),

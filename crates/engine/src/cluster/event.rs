@@ -58,6 +58,8 @@ pub(crate) enum PeerEvent {
     Described { request_id: u64, response: Result<proto::PartitionDescription, Error> },
     /// A local replica lags beyond the in-memory log of its leader, the peer.
     Lagging { from: NodeId, partition: PartitionId, replica: ReplicaId },
+    /// Another replica has compacted its log.
+    Compacted(PartitionId, proto::Compacted),
     /// A replica on the peer requests a snapshot chunk.
     Copy { by: ConnectionId, request_id: u64, partition: PartitionId, request: CopyRequest },
     /// A snapshot chunk that this shard requested.

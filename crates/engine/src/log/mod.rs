@@ -10,7 +10,7 @@ mod scan;
 
 use std::collections::VecDeque;
 
-use lockgate_catalog::settings::TopicConfig;
+use lockgate_catalog::settings::{Cleanup, TopicConfig};
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::{LogPoint, Segments, StoredBatch, ToStage, WriteAhead};
 use lockgate_wire::{GroupId, MonoTime, Offset, WallMs};
@@ -43,7 +43,14 @@ pub(crate) struct Log {
     /// The write ahead of the journal. It covers the range from the end of any flush to the segments' planned end.
     ahead: Option<Progress>,
     last_append_time: WallMs,
+    /// Queues are compacted without being asked to, so their readers must not need to know sparse batches.
+    pub(crate) serves_dense_batches: bool,
 }
+
+/// The age at which a compacted stream rolls without `segment_ms`.
+const COMPACTED_SEGMENT_MS: u64 = 7 * 24 * 3_600_000;
+/// No segment rolls by age sooner, however low the settings are.
+const SEGMENT_MS_MIN: u64 = 1_000;
 
 /// The threshold for a flush.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,14 +90,18 @@ impl Log {
             flushed_at: None,
             flush: None,
             ahead: None,
+            serves_dense_batches: false,
             last_append_time,
         }
     }
 
     /// Applies the topic's segment limits, from the next segment on.
     pub(crate) fn divide(&mut self, group: GroupId, topic: &TopicConfig) {
-        self.segments
-            .set_roll_limits(topic.segment_bytes, topic.retention_ms.map(|kept_ms| segment_ms(group, kept_ms)));
+        let retained = topic.retention_ms.filter(|_| topic.cleanup != Cleanup::Compact).map(|ms| segment_ms(group, ms));
+        let configured = topic.segment_ms.or(topic.compacts().then_some(COMPACTED_SEGMENT_MS));
+        let lag = topic.max_compaction_lag_ms.filter(|_| topic.compacts()).map(|ms| ms / 2);
+        let ms = [retained, configured, lag].into_iter().flatten().min();
+        self.segments.set_roll_limits(topic.segment_bytes, ms.map(|ms| ms.max(SEGMENT_MS_MIN)));
     }
 
     /// The first offset that can be read.
@@ -172,6 +183,13 @@ impl Log {
         let end = self.segments.end();
         let (index, term) = self.tail.back().map_or((end.index, end.term), |last| (last.index, last.term));
         batch.base_offset == self.end && batch.index >= index && batch.term >= term
+    }
+
+    /// Shortens another replica's gap that extends beyond this log's end, so that it starts there.
+    pub(crate) fn clip_gap(&self, gap: &mut StoredBatch) {
+        if (gap.base_offset..gap.end_offset()).contains(&self.end) {
+            (gap.count, gap.base_offset) = ((gap.end_offset().0 - self.end.0) as u32, self.end);
+        }
     }
 
     /// Resets the log to a later start. No write may be in flight.
@@ -293,7 +311,9 @@ impl Log {
     /// Evicts flushed batches from memory, down to `keep_bytes`.
     pub(crate) fn trim(&mut self, keep_bytes: u64) {
         let written = self.segments.written_offset();
-        while self.tail_bytes > keep_bytes {
+        // Memory must not serve a value whose tombstone compaction may remove.
+        let clean = self.segments.compaction_progress().clean;
+        while self.tail_bytes > keep_bytes || self.tail_start() < clean {
             let Some(batch) = self.tail.pop_front_if(|batch| batch.end_offset() <= written) else { break };
             self.tail_bytes -= batch.batch.len() as u64;
         }

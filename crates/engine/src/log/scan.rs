@@ -6,6 +6,7 @@ use bytes::Bytes;
 use lockgate_storage::disk::{DiskResult, FileOp};
 use lockgate_storage::segment::{Position, SegmentError, StoredBatch};
 use lockgate_wire::Offset;
+use lockgate_wire::batch::{BatchHeader, dense_runs};
 
 use super::Log;
 use crate::api::output::FileToken;
@@ -30,6 +31,10 @@ pub(crate) struct Scan {
     need: usize,
     /// The default read size.
     at_once: usize,
+    /// The segments' generation that `at` and the read in flight belong to.
+    generation: u64,
+    /// It has passed offsets whose records compaction has removed.
+    pub(crate) has_gaps: bool,
 }
 
 /// The state of a scan at its position.
@@ -57,12 +62,14 @@ impl Scan {
             token: None,
             need: 0,
             at_once: READ_AHEAD_BYTES,
+            generation: 0,
+            has_gaps: false,
         }
     }
 
     /// A scan that begins at a position in the segments.
-    pub(crate) fn at(position: Position) -> Self {
-        Self { at: Some(position), ..Self::new(position.offset) }
+    pub(crate) fn at(log: &Log, position: Position) -> Self {
+        Self { generation: log.segments.generation(), at: Some(position), ..Self::new(position.offset) }
     }
 
     pub(crate) fn next(&self) -> Offset {
@@ -118,7 +125,40 @@ impl Scan {
         if self.is_reading() || self.next < self.last_read {
             return None;
         }
-        self.read(log, self.at)
+        self.read(log, self.position(log))
+    }
+
+    fn position(&self, log: &Log) -> Option<Position> {
+        self.at.filter(|_| self.generation == log.segments.generation())
+    }
+
+    /// Like [`Self::poll`], but passes the offsets that have no record.
+    pub(crate) fn poll_records(&mut self, log: &Log) -> Found {
+        loop {
+            let found = self.poll(log);
+            if !matches!(found, Found::Batches) || self.first(log).is_none_or(|first| first.records_end() > self.next) {
+                return found;
+            }
+            self.has_gaps = true;
+            self.take(log, 0);
+        }
+    }
+
+    /// Like [`Self::take`], in the form that clients read.
+    pub(crate) fn take_records(&mut self, log: &Log, max_bytes: usize) -> Vec<StoredBatch> {
+        let (from, mut taken) = (self.next, self.take(log, max_bytes));
+        if taken.iter().any(is_compacted) {
+            self.has_gaps = true;
+            taken.retain(|stored| !stored.is_gap());
+            if log.serves_dense_batches {
+                taken = taken.into_iter().flat_map(dense).filter(|run| run.end_offset() > from).collect();
+            }
+        }
+        taken
+    }
+
+    fn first<'a>(&'a self, log: &'a Log) -> Option<&'a StoredBatch> {
+        self.ahead.front().or_else(|| log.in_memory(self.next).next())
     }
 
     /// Looks for batches and remembers a read that has to be started.
@@ -133,7 +173,7 @@ impl Scan {
         if !self.ahead.is_empty() {
             return Found::Batches;
         }
-        if let Some(read) = self.read(log, self.at) {
+        if let Some(read) = self.read(log, self.position(log)) {
             return Found::Read(read);
         }
         self.at = None;
@@ -157,6 +197,7 @@ impl Scan {
         let op = log.segments.read(position, self.at_once.max(self.need))?;
         let FileOp::Read { len, .. } = op else { return None };
         self.reading = Some((position, len));
+        (self.at, self.generation) = (self.position(log), log.segments.generation());
         Some(op)
     }
 
@@ -165,6 +206,10 @@ impl Scan {
     /// recurs once they are consumed.
     pub(crate) fn arrived(&mut self, log: &Log, result: DiskResult<Bytes>) -> Result<(), SegmentError> {
         let (position, requested) = self.reading.take().expect("one read is in flight");
+        if self.generation != log.segments.generation() || log.segments.is_swapping(position) {
+            self.at = None;
+            return Ok(());
+        }
         let taken = self.buffer(log, position, requested, result);
         if taken.is_err() && !self.ahead.is_empty() {
             self.at = None;
@@ -204,7 +249,7 @@ impl Scan {
 
     /// Size of the first batch that can be taken; 0 when there is none.
     pub(crate) fn first_bytes(&self, log: &Log) -> usize {
-        self.ahead.front().or_else(|| log.in_memory(self.next).next()).map_or(0, |batch| batch.batch.len())
+        self.first(log).map_or(0, |batch| batch.batch.len())
     }
 
     /// Takes batches up to `max_bytes`, the first whatever its size.
@@ -228,4 +273,19 @@ impl Scan {
         }
         taken
     }
+}
+
+fn is_compacted(stored: &StoredBatch) -> bool {
+    BatchHeader::parse(&stored.batch).is_ok_and(|header| header.count as u32 != stored.count)
+}
+
+fn dense(stored: StoredBatch) -> Vec<StoredBatch> {
+    let Some(Ok(runs)) = is_compacted(&stored).then(|| dense_runs(&stored.batch)) else { return vec![stored] };
+    let run = |(first, count, batch)| StoredBatch {
+        base_offset: stored.base_offset.plus(u64::from(first)),
+        count,
+        batch,
+        ..stored
+    };
+    runs.into_iter().map(run).collect()
 }

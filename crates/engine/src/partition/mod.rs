@@ -33,7 +33,7 @@ use crate::log::{Damaged, Log};
 use crate::recovery::segment_config;
 use crate::replica::{Phase, Replica};
 use crate::runtime::{Env, Outbox, Raft};
-use crate::service::stream::{StreamContext, StreamService};
+use crate::service::stream::{StreamContext, StreamService, TombstoneRelease};
 use crate::service::{AppendClock, Leader, Service, State, start_service};
 
 /// See the module.
@@ -49,6 +49,7 @@ pub(crate) struct Partition {
     /// Only on the serving leader.
     service: Option<Box<dyn Service>>,
     pub(crate) files: Files,
+    pub(crate) tombstones: TombstoneRelease,
     staging: Staging,
     sender: Sender,
     receiver: Receiver,
@@ -73,6 +74,7 @@ impl Partition {
             state,
             service: None,
             files: Files::new(id),
+            tombstones: TombstoneRelease::default(),
             staging: Staging::default(),
             sender: Sender::default(),
             receiver: Receiver::default(),
@@ -88,10 +90,22 @@ impl Partition {
         raft: &mut Raft,
         act: impl FnOnce(&mut StreamService, &mut StreamContext<'_>) -> T,
     ) -> T {
-        let Self { stream, replica, log, readers, state, clock, files, .. } = self;
+        let Self { stream, replica, log, readers, state, clock, files, service, .. } = self;
+        let service = service.as_deref();
         act(
             stream,
-            &mut StreamContext { env, outbox, raft, replica, log, readers, state, clock, file_error: files.error() },
+            &mut StreamContext {
+                env,
+                outbox,
+                raft,
+                replica,
+                log,
+                readers,
+                state,
+                clock,
+                service,
+                file_error: files.error(),
+            },
         )
     }
 
@@ -136,6 +150,7 @@ impl Partition {
         topic: Arc<TopicView>,
     ) {
         self.log.divide(self.replica.group, &topic.config);
+        self.log.serves_dense_batches = topic.kind == TopicKind::Queue;
         self.clock.follow(env.now);
         if topic.kind != TopicKind::Stream {
             self.clock.keep_steady(env.now);

@@ -15,7 +15,7 @@ use crate::config::limits::FLUSH_BYTES;
 use crate::log::readers::Inspection;
 use crate::runtime::{Env, Outbox, Raft};
 use crate::service::Round;
-use crate::service::stream::StreamService;
+use crate::service::stream::{StreamService, expire_ids};
 
 impl Partition {
     /// Proposes the requests that arrived in this round.
@@ -72,6 +72,9 @@ impl Partition {
         if is_stopping {
             self.readers.stop_waiting(env.now.mono, |_| true);
         }
+        if is_stopping || self.replica.is_failed() || self.receiver.is_unfinished() {
+            self.files.compactor.cancel();
+        }
         self.files.check_mark(raft, &self.replica);
         self.staging.maintain(env, raft, &self.replica, &mut self.log, &mut self.files);
         // Less than that is flushed late in any case.
@@ -94,17 +97,39 @@ impl Partition {
     fn run_periodic_tasks(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, is_stopping: bool) {
         self.replica.durability.choose_journal(raft, self.replica.group);
         self.files.retain(env, outbox, raft, &self.replica, &mut self.log, &mut self.clock);
+        if !is_stopping && !self.replica.is_failed() && !self.receiver.is_unfinished() {
+            self.plan_compaction(env, outbox, raft);
+        }
         let rides_along = self.rides_along(env, raft);
         self.files.seal(env, raft, &self.replica, &mut self.log, rides_along);
         // During a shutdown, other replicas may have stopped already and would miss the entry.
         if !is_stopping {
-            self.with_stream(env, outbox, raft, |stream, cx| stream.producer_expiry.propose(cx));
+            self.with_stream(env, outbox, raft, |stream, cx| {
+                stream.producer_expiry.propose(cx);
+                expire_ids(cx);
+            });
         }
         self.files.checkpoints.checkpoint(raft, &self.replica, &self.state, is_stopping);
         self.replica.follow_assignment(env, raft, self.damaged.is_of_log(&self.log));
         let avoids_leadership = self.avoids_leadership(env);
         raft.host.set_avoids_leadership(self.replica.group, avoids_leadership);
         self.replica.return_lead(env, raft);
+    }
+
+    fn plan_compaction(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        let Some(topic) = self.replica.topic() else { return };
+        let time = self.clock.for_ages(env.now);
+        if (topic.config.compacts() || topic.config.segment_ms.is_some())
+            && self.log.unflushed_bytes() == 0
+            && !self.log.is_in_flight()
+        {
+            self.log.segments.close_if_old(time);
+        }
+        self.files.compactor.consider(env, topic, (&self.log, &self.state), time);
+        if topic.config.compacts() {
+            let clean = self.log.segments.compaction_progress().clean.max(self.log.segments.start_offset());
+            self.tombstones.run(env, outbox, raft, &self.replica, self.state.stream.tombstones, (clean.0, time));
+        }
     }
 
     fn rides_along(&self, env: &Env, raft: &Raft) -> bool {

@@ -31,6 +31,8 @@ pub(crate) struct Env {
     pub(crate) catching_up: Arc<()>,
     /// Likewise counts the partitions that cache records for work groups.
     pub(crate) caching: Arc<()>,
+    /// Cloned by the one partition that is being compacted.
+    pub(crate) compacting: Arc<()>,
 }
 
 impl Env {
@@ -46,6 +48,7 @@ impl Env {
             is_drained: false,
             catching_up: Arc::default(),
             caching: Arc::default(),
+            compacting: Arc::default(),
         }
     }
 

@@ -73,6 +73,11 @@ pub(crate) trait Service: Send {
         None
     }
 
+    /// An upper bound on the bytes that any one work group has not settled, if it tracks them.
+    fn unsettled_bytes(&self, _log: &Log) -> Option<u64> {
+        None
+    }
+
     /// Whether it has to stay in the round.
     fn is_runnable(&self) -> bool {
         false
@@ -192,6 +197,15 @@ impl Leader<'_> {
                 Err(Error::new(ErrorKind::LeaderUnknown, format!("partition {} is changing its leader", self.id)))
             }
         }
+    }
+
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.raft.0.host.is_transferring(self.replica.group)
+    }
+
+    /// See [`Host::defer_transfer`](lockgate_consensus::Host::defer_transfer).
+    pub(crate) fn defer_transfer(&mut self, defers: bool) {
+        self.raft.0.host.defer_transfer(self.replica.group, defers);
     }
 
     /// Whether proposals would be held until the partition has changed its journal.

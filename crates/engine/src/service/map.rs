@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The most entries in a page. A write after a clone copies one page.
@@ -96,6 +97,15 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
     {
         let (page, at) = self.locate(key);
         at.ok().map(|at| self.remove_at(page, at).1)
+    }
+
+    pub(crate) fn remove_range(&mut self, range: &Range<K>) {
+        self.remove(&range.start);
+        while let Some(key) =
+            { self.after(&range.start).next().map(|(key, _)| key.clone()).filter(|key| *key < range.end) }
+        {
+            self.remove(&key);
+        }
     }
 
     fn remove_at(&mut self, page: usize, at: usize) -> (K, V) {

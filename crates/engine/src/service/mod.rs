@@ -30,7 +30,9 @@ pub(crate) use self::leader::{Deliveries, Leader, Round, Service};
 use self::machine::{Applying, Machine, Verdict};
 use self::queue::{LedgerItem, Ledgers, WorkChange, WorkGroups};
 pub(crate) use self::snapshot::Snapshot;
-use self::stream::{Boot, ClockChange, CommitCursor, DeleteCursor, EvictProducers, Remembered, Stream};
+use self::stream::{
+    Boot, ClockChange, CommitCursor, DedupChange, DeleteCursor, EvictProducers, Remembered, Stream, Tombstones,
+};
 
 /// All machines of a partition, and the entry up to which they are applied.
 #[derive(Default)]
@@ -48,7 +50,7 @@ pub(crate) struct State {
 /// A change of a partition's state that is no record. Conditions are checked when it is applied.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Command {
-    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub(crate) change: Option<Change>,
 }
 
@@ -83,6 +85,12 @@ pub(crate) enum Change {
     /// Needs the feature [`CLOCK_OFFSETS`](lockgate_catalog::features::CLOCK_OFFSETS).
     #[prost(message, tag = "11")]
     Clock(ClockChange),
+    /// Needs the feature [`DURABLE_LEASES`](lockgate_catalog::features::DURABLE_LEASES).
+    #[prost(message, tag = "12")]
+    Dedup(DedupChange),
+    /// Needs the feature [`COMPACTION`](lockgate_catalog::features::COMPACTION).
+    #[prost(message, tag = "13")]
+    Tombstones(Tombstones),
 }
 
 impl Change {
@@ -103,7 +111,7 @@ pub(crate) enum Effects {
     Cache(<Cache as Machine>::Effects),
 }
 
-/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9 and 13.
+/// The fields of a snapshot chunk besides the stream's, which has the tags 1 to 9 and 13 to 15.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Chunk {
     #[prost(message, repeated, tag = "10")]
@@ -124,6 +132,7 @@ impl State {
         self.next_offset = base_offset.plus(u64::from(stamp.count));
         self.stream.append_time = self.stream.append_time.max(append_time);
         let header = BatchHeader::parse(batch).map_err(|error| error.to_string())?;
+        self.stream.dedup.batch_applied(header.crc, base_offset, &mut self.stream.producers);
         if let Some(producer) = header.producer() {
             let (first, last) = (producer.base_sequence, header.last_sequence());
             self.stream.producers.apply(&producer, Remembered { first, last, base_offset, append_time });

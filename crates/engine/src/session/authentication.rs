@@ -147,6 +147,12 @@ impl Authenticator {
                 return None;
             }
             (Purpose::Login(login), SecretResult::Token(claims)) => {
+                let held = sessions.get(origin.key()).and_then(|session| session.identity.principal()?.token());
+                let claims = claims.filter(|new| {
+                    held.is_none_or(|old| {
+                        (&old.tenant, &old.provider, &old.subject) == (&new.tenant, &new.provider, &new.subject)
+                    })
+                });
                 let principal = claims.and_then(|claims| access.token_principal(&claims, time));
                 self.conclude(env, outbox, sessions, origin, login, principal.map(Arc::new));
                 return None;
@@ -191,7 +197,12 @@ impl Authenticator {
         let Some(session) = sessions.get_mut(origin.key()) else { return Ok(()) };
         // Explicit credentials take precedence over a certificate, before it has been used for a subscription.
         let may_switch = session.identity.is_from_certificate() && session.subscriptions.is_unused();
-        if let Some(principal) = session.identity.principal().filter(|_| !may_switch) {
+        // Kafka's clients replace a token before it expires. The old one applies until the new one is verified.
+        let may_renew = session.is_typed
+            && session.subscriptions.is_unused()
+            && auth.credential.as_ref().is_some_and(is_token)
+            && session.identity.principal().is_some_and(|held| held.token().is_some());
+        if let Some(principal) = session.identity.principal().filter(|_| !may_switch && !may_renew) {
             let message = format!("this connection is already authenticated as {principal}; open another one");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }

@@ -2,11 +2,11 @@
 
 import { get, pathOf, query, segment, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { NONE, count, plural, shortName } from "../lib/format.js";
+import { NONE, count, duration, plural, shortName } from "../lib/format.js";
 import { may } from "../lib/identity.js";
 import { currentRoute, href, hrefWith } from "../lib/route.js";
-import { field, loadThenOpen, openDialog, perform } from "../ui/dialog.js";
-import { MAX_VALUE_BYTES, recordTable } from "../ui/record.js";
+import { confirm, field, loadThenOpen, openDialog, perform } from "../ui/dialog.js";
+import { MAX_VALUE_BYTES, recordKey, recordTable } from "../ui/record.js";
 import { settingsTable } from "../ui/settings.js";
 import {
   backLink,
@@ -16,6 +16,7 @@ import {
   loaded,
   notice,
   pageHeader,
+  rowButton,
   select,
   switcher,
   tabs,
@@ -23,7 +24,7 @@ import {
 } from "../ui/widgets.js";
 import { publishRecord } from "./publish.js";
 import { chooseGroup, queueBadge } from "./queues.js";
-import { deadHeader, redrive } from "./redrive.js";
+import { deadHeader, redrive, redriveOne } from "./redrive.js";
 import { fullName } from "./topic.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
@@ -56,11 +57,25 @@ function peek(scope, { changes }, path) {
 /** @param {Api.Messages} messages */
 const peekNote = ({ items, more }) => more && `Only the first ${count(items.length)} are shown.`;
 
+/** @param {Queue} queue @param {Api.Message} message */
+const confirmCancel = ({ path, changes }, { partition, offset }) =>
+  confirm({
+    title: `Cancel message ${partition}:${offset}?`,
+    text: "This removes it from the work group without a dead letter. A worker that holds it loses its lease.",
+    submit: "Remove message",
+    action: async () => {
+      const { discarded } = await send("POST", `${path}/cancel`, { partition, offset });
+      announce(changes);
+      return discarded ? "Cancelled the message" : "The message was already settled";
+    },
+  });
+
 /** @param {Scope} scope @param {Queue} queue */
 function messagesTab(scope, queue) {
   const messages = peek(scope, queue, `${queue.path}/messages`);
   const table = recordTable("unsettled messages", "The group has settled every message.", [
     { title: "State", cell: ({ state = "" }) => badge(state, STATES[state]) },
+    { title: "", cell: (message) => rowButton("Cancel", recordKey(message), () => confirmCancel(queue, message)) },
   ]);
   queue.showsOtherRows = () => !scope.signal.aborted && table.isFiltered;
   return () =>
@@ -68,6 +83,12 @@ function messagesTab(scope, queue) {
       "div.card",
       loaded(messages, (all) => table.draw(all.items, button("Refresh", messages.refresh), peekNote(all))),
     );
+}
+
+/** The last line of an error text usually names the cause. @param {Api.Message} letter */
+function errorCell(letter) {
+  const error = deadHeader(letter, "error")?.slice(0, 1024).trim();
+  return error ? h("div.preview.key", { title: error }, error.split("\n").at(-1)) : NONE;
 }
 
 /** @param {Scope} scope @param {Queue} queue */
@@ -81,6 +102,13 @@ function deadLettersTab(scope, queue) {
     [
       { title: "Reason", cell: (message) => badge(header(message, "reason"), "bad") },
       { title: "Group", class: "wide nowrap", cell: (message) => header(message, "group") },
+      { title: "Error", class: "wide", cell: errorCell },
+      {
+        title: "",
+        cell: (message) =>
+          may.topic("publish", queue.name) &&
+          rowButton("Redrive", recordKey(message), () => redriveOne(queue.name, message, () => announce(queue.changes))),
+      },
     ],
   );
   queue.showsOtherRows = () => !scope.signal.aborted;
@@ -190,7 +218,12 @@ const countTiles = (counts) =>
       counts.blocked ? `${count(counts.blocked)} more blocked by key` : "waiting for a worker",
     ],
     ["Leased", count(counts.leased), plural(counts.members, "worker")],
-    ["Delayed", count(counts.delayed), "delay or backoff"],
+    [
+      "Delayed",
+      count(counts.delayed),
+      counts.next_due_ms === null ? "delay or backoff" : `next in ${duration(counts.next_due_ms)}`,
+    ],
+    ["Oldest", duration(counts.oldest_age_ms), "unsettled message"],
     ["Acked", count(counts.acked), "in total"],
     ["Dead-lettered", count(counts.dead_lettered), counts.dead ? `${count(counts.dead)} more pending` : "in total"],
     ["Dropped", count(counts.dropped), "in total"],
@@ -209,7 +242,7 @@ function groupView(scope, shared, picker) {
   ]);
   return () =>
     loaded(queue.group, (group) => {
-      const { dead_letter_error: error, unavailable_partitions: unavailable } = group.counts;
+      const { dead_letter_error: error, unavailable_partitions: unavailable, waiting } = group.counts;
       return [
         h(
           "div.toolbar.bare",
@@ -220,6 +253,7 @@ function groupView(scope, shared, picker) {
         unavailable.length > 0 &&
           notice("warn", `The counts leave out ${plural(unavailable.length, "unavailable partition")}.`),
         countTiles(group.counts),
+        waiting.length > 0 && notice("info", `Why messages wait: ${waiting.join("; ")}.`),
         views(),
       ];
     });

@@ -1,29 +1,25 @@
-// Redrives dead letters. The API selects the first ones of a reason and a work group, and not single messages.
+// Redrives dead letters: the rows shown, a single one, or all of a reason and a work group.
 
 import { get, pathOf, query, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { count, plural, shortName } from "../lib/format.js";
-import { field, fieldRow, loadThenOpen, openDialog } from "../ui/dialog.js";
+import { confirm, field, fieldRow, loadThenOpen, openDialog } from "../ui/dialog.js";
 import { recordKey } from "../ui/record.js";
-import { notice } from "../ui/widgets.js";
 
 /** @typedef {{ reason?: string, group?: string, max: number }} Selection */
-/** @typedef {{ letters: Api.Message[], isLowerBound?: boolean, selection?: Selection }} Plan */
+/** @typedef {{ letters: Api.Message[], isLowerBound?: boolean, selection: Selection }} Plan */
 
 const MAX_COUNTED = 1000;
 const MAX_REDRIVEN = 100_000;
 /** @type {[string, string][]} */
 const REASONS = ["", "rejected", "max_attempts", "expired", "malformed"].map((one) => [one, one || "Any"]);
-const NOT_SELECTABLE =
-  "The broker selects dead letters only by reason and work group, so it cannot redrive just the rows shown. " +
-  "Change the filter, or include the hidden ones.";
 
 /** @param {Api.Message} letter @param {string} name */
 export const deadHeader = (letter, name) =>
   letter.headers.find((one) => one.name === `lockgate-dead-${name}`)?.value ?? undefined;
 
 /** Work groups can have different dead-letter topics, whose offsets overlap. @param {Api.Message} letter */
-const identify = (letter) => `${deadHeader(letter, "group")} ${recordKey(letter)}`;
+const identify = (letter) => `${letter.topic} ${recordKey(letter)}`;
 
 /** The dead letters that the broker moves for a selection. @param {Api.Message[]} letters @param {Selection} selection */
 const select = (letters, { reason, group, max }) =>
@@ -33,15 +29,26 @@ const select = (letters, { reason, group, max }) =>
     .filter((one) => !group || deadHeader(one, "group") === group)
     .slice(0, max);
 
-/** The selection that moves exactly the wanted ones, if any. @param {Api.Message[]} wanted @param {Api.Message[]} all */
-function exactSelection(wanted, all) {
-  const [reason, group] = ["reason", "group"].map((name) => {
-    const values = new Set(wanted.map((one) => deadHeader(one, name)));
-    return values.size === 1 ? [...values][0] : undefined;
-  });
-  const selection = { reason, group, max: wanted.length };
-  return select(all, selection).map(identify).join() === wanted.map(identify).join() ? selection : undefined;
+/** @param {Api.Message[]} letters */
+const byPosition = (letters) => ({
+  messages: letters.map(({ topic, partition, offset }) => ({ topic, partition, offset })),
+});
+
+/** @param {string} topic @param {object} selection @param {() => void} onChange */
+async function move(topic, selection, onChange) {
+  const { redriven, skipped } = await send("POST", `${pathOf("topics", topic)}/dead-letters/redrive`, selection);
+  onChange();
+  return `Redrove ${plural(redriven, "message")}${skipped ? `; skipped ${count(skipped)}` : ""}`;
 }
+
+/** @param {string} topic @param {Api.Message} letter @param {() => void} onChange */
+export const redriveOne = (topic, letter, onChange) =>
+  confirm({
+    title: `Redrive dead letter ${recordKey(letter)}?`,
+    text: `It returns to the work group of ${shortName(topic)} in which it died, with a fresh attempt count.`,
+    submit: "Redrive",
+    action: () => move(topic, byPosition([letter]), onChange),
+  });
 
 /**
  * @param {Api.Message[]} shown
@@ -53,12 +60,11 @@ function plan(shown, all, { reason, group = "", max, hidden }) {
   const only = { reason: reason || undefined, group: group.trim() || undefined, max: Number(max) || MAX_REDRIVEN };
   const letters = select(hidden ? all.items : shown, only);
   if (hidden && all.more && letters.length < only.max) return { letters, isLowerBound: true, selection: only };
-  return { letters, selection: exactSelection(letters, all.items) };
+  return { letters, selection: { max: letters.length } };
 }
 
 /** @param {Plan} plan @param {string} topic */
 function summary({ letters, isLowerBound, selection }, topic) {
-  if (!selection) return notice("warn", NOT_SELECTABLE);
   const amount = `${isLowerBound ? `${count(letters.length)} to ` : ""}${plural(selection.max, "dead letter")}`;
   const effect = `Each returns to the work group of ${shortName(topic)} in which it died, with a fresh attempt count.`;
   return h("p", "This redrives ", h("strong", amount), `. ${effect}`);
@@ -89,16 +95,9 @@ export function redrive(topic, rows, onChange) {
         ),
       ],
       action: async (values) => {
-        const { letters, selection } = plan(shown, all, values);
-        if (!selection?.max) throw new Error("nothing was redriven; change the selection");
-        // If a dead letter has left since, a hidden one would take its place.
-        if (!values.hidden && !exactSelection(letters, (await list()).items)) {
-          onChange();
-          throw new Error("the dead letters changed after you opened this form; close it and check the list");
-        }
-        const { redriven, skipped } = await send("POST", `${path}/redrive`, selection);
-        onChange();
-        return `Redrove ${plural(redriven, "message")}${skipped ? `; skipped ${count(skipped)}` : ""}`;
+        const { letters, isLowerBound, selection } = plan(shown, all, values);
+        if (!selection.max) throw new Error("nothing was redriven; change the selection");
+        return move(topic, isLowerBound ? selection : byPosition(letters), onChange);
       },
     });
   });

@@ -116,7 +116,7 @@ function details(record) {
 /**
  * @param {string} noun
  * @param {string} hint Shown if there are none.
- * @param {import("./table.js").Column<Api.Message>[]} [columns] Further columns, before the key.
+ * @param {import("./table.js").Column<Api.Message>[]} [columns] Further columns, before the key. Buttons go last.
  */
 export function recordTable(noun, hint, columns = []) {
   return new Table({
@@ -132,10 +132,11 @@ export function recordTable(noun, hint, columns = []) {
       { title: "Partition", class: "num wide", cell: (record) => record.partition },
       { title: "Offset", class: "num", cell: (record) => record.offset },
       { title: "Timestamp", class: "wide nowrap", cell: (record) => time(record.timestamp_ms) },
-      ...columns,
+      ...columns.filter(({ title }) => title),
       { title: "Key", class: "wide", cell: (record) => h("div.preview.key", inline(record.key, record.key_base64)) },
       { title: "Value", class: "fill", cell: (record) => h("div.preview", inline(record.value, record.value_base64)) },
       { title: "Size", class: "num wide", cell: (record) => bytes(record.value_bytes) },
+      ...columns.filter(({ title }) => !title),
     ],
   });
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use axum::Json;
 use lockgate_client::{PeekedMessage, Redrive, RedriveReport};
 use lockgate_wire::queue::{DEFAULT_GROUP, header};
-use lockgate_wire::{ErrorKind, TopicName, proto};
+use lockgate_wire::{ErrorKind, Offset, TopicName, proto};
 use utoipa_axum::routes;
 
 use super::work_groups::{Messages, Peek, peek};
@@ -16,6 +16,7 @@ use crate::session::Session;
 
 /// The most dead letters that one request moves.
 const MAX_REDRIVEN: u32 = 100_000;
+const MAX_BODY_BYTES: usize = 1 << 20;
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(list_dead_letters)).routes(routes!(redrive))
@@ -70,7 +71,20 @@ fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 body! {
+    /// A dead letter, as the listing names it.
+    DeadLetterPosition {
+        /// Required if the work groups have several dead-letter topics.
+        topic: Option<String>,
+        partition: u32,
+        offset: u64,
+    }
+}
+
+body! {
     RedriveSelection {
+        /// Only these.
+        #[schema(max_items = 1000)]
+        messages: Option<Vec<DeadLetterPosition>>,
         /// Only those that died in this work group.
         group: Option<String>,
         /// Only those with this `lockgate-dead-reason`.
@@ -90,19 +104,28 @@ response! {
 
 /// Move a topic's dead letters back to it
 ///
-/// Each returns to the group in which it died, with a fresh attempt count. An interrupted redrive may duplicate
-/// messages, but loses none.
+/// Each returns to the group in which it died, with a fresh attempt count. An interrupted redrive loses no
+/// message, and repeating it within the topic's `dedup_window_ms` duplicates none.
 #[utoipa::path(post, path = in_topic!("/dead-letters/redrive"), params(TopicPath), request_body = RedriveSelection,
     responses((status = 200, description = "How many.", body = Redriven)))]
 async fn redrive(
     session: Session,
     Path(path): Path<TopicPath>,
-    Body(only, _): Body<RedriveSelection>,
+    Body(only, _memory): Body<RedriveSelection, MAX_BODY_BYTES>,
 ) -> Result<Json<Redriven>> {
     let max = bounded("max", only.max.unwrap_or(MAX_REDRIVEN), 1..=MAX_REDRIVEN)?;
     let (source, targets) = locate(&session, &path).await?;
     if targets.is_empty() {
         return Err(ApiError::invalid(format!("topic {source} has no dead-letter topic; see its setting dead_letter")));
+    }
+    bounded("the number of messages", only.messages.as_ref().map_or(0, Vec::len) as u32, 0..=super::PAGE)?;
+    let is_known =
+        |one: &DeadLetterPosition| one.topic.as_ref().map_or(targets.len() == 1, |topic| targets.contains(topic));
+    if let Some(at) = only.messages.iter().flatten().position(|one| !is_known(one)) {
+        return Err(ApiError::invalid(format!(
+            "the topic of message {at} must be one of {}",
+            Vec::from_iter(targets).join(", ")
+        )));
     }
     let mut redrive = Redrive::default().with_filter(header::DEAD_TOPIC, source);
     redrive.filter.extend(only.group.map(|group| (header::DEAD_GROUP.into(), group)));
@@ -110,6 +133,10 @@ async fn redrive(
     let mut sum = Redriven { redriven: 0, skipped: 0 };
     for target in targets {
         redrive.max = Some(u64::from(max) - sum.redriven);
+        redrive.messages = only.messages.as_ref().map(|all| {
+            let own = all.iter().filter(|one| one.topic.as_ref().is_none_or(|topic| *topic == target));
+            own.map(|one| (one.partition, Offset(one.offset))).collect()
+        });
         let moved = async { Ok(session.work_groups(&target).await?.redrive(&redrive).await?) };
         let RedriveReport { redriven, skipped, .. } = unless_missing(moved.await)?.unwrap_or_default();
         sum = Redriven { redriven: sum.redriven + redriven, skipped: sum.skipped + skipped };

@@ -1,7 +1,7 @@
 //! Leasing, settling and extending a work group's messages.
 //!
-//! Each lease request acts as a new member of the group. A receipt holds that member's secret id and the delivery tag,
-//! so any node can settle it.
+//! Each lease request acts as a new member of the group, except in an exclusive one. A receipt holds the member's id and
+//! the delivery tag, so any node can settle it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use lockgate_client::ClientError;
 use lockgate_client::core::Resend;
+use lockgate_client::{ClientError, Topic};
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode};
 use lockgate_wire::name::shown;
-use lockgate_wire::queue::MAX_TAGS;
+use lockgate_wire::partitioner::fingerprint;
+use lockgate_wire::queue::{MAX_TAGS, error_text};
 use lockgate_wire::{ErrorKind, Offset, proto};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -36,6 +37,9 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long some partitions are waited on, if there are too many for all at once.
 const TURN: Duration = Duration::from_millis(500);
+
+/// The shortest interval between waits. Two requests of one worker end each other's.
+const WAIT_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(lease)).routes(routes!(settle)).routes(routes!(extend))
@@ -80,6 +84,8 @@ body! {
         /// How long to wait if no message is ready. Default: 0.
         #[schema(maximum = 30000)]
         wait_ms: Option<u32>,
+        /// A name that only this worker uses, the same in all its requests. An exclusive group requires it.
+        worker: Option<String>,
     }
 }
 response! {
@@ -92,6 +98,10 @@ response! {
         redelivered: bool,
         /// The message is delivered again unless it is settled or extended within this time.
         lease_ms: u32,
+        /// Grows with every delivery of the message and, with key ordering, of its key. Null during an upgrade.
+        fencing: Option<u64>,
+        #[serde(skip)]
+        is_isolated: bool,
         #[serde(flatten)]
         record: Record,
     }
@@ -111,8 +121,16 @@ async fn lease(
     let max_messages = bounded("max_messages", lease.max_messages.unwrap_or(1), 1..=PAGE)?;
     let wait = Duration::from_millis(bounded("wait_ms", lease.wait_ms.unwrap_or(0), 0..=MAX_WAIT_MS)?.into());
     let topic = session.topology(&path.name()).await?;
-    let request =
-        proto::Lease { topic_id: topic.id.0, group: path.group, member: random()?, max_messages, ..Default::default() };
+    let named = named_member(&session, &topic, &path.group, lease.worker)?;
+    let request = proto::Lease {
+        topic_id: topic.id.0,
+        group: path.group,
+        member: named.map_or_else(random, Ok)?,
+        max_messages,
+        is_named: named.is_some(),
+        spans_partitions: max_messages > 1 && topic.partitions > 1,
+        ..Default::default()
+    };
     let mut partitions: Vec<u32> = (0..topic.partitions).collect();
     partitions.rotate_left(random()? as usize % topic.partitions.max(1) as usize);
     // A task outlives this handler, and so can return the messages of a client that has disconnected.
@@ -121,6 +139,9 @@ async fn lease(
         let mut leasing = Leasing { session: &session, request, partitions, messages: Vec::new(), is_waiting: false };
         let outcome = leasing.run(Instant::now() + wait, &mut caller).await;
         let Leasing { request, mut messages, is_waiting, .. } = leasing;
+        // A message that may crash the worker goes alone, so that no other one is blamed.
+        messages.sort_by_key(|message| !message.is_isolated);
+        let max_messages = if messages.first().is_some_and(|first| first.is_isolated) { 1 } else { max_messages };
         let (mut kept, mut bytes) = (0, 0);
         while kept < messages.len().min(max_messages as usize) && bytes < MAX_RESPONSE_BYTES {
             (bytes, kept) = (bytes + messages[kept].record.size(), kept + 1);
@@ -133,12 +154,35 @@ async fn lease(
         }
         let receipts = surplus.into_iter().map(|message| message.receipt).collect();
         // If this fails, the leases expire.
-        drop(settle_all(&session, (request.topic_id, &request.group), receipts, SettleAction::Requeue, None).await);
+        let (topic_id, group) = (request.topic_id, request.group);
+        let requeue = proto::Settle {
+            topic_id,
+            group,
+            action: SettleAction::Requeue.into(),
+            is_unstarted: true,
+            ..Default::default()
+        };
+        drop(settle_all(&session, &requeue, receipts).await);
         session.is_reusable = !is_waiting;
         drop(session);
     });
     let items = response.await.map_err(|_| ApiError::new(ErrorKind::Internal, "the lease request was aborted"))??;
     Ok(Json(LeasedMessages { items }))
+}
+
+/// The member id of a worker of an exclusive group.
+fn named_member(session: &Session, topic: &Topic, group: &str, worker: Option<String>) -> Result<Option<u64>> {
+    let view = session.api.view()?;
+    if !view
+        .topic(topic.id)
+        .is_some_and(|topic| topic.work_group(group).is_ok_and(|group| group.config(topic).exclusive))
+    {
+        return Ok(None);
+    }
+    let unnamed = || {
+        ApiError::invalid(format!("work group {group} is exclusive; set `worker` to a name that only this worker uses"))
+    };
+    Ok(Some(fingerprint(worker.filter(|name| !name.is_empty()).ok_or_else(unnamed)?.as_bytes()) as u64 | 1))
 }
 
 /// One lease request's search through the partitions.
@@ -158,8 +202,12 @@ impl Leasing<'_> {
         self.take_ready().await?;
         let has_turns = self.partitions.len() > CONCURRENCY;
         while self.messages.is_empty() && Instant::now() < deadline && !caller.is_closed() {
+            let next = deadline.min(Instant::now() + WAIT_INTERVAL);
             let left = deadline - Instant::now();
             self.wait(if has_turns { left.min(TURN) } else { left }, caller).await?;
+            if self.messages.is_empty() {
+                sleep_until(next).await;
+            }
             self.partitions.rotate_left(if has_turns { CONCURRENCY } else { 0 });
         }
         Ok(())
@@ -177,10 +225,15 @@ impl Leasing<'_> {
             if max_messages == 0 || bytes >= MAX_RESPONSE_BYTES || (may_end && Instant::now() > deadline) {
                 break;
             }
-            if Instant::now() > deadline + TIMEOUT {
+            if Instant::now() > deadline + TIMEOUT || self.messages.iter().any(|message| message.is_isolated) {
                 break;
             }
-            let request = proto::Lease { partition, max_messages, ..self.request.clone() };
+            let request = proto::Lease {
+                partition,
+                max_messages,
+                holds_others: !self.messages.is_empty(),
+                ..self.request.clone()
+            };
             let leased = if_available(self.partitions.len(), lease_from(self.session, request)).await?;
             is_any_available |= leased.is_some();
             is_any_unavailable |= leased.is_none();
@@ -245,6 +298,8 @@ async fn lease_from(session: &Session, request: proto::Lease) -> Result<Vec<Leas
             attempt: *attempt,
             redelivered: *redelivered,
             lease_ms: leases.lease_ms,
+            fencing: (leases.first_fencing > 0).then(|| leases.first_fencing + (tag - leases.first_tag)),
+            is_isolated: leases.is_isolated,
             record: Record::new(partition, Offset(*offset), record, None),
         });
     Ok(messages.collect())
@@ -262,6 +317,8 @@ body! {
         action: Option<SettleAction>,
         /// With `retry`: replaces the backoff.
         delay_ms: Option<u64>,
+        /// With `retry` or `fail`: if the message dies, its dead letter has the first 1024 bytes of this.
+        error: Option<String>,
     }
 }
 body! {
@@ -290,19 +347,21 @@ async fn settle(
 ) -> Result<Json<StaleReceipts>> {
     let topic = session.topology(&path.name()).await?;
     let action = settle.action.unwrap_or(SettleAction::Ack);
-    settle_all(&session, (topic.id.0, &path.group), settle.receipts, action, settle.delay_ms).await.map(Json)
+    let (delay_ms, error) = (settle.delay_ms, error_text(&settle.error.unwrap_or_default()).to_owned());
+    let request = proto::Settle {
+        topic_id: topic.id.0,
+        group: path.group,
+        action: action.into(),
+        delay_ms,
+        error,
+        ..Default::default()
+    };
+    settle_all(&session, &request, settle.receipts).await.map(Json)
 }
 
-async fn settle_all(
-    session: &Session,
-    (topic_id, group): (u64, &str),
-    receipts: Vec<String>,
-    action: SettleAction,
-    delay_ms: Option<u64>,
-) -> Result<StaleReceipts> {
-    by_member(topic_id, receipts, |partition, member, tags| async move {
-        let request =
-            proto::Settle { topic_id, partition, group: group.into(), member, action: action.into(), tags, delay_ms };
+async fn settle_all(session: &Session, common: &proto::Settle, receipts: Vec<String>) -> Result<StaleReceipts> {
+    by_member(common.topic_id, receipts, |partition, member, tags| async move {
+        let request = proto::Settle { partition, member, tags, ..common.clone() };
         session.change(request).await.map(|proto::SettleOk { stale_tags }| stale_tags)
     })
     .await

@@ -1,13 +1,13 @@
 //! Work groups: their settings, counts and unsettled messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::http::StatusCode;
 use futures_util::stream::{self, StreamExt};
 use lockgate_client::{PeekedMessage, Topic};
 use lockgate_wire::name::shown;
-use lockgate_wire::{ErrorKind, proto};
+use lockgate_wire::{ErrorKind, Offset, proto};
 use utoipa_axum::routes;
 
 use super::reading::{CONCURRENCY, if_available};
@@ -27,6 +27,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(get_work_group, change_work_group, delete_work_group))
         .routes(routes!(list_messages))
         .routes(routes!(purge_work_group))
+        .routes(routes!(cancel_message))
 }
 
 response! {
@@ -60,6 +61,14 @@ response! {
         members: u32,
         /// Why dead messages cannot be published.
         dead_letter_error: Option<String>,
+        /// The time since the oldest unsettled message was published, delayed ones included.
+        oldest_age_ms: Option<u64>,
+        /// The longest that a partition's next ready message has been due.
+        ready_age_ms: Option<u64>,
+        /// The time until the next delayed message is due.
+        next_due_ms: Option<u64>,
+        /// Why messages are not being delivered.
+        waiting: BTreeSet<String>,
         unavailable_partitions: Vec<u32>,
     }
 }
@@ -90,7 +99,8 @@ async fn get_work_group(session: Session, Path(path): Path<GroupPath>) -> Result
 
 async fn count(session: &Session, topic: &Topic, group: &str) -> Result<WorkCounts> {
     let parts = stream::iter(0..topic.partitions).map(|partition| {
-        let request = proto::DescribeWork { topic_id: topic.id.0, partition, group: group.into() };
+        let request =
+            proto::DescribeWork { topic_id: topic.id.0, partition, group: group.into(), ..Default::default() };
         if_available(topic.partitions as usize, session.read::<_, proto::DescribeWorkOk>(request))
     });
     let mut sum = WorkCounts::default();
@@ -107,6 +117,10 @@ async fn count(session: &Session, topic: &Topic, group: &str) -> Result<WorkCoun
         sum.acked += part.acked;
         sum.dead_lettered += part.dead_lettered;
         sum.dropped += part.dropped;
+        sum.oldest_age_ms = sum.oldest_age_ms.max(part.oldest_age_ms);
+        sum.ready_age_ms = sum.ready_age_ms.max(part.ready_age_ms);
+        sum.next_due_ms = sum.next_due_ms.into_iter().chain(part.next_due_ms).min();
+        sum.waiting.extend(part.waiting);
         sum.members = sum.members.max(part.members);
         sum.dead_letter_error = sum.dead_letter_error.or(text(part.dead_letter_error));
     }
@@ -175,7 +189,16 @@ parameters! {
         max_value_bytes: Option<u32>,
     }
 }
-response! { Message { state: MessageState, failures: u32, #[serde(flatten)] record: Record, } }
+response! {
+    Message {
+        /// The topic that has it. For a dead letter, that is the dead-letter topic.
+        topic: String,
+        state: MessageState,
+        failures: u32,
+        #[serde(flatten)]
+        record: Record,
+    }
+}
 response! {
     Messages {
         items: Vec<Message>,
@@ -201,7 +224,12 @@ pub(super) async fn peek(
         if is_wanted(&message) {
             let record = Record::received(message.record, query.max_value_bytes);
             bytes += record.size();
-            items.push(Message { state: (message.state as i32).into(), failures: message.failures, record });
+            items.push(Message {
+                topic: topic.to_owned(),
+                state: (message.state as i32).into(),
+                failures: message.failures,
+                record,
+            });
         }
     }
     Ok(Messages { items, more: false })
@@ -225,4 +253,20 @@ response! { Discarded { discarded: u64, } }
     responses((status = 200, description = "How many.", body = Discarded)))]
 async fn purge_work_group(session: Session, Path(path): Path<GroupPath>) -> Result<Json<Discarded>> {
     Ok(Json(Discarded { discarded: session.work_groups(&path.name()).await?.purge(&path.group).await? }))
+}
+
+body! { Cancel { partition: u32, offset: u64, } }
+
+/// Cancel one message of a work group
+///
+/// It may be in any state. A worker that holds it loses its lease.
+#[utoipa::path(post, path = in_topic!("/groups/{group}/cancel"), params(GroupPath), request_body = Cancel,
+    responses((status = 200, description = "0 if it was settled already, or does not exist.", body = Discarded)))]
+async fn cancel_message(
+    session: Session,
+    Path(path): Path<GroupPath>,
+    Body(at, _): Body<Cancel>,
+) -> Result<Json<Discarded>> {
+    let existed = session.work_groups(&path.name()).await?.cancel(&path.group, at.partition, Offset(at.offset)).await?;
+    Ok(Json(Discarded { discarded: existed.into() }))
 }

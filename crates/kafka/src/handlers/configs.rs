@@ -1,127 +1,124 @@
-//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs: Kafka's topic configurations as native settings.
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
 
 use std::collections::BTreeMap;
 
+use bytes::BufMut;
 use kafka_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use kafka_protocol::messages::{
     AlterConfigsResponse, DescribeConfigsResponse, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
+use lockgate_catalog::limits::DEFAULT_REPLICATION_FACTOR;
+use lockgate_catalog::settings::{self, SETTINGS, TopicLimits};
+use lockgate_wire::group::TIMEOUT_MS;
 use lockgate_wire::name::shown;
-use lockgate_wire::proto::{self, SettingOrigin};
-use lockgate_wire::value;
+use lockgate_wire::{ErrorKind, proto};
 
-use crate::context::Cx;
+use super::config_table::{CLEANUP_POLICY, Config, Entry, RECORD, to_entries, to_settings, value_of};
+use crate::context::{Cx, has_compaction};
 use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
+use crate::framing::MAX_PRODUCE_BYTES;
 use crate::reader::Reader;
-use crate::response::{Body, encode, text};
+use crate::response::{Body, Writer, encode, text};
 use crate::topics;
 
 /// Kafka's resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
-/// Kafka's sources of a value.
-const SET_ON_TOPIC: i8 = 1;
-const DEFAULT: i8 = 5;
+/// Kafka's operations on a configuration.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
 /// Resources in one description.
 const MAX_DESCRIBED: usize = 10_000;
+/// Attempts at a change that races with others.
+const MAX_ATTEMPTS: usize = 5;
 
-/// A name and a value; without a value, the default applies.
-pub(super) type Config = (String, Option<String>);
-
-#[derive(Clone, Copy)]
-enum Unit {
-    Milliseconds,
-    Bytes,
-    TimestampType,
-}
-
-/// Kafka's name, the native name, and the unit.
-const MAPPED: &[(&str, &str, Unit)] = &[
-    ("retention.ms", "retention_ms", Unit::Milliseconds),
-    ("retention.bytes", "retention_bytes", Unit::Bytes),
-    ("segment.bytes", "segment_bytes", Unit::Bytes),
-    ("max.message.bytes", "max_batch_bytes", Unit::Bytes),
-    ("message.timestamp.type", "timestamps", Unit::TimestampType),
+/// The broker's names for the defaults of topic configurations.
+const BROKER_DEFAULTS: &[(&str, &str)] = &[
+    ("log.cleanup.policy", CLEANUP_POLICY),
+    ("log.retention.ms", "retention.ms"),
+    ("log.retention.bytes", "retention.bytes"),
+    ("log.segment.bytes", "segment.bytes"),
+    ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
+    ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
+    ("log.cleaner.max.compaction.lag.ms", "max.compaction.lag.ms"),
+    ("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio"),
+    ("log.message.timestamp.type", "message.timestamp.type"),
+    ("message.max.bytes", "max.message.bytes"),
+    ("compression.type", "compression.type"),
+    ("min.insync.replicas", "min.insync.replicas"),
+    ("unclean.leader.election.enable", "unclean.leader.election.enable"),
 ];
-/// Configurations that have only one value here.
-const FIXED: &[(&str, &str)] = &[("cleanup.policy", "delete"), ("compression.type", "producer")];
-/// Accepted with any value, because every acknowledgement for `acks=all` needs a majority.
-const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-impl Unit {
-    fn to_native(self, value: &str) -> Option<String> {
-        Some(match (self, value) {
-            (Self::TimestampType, "CreateTime") => "create".into(),
-            (Self::TimestampType, "LogAppendTime") => "append".into(),
-            (Self::TimestampType, _) => return None,
-            (_, "-1") => "none".into(),
-            (Self::Milliseconds, _) => format!("{}ms", value.parse::<u64>().ok()?),
-            (Self::Bytes, _) => value.parse::<u64>().ok()?.to_string(),
-        })
-    }
-
-    fn to_kafka(self, native: &str) -> String {
-        let number = match self {
-            Self::TimestampType => return if native == "append" { "LogAppendTime" } else { "CreateTime" }.into(),
-            Self::Milliseconds => value::duration_ms(native),
-            Self::Bytes => value::size(native),
-        };
-        number.map_or("-1".into(), |number| number.to_string())
-    }
-}
-
-/// An empty value restores the default.
-pub(super) fn to_settings(configs: &[Config]) -> Outcome<BTreeMap<String, String>> {
-    let mut settings = BTreeMap::new();
-    for (name, value) in configs {
-        let invalid = |why: String| {
-            Failure::new(
-                Code::InvalidConfig,
-                format!("{}={}: {why}", shown(name), shown(value.as_deref().unwrap_or_default())),
-            )
-        };
-        if let Some((_, setting, unit)) = MAPPED.iter().find(|(kafka, ..)| kafka == name) {
-            let native = value.as_deref().map_or(Some(String::new()), |value| unit.to_native(value.trim()));
-            settings.insert((*setting).to_owned(), native.ok_or_else(|| invalid("the value is invalid".into()))?);
-        } else if let Some((_, only)) = FIXED.iter().find(|(kafka, _)| kafka == name) {
-            if value.as_deref().is_some_and(|value| value != *only) {
-                return Err(invalid(format!("Lockgate supports only {only}")));
+/// The native changes, as far as every node of the cluster understands them.
+pub(super) fn changes(cx: &Cx, configs: &[Config], current: &[proto::Setting]) -> Outcome<BTreeMap<String, String>> {
+    let mut set = to_settings(configs, current)?;
+    if !has_compaction(&cx.view()) {
+        for setting in SETTINGS.iter().filter(|setting| setting.feature != 0) {
+            let has_effect = |value: String| match setting.name {
+                RECORD => value.contains("message.timestamp."),
+                _ => !value.is_empty() && value != setting.default,
+            };
+            if set.remove(setting.name).is_some_and(has_effect) {
+                let message = format!("{} needs the cluster feature \"compaction\"; upgrade every node", setting.name);
+                return Err(Failure::new(Code::InvalidConfig, message));
             }
-        } else if name != MIN_IN_SYNC {
-            let supported: Vec<&str> = MAPPED.iter().map(|(kafka, ..)| *kafka).collect();
-            return Err(invalid(format!("Lockgate supports only {}", supported.join(", "))));
         }
     }
-    Ok(settings)
+    Ok(set)
+}
+
+/// Validates settings, and returns all that a new topic with them would have.
+pub(super) fn preview(kind: proto::TopicKind, set: &BTreeMap<String, String>) -> Outcome<Vec<proto::Setting>> {
+    let config = settings::parse(kind, set, &TopicLimits::WIDEST).map_err(Failure::of_admin)?;
+    let setting = |one: settings::SettingView| proto::Setting {
+        name: one.name.into(),
+        value: one.value,
+        origin: one.origin as i32,
+        ..Default::default()
+    };
+    Ok(settings::describe(kind, &config).into_iter().map(setting).collect())
+}
+
+pub(super) fn default_replication_factor(cx: &Cx) -> u32 {
+    (cx.view().lasting_brokers().count() as u32).clamp(1, DEFAULT_REPLICATION_FACTOR)
 }
 
 async fn describe_topic(cx: &Cx, resource_type: i8, name: &str) -> Outcome<proto::DescribeTopicOk> {
     if resource_type != TOPIC {
-        return Err(Failure::new(
-            Code::InvalidRequest,
-            "only topics have Kafka configurations; see `lockgate settings`",
-        ));
+        return Err(Failure::new(Code::InvalidRequest, "this is supported only for topics; see `lockgate settings`"));
     }
     let name = topics::full_name(cx, name).await.map_err(Failure::of_admin)?;
     cx.call(proto::DescribeTopic { name }).await.map_err(Failure::of_admin)
 }
 
-fn to_configs(topic: &proto::DescribeTopicOk) -> Vec<DescribeConfigsResourceResult> {
-    let config = |name: &str, value: String, source| {
-        DescribeConfigsResourceResult::default()
-            .with_name(text(name))
-            .with_value(Some(text(value)))
-            .with_config_source(source)
-    };
-    let mapped = MAPPED.iter().filter_map(|(name, native, unit)| {
-        let setting = topic.settings.iter().find(|setting| setting.name == *native)?;
-        let source = if setting.origin() == SettingOrigin::Topic { SET_ON_TOPIC } else { DEFAULT };
-        Some(config(name, unit.to_kafka(&setting.value), source))
+/// Applications read these defaults and limits before they create topics, so any login may.
+async fn describe_broker(cx: &Cx, id: &str) -> Outcome<Vec<Entry>> {
+    cx.call::<_, proto::WhoAmIOk>(proto::WhoAmI {}).await.map_err(Failure::of_cluster)?;
+    // This asks for the cluster's dynamic overrides.
+    if id.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (own, replicas) = (cx.environment.settings, default_replication_factor(cx));
+    let defaults = to_entries(&preview(proto::TopicKind::Stream, &BTreeMap::new())?, replicas);
+    let defaults = BROKER_DEFAULTS.iter().filter_map(|&(name, of_topic)| {
+        Some(Entry { name, is_read_only: true, ..defaults.iter().find(|entry| entry.name == of_topic)?.clone() })
     });
-    let majority = (MIN_IN_SYNC, (topic.replication_factor / 2 + 1).to_string());
-    let fixed = FIXED.iter().map(|(name, value)| (*name, (*value).to_owned())).chain([majority]);
-    mapped.chain(fixed.map(|(name, value)| config(name, value, DEFAULT).with_read_only(true))).collect()
+    let others = [
+        Entry::fixed("broker.id", &id),
+        Entry::fixed("auto.create.topics.enable", &own.auto_create_topics),
+        Entry::fixed("num.partitions", &own.default_partitions),
+        Entry::fixed("default.replication.factor", &replicas),
+        Entry::fixed("delete.topic.enable", &true),
+        Entry::fixed("log.cleaner.enable", &has_compaction(&cx.view())),
+        Entry::fixed("socket.request.max.bytes", &MAX_PRODUCE_BYTES),
+        Entry::fixed("group.coordinator.rebalance.protocols", &"classic"),
+        Entry::fixed("group.min.session.timeout.ms", TIMEOUT_MS.start()),
+        Entry::fixed("group.max.session.timeout.ms", TIMEOUT_MS.end()),
+    ];
+    Ok(defaults.chain(others).collect())
 }
 
 pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
@@ -129,48 +126,95 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
     if resources.len() > MAX_DESCRIBED {
         return Err(Fatal(format!("it names {} resources; at most {MAX_DESCRIBED} are allowed", resources.len())));
     }
-    let mut response = DescribeConfigsResponse::default();
+    let (version, mut response) = (request.version, DescribeConfigsResponse::default());
     for (resource_type, name, keys) in resources {
         let outcome = match resource_type {
-            BROKER => Ok(Vec::new()),
-            _ => describe_topic(cx, resource_type, &name).await.map(|topic| to_configs(&topic)),
+            BROKER => describe_broker(cx, &name).await,
+            _ => describe_topic(cx, resource_type, &name)
+                .await
+                .map(|topic| to_entries(&topic.settings, topic.replication_factor)),
         };
         let result =
             DescribeConfigsResult::default().with_error_code(code(&outcome)).with_error_message(message(&outcome));
-        let mut configs = outcome.unwrap_or_default();
-        configs.retain(|config| keys.is_empty() || keys.iter().any(|key| key == config.name.as_str()));
-        response
-            .results
-            .push(result.with_resource_type(resource_type).with_resource_name(text(name)).with_configs(configs));
+        let wanted =
+            outcome.into_iter().flatten().filter(|entry| keys.is_empty() || keys.iter().any(|key| key == entry.name));
+        let configs = wanted.map(|entry| {
+            DescribeConfigsResourceResult::default()
+                .with_name(entry.name.into())
+                // Version 0 has `is_default` in this place.
+                .with_config_source(if version == 0 { (!entry.is_set).into() } else { entry.source() })
+                .with_read_only(entry.is_read_only)
+                .with_config_type(entry.type_code)
+                .with_value(Some(text(entry.value)))
+        });
+        response.results.push(
+            result.with_resource_type(resource_type).with_resource_name(text(name)).with_configs(configs.collect()),
+        );
     }
-    encode(&response, request.version)
+    if version > 0 {
+        return encode(&response, version);
+    }
+    let mut out = Writer::unthrottled(false);
+    out.structs(response.results, |out, result| {
+        out.bytes.put_i16(result.error_code);
+        out.string(&result.error_message.unwrap_or_default());
+        out.bytes.put_i8(result.resource_type);
+        out.string(&result.resource_name);
+        out.structs(result.configs, |out, config| {
+            out.string(&config.name);
+            out.string(&config.value.unwrap_or_default());
+            out.bytes.put_slice(&[config.read_only.into(), config.config_source as u8, config.is_sensitive.into()]);
+        });
+    });
+    Ok(out.finish())
+}
+
+/// A configuration's name, an operation and its operand.
+type Operation = (String, i8, Option<String>);
+
+fn resolve(topic: &proto::DescribeTopicOk, (name, operation, value): Operation) -> Outcome<Config> {
+    let (policy, operand) = (value_of(&topic.settings, "cleanup"), value.as_deref().unwrap_or_default());
+    let value = match (operation, name.as_str()) {
+        (SET, _) => value,
+        (DELETE, _) => None,
+        (APPEND, CLEANUP_POLICY) => Some(format!("{policy},{operand}")),
+        (SUBTRACT, CLEANUP_POLICY) => {
+            let kept = policy.split(',').filter(|word| operand.split(',').all(|removed| removed.trim() != *word));
+            Some(Vec::from_iter(kept).join(","))
+        }
+        _ => return Err(Failure::new(Code::InvalidConfig, format!("{} can only be set or deleted", shown(&name)))),
+    };
+    Ok((name, value))
 }
 
 /// With `replaces`, the configurations that are not named return to their defaults.
 async fn change(
     cx: &Cx,
     (resource_type, name): (i8, &str),
-    configs: &[Config],
+    operations: &[Operation],
     replaces: bool,
     validate_only: bool,
 ) -> Outcome<()> {
-    let topic = describe_topic(cx, resource_type, name).await?;
-    let mut set = to_settings(configs)?;
-    let is_mapped = |setting: &&proto::Setting| MAPPED.iter().any(|(_, native, _)| *native == setting.name);
-    for setting in
-        topic.settings.iter().filter(is_mapped).filter(|setting| replaces && setting.origin() == SettingOrigin::Topic)
-    {
-        set.entry(setting.name.clone()).or_default();
+    for _ in 0..MAX_ATTEMPTS {
+        let topic = describe_topic(cx, resource_type, name).await?;
+        let reset = to_entries(&topic.settings, 1).into_iter().filter(|entry| replaces && entry.is_set);
+        let named = operations.iter().map(|operation| resolve(&topic, operation.clone()));
+        let configs = reset.map(|entry| Ok((entry.name.to_owned(), None))).chain(named).collect::<Outcome<Vec<_>>>()?;
+        let set = changes(cx, &configs, &topic.settings)?;
+        if validate_only || set.is_empty() {
+            return preview(topic.kind(), &set).map(drop);
+        }
+        let alter = proto::AlterTopic { name: topic.name, set, if_version: Some(topic.version) };
+        match cx.call::<_, proto::AlterTopicOk>(alter).await {
+            Err(error) if error.kind == ErrorKind::VersionMismatch => {}
+            altered => return altered.map(drop).map_err(Failure::of_admin),
+        }
     }
-    if !validate_only && !set.is_empty() {
-        let alter = cx.call::<_, proto::AlterTopicOk>(proto::AlterTopic { name: topic.name, set, if_version: None });
-        alter.await.map_err(Failure::of_admin)?;
-    }
-    Ok(())
+    Err(Failure::new(Code::RequestTimedOut, "the topic is being changed concurrently; retry"))
 }
 
 pub(crate) async fn alter(cx: &Cx, request: &mut Reader) -> Result<Body> {
-    let config = |config: &mut Reader| Ok((config.string()?, config.nullable_string()?));
+    let config = |config: &mut Reader| Ok((config.string()?, SET, config.nullable_string()?));
     let resources = request.structs(|one| Ok((one.i8()?, one.string()?, one.structs(config)?)))?;
     let (validate_only, mut response) = (request.bool()?, AlterConfigsResponse::default());
     for (resource_type, name, configs) in resources {
@@ -188,15 +232,7 @@ pub(crate) async fn alter_incrementally(cx: &Cx, request: &mut Reader) -> Result
     let resources = request.structs(|one| Ok((one.i8()?, one.string()?, one.structs(operation)?)))?;
     let (validate_only, mut response) = (request.bool()?, IncrementalAlterConfigsResponse::default());
     for (resource_type, name, operations) in resources {
-        let configs = operations.into_iter().map(|(name, operation, value)| match operation {
-            0 => Ok((name, value)),
-            1 => Ok((name, None)),
-            _ => Err(Failure::new(Code::InvalidConfig, format!("{} can only be set or deleted", shown(&name)))),
-        });
-        let outcome = async {
-            change(cx, (resource_type, &name), &configs.collect::<Outcome<Vec<_>>>()?, false, validate_only).await
-        }
-        .await;
+        let outcome = change(cx, (resource_type, &name), &operations, false, validate_only).await;
         let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(resource_type);
         response.responses.push(

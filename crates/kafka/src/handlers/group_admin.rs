@@ -18,6 +18,8 @@ use crate::reader::Reader;
 use crate::response::{Body, encode, text};
 use crate::topics::{self, Group};
 
+const GROUP_TYPE: &str = "classic";
+
 fn state_name(group: &proto::GroupSummary) -> &'static str {
     match group.state() {
         GroupState::Empty => "Empty",
@@ -64,16 +66,19 @@ async fn own_groups(cx: &Cx) -> NativeResult<Vec<proto::GroupSummary>> {
 
 pub(crate) async fn list(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let states = request.since(4, |request| request.array(Reader::string))?;
+    let types = request.since(5, |request| request.array(Reader::string))?;
+    let has_type = types.is_empty() || types.iter().any(|one| one.eq_ignore_ascii_case(GROUP_TYPE));
     let outcome = own_groups(cx).await.map_err(|error| match Failure::of_group(error) {
         // Clients do not look for another coordinator here, but they retry this.
         failure if failure.code == Code::NotCoordinator => Failure::new(Code::CoordinatorLoadInProgress, ""),
         failure => failure,
     });
     let is_wanted = |group: &&proto::GroupSummary| {
-        states.is_empty() || states.iter().any(|state| state.eq_ignore_ascii_case(state_name(group)))
+        has_type && (states.is_empty() || states.iter().any(|state| state.eq_ignore_ascii_case(state_name(group))))
     };
     let groups = outcome.iter().flatten().filter(is_wanted).map(|group| {
         ListedGroup::default()
+            .with_group_type(text(GROUP_TYPE))
             .with_group_id(GroupId(text(&group.name)))
             .with_protocol_type(text(protocol_type(group)))
             .with_group_state(text(state_name(group)))
@@ -100,6 +105,9 @@ pub(crate) async fn describe(cx: &Cx, request: &mut Reader) -> Result<Body> {
         let mut described =
             DescribedGroup::default().with_group_id(GroupId(text(name))).with_error_code(code(&outcome));
         described.group_state = text("Dead");
+        if request.version >= 6 && matches!(outcome, Ok(None)) {
+            described.error_code = Code::GroupIdNotFound.code();
+        }
         if let Ok(Some(proto::DescribeGroupOk { summary: Some(summary), members, .. })) = outcome {
             (described.group_state, described.protocol_type) =
                 (text(state_name(&summary)), text(protocol_type(&summary)));

@@ -4,13 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka_protocol::messages::offset_delete_response::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
-use kafka_protocol::messages::offset_fetch_response::{OffsetFetchResponsePartition, OffsetFetchResponseTopic};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
+    OffsetFetchResponseTopics,
+};
 use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse};
 use lockgate_wire::error::Advice;
 use lockgate_wire::group::MAX_METADATA_BYTES;
 use lockgate_wire::{ErrorKind, proto};
 
 use super::group_admin::description;
+use super::membership::check_instance;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, NativeResult, Outcome, Result, code};
 use crate::reader::Reader;
@@ -32,19 +36,26 @@ async fn topic_with(cx: &Cx, name: &str, last_partition: Option<i32>) -> Outcome
 
 fn check_partition(topic: &Outcome<Topic>, index: i32) -> Outcome<u64> {
     match topic.clone()? {
-        topic if topic.is_stream && (index as u32) < topic.partitions => Ok(topic.id),
+        topic if topic.has_records && (index as u32) < topic.partitions => Ok(topic.id),
         _ => Err(Failure::new(Code::UnknownTopicOrPartition, "")),
     }
 }
 
 pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
-    let (group, generation, member) = (request.string()?, request.i32()?, request.string()?);
-    let _instance_id = request.since(7, Reader::string)?;
-    if request.version < 5 {
+    let group = request.string()?;
+    let (generation, member) =
+        if request.version >= 1 { (request.i32()?, request.string()?) } else { (-1, String::new()) };
+    let instance_id = request.since(7, Reader::string)?;
+    if (2..5).contains(&request.version) {
         let _retention_time_ms = request.i64()?;
     }
-    let requested =
-        request.topics(|one| Ok((one.i64()?, one.since(6, Reader::i32).and_then(|_leader_epoch| one.string())?)))?;
+    let requested = request.topics(|one| {
+        let (offset, _leader_epoch) = (one.i64()?, one.since(6, Reader::i32)?);
+        if one.version == 1 {
+            let _timestamp = one.i64()?;
+        }
+        Ok((offset, one.string()?))
+    })?;
     let (mut offsets, mut checked) = (Vec::new(), Vec::new());
     for (name, partitions) in requested {
         let topic = topic_with(cx, &name, partitions.iter().map(|(index, _)| *index).max()).await;
@@ -70,7 +81,7 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
             return Ok(proto::CommitOffsetsOk {});
         }
         let Group { name: group, topic_id, partition } = topics::group(cx, &group).await?;
-        let member = if generation < 0 { String::new() } else { member };
+        let member = if generation < 0 { String::new() } else { member.clone() };
         cx.call(proto::CommitOffsets {
             topic_id,
             partition,
@@ -91,6 +102,16 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
             Failure::of_group(error)
         }
     });
+    let committed = match committed {
+        Err(failure)
+            if !instance_id.is_empty()
+                && !member.is_empty()
+                && matches!(failure.code, Code::UnknownMemberId | Code::IllegalGeneration) =>
+        {
+            check_instance(cx, group, member, instance_id).await.and(Err(failure))
+        }
+        other => other,
+    };
     let partition = |(index, outcome): (i32, Outcome<()>)| {
         let error_code = if outcome.is_err() { code(&outcome) } else { code(&committed) };
         OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error_code)
@@ -100,7 +121,7 @@ pub(crate) async fn commit(cx: &Cx, request: &mut Reader) -> Result<Body> {
             .with_name(topic_name(name))
             .with_partitions(partitions.into_iter().map(partition).collect())
     });
-    encode(&OffsetCommitResponse::default().with_topics(topics.collect()), request.version)
+    encode(&OffsetCommitResponse::default().with_topics(topics.collect()), request.version.max(2))
 }
 
 /// A group's offsets by Kafka's topic name and partition.
@@ -119,9 +140,44 @@ async fn committed(cx: &Cx, group: &str) -> NativeResult<BTreeMap<String, BTreeM
 }
 
 pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
-    let group = request.string()?;
-    let requested = request.nullable_structs(|topic| Ok((topic.string()?, topic.array(Reader::i32)?)))?;
-    let outcome = committed(cx, &group).await.map_err(Failure::of_group);
+    let read = |one: &mut Reader| {
+        let (group, _member) = (one.string()?, one.since(9, |one| Ok((one.string()?, one.i32()?)))?);
+        Ok((group, one.nullable_structs(|topic| Ok((topic.string()?, topic.array(Reader::i32)?)))?))
+    };
+    let mut response = OffsetFetchResponse::default();
+    if request.version < 8 {
+        let (group, requested) = read(request)?;
+        let (error_code, topics) = fetch_group(cx, &group, requested).await;
+        response.error_code = if request.version >= 2 { error_code } else { 0 };
+        return encode(&response.with_topics(topics), request.version.max(1));
+    }
+    let partition = |one: OffsetFetchResponsePartition| {
+        OffsetFetchResponsePartitions::default()
+            .with_partition_index(one.partition_index)
+            .with_error_code(one.error_code)
+            .with_committed_offset(one.committed_offset)
+            .with_metadata(one.metadata)
+    };
+    for (group, requested) in BTreeMap::from_iter(request.structs(read)?) {
+        let (error_code, topics) = fetch_group(cx, &group, requested).await;
+        let topics = topics.into_iter().map(|topic| {
+            OffsetFetchResponseTopics::default()
+                .with_name(topic.name)
+                .with_partitions(topic.partitions.into_iter().map(partition).collect())
+        });
+        let group = OffsetFetchResponseGroup::default().with_group_id(text(group).into());
+        response.groups.push(group.with_error_code(error_code).with_topics(topics.collect()));
+    }
+    encode(&response, request.version)
+}
+
+/// Returns the group's error code and its offsets. `None` requests all.
+async fn fetch_group(
+    cx: &Cx,
+    group: &str,
+    requested: Option<Vec<(String, Vec<i32>)>>,
+) -> (i16, Vec<OffsetFetchResponseTopic>) {
+    let outcome = committed(cx, group).await.map_err(Failure::of_group);
     let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     match requested {
         Some(topics) => {
@@ -144,8 +200,7 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
         });
         OffsetFetchResponseTopic::default().with_partitions(partitions.collect()).with_name(topic_name(name))
     });
-    let error_code = if request.version >= 2 { code(&outcome) } else { 0 };
-    encode(&OffsetFetchResponse::default().with_topics(topics.collect()).with_error_code(error_code), request.version)
+    (code(&outcome), topics.collect())
 }
 
 pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
@@ -154,7 +209,7 @@ pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
     for (name, partitions) in requested {
         let topic = topic_with(cx, &name, Some(i32::MAX)).await;
         let valid = partitions.iter().map(|(index, ())| *index).filter(|index| check_partition(&topic, *index).is_ok());
-        let offsets = topic.iter().filter(|topic| topic.is_stream).map(|topic| proto::TopicPartitions {
+        let offsets = topic.iter().filter(|topic| topic.has_records).map(|topic| proto::TopicPartitions {
             topic_id: topic.id,
             partitions: valid.clone().map(|index| index as u32).collect(),
         });

@@ -66,6 +66,17 @@ impl Member {
     }
 }
 
+/// Fails if another member has taken over the instance id, or if the coordinator cannot tell. A replaced member that
+/// were told that it is unknown would join again, and fence its replacement.
+pub(super) async fn check_instance(cx: &Cx, group: String, id: String, instance_id: String) -> Outcome<()> {
+    // No generation has this number, so the heartbeat has no effect.
+    let member = Member { group, id, instance_id, generation: -1 };
+    match member.step(cx, Step::Heartbeat(true)).await {
+        Err(failure) if !matches!(failure.code, Code::UnknownMemberId | Code::IllegalGeneration) => Err(failure),
+        _ => Ok(()),
+    }
+}
+
 /// The client's id, as far as member ids allow it, and a random suffix.
 fn new_member_id(cx: &Cx, prefix: &str) -> String {
     let is_allowed = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
@@ -74,7 +85,7 @@ fn new_member_id(cx: &Cx, prefix: &str) -> String {
     format!("{}-{}", if prefix.is_empty() { "member" } else { &prefix }, Uuid::from_bytes(cx.random()))
 }
 
-/// The streams that a consumer's subscription names and that exist. The client learns of the others from metadata.
+/// The topics that a consumer's subscription names and that exist. The client learns of the others from metadata.
 async fn subscribed_topics(cx: &Cx, subscriptions: &[Bytes]) -> Outcome<Vec<u64>> {
     let names = |subscription: &Bytes| {
         let mut reader = Reader::new(subscription.clone());
@@ -84,7 +95,7 @@ async fn subscribed_topics(cx: &Cx, subscriptions: &[Bytes]) -> Outcome<Vec<u64>
     for name in subscriptions.iter().take(1).flat_map(names).collect::<BTreeSet<_>>() {
         // Not from the cache: the id of a deleted topic would make every join fail.
         match topics::look_up(cx, &name).await {
-            Ok(topic) if topic.kind() == proto::TopicKind::Stream => ids.push(topic.topic_id),
+            Ok(topic) if topic.kind() != proto::TopicKind::Cache => ids.push(topic.topic_id),
             Err(error) if error.advice() != Advice::Terminal => return Err(Failure::of_group(error)),
             Ok(_) | Err(_) => {}
         }
@@ -197,7 +208,10 @@ pub(crate) async fn leave(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let group = request.string()?;
     let members = match request.version {
         ..3 => vec![(request.string()?, None)],
-        _ => request.structs(|member| Ok((member.string()?, member.nullable_string()?)))?,
+        _ => request.structs(|member| {
+            let ids = (member.string()?, member.nullable_string()?);
+            member.since(5, Reader::string).map(|_reason| ids)
+        })?,
     };
     let mut response = LeaveGroupResponse::default();
     for (id, instance_id) in members {

@@ -12,22 +12,25 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, DescribeClusterResponse, FindCoordinatorResponse, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_wire::error::Advice;
-use lockgate_wire::group::coordinator_of;
+use lockgate_wire::group::{GROUPS_TOPIC, coordinator_of};
 use lockgate_wire::{ErrorKind, MonoTime, TopicName, proto};
 use uuid::Uuid;
 
 use super::brokers::{Broker, Brokers};
 use super::produce::no_transactions;
+use super::replicas::Replicas;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
 use crate::reader::Reader;
 use crate::response::{Body, encode, text, topic_name};
-use crate::topics::{self, Namespace};
+use crate::topics::{self, Namespace, Topic};
 
 /// Topics per native request. With 1024 partitions each, they still fit its response.
 const TOPICS_AT_ONCE: usize = 16;
 /// How long a request waits for elections. Kafka's new partitions have leaders at once, and some clients rely on that.
 const LEADER_WAIT_MS: u64 = 500;
+/// The same for partitions that the request has created.
+const FIRST_ELECTION_MS: u64 = 3_000;
 const LEADER_POLL_MS: u64 = 25;
 /// After a wait in vain, the connection does not wait for this long, because its other requests wait too.
 const LEADER_WAIT_PAUSE_MS: u64 = 10_000;
@@ -43,21 +46,6 @@ fn cluster_name(cx: &Cx) -> StrBytes {
 /// The same on all brokers, and new when a topic is created again.
 pub(super) fn topic_uuid(cx: &Cx, topic_id: u64) -> Uuid {
     Uuid::from_u64_pair(cluster_id(cx).first_chunk().map_or(1, |bytes| u64::from_be_bytes(*bytes)), topic_id)
-}
-
-/// The names and ids of the namespace's topics that the principal can see.
-async fn list(cx: &Cx, namespace: &Namespace) -> NativeResult<Vec<(String, u64)>> {
-    let (mut all, mut after) = (Vec::new(), namespace.0.to_string());
-    loop {
-        let page: proto::ListTopicsOk = cx.call(proto::ListTopics { after, limit: 0 }).await?;
-        all.extend(
-            page.topics.iter().filter_map(|topic| Some((namespace.own(&topic.name)?.to_owned(), topic.topic_id))),
-        );
-        match page.topics.last() {
-            Some(last) if page.more && namespace.own(&last.name).is_some() => after = last.name.clone(),
-            _ => return Ok(all),
-        }
-    }
 }
 
 pub(crate) async fn metadata(cx: &Cx, request: &mut Reader) -> Result<Body> {
@@ -114,22 +102,28 @@ async fn describe_topics(
         }
     }
     if requested.is_none() || !ids.is_empty() {
-        let listed = list(cx, namespace).await?.into_iter();
+        let listed = topics::list(cx, namespace).await?.into_iter();
         names.extend(
             listed.filter(|(_, id)| requested.is_none() || ids.remove(&topic_uuid(cx, *id))).map(|(name, _)| name),
         );
     }
     let deadline = cx.now.get().plus_ms(LEADER_WAIT_MS);
+    let elected_by = election_deadline(cx, 0);
     for chunk in Vec::from_iter(names).chunks(TOPICS_AT_ONCE) {
         let topics = chunk.iter().map(|name| namespace.full(name)).collect();
-        let response = with_leaders(cx, brokers, proto::Topology { topics }, deadline).await;
+        let response = with_leaders(cx, proto::Topology { topics }, deadline).await;
         for (at, name) in chunk.iter().enumerate() {
             let topic = response.as_ref().map(|response| response.topics.get(at).cloned().unwrap_or_default());
             let found = match topic.map_err(Clone::clone).and_then(|topic| topics::remember(cx, name, topic)) {
-                Err(error) if error.kind == ErrorKind::TopicNotFound && creates => create(cx, namespace, name).await,
+                Err(error) if error.kind == ErrorKind::TopicNotFound && creates => {
+                    create(cx, namespace, name, elected_by).await
+                }
                 found => found,
             };
             described.push(match found {
+                Ok(topic) if !Topic::from(&topic).has_records || topic.name == GROUPS_TOPIC => {
+                    failed(name.clone(), Code::InvalidTopicException)
+                }
                 Ok(topic) => describe(cx, brokers, name, &topic),
                 Err(error) if error.advice() != Advice::Terminal => failed(name.clone(), Code::LeaderNotAvailable),
                 // It was deleted after it was listed.
@@ -143,17 +137,11 @@ async fn describe_topics(
 }
 
 /// Repeats the request until every partition has a leader, or until the deadline.
-async fn with_leaders(
-    cx: &Cx,
-    brokers: &Brokers,
-    request: proto::Topology,
-    deadline: MonoTime,
-) -> NativeResult<proto::TopologyOk> {
+async fn with_leaders(cx: &Cx, request: proto::Topology, deadline: MonoTime) -> NativeResult<proto::TopologyOk> {
     loop {
         let response: proto::TopologyOk = cx.call(request.clone()).await?;
         let now = cx.now.get();
-        let has_leaders =
-            response.topics.iter().flat_map(|topic| &topic.partitions).all(|one| brokers.leader_of(one).is_some());
+        let has_leaders = response.topics.iter().flat_map(|topic| &topic.partitions).all(|one| one.leader_node != 0);
         if has_leaders || now < cx.awaits_leaders_from.get() {
             return Ok(response);
         }
@@ -165,26 +153,44 @@ async fn with_leaders(
     }
 }
 
-async fn create(cx: &Cx, namespace: &Namespace, name: &str) -> NativeResult<proto::TopicTopology> {
+/// Until when a request with this timeout waits for the leaders of its new partitions.
+pub(super) fn election_deadline(cx: &Cx, timeout_ms: i32) -> MonoTime {
+    cx.now.get().plus_ms(if timeout_ms > 0 { FIRST_ELECTION_MS.min(timeout_ms as u64 / 2) } else { FIRST_ELECTION_MS })
+}
+
+/// Looks a topic up once all of its partitions have leaders, or at the deadline.
+pub(super) async fn elected(cx: &Cx, name: &str, deadline: MonoTime) -> NativeResult<proto::TopicTopology> {
+    loop {
+        let topic = topics::look_up(cx, name).await?;
+        if cx.now.get() >= deadline || topic.partitions.iter().all(|one| one.leader_node != 0) {
+            return Ok(topic);
+        }
+        cx.until(cx.now.get().plus_ms(LEADER_POLL_MS), || false).await;
+    }
+}
+
+async fn create(cx: &Cx, namespace: &Namespace, name: &str, deadline: MonoTime) -> NativeResult<proto::TopicTopology> {
     let partitions = cx.environment.settings.default_partitions;
     match cx.call(proto::CreateTopic { name: namespace.full(name), partitions, ..Default::default() }).await {
-        Ok(proto::CreateTopicOk { .. }) => topics::look_up(cx, name).await,
-        Err(error) if error.kind == ErrorKind::TopicExists => topics::look_up(cx, name).await,
+        Ok(proto::CreateTopicOk { .. }) => elected(cx, name, deadline).await,
+        Err(error) if error.kind == ErrorKind::TopicExists => elected(cx, name, deadline).await,
         Err(error) => Err(error),
     }
 }
 
-/// Replicas other than the leader may have no address, so they are not listed.
 fn describe(cx: &Cx, brokers: &Brokers, name: &str, topic: &proto::TopicTopology) -> MetadataResponseTopic {
+    let view = cx.view();
     let partitions = topic.partitions.iter().map(|partition| {
+        let replicas = Replicas::of(&view, brokers, topic.topic_id, partition);
         let leader = brokers.leader_of(partition).map(|broker| BrokerId(broker.id));
         MetadataResponsePartition::default()
             .with_partition_index(partition.partition as i32)
             .with_error_code(leader.map_or(Code::LeaderNotAvailable.code(), |_| 0))
             .with_leader_id(leader.unwrap_or(BrokerId(-1)))
             .with_leader_epoch(-1)
-            .with_replica_nodes(vec![leader.unwrap_or(BrokerId(brokers.own.id))])
-            .with_isr_nodes(Vec::from_iter(leader))
+            .with_replica_nodes(replicas.all)
+            .with_isr_nodes(replicas.in_sync)
+            .with_offline_replicas(replicas.offline)
     });
     MetadataResponseTopic::default()
         .with_name(Some(topic_name(name)))
@@ -227,7 +233,8 @@ pub(crate) async fn find_coordinator(cx: &Cx, request: &mut Reader) -> Result<Bo
             }
             failure => failure,
         }),
-        _ => Err(no_transactions()),
+        1 => Err(no_transactions()),
+        _ => Err(Failure::new(Code::InvalidRequest, "Lockgate has coordinators only for consumer groups")),
     };
     let locate = |key: &str| -> Outcome<Broker> {
         let (namespace, brokers, coordinators) = context.as_ref().map_err(Failure::clone)?;

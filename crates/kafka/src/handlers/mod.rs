@@ -1,6 +1,8 @@
 //! One module per family of requests. A handler reads the fields that it needs, in the order of the specification.
 
+pub(crate) mod acls;
 mod brokers;
+mod config_table;
 pub(crate) mod configs;
 pub(crate) mod fetch;
 pub(crate) mod group_admin;
@@ -9,9 +11,11 @@ pub(crate) mod membership;
 pub(crate) mod metadata;
 pub(crate) mod offsets;
 pub(crate) mod produce;
+pub(crate) mod replicas;
 pub(crate) mod sasl;
 mod scram;
 pub(crate) mod topic_admin;
+pub(crate) mod unsupported;
 
 pub(crate) use self::fetch::Parked;
 pub(crate) use self::produce::Pipelines;

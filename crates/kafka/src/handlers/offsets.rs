@@ -1,5 +1,6 @@
 //! ListOffsets and DeleteRecords.
 
+use bytes::BufMut;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use kafka_protocol::messages::{DeleteRecordsResponse, ListOffsetsResponse};
@@ -10,11 +11,14 @@ use lockgate_wire::typed::Request;
 use crate::context::Cx;
 use crate::errors::{Failure, Outcome, Result, code};
 use crate::reader::{ByTopic, Reader};
-use crate::response::{Body, encode, topic_name};
+use crate::response::{Body, Writer, encode, topic_name};
 use crate::topics;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+/// Without tiered storage, this is the earliest offset.
+const EARLIEST_LOCAL: i64 = -4;
 
 /// Sends a request to each partition, all of a topic at once. `request` gets a topic id, a partition and its value.
 async fn for_partitions<B: Into<Request>, A: Native>(
@@ -42,19 +46,63 @@ async fn for_partitions<B: Into<Request>, A: Native>(
     outcomes
 }
 
-pub(crate) async fn list_offsets(cx: &Cx, request: &mut Reader) -> Result<Body> {
-    let (_replica, _isolation_level) = (request.i32()?, request.since(2, Reader::i8)?);
-    let requested =
-        request.topics(|partition| partition.since(4, Reader::i32).and_then(|_leader_epoch| partition.i64()))?;
-    let list = |topic_id, partition, time: i64| proto::ListOffsets {
+/// Advances each result for [`MAX_TIMESTAMP`] from the first record to the one with the largest timestamp. It bisects
+/// the time range with lookups by time, for all partitions at once and in at most 63 rounds.
+async fn find_max_timestamps(cx: &Cx, name: &str, partitions: &mut [(i32, (i64, Outcome<proto::ListOffsetsOk>))]) {
+    let mut searches: Vec<_> = partitions
+        .iter_mut()
+        .filter(|(_, (time, _))| *time == MAX_TIMESTAMP)
+        .map(|(index, (_, best))| (*index, best, i64::MAX))
+        .collect();
+    for _ in 0..i64::BITS {
+        let mut probes = Vec::new();
+        searches.retain(|(index, best, ceiling)| {
+            let found = best.as_ref().ok().and_then(|ok| ok.timestamp_ms).filter(|found| found < ceiling);
+            probes.extend(found.map(|found| (*index, found.midpoint(*ceiling) + 1)));
+            found.is_some()
+        });
+        if probes.is_empty() {
+            return;
+        }
+        let results = for_partitions::<_, proto::ListOffsetsOk>(cx, vec![(name.to_owned(), probes)], list)
+            .await
+            .into_iter()
+            .flat_map(|(_, all)| all);
+        for ((_, best, ceiling), (_, (time, result))) in searches.iter_mut().zip(results) {
+            match result {
+                Ok(ok) if ok.offset.is_none() => *ceiling = time - 1,
+                result => **best = result,
+            }
+        }
+    }
+}
+
+fn list(topic_id: u64, partition: u32, time: i64) -> proto::ListOffsets {
+    proto::ListOffsets {
         topic_id,
         partition,
-        timestamp_ms: (time >= 0).then_some(time),
-    };
+        timestamp_ms: (time >= 0 || time == MAX_TIMESTAMP).then_some(time.max(0)),
+    }
+}
+
+pub(crate) async fn list_offsets(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let (_replica, _isolation_level) = (request.i32()?, request.since(2, Reader::i8)?);
+    let requested = request.topics(|one| {
+        let (_leader_epoch, time) = (one.since(4, Reader::i32)?, one.i64()?);
+        if one.version == 0 {
+            let _max_offsets = one.i32()?;
+        }
+        Ok(time)
+    })?;
+    let mut found = for_partitions(cx, requested, list).await;
+    for (name, partitions) in &mut found {
+        find_max_timestamps(cx, name, partitions).await;
+    }
     let partition = |(index, (time, outcome)): (i32, (i64, Outcome<proto::ListOffsetsOk>))| {
         let (offset, timestamp) = outcome.as_ref().map_or((None, None), |ok| match time {
             LATEST => (Some(ok.high_watermark), None),
-            EARLIEST => (Some(ok.earliest_offset), None),
+            EARLIEST | EARLIEST_LOCAL => (Some(ok.earliest_offset), None),
+            _ if request.version == 0 => (ok.offset.or(Some(ok.high_watermark)), None),
             _ => (ok.offset, ok.timestamp_ms),
         });
         ListOffsetsPartitionResponse::default()
@@ -63,12 +111,24 @@ pub(crate) async fn list_offsets(cx: &Cx, request: &mut Reader) -> Result<Body> 
             .with_offset(offset.map_or(-1, |offset| offset as i64))
             .with_timestamp(timestamp.unwrap_or(-1))
     };
-    let topics = for_partitions(cx, requested, list).await.into_iter().map(|(name, partitions)| {
+    let topics = found.into_iter().map(|(name, partitions)| {
         ListOffsetsTopicResponse::default()
             .with_name(topic_name(name))
             .with_partitions(partitions.into_iter().map(partition).collect())
     });
-    encode(&ListOffsetsResponse::default().with_topics(topics.collect()), request.version)
+    if request.version > 0 {
+        return encode(&ListOffsetsResponse::default().with_topics(topics.collect()), request.version);
+    }
+    let mut out = Writer::new(false);
+    out.structs(topics, |out, topic| {
+        out.string(&topic.name);
+        out.structs(topic.partitions, |out, one| {
+            out.bytes.put_i32(one.partition_index);
+            out.bytes.put_i16(one.error_code);
+            out.structs((one.offset >= 0).then_some(one.offset), |out, offset| out.bytes.put_i64(offset));
+        });
+    });
+    Ok(out.finish())
 }
 
 pub(crate) async fn delete_records(cx: &Cx, request: &mut Reader) -> Result<Body> {

@@ -5,26 +5,34 @@
 //! batch that is first in line on this connection, and the client's retry then succeeds.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse, ProducerId};
-use lockgate_wire::batch::{BatchError, BatchHeader, MAX_DECOMPRESSED_BYTES, Producer, repair_max_timestamp};
+use lockgate_catalog::settings::{Timestamps, TopicConfig};
+use lockgate_wire::batch::{
+    BatchError, BatchHeader, MAX_DECOMPRESSED_BYTES, Producer, find_record, repair_max_timestamp,
+};
 use lockgate_wire::error::Advice;
+use lockgate_wire::partitioner::ANY_PARTITIONING;
 use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::typed::Request;
-use lockgate_wire::{Error, ErrorKind};
+use lockgate_wire::{Error, ErrorKind, TopicId};
 
-use crate::context::{Call, Cx};
+use super::config_table::recorded;
+use crate::context::{Call, Cx, has_compaction};
 use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
 use crate::reader::Reader;
 use crate::response::{Body, encode, topic_name};
 use crate::topics::{self, Topic};
 
-/// A request's batches may decompress to this multiple of their size, so that a bomb costs its sender as well.
+/// A batch may decompress to this multiple of its request's size, so that a bomb costs its sender as well.
 const MAX_COMPRESSION_RATIO: usize = 200;
-/// They may always decompress to this size.
+/// It may always decompress to this size.
 const MIN_DECOMPRESSED_BYTES: usize = 8 << 20;
+/// After checking this many bytes, a request yields to the shard's other work.
+const YIELD_BYTES: usize = 8 << 20;
 /// Partitions whose rejected batch is remembered.
 const MAX_REJECTED: usize = 100_000;
 
@@ -79,6 +87,8 @@ pub(super) fn no_transactions() -> Failure {
 }
 
 pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    // The engine would keep all of a large request, and its reservation, for as long as it caches one slice of it.
+    let copies = request.remaining() > cx.frame_bytes() / 2;
     let (transactional_id, acks, _timeout_ms) = (request.nullable_string()?, request.i16()?, request.i32()?);
     let batches = request.topics(Reader::bytes)?;
     let ack = match acks {
@@ -88,18 +98,40 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
         _ => Err(Failure::new(Code::InvalidRequiredAcks, format!("acks is {acks}; allowed: -1, 0 and 1"))),
     };
     let bytes: usize = batches.iter().flat_map(|(_, batches)| batches).map(|(_, batch)| batch.len()).sum();
-    let mut budget = (bytes * MAX_COMPRESSION_RATIO).clamp(MIN_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES);
-    let mut submitted = Vec::new();
+    let max_decompressed = (bytes * MAX_COMPRESSION_RATIO).clamp(MIN_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES);
+    let (mut submitted, mut checked_bytes) = (Vec::new(), 0);
     for (name, batches) in batches {
-        let topic = topics::find(cx, &name).await.map_err(Failure::of_read);
-        let mut submit = |index, batch| submit(cx, (topic.clone()?, index), ack.clone()?, batch, &mut budget);
-        let batches: Vec<_> = batches.into_iter().map(|(index, batch)| (index, submit(index, batch))).collect();
-        submitted.push((name, batches));
+        let (mut topic, view) = (topics::find(cx, &name).await.map_err(Failure::of_read), cx.view());
+        if let Ok(topic) = &mut topic
+            && has_compaction(&view)
+        {
+            topic.partitioning_version = ANY_PARTITIONING;
+        }
+        let config = topic.as_ref().ok().and_then(|topic| view.topic(TopicId(topic.id))).map(|topic| &topic.config);
+        let (times, mut partitions) = (config.and_then(|config| allowed_times(cx, config)), Vec::new());
+        for (index, batch) in batches {
+            while checked_bytes >= YIELD_BYTES {
+                cx.until(cx.now.get().plus_ms(1), || false).await;
+                if cx.to_engine.borrow().is_empty() {
+                    checked_bytes = 0;
+                }
+            }
+            let (size, mut budget) = (batch.len(), max_decompressed);
+            let outcome = topic.clone().and_then(|topic| {
+                let (ack, batch) = (ack.clone()?, check(cx, batch, times.as_ref(), &mut budget)?);
+                submit(cx, (topic, index), ack, if copies { Bytes::copy_from_slice(&batch) } else { batch })
+            });
+            checked_bytes += size + max_decompressed - budget;
+            partitions.push((index, outcome));
+        }
+        submitted.push((name, config.is_some_and(|config| config.timestamps == Timestamps::Append), partitions));
     }
+    // Frees the request while its batches replicate.
+    let version = std::mem::replace(request, Reader::new(Bytes::new())).version;
     cx.pipelines.borrow_mut().is_submitting = false;
     cx.is_released.set(true);
     let mut response = ProduceResponse::default();
-    for (name, batches) in submitted {
+    for (name, has_append_time, batches) in submitted {
         let mut partitions = Vec::new();
         for (index, batch) in batches {
             let outcome = async { acknowledged(cx, (&name, index as u32), batch?).await }.await;
@@ -112,6 +144,9 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
                     .with_index(index)
                     .with_error_code(code(&outcome))
                     .with_error_message(message(&outcome))
+                    .with_log_append_time_ms(
+                        outcome.as_ref().ok().filter(|_| has_append_time).map_or(-1, |ok| ok.append_time_ms),
+                    )
                     .with_base_offset(outcome.map_or(-1, |ok| ok.base_offset as i64)),
             );
         }
@@ -119,15 +154,49 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
             .responses
             .push(TopicProduceResponse::default().with_name(topic_name(name)).with_partition_responses(partitions));
     }
-    if acks == 0 { Ok(Body::new()) } else { encode(&response, request.version) }
+    if acks == 0 { Ok(Body::new()) } else { encode(&response, version) }
 }
 
-fn submit(cx: &Cx, (topic, index): (Topic, i32), ack: Ack, batch: Bytes, budget: &mut usize) -> Outcome<Submitted> {
-    let invalid = |error: BatchError| match error {
+/// The record timestamps that a topic accepts now, if it restricts them.
+fn allowed_times(cx: &Cx, config: &TopicConfig) -> Option<RangeInclusive<i64>> {
+    let configs = recorded(config.kafka_configs.as_ref().filter(|_| config.timestamps == Timestamps::Create)?);
+    let bound = |name: &str| configs.get(name)?.parse::<i64>().ok().filter(|ms| *ms < i64::MAX);
+    let [before, after] = ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"]
+        .map(|name| bound(name).or_else(|| bound("message.timestamp.difference.max.ms")));
+    let now = cx.wall.get().0;
+    before.or(after).map(|_| now.saturating_sub(before.unwrap_or(now))..=now.saturating_add(after.unwrap_or(i64::MAX)))
+}
+
+fn invalid(error: BatchError) -> Failure {
+    match error {
         BatchError::RecordsTooLarge { .. } => Failure::new(Code::MessageTooLarge, error.to_string()),
-        _ => Failure::new(Code::InvalidRecord, error.to_string()),
-    };
+        other => Failure::new(Code::InvalidRecord, other.to_string()),
+    }
+}
+
+/// Reads all of a batch's records. Decompressed bytes are taken from `budget`.
+fn check(cx: &Cx, batch: Bytes, times: Option<&RangeInclusive<i64>>, budget: &mut usize) -> Outcome<Bytes> {
+    if batch.len() > cx.frame_bytes() {
+        let message = format!(
+            "a batch has {} bytes, and limits.frame_bytes is {}; send smaller batches",
+            batch.len(),
+            cx.frame_bytes()
+        );
+        return Err(Failure::new(Code::MessageTooLarge, message));
+    }
+    let mut second_pass = *budget;
     let batch = repair_max_timestamp(batch, budget).map_err(invalid)?;
+    let Some(times) = times else { return Ok(batch) };
+    let outside = find_record(&batch, &mut second_pass, |record| {
+        Some(record.timestamp_ms).filter(|time| *time >= 0 && !times.contains(time))
+    });
+    outside.map_err(invalid)?.map_or(Ok(batch), |time| {
+        let message = format!("timestamp {time} is outside {times:?}; see the topic's message.timestamp.*.max.ms");
+        Err(Failure::new(Code::InvalidTimestamp, message))
+    })
+}
+
+fn submit(cx: &Cx, (topic, index): (Topic, i32), ack: Ack, batch: Bytes) -> Outcome<Submitted> {
     let producer = BatchHeader::parse(&batch).map_err(invalid)?.producer();
     let publish = proto::Publish {
         topic_id: topic.id,

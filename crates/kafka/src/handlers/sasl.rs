@@ -1,7 +1,7 @@
 //! SaslHandshake and SaslAuthenticate, with the mechanisms PLAIN (RFC 4616), SCRAM and OAUTHBEARER (RFC 7628).
 //!
 //! The login chooses the namespace: a user name may end in `:NAMESPACE`, and a bearer token may have the extension
-//! `namespace`.
+//! `namespace`. A login with a token reports its lifetime, and can be renewed on the same connection (KIP-368).
 
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
@@ -40,7 +40,10 @@ pub(crate) struct Login {
     step: Option<Step>,
     /// After a handshake of version 0, the exchange's messages have no Kafka headers.
     is_raw: bool,
-    has_started: bool,
+    /// Set by the first handshake.
+    mechanism: Option<String>,
+    /// The principal of a login with a token, and its expiry.
+    token: Option<(String, i64)>,
     chosen_namespace: Option<String>,
     /// Known once the engine has accepted a request.
     pub(crate) namespace: Option<Namespace>,
@@ -72,10 +75,23 @@ impl Login {
 pub(crate) fn handshake(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let (mechanism, mut login) = (request.string()?, cx.login.borrow_mut());
     let error_code = match MECHANISMS.into_iter().find(|(name, _)| *name == mechanism) {
-        _ if login.has_started => Code::IllegalSaslState.code(),
+        Some((_, step))
+            if login.token.is_some() && request.version > 0 && login.mechanism.as_ref() == Some(&mechanism) =>
+        {
+            login.step = Some(step);
+            // The old token authorized these reads.
+            cx.parked.take();
+            0
+        }
+        _ if login.mechanism.is_some() => Code::IllegalSaslState.code(),
         None => Code::UnsupportedSaslMechanism.code(),
         Some((_, step)) => {
-            *login = Login { step: Some(step), is_raw: request.version == 0, has_started: true, ..Login::default() };
+            *login = Login {
+                step: Some(step),
+                is_raw: request.version == 0,
+                mechanism: Some(mechanism),
+                ..Login::default()
+            };
             cx.topics.borrow_mut().clear();
             0
         }
@@ -89,7 +105,12 @@ pub(crate) async fn authenticate(cx: &Cx, request: &mut Reader) -> Result<Body> 
     cx.login.borrow_mut().failure = outcome.as_ref().err().map(|failure| format!("SASL failed: {}", failure.message));
     let response =
         SaslAuthenticateResponse::default().with_error_code(code(&outcome)).with_error_message(message(&outcome));
-    encode(&response.with_auth_bytes(outcome.unwrap_or_default()), request.version)
+    let expires_ms = cx.login.borrow().token.as_ref().filter(|_| outcome.is_ok()).map(|(_, at)| *at);
+    let lifetime_ms = expires_ms.map_or(0, |at| at.saturating_sub(cx.wall.get().0).max(1));
+    encode(
+        &response.with_session_lifetime_ms(lifetime_ms).with_auth_bytes(outcome.unwrap_or_default()),
+        request.version,
+    )
 }
 
 pub(crate) async fn raw_token(cx: &Cx, token: Bytes) -> Result<Bytes> {
@@ -131,12 +152,23 @@ async fn advance(cx: &Cx, message: Bytes) -> Result<Outcome<Bytes>> {
         Ok(credential) => Some(credential),
         Err(failure) => return Ok(Err(failure)),
     };
+    let previous = cx.login.borrow_mut().namespace.take();
     let login = async {
         let proto::AuthOk {} = cx.call(proto::Auth { credential }).await?;
-        topics::namespace(cx).await
+        cx.call::<_, proto::WhoAmIOk>(proto::WhoAmI {}).await
     };
     match login.await {
-        Ok(_) => Ok(Ok(Bytes::new())),
+        Ok(own) => {
+            let mut login = cx.login.borrow_mut();
+            let namespace = login.establish(&own.tenant);
+            if let Some(((principal, _), previous)) = login.token.take().zip(previous)
+                && (principal != own.description || previous.0 != namespace.0)
+            {
+                return Ok(Err(rejected("re-authentication cannot change the principal or the namespace")));
+            }
+            login.token = own.expires_ms.map(|at| (own.description, at));
+            Ok(Ok(Bytes::new()))
+        }
         Err(error) if error.advice() == Advice::Terminal => Ok(Err(rejected(error.message))),
         Err(error) => Err(Fatal(error.message)),
     }

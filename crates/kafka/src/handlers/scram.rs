@@ -67,7 +67,7 @@ impl Exchange {
         }
         // No valid name has a character that SCRAM escapes.
         let name = user_of(login)?;
-        let user = (cx.environment.access)().principal(PrincipalKind::User, &name).cloned();
+        let user = cx.view().access.principal(PrincipalKind::User, &name).cloned();
         let verifier = user.as_ref().and_then(|user| match (&user.credential, hash) {
             (Credential::Password(verifiers), Hash::Sha256) => Some(verifiers.scram.clone()),
             (Credential::Password(verifiers), Hash::Sha512) => verifiers.scram_sha512.clone(),

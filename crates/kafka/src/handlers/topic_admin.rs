@@ -1,19 +1,27 @@
 //! CreateTopics, DeleteTopics and CreatePartitions.
 
+use std::collections::BTreeMap;
+
+use bytes::BufMut;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse};
 use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_wire::{ErrorKind, proto};
+use uuid::Uuid;
 
-use super::configs::{self, Config};
-use super::metadata::topic_uuid;
+use super::config_table::{Config, to_entries};
+use super::configs;
+use super::metadata::{elected, election_deadline, topic_uuid};
 use crate::context::Cx;
-use crate::errors::{Code, Failure, Outcome, Result, code, message};
+use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
 use crate::reader::Reader;
-use crate::response::{Body, encode, topic_name};
+use crate::response::{Body, Writer, encode, text, topic_name};
 use crate::topics;
+
+/// Topics in one CreateTopics request. The response has every configuration of each.
+const MAX_CREATED: usize = 10_000;
 
 struct NewTopic {
     name: String,
@@ -33,8 +41,11 @@ fn no_assignments() -> Failure {
     Failure::new(Code::InvalidReplicaAssignment, "Lockgate places replicas itself; give counts instead of assignments")
 }
 
-/// Returns the topic's id, or 0 if it is only validated, and its description.
-async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<(u64, u32, u32)> {
+fn exists(name: &str) -> Failure {
+    Failure::new(Code::TopicAlreadyExists, format!("topic {name} already exists"))
+}
+
+async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<CreatableTopicResult> {
     if topic.has_assignments {
         return Err(no_assignments());
     }
@@ -50,26 +61,34 @@ async fn create_one(cx: &Cx, topic: &NewTopic, validate_only: bool) -> Outcome<(
             return Err(Failure::new(Code::InvalidReplicationFactor, format!("the replication factor is {factor}")));
         }
     };
-    let mut settings = configs::to_settings(&topic.configs)?;
+    let mut settings = configs::changes(cx, &topic.configs, &[])?;
     settings.retain(|_, value| !value.is_empty());
+    let all = configs::preview(proto::TopicKind::Stream, &settings)?;
+    let factor = if replication_factor == 0 { configs::default_replication_factor(cx) } else { replication_factor };
+    let configs = to_entries(&all, factor).into_iter().map(|entry| {
+        CreatableTopicConfigs::default()
+            .with_name(entry.name.into())
+            .with_config_source(entry.source())
+            .with_read_only(entry.is_read_only)
+            .with_value(Some(text(entry.value)))
+    });
+    let result = CreatableTopicResult::default()
+        .with_num_partitions(partitions as i32)
+        .with_replication_factor(factor as i16)
+        .with_configs(Some(configs.collect()));
     if validate_only {
         return match topics::look_up(cx, &topic.name).await {
-            Ok(_) => Err(Failure::new(Code::TopicAlreadyExists, format!("topic {} already exists", topic.name))),
-            Err(error) if error.kind == ErrorKind::TopicNotFound => Ok((0, partitions, replication_factor)),
+            Ok(_) => Err(exists(&topic.name)),
+            Err(error) if error.kind == ErrorKind::TopicNotFound => Ok(result),
             Err(error) => Err(Failure::of_admin(error)),
         };
     }
     let name = topics::full_name(cx, &topic.name).await.map_err(Failure::of_admin)?;
     let request =
         proto::CreateTopic { name, kind: proto::TopicKind::Stream as i32, partitions, replication_factor, settings };
-    let proto::CreateTopicOk { topic_id, name } = cx.call(request).await.map_err(Failure::of_admin)?;
+    let proto::CreateTopicOk { topic_id, .. } = cx.call(request).await.map_err(Failure::of_admin)?;
     cx.topics.borrow_mut().remove(&topic.name);
-    // A listing that starts just before the name tells which factor the catalog has chosen.
-    let listed = cx
-        .call::<_, proto::ListTopicsOk>(proto::ListTopics { after: name[..name.len() - 1].to_owned(), limit: 0 })
-        .await;
-    let chosen = listed.unwrap_or_default().topics.into_iter().find(|topic| topic.topic_id == topic_id);
-    Ok((topic_id, partitions, chosen.map_or(replication_factor, |topic| topic.replication_factor)))
+    Ok(result.with_topic_id(topic_uuid(cx, topic_id)))
 }
 
 pub(crate) async fn create(cx: &Cx, request: &mut Reader) -> Result<Body> {
@@ -84,39 +103,86 @@ pub(crate) async fn create(cx: &Cx, request: &mut Reader) -> Result<Body> {
             configs: topic.structs(|config| Ok((config.string()?, config.nullable_string()?)))?,
         })
     })?;
-    let (_timeout_ms, validate_only) = (request.i32()?, request.bool()?);
+    if requested.len() > MAX_CREATED {
+        return Err(Fatal(format!("it names {} topics; at most {MAX_CREATED} are allowed", requested.len())));
+    }
+    let (deadline, validate_only) = (election_deadline(cx, request.i32()?), request.since(1, Reader::bool)?);
     let mut response = CreateTopicsResponse::default();
     for topic in requested {
-        let outcome = create_one(cx, &topic, validate_only).await;
-        let mut result =
-            CreatableTopicResult::default().with_error_code(code(&outcome)).with_error_message(message(&outcome));
-        if let Ok((id, partitions, replication_factor)) = outcome {
-            (result.num_partitions, result.replication_factor) = (partitions as i32, replication_factor as i16);
-            result.topic_id = if id == 0 { Default::default() } else { topic_uuid(cx, id) };
+        let mut outcome = create_one(cx, &topic, validate_only).await;
+        // Applications create their topics at every start, and ignore only this error.
+        if outcome.is_err() && topics::look_up(cx, &topic.name).await.is_ok() {
+            outcome = Err(exists(&topic.name));
         }
-        response.topics.push(result.with_name(topic_name(topic.name)));
+        let (error_code, message) = (code(&outcome), message(&outcome));
+        response.topics.push(
+            outcome
+                .unwrap_or_default()
+                .with_name(topic_name(topic.name))
+                .with_error_code(error_code)
+                .with_error_message(message),
+        );
     }
-    encode(&response, request.version)
+    for topic in response.topics.iter().filter(|topic| topic.error_code == 0 && !validate_only) {
+        // The topic was created, whatever this finds.
+        _ = elected(cx, &topic.name, deadline).await;
+    }
+    if request.version >= 2 {
+        return encode(&response, request.version);
+    }
+    let mut out = Writer::new(false);
+    out.structs(response.topics, |out, topic| {
+        out.string(&topic.name);
+        out.bytes.put_i16(topic.error_code);
+        if request.version == 1 {
+            out.string(&topic.error_message.unwrap_or_default());
+        }
+    });
+    Ok(out.finish())
+}
+
+async fn names_by_id(cx: &Cx) -> Outcome<BTreeMap<Uuid, String>> {
+    let listed = async { topics::list(cx, &topics::namespace(cx).await?).await }.await.map_err(Failure::of_admin)?;
+    Ok(listed.into_iter().map(|(name, id)| (topic_uuid(cx, id), name)).collect())
 }
 
 pub(crate) async fn delete(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let requested = match request.version {
+        ..6 => request.array(|one| Ok((Some(one.string()?), Uuid::nil())))?,
+        _ => request
+            .structs(|one| Ok((one.nullable_string()?, Uuid::from_slice(&one.fixed(16)?).unwrap_or_default())))?,
+    };
+    let names = if requested.iter().all(|(_, id)| id.is_nil()) { Ok(BTreeMap::new()) } else { names_by_id(cx).await };
     let mut response = DeleteTopicsResponse::default();
-    for name in request.array(Reader::string)? {
+    for (name, id) in requested {
+        let name = if id.is_nil() { name } else { names.as_ref().ok().and_then(|names| names.get(&id).cloned()) };
         let deleted = async {
-            cx.call::<_, proto::DeleteTopicOk>(proto::DeleteTopic { name: topics::full_name(cx, &name).await? }).await
+            names.as_ref().map_err(Failure::clone)?;
+            let name =
+                name.as_ref().ok_or_else(|| Failure::new(Code::UnknownTopicId, format!("no topic has the id {id}")))?;
+            cx.topics.borrow_mut().remove(name);
+            let name = topics::full_name(cx, name).await.map_err(Failure::of_admin)?;
+            cx.call::<_, proto::DeleteTopicOk>(proto::DeleteTopic { name }).await.map_err(Failure::of_admin)
         };
-        let outcome = deleted.await.map_err(Failure::of_admin);
-        cx.topics.borrow_mut().remove(&name);
-        let result = DeletableTopicResult::default().with_name(Some(topic_name(name)));
+        let outcome = deleted.await;
+        let result = DeletableTopicResult::default().with_name(name.map(topic_name)).with_topic_id(id);
         response.responses.push(result.with_error_code(code(&outcome)).with_error_message(message(&outcome)));
     }
-    encode(&response, request.version)
+    if request.version > 0 {
+        return encode(&response, request.version);
+    }
+    let mut out = Writer::new(false);
+    out.structs(response.responses, |out, topic| {
+        out.string(&topic.name.unwrap_or_default());
+        out.bytes.put_i16(topic.error_code);
+    });
+    Ok(out.finish())
 }
 
 pub(crate) async fn create_partitions(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let requested =
         request.structs(|topic| Ok((topic.string()?, topic.i32()?, topic.structs(|one| one.array(Reader::i32))?)))?;
-    let (_timeout_ms, validate_only) = (request.i32()?, request.bool()?);
+    let (deadline, validate_only) = (election_deadline(cx, request.i32()?), request.bool()?);
     let mut response = CreatePartitionsResponse::default();
     for (name, count, assignments) in requested {
         let added = async {
@@ -128,6 +194,7 @@ pub(crate) async fn create_partitions(cx: &Cx, request: &mut Reader) -> Result<B
             if !validate_only {
                 let add = cx.call::<_, proto::AddPartitionsOk>(proto::AddPartitions { name: topic.name, partitions });
                 add.await.map_err(Failure::of_admin)?;
+                _ = elected(cx, &name, deadline).await;
             }
             Ok(())
         };

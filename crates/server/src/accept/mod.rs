@@ -71,10 +71,15 @@ impl Admission {
     }
 
     /// Opens an in-process session, which counts as a connection.
-    pub(crate) fn admit_local(&self, peer: SocketAddr) -> io::Result<LocalConnection> {
+    pub(crate) fn admit_local(
+        &self,
+        peer: SocketAddr,
+        certificate: Option<Arc<[String]>>,
+    ) -> io::Result<LocalConnection> {
         let liveness = Arc::new(());
         let weak = Arc::downgrade(&liveness);
-        let assigned = self.assign(peer, |id, peer| Message::Local(id, LocalEvent::Opened { peer, liveness }));
+        let assigned =
+            self.assign(peer, |id, peer| Message::Local(id, LocalEvent::Opened { peer, certificate, liveness }));
         let (shard, id) = assigned.ok_or_else(|| io::Error::other("the node accepts no more connections"))?;
         Ok(LocalConnection { id, inbox: self.inboxes[shard].clone(), liveness: weak })
     }

@@ -55,13 +55,22 @@ impl ApiThread {
 impl ApiHandle {
     /// The routes of the API and the dashboard.
     pub(super) fn router(&self) -> Router {
+        self.offload(self.api.router())
+    }
+
+    /// The routes that a client listener serves.
+    pub(super) fn data_router(&self) -> Router {
+        self.offload(self.api.data_router())
+    }
+
+    fn offload(&self, routes: Router) -> Router {
         let forward = async |State(handle): State<Self>, request: Request, next: Next| {
             if lockgate_http::is_lightweight(&request) {
                 return next.run(request).await;
             }
             handle.run(next.run(request)).await.unwrap_or_else(aborted)
         };
-        self.api.router().layer(from_fn_with_state(self.clone(), forward))
+        routes.layer(from_fn_with_state(self.clone(), forward))
     }
 
     /// See [`Api::check_viewer`].

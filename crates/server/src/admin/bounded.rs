@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use axum::serve::Listener;
-use lockgate_http::{Peer, Transport};
+use lockgate_http::{Peer, Port, Transport};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -65,7 +65,7 @@ impl Listener for Bounded {
 }
 
 fn peer(address: SocketAddr) -> Peer {
-    Peer { address, is_authenticated: Arc::default() }
+    Peer { address, port: Port::Admin, is_authenticated: Arc::default() }
 }
 
 enum Stream {

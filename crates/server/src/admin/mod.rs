@@ -5,6 +5,7 @@ pub(crate) mod access;
 mod api_node;
 mod api_thread;
 mod bounded;
+mod client_port;
 mod event_stream;
 pub mod metrics;
 mod process;
@@ -38,8 +39,10 @@ use self::access::{Access, ShowDetails};
 use self::api_node::ApiNode;
 use self::api_thread::{ApiHandle, ApiThread};
 use self::bounded::{Bounded, MIN_CONNECTIONS};
+use self::client_port::ClientPort;
 use crate::accept::Admission;
 use crate::config::{Config, Telemetry};
+use crate::net::http::HttpServer;
 use crate::status::{NodeStatus, Phase};
 use crate::tls::{Certificate, Certificates, RELOAD_INTERVAL};
 
@@ -89,6 +92,7 @@ impl AdminSettings {
 /// The admin thread.
 pub(crate) struct Admin {
     node: Arc<ApiNode>,
+    runtime: tokio::runtime::Handle,
     api_thread: ApiThread,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
@@ -125,7 +129,7 @@ impl Admin {
         let (node, is_local) = (Arc::new(ApiNode::new(status.clone())), matches!(access, Access::Local));
         let api = Api::new(node.clone(), lockgate_http::Settings { node: id, is_local, trusted_providers });
         let api_thread = ApiThread::start(api)?;
-        let api = api_thread.handle.clone();
+        let (api, handle) = (api_thread.handle.clone(), runtime.handle().clone());
         let thread = std::thread::Builder::new().name("admin".into()).spawn(move || {
             runtime.block_on(async {
                 if let Some((mut interrupt, mut terminate, mut hangup, on_signal)) = signals {
@@ -165,12 +169,18 @@ impl Admin {
             // Do not wait for a pending DNS lookup of the collector, or for a blocked certificate read.
             runtime.shutdown_background();
         })?;
-        Ok(Self { node, api_thread, stop, thread })
+        Ok(Self { node, runtime: handle, api_thread, stop, thread })
     }
 
     /// Lets the HTTP API reach the shards.
     pub(crate) fn open_api(&self, admission: Arc<Admission>) {
         self.node.admission.get_or_init(|| admission);
+    }
+
+    /// The server for the client listeners' HTTP connections, which do not count against the admin port's limit.
+    /// `is_local`: all those listeners bind loopback.
+    pub(crate) fn client_port(&self, is_local: bool) -> Arc<dyn HttpServer> {
+        Arc::new(ClientPort { runtime: self.runtime.clone(), routes: self.api_thread.handle.data_router(), is_local })
     }
 
     pub(crate) fn stop(self) {

@@ -43,10 +43,12 @@ pub enum Protocol {
     Kafka,
     /// Redis's protocol.
     Resp,
+    /// The HTTP API's data routes.
+    Http,
 }
 
 impl Protocol {
-    const ALL: [Self; 4] = [Self::Native, Self::WebSocket, Self::Kafka, Self::Resp];
+    const ALL: [Self; 5] = [Self::Native, Self::WebSocket, Self::Kafka, Self::Resp, Self::Http];
 
     /// Its name in settings.
     pub fn name(self) -> &'static str {
@@ -55,6 +57,7 @@ impl Protocol {
             Self::WebSocket => "websocket",
             Self::Kafka => "kafka",
             Self::Resp => "resp",
+            Self::Http => "http",
         }
     }
 
@@ -113,7 +116,7 @@ impl Listeners {
             }
             Some(setting) => match setting.kind.parse(text) {
                 Some(Value::Hosts(names)) if key == "protocols" && Protocol::except(&names).is_none() => {
-                    Some(format!("{text:?} is not allowed: one or more of native, websocket, kafka and resp"))
+                    Some(format!("{text:?} is not allowed: one or more of native, websocket, kafka, resp and http"))
                 }
                 Some(value) => {
                     self.0.entry(name.to_owned()).or_default().insert(key_of(setting), (value, origin.clone()));

@@ -146,6 +146,8 @@ pub struct Config {
     pub websocket_origins: Vec<String>,
     /// How Kafka clients are served.
     pub kafka: lockgate_kafka::Settings,
+    /// The memory for Kafka's requests above the frame limit.
+    pub kafka_request_memory_bytes: usize,
     /// The cache that Redis clients use, without its tenant and namespace.
     pub resp_topic: String,
     /// The maximum number of QUIC connections.
@@ -283,7 +285,7 @@ impl Config {
     }
 
     /// Whether other machines can reach any of the listeners.
-    fn is_exposed(&self) -> bool {
+    pub(crate) fn is_exposed(&self) -> bool {
         self.listeners.iter().any(|one| !one.bind.ip().is_loopback())
     }
 
@@ -355,6 +357,7 @@ impl Config {
                 auto_create_topics: values.word("kafka.auto_create_topics") == "on",
                 default_partitions: values.number("kafka.default_partitions") as u32,
             },
+            kafka_request_memory_bytes: values.number("kafka.request_memory_bytes") as usize,
             resp_topic: values.name("resp.topic"),
             quic_connections: values.number("limits.quic_connections") as usize,
             shards: shards as u16,
@@ -374,6 +377,8 @@ impl Config {
                 every_ms: values.number("scrub.every"),
             },
             limits: Limits {
+                compaction_bytes_per_second: values.number("compaction.bytes_per_second"),
+                compaction_memory_bytes: values.number("compaction.memory_bytes"),
                 connections_per_shard: values.number("limits.connections_per_shard") as u32,
                 subscriptions_per_session: values.number("limits.subscriptions_per_session") as u32,
                 unanswered_requests: values.number("limits.unanswered_requests") as u32,
@@ -387,6 +392,7 @@ impl Config {
                 hello_timeout_ms: values.number("sessions.hello_timeout"),
                 heartbeat_ms: values.number("sessions.heartbeat") as u32,
                 reconnect_grace_ms: values.number("sessions.reconnect_grace"),
+                group_expiry_ms: values.number("groups.expire_after"),
                 send_stall_ms: values.number("sessions.send_stall_timeout"),
                 drain_ms: drain_timeout_ms,
                 // Leaves space in the frame for the timestamps of ten thousand small batches.

@@ -162,8 +162,8 @@ pub const LISTENER_SETTINGS: &[Setting] = &[
     ),
     setting(
         "listener.<name>.protocols",
-        Kind::Names { max: 4 },
-        "native,websocket,kafka,resp",
+        Kind::Names { max: 5 },
+        "native,websocket,kafka,resp,http",
         "The protocols that it serves.",
     ),
 ];
@@ -233,6 +233,12 @@ pub const SETTINGS: &[Setting] = &[
         count(1, 1_024),
         "1",
         "Partitions of a topic that a Kafka client creates without a count.",
+    ),
+    setting(
+        "kafka.request_memory_bytes",
+        bytes(128 * MIB, 64 * GIB),
+        "256MiB",
+        "Memory for Kafka Produce requests above limits.frame_bytes; further ones wait unread.",
     ),
     setting(
         "resp.topic",
@@ -548,6 +554,9 @@ pub const SETTINGS: &[Setting] = &[
         "64MiB",
         "Memory per shard for caching the tails of partition logs, which serves tailing readers.",
     ),
+    runtime("compaction.bytes_per_second"),
+    runtime("compaction.memory_bytes"),
+    runtime("groups.expire_after"),
     runtime("scrub.bytes_per_second"),
     runtime("scrub.every"),
     runtime("sessions.hello_timeout"),

@@ -86,7 +86,7 @@ pub(crate) enum Refusal {
     Certificate,
     /// The client presented no certificate, or an untrusted one.
     ClientCertificate,
-    /// An HTTP request that is not an allowed WebSocket upgrade.
+    /// An HTTP request that is malformed or not served, or a WebSocket upgrade that is not allowed.
     Http,
     /// A protocol violation, or an unknown protocol.
     Protocol,

@@ -1,4 +1,4 @@
-//! The minimal HTTP of a client port: accepts WebSocket upgrades, and explains the port's purpose to other requests.
+//! The minimal HTTP of a client port: accepts WebSocket upgrades, and recognizes requests for the HTTP API.
 
 #[cfg(test)]
 mod tests;
@@ -9,7 +9,9 @@ use bytes::Bytes;
 use httparse::{EMPTY_HEADER, Header, Status};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-/// The maximum size of a request head, including the blank line.
+use crate::net::http::MAX_API_HEAD_BYTES;
+
+/// The maximum size of a WebSocket handshake, including the blank line.
 pub(super) const MAX_HEAD_BYTES: usize = 8 * 1024;
 /// The GUID that RFC 6455 appends to the key to compute `Sec-WebSocket-Accept`.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -18,8 +20,28 @@ const KEY_BYTES: usize = 16;
 /// Maximum number of request headers.
 const MAX_HEADERS: usize = 128;
 const TOO_LARGE: &str = "431 Request Header Fields Too Large";
-const WRONG_PORT: &str = "this port serves Lockgate clients, over the native protocol, WebSocket, Kafka or RESP; probes \
-                          and metrics are on the admin port (admin.listen)";
+const NO_UPGRADE: &str =
+    "a WebSocket handshake is a GET request with `Upgrade: websocket`; a proxy may have removed that";
+
+/// Whether a connection's first request is for the HTTP API, and not a WebSocket handshake or malformed. `None` until
+/// that is known.
+pub(super) fn is_for_api(bytes: &[u8]) -> Option<bool> {
+    let mut headers = [EMPTY_HEADER; MAX_HEADERS];
+    let mut request = httparse::Request::new(&mut headers);
+    match request.parse(&bytes[..bytes.len().min(MAX_API_HEAD_BYTES)]) {
+        // A proxy may have removed the Upgrade header.
+        Ok(Status::Complete(_)) => Some(
+            !has_token(request.headers, "Upgrade", "websocket")
+                && values(request.headers, "Sec-WebSocket-Key").next().is_none(),
+        ),
+        // At its limit, the HTTP server rejects the request.
+        Ok(Status::Partial) if bytes.splitn(2, |byte| *byte == b' ').any(|part| part.starts_with(b"/v1/")) => {
+            (bytes.len() >= MAX_API_HEAD_BYTES).then_some(true)
+        }
+        Ok(Status::Partial) => (bytes.len() >= MAX_HEAD_BYTES).then_some(false),
+        Err(_) => Some(false),
+    }
+}
 
 /// The outcome of parsing a request.
 #[derive(PartialEq, Eq, Debug)]
@@ -56,7 +78,7 @@ impl Request {
                     format!("the request is too long: the limit is {MAX_HEAD_BYTES} bytes and {MAX_HEADERS} headers");
                 return refused(TOO_LARGE, "", &why);
             }
-            Err(error) => return refused("400 Bad Request", "", &format!("malformed request ({error}); {WRONG_PORT}")),
+            Err(error) => return refused("400 Bad Request", "", &format!("malformed HTTP/1.1 request ({error})")),
         };
         let key = match validate(&request, origins) {
             Ok(key) => key,
@@ -75,7 +97,7 @@ fn validate<'a>(request: &httparse::Request<'_, 'a>, origins: &[String]) -> Resu
     let headers = &*request.headers;
     let invalid = |why: &str| Err(refused("400 Bad Request", "", &format!("invalid WebSocket handshake: {why}")));
     if request.method != Some("GET") || !has_token(headers, "Upgrade", "websocket") {
-        return Err(refused("426 Upgrade Required", "Upgrade: websocket\r\n", WRONG_PORT));
+        return Err(refused("426 Upgrade Required", "Upgrade: websocket\r\n", NO_UPGRADE));
     }
     if request.version != Some(1) {
         return invalid("HTTP/1.1 is required");

@@ -49,8 +49,10 @@ impl Incoming {
         }
         let frame = match self.foreign {
             None => Frame::decode(&mut self.bytes, limit)?.map(Received::Frame),
-            // Its translator finds the commands, and applies the limit.
-            Some(Protocol::Resp) => Some(Received::Foreign(Protocol::Resp, std::mem::take(&mut self.bytes).freeze())),
+            // The receiver finds the requests, and applies its limits.
+            Some(protocol @ (Protocol::Resp | Protocol::Http)) => {
+                Some(Received::Foreign(protocol, std::mem::take(&mut self.bytes).freeze()))
+            }
             Some(kafka) => {
                 framing::next_request(&mut self.bytes, limit)?.map(|request| Received::Foreign(kafka, request))
             }
@@ -93,6 +95,14 @@ impl Incoming {
             self.bytes.extend_from_slice(shared)
         }
         Ok(read)
+    }
+
+    /// The size of an incomplete Kafka request that has no allocation of its own yet.
+    pub(super) fn announced(&self, limit: u32) -> Option<usize> {
+        if self.foreign != Some(Protocol::Kafka) || self.bytes.is_empty() {
+            return None;
+        }
+        Some(self.bytes.len() + framing::missing(&self.bytes, limit).ok()?)
     }
 
     /// The bytes received before the first frame was decoded.

@@ -42,10 +42,15 @@ pub(crate) trait Handler {
     fn may_read(&mut self, connection: ConnectionId) -> bool;
     /// The largest frame that the connection may send right now.
     fn frame_limit(&self, connection: ConnectionId) -> u32;
+    /// Called before the rest of a Kafka request of this size is read. `false` leaves it unread until
+    /// [`Driver::resume`].
+    fn reserve(&mut self, _connection: ConnectionId, _bytes: usize) -> bool {
+        true
+    }
     /// The client has a verified certificate with these names. Precedes its first frame.
     fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>);
-    /// A complete Kafka request without its length prefix, or any bytes of RESP. From now on, output to this connection
-    /// is not framed natively.
+    /// A complete Kafka request without its length prefix, or any bytes of RESP or HTTP. From now on, output to this
+    /// connection is not framed natively.
     fn received_foreign(&mut self, connection: ConnectionId, protocol: Protocol, bytes: Bytes);
     /// A complete frame.
     fn received(&mut self, connection: ConnectionId, frame: Frame);

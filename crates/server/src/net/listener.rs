@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rustls::pki_types::ServerName;
 
+use super::http::HttpServer;
 use crate::config::Protocol;
 use crate::tls::Certificate;
 
@@ -20,7 +21,11 @@ pub(crate) struct Listener {
     pub(crate) origins: Vec<String>,
     /// The protocols that it does not serve.
     pub(crate) excluded: Vec<Protocol>,
+    /// Set if it serves the HTTP API's data routes.
+    pub(crate) http: Option<Arc<dyn HttpServer>>,
     pub(crate) kafka: lockgate_kafka::Settings,
+    /// Shared by all listeners.
+    pub(crate) kafka_memory: Arc<lockgate_kafka::RequestMemory>,
     pub(crate) resp_topic: Arc<str>,
     /// Its connections are QUIC streams, which are already encrypted.
     pub(crate) over_quic: bool,

@@ -1,5 +1,6 @@
 //! Socket and listener types shared by the client, peer and admin ports.
 
+pub(crate) mod http;
 mod listener;
 mod socket;
 mod throttle;

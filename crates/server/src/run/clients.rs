@@ -10,7 +10,7 @@ use super::supervise::{Event, Node};
 use super::{Failure, ServerError};
 use crate::accept::{AcceptLimits, Acceptor, Admission};
 use crate::admin::AdminSettings;
-use crate::config::Config;
+use crate::config::{Config, Protocol};
 use crate::net::{BoundSocket, Listener};
 use crate::quic::{Quic, QuicSocket, Shared};
 use crate::status::Phase;
@@ -74,6 +74,8 @@ impl Node {
             node,
             node_min,
         };
+        let http = self.admin.client_port(!config.is_exposed());
+        let kafka_memory = lockgate_kafka::RequestMemory::new(config.kafka_request_memory_bytes);
         let (mut sockets, mut by_quic) = (Vec::new(), Vec::new());
         for (mut bound, one) in client_listeners.sockets.into_iter().zip(&config.listeners) {
             let address = bound.address;
@@ -101,7 +103,9 @@ impl Node {
                 tls: client_listeners.tls.clone().filter(|_| one.tls),
                 origins: config.websocket_origins.clone(),
                 excluded: one.excluded.clone(),
+                http: (!one.excluded.contains(&Protocol::Http)).then(|| http.clone()),
                 kafka: config.kafka,
+                kafka_memory: kafka_memory.clone(),
                 resp_topic: config.resp_topic.as_str().into(),
                 ..Listener::default()
             };

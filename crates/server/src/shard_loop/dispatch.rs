@@ -42,6 +42,8 @@ impl<D: Driver> ShardLoop<D> {
                 Output::Close { connection, .. } if self.local.contains(connection) => self.local.close(connection),
                 Output::ResumeReading { connection } if self.translators.resume(connection) => {}
                 Output::ResumeReading { connection } => self.driver.resume(connection),
+                // An HTTP connection outlives its session.
+                Output::Close { connection, .. } if self.http.contains(connection) => {}
                 Output::Close { connection, flush_ms } => {
                     let limit = self.shard.frame_limit(connection);
                     self.translators.flush(connection, self.clock.now(), limit, &mut self.driver);

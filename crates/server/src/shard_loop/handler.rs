@@ -8,6 +8,7 @@ use lockgate_engine::{Input, Output, Shard};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, Frame, Now, ShardId};
 
+use super::http_relays::HttpRelays;
 use super::peers::Peers;
 use super::translators::Translators;
 use crate::clock::Clock;
@@ -25,6 +26,7 @@ pub(super) struct EngineHandler<'a> {
     pub(super) status: &'a NodeStatus,
     pub(super) peers: &'a mut Peers,
     pub(super) translators: &'a mut Translators,
+    pub(super) http: &'a mut HttpRelays,
     pub(super) id: ShardId,
     pub(super) events: usize,
 }
@@ -39,16 +41,32 @@ impl EngineHandler<'_> {
         self.events += 1;
         self.shard.handle(self.now(), input, self.out);
     }
+
+    fn received_http(&mut self, connection: ConnectionId, bytes: Bytes) {
+        if let Some(candidate) = self.translators.take_candidate(connection) {
+            self.http.open(connection, candidate);
+            // The connection's own session gets no request. As a typed session, it ends without sending a frame.
+            self.handle(Input::TypedConnection { connection });
+            self.handle(Input::PeerEnded { connection });
+        }
+        self.http.received(connection, bytes);
+    }
 }
 
 impl Handler for EngineHandler<'_> {
     fn may_read(&mut self, connection: ConnectionId) -> bool {
-        self.translators.may_read(connection).unwrap_or_else(|| self.shard.may_read(connection))
+        let foreign = self.translators.may_read(connection).or_else(|| self.http.may_read(connection));
+        foreign.unwrap_or_else(|| self.shard.may_read(connection))
     }
     fn frame_limit(&self, connection: ConnectionId) -> u32 {
-        self.shard.frame_limit(connection)
+        self.translators.request_limit(connection, self.shard.frame_limit(connection))
+    }
+    fn reserve(&mut self, connection: ConnectionId, bytes: usize) -> bool {
+        bytes <= self.shard.frame_limit(connection) as usize
+            || self.translators.reserve(connection, bytes, self.now.mono)
     }
     fn certified(&mut self, connection: ConnectionId, names: Arc<[String]>) {
+        self.translators.certified(connection, names.clone());
         self.handle(Input::ClientCertificate { connection, names });
     }
     fn received(&mut self, connection: ConnectionId, frame: Frame) {
@@ -56,6 +74,9 @@ impl Handler for EngineHandler<'_> {
     }
     fn received_foreign(&mut self, connection: ConnectionId, protocol: Protocol, bytes: Bytes) {
         self.events += 1;
+        if protocol == Protocol::Http {
+            return self.received_http(connection, bytes);
+        }
         let now = self.now();
         self.translators.received(connection, (protocol, bytes), now, (self.shard, self.out));
     }
@@ -66,20 +87,24 @@ impl Handler for EngineHandler<'_> {
         self.handle(Input::FrameStalled { connection });
     }
     fn ended(&mut self, connection: ConnectionId) {
-        if !self.translators.ended(connection) {
+        if !self.translators.ended(connection) && !self.http.ended(connection) {
             self.handle(Input::PeerEnded { connection });
         }
     }
     fn bad_bytes(&mut self, connection: ConnectionId, error: FrameError) {
+        self.http.ended(connection);
         self.peers.bad_bytes(self.status, connection, &error);
         self.handle(Input::BadBytes { connection, error });
     }
     fn written(&mut self, connection: ConnectionId, bytes: usize) {
-        if !self.translators.written(connection, bytes, self.now.mono) {
+        if !self.translators.written(connection, bytes, self.now.mono)
+            && !self.http.written(connection, bytes, self.now.mono)
+        {
             self.handle(Input::Written { connection, bytes });
         }
     }
     fn closed(&mut self, connection: ConnectionId) {
+        self.http.closed(connection);
         self.translators.closed(connection);
         if !self.peers.closed(connection) {
             self.status.shard(self.id).connections.fetch_sub(1, Ordering::Relaxed);

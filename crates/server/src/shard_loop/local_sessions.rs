@@ -48,11 +48,14 @@ impl LocalSessions {
         out: &mut Vec<Output>,
     ) {
         match (event, self.sessions.get_mut(&connection)) {
-            (LocalEvent::Opened { peer, liveness }, _) => {
+            (LocalEvent::Opened { peer, certificate, liveness }, _) => {
                 self.sessions.insert(connection, Session { _liveness: liveness, ..Session::default() });
                 let (endpoints, listener) = (Arc::default(), HTTP_LISTENER.into());
                 shard.handle(now, Input::ConnectionOpened { connection, peer, endpoints, listener }, out);
                 shard.handle(now, Input::TypedConnection { connection }, out);
+                if let Some(names) = certificate {
+                    shard.handle(now, Input::ClientCertificate { connection, names }, out);
+                }
             }
             (LocalEvent::Request(request, caller), Some(session)) if session.queued.len() < MAX_QUEUED => {
                 session.queued.push_back((*request, caller));

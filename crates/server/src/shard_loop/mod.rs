@@ -8,6 +8,7 @@
 mod busy_poll;
 mod dispatch;
 mod handler;
+mod http_relays;
 pub(crate) mod journal_thread;
 mod local_sessions;
 #[cfg(test)]
@@ -46,6 +47,7 @@ use crate::postgres::Database;
 use crate::status::{LoopMetrics, NodeStatus, Published};
 use busy_poll::busy_poll;
 use handler::{EngineHandler, NullHandler};
+use http_relays::HttpRelays;
 use journal_thread::WriteMode;
 use local_sessions::LocalSessions;
 use outbox::Outbox;
@@ -148,13 +150,15 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
     let has_peers = setup.node.peers.is_some();
     let running_token = Some(setup.status.running_token.clone());
     let peers = Peers::new(setup.id, &setup.node, setup.dialler);
-    let shard = Shard::start(setup.node, setup.id, recovered, setup.seed, now, &mut out);
+    let shard = Shard::start(setup.node.clone(), setup.id, recovered, setup.seed, now, &mut out);
     let shard_loop = ShardLoop {
         id: setup.id,
         shard,
         clock: setup.clock,
         has_peers,
         wake: setup.driver.wake_handle(),
+        http: HttpRelays::new(setup.driver.wake_handle()),
+        node: setup.node,
         driver: setup.driver,
         inbox: setup.inbox,
         mesh: setup.inboxes.iter().map(|_| Outbox::new()).collect(),
@@ -190,6 +194,8 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
 struct ShardLoop<D> {
     id: ShardId,
     shard: Shard,
+    /// The node's own configuration, without the catalog's runtime settings.
+    node: Arc<NodeConfig>,
     clock: Clock,
     /// Whether the node has peers, so that leader leases need a fresh clock.
     has_peers: bool,
@@ -203,6 +209,7 @@ struct ShardLoop<D> {
     pending_wakes: BTreeSet<ShardId>,
     peers: Peers,
     translators: Translators,
+    http: HttpRelays,
     local: LocalSessions,
     /// The shard has a CPU to itself, and helper threads have a spare one.
     may_busy_poll: bool,
@@ -252,11 +259,11 @@ impl<D: Driver> ShardLoop<D> {
     }
 
     /// A stopped shard keeps running until all have stopped or the drain deadline passes, because others may still
-    /// await its messages and its responses to their requests.
+    /// await its messages and its responses to their requests. It also relays the last HTTP responses.
     fn is_needed(&self) -> bool {
         let others_are_running = Arc::strong_count(&self.status.running_token) > 1;
         let is_in_time = || self.shard.drained_by().is_some_and(|end| self.clock.mono() < end);
-        self.running_token.is_some() || (others_are_running && is_in_time())
+        self.running_token.is_some() || ((others_are_running || !self.http.is_empty()) && is_in_time())
     }
 
     /// Busy-polls briefly if the last round had work. The next wait picks up any new work.
@@ -266,7 +273,7 @@ impl<D: Driver> ShardLoop<D> {
         }
         let stayed = busy_poll(self.has_worked, || {
             self.driver.wait(Some(Duration::ZERO))?;
-            Ok(self.driver.has_work() || !self.inbox.is_empty())
+            Ok(self.driver.has_work() || !self.inbox.is_empty() || self.http.has_work())
         })?;
         self.metrics.busy_polls += u64::from(stayed);
         Ok(())
@@ -289,6 +296,7 @@ impl<D: Driver> ShardLoop<D> {
             status: &self.status,
             peers: &mut self.peers,
             translators: &mut self.translators,
+            http: &mut self.http,
             id: self.id,
             events: 0,
         };
@@ -308,11 +316,14 @@ impl<D: Driver> ShardLoop<D> {
         // The journal thread writes while this shard responds.
         self.shard.respond(&mut self.out);
         self.dispatch_outputs(now.mono);
+        let send_stall_ms = || self.status.settings.load().as_ref().unwrap_or(&self.node).limits.send_stall_ms;
+        self.http.run(now.mono, send_stall_ms, &mut self.driver);
         self.driver.flush(now.mono);
         // Clients work while this shard does maintenance. Written bytes release more output, and reporting them later
         // would cost an extra round.
         for (connection, bytes) in self.driver.take_written() {
-            if !self.translators.written(connection, bytes, now.mono) {
+            if !self.translators.written(connection, bytes, now.mono) && !self.http.written(connection, bytes, now.mono)
+            {
                 self.handle(now, Input::Written { connection, bytes });
             }
         }
@@ -331,13 +342,18 @@ impl<D: Driver> ShardLoop<D> {
 
     /// The time until the next deadline of the engine, the driver, a translator, a retry or metrics publication.
     fn timeout(&self) -> Option<Duration> {
-        if !self.inbox.is_empty() || self.translators.has_work() || self.local.has_work() {
+        if !self.inbox.is_empty() || self.translators.has_work() || self.local.has_work() || self.http.has_work() {
             return Some(Duration::ZERO);
         }
         let now = self.clock.mono();
         let publish_at = self.unpublished.then_some(self.publish_at);
-        let deadlines =
-            [self.shard.next_deadline(), self.driver.next_deadline(), self.translators.deadline(), publish_at];
+        let deadlines = [
+            self.shard.next_deadline(),
+            self.driver.next_deadline(),
+            self.translators.deadline(),
+            self.http.deadline(),
+            publish_at,
+        ];
         let next = deadlines.into_iter().flatten().min().map(|deadline| until(now, deadline));
         let waiting =
             self.metrics.mesh_frames_waiting + self.metrics.file_ops_waiting > 0 || self.running_token.is_none();
@@ -352,8 +368,12 @@ impl<D: Driver> ShardLoop<D> {
             match message {
                 Message::Accepted { connection, stream, peer, listener } => {
                     let (endpoints, name) = (listener.endpoints.clone(), listener.name.clone());
-                    let candidate =
-                        Candidate { local: stream.local_addr().ok(), peer: peer.clone(), listener: listener.clone() };
+                    let candidate = Candidate {
+                        local: stream.local_addr().ok(),
+                        peer: peer.clone(),
+                        listener: listener.clone(),
+                        certificate: None,
+                    };
                     match self.driver.open(connection, stream, listener) {
                         Ok(()) => {
                             self.translators.opened(connection, candidate);
@@ -385,7 +405,10 @@ impl<D: Driver> ShardLoop<D> {
                 Message::FileDone { token, result } => self.handle(now, Input::FileDone { token, result }),
                 Message::SecretDone { token, result } => self.handle(now, Input::SecretDone { token, result }),
                 Message::DatabaseDone(result) => self.handle(now, Input::DatabaseDone(result)),
-                Message::Stop => self.handle(now, Input::Stop),
+                Message::Stop => {
+                    self.http.stop();
+                    self.handle(now, Input::Stop);
+                }
                 Message::Abandon => self.driver.close_all(),
                 Message::WorkerPanicked(name) => self.failure = Some(ShardError::HelperPanicked(name)),
             }

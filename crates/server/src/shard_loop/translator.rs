@@ -12,6 +12,12 @@ use lockgate_wire::{ConnectionId, MonoTime, Now, OutFrame};
 pub(super) trait Translator {
     /// Whether it accepts more bytes.
     fn may_read(&self) -> bool;
+    /// The largest request that the driver may read for it.
+    fn request_limit(&self, frame_limit: u32) -> u32 {
+        frame_limit
+    }
+    /// A request above the frame limit is about to be read.
+    fn reserve(&mut self, _bytes: usize, _now: MonoTime) {}
     fn received(&mut self, bytes: Bytes, now: MonoTime);
     /// The client has half-closed. Returns whether the translator finishes its buffered input, and then ends by itself.
     fn input_ended(&mut self) -> bool;
@@ -67,8 +73,17 @@ impl Translator for lockgate_kafka::Connection {
         false
     }
 
+    fn request_limit(&self, frame_limit: u32) -> u32 {
+        lockgate_kafka::framing::request_limit(frame_limit)
+    }
+
+    fn reserve(&mut self, bytes: usize, now: MonoTime) {
+        Self::reserve(self, bytes, now);
+    }
+
     /// The driver applies the frame limit.
     fn poll(&mut self, now: Now, _: u32) {
+        self.set_wall_time(now.wall);
         Self::poll(self, now.mono);
     }
 

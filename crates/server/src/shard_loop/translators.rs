@@ -28,6 +28,8 @@ pub(super) struct Candidate {
     pub(super) local: Option<SocketAddr>,
     pub(super) peer: Arc<str>,
     pub(super) listener: Arc<Listener>,
+    /// The names in its verified client certificate.
+    pub(super) certificate: Option<Arc<[String]>>,
 }
 
 struct Translated {
@@ -59,6 +61,15 @@ impl Translators {
         self.candidates.insert(id, candidate);
     }
 
+    pub(super) fn certified(&mut self, id: ConnectionId, names: Arc<[String]>) {
+        self.candidates.entry(id).and_modify(|candidate| candidate.certificate = Some(names));
+    }
+
+    /// Gives up a connection whose protocol needs no translator.
+    pub(super) fn take_candidate(&mut self, id: ConnectionId) -> Option<Candidate> {
+        self.candidates.remove(&id)
+    }
+
     pub(super) fn closed(&mut self, id: ConnectionId) {
         self.candidates.remove(&id);
         if let Some(at) = self.connections.remove(&id).and_then(|one| one.deadline) {
@@ -71,6 +82,17 @@ impl Translators {
         let one = self.connections.get_mut(&id)?;
         one.is_paused = !one.connection.may_read();
         Some(!one.is_paused)
+    }
+
+    /// The largest request of a connection with this frame limit.
+    pub(super) fn request_limit(&self, id: ConnectionId, frame_limit: u32) -> u32 {
+        self.connections.get(&id).map_or(frame_limit, |one| one.connection.request_limit(frame_limit))
+    }
+
+    /// Returns whether a request above the frame limit may be read now. If not, its connection is resumed later.
+    pub(super) fn reserve(&mut self, id: ConnectionId, bytes: usize, now: MonoTime) -> bool {
+        self.notify(id, |connection| connection.reserve(bytes, now));
+        self.may_read(id).unwrap_or(true)
     }
 
     pub(super) fn received(
@@ -98,7 +120,7 @@ impl Translators {
     }
 
     fn translator(&self, protocol: Protocol, candidate: Candidate, now: Now) -> Option<Box<dyn Translator>> {
-        let Candidate { local, peer, listener } = candidate;
+        let Candidate { local, peer, listener, .. } = candidate;
         if protocol == Protocol::Resp {
             let (topic, writer_id) = (listener.resp_topic.clone(), u64::from_le_bytes(random().ok()?));
             return Some(Box::new(lockgate_resp::Connection::new(
@@ -113,7 +135,8 @@ impl Translators {
             client_host: peer.rsplit_once(':').map_or(&*peer, |(host, _)| host).to_owned(),
             seed: random().ok()?,
             decoy_seed: (*DECOY_SEED).ok()?,
-            access: Box::new(move || status.history.latest().map(|view| view.access.clone()).unwrap_or_default()),
+            view: Box::new(move || status.history.latest().unwrap_or_default()),
+            memory: listener.kafka_memory.clone(),
         };
         Some(Box::new(lockgate_kafka::Connection::new(environment, now.mono)))
     }

@@ -17,7 +17,8 @@ use crate::disk::SimDisk;
 use crate::history::{ClientNo, Observation, StoredBatch};
 use crate::invariants::{Verdict, all_replicas_recover, bounds_hold, the_cluster_converges};
 use crate::oracle::{
-    CACHE_WORKLOAD, GROUPS_WORKLOAD, audit_of, cache_oracles, canary, changed_in, cluster_oracles, group_oracles, user,
+    CACHE_WORKLOAD, GROUPS_WORKLOAD, TABLE_WORKLOAD, audit_of, cache_oracles, canary, changed_in, cluster_oracles,
+    group_oracles, table_oracle, user,
 };
 use crate::reduction::Source;
 use crate::rng::Rng;
@@ -291,10 +292,12 @@ impl Cluster {
             self.faults.count(GROUPS_WORKLOAD);
         }
         oracles.into_iter().for_each(|actor| self.add_client(actor));
-        let oracles = cache_oracles(self.seed, self.clients.len() as ClientNo, self.now);
+        let mut oracles = cache_oracles(self.seed, self.clients.len() as ClientNo, self.now);
         if !oracles.is_empty() {
             self.faults.count(CACHE_WORKLOAD);
         }
+        let table = table_oracle(self.seed, (self.clients.len() + oracles.len()) as ClientNo, self.now);
+        oracles.extend(table.inspect(|_| self.faults.count(TABLE_WORKLOAD)));
         oracles.into_iter().for_each(|actor| self.add_client(actor));
     }
 

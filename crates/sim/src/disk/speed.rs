@@ -40,6 +40,7 @@ impl DiskSpeed {
         let base = match op {
             FileOp::Read { .. } | FileOp::Reread { .. } | FileOp::Exists { .. } => self.read,
             FileOp::Write { .. } => self.write,
+            FileOp::Step(_) => self.read + self.write + self.sync,
             FileOp::Zero { .. } | FileOp::Replace { .. } | FileOp::ReplaceSector { .. } => 3 * (self.write + self.sync),
             FileOp::Sync { .. }
             | FileOp::Truncate { .. }

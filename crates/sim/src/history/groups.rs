@@ -108,7 +108,7 @@ pub struct DeadLetter {
 /// An observation of the queue's producers, workers or auditor.
 #[derive(Clone, Debug)]
 pub enum WorkEvent {
-    /// A message was sent. It is never sent again.
+    /// A message was sent. It is sent again only with its deduplication id.
     Sent {
         /// The message.
         message: MessageNo,
@@ -124,6 +124,12 @@ pub enum WorkEvent {
         /// The leader's term.
         term: u64,
     },
+    /// A repeated publish of a message was acknowledged with this offset.
+    Repeated(MessageNo, u64),
+    /// A delivery has this fencing number.
+    Fenced(Lease, u64),
+    /// The broker reported a lease as stale.
+    Stale(Lease),
     /// A worker received a message.
     Delivered {
         /// The lease.

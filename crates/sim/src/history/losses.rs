@@ -65,7 +65,11 @@ impl Losses {
                 self.catalog.is_none_or(|(recovered, _)| *version <= recovered)
             }
             // Their clients are gone, and nothing reads this state again.
-            Observation::Cursor { .. } | Observation::Work(_) | Observation::Group(_) | Observation::Cache(_) => false,
+            Observation::Cursor { .. }
+            | Observation::Work(_)
+            | Observation::Group(_)
+            | Observation::Cache(_)
+            | Observation::Table(_) => false,
             _ => true,
         };
         if holds { vec![event.clone()] } else { Vec::new() }

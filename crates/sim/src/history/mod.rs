@@ -6,6 +6,7 @@ mod cache;
 mod facts;
 mod groups;
 mod losses;
+mod table;
 
 use lockgate_wire::error::ErrorKind;
 use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, Term, TopicId};
@@ -18,6 +19,7 @@ pub use groups::{
     Action, ClassicEvent, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup,
 };
 pub use losses::Losses;
+pub use table::{TableEvent, TableWrite};
 
 /// An oracle client of the run.
 pub type ClientNo = u32;
@@ -274,6 +276,8 @@ pub enum Observation {
     Classic(ClassicEvent),
     /// An event of the cache.
     Cache(CacheEvent),
+    /// An event of the compacted stream.
+    Table(TableEvent),
     /// An event of the queue and its work groups.
     Work(WorkEvent),
     /// An event of the consumer group.

@@ -8,11 +8,14 @@ pub mod bounds_hold;
 mod caches_are_linearizable;
 mod commits_are_durable;
 pub mod committed_logs_agree;
+mod compaction_keeps_last_values;
 mod cursors_are_durable;
+mod dedup_ids_are_stored_once;
 mod delays_are_lower_bounds;
 mod expired_keys_never_return;
 pub mod fenced_replicas_stay_out;
 mod fences_keep_versions_apart;
+mod fencing_numbers_grow;
 mod filters_omit_no_match;
 pub mod follower_views_never_go_back;
 pub mod forwarding_is_faithful;
@@ -52,6 +55,7 @@ mod testing_catalog;
 mod testing_groups;
 pub mod the_cluster_converges;
 mod topic_operations_persist;
+mod unexpired_leases_can_be_settled;
 mod work_follows_key_order;
 
 use std::fmt;
@@ -160,6 +164,10 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<replicas_are_identical::ReplicasAreIdentical>::default(),
         Box::<no_message_is_lost::NoMessageIsLost>::default(),
         Box::<one_lease_per_message::OneLeasePerMessage>::default(),
+        Box::<compaction_keeps_last_values::CompactionKeepsLastValues>::default(),
+        Box::<dedup_ids_are_stored_once::DedupIdsAreStoredOnce>::default(),
+        Box::<fencing_numbers_grow::FencingNumbersGrow>::default(),
+        Box::<unexpired_leases_can_be_settled::UnexpiredLeasesCanBeSettled>::default(),
         Box::<settles_are_final::SettlesAreFinal>::default(),
         Box::<attempts_never_fall::AttemptsNeverFall>::default(),
         Box::<delays_are_lower_bounds::DelaysAreLowerBounds>::default(),

@@ -47,7 +47,9 @@ impl Invariant for NoMessageIsLost {
                 self.dead_letters = None;
                 self.expiring.extend(job.expires.then_some(message));
             }
-            WorkEvent::Acknowledged { message, .. } => drop(self.acknowledged.insert(message)),
+            WorkEvent::Acknowledged { message, .. } | WorkEvent::Repeated(message, _) => {
+                self.acknowledged.insert(message);
+            }
             WorkEvent::Requested { lease, action } => {
                 *self.possible.entry((lease.group, lease.message, action)).or_default() += 1;
             }
@@ -58,7 +60,7 @@ impl Invariant for NoMessageIsLost {
                 self.possible.entry((lease.group, lease.message, action)).and_modify(|count| *count -= 1);
             }
             WorkEvent::Drained(ref letters) => self.dead_letters = Some(letters.clone()),
-            WorkEvent::Delivered { .. } => {}
+            WorkEvent::Delivered { .. } | WorkEvent::Fenced(..) | WorkEvent::Stale(_) => {}
         }
         Ok(())
     }

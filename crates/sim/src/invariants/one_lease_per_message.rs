@@ -1,4 +1,5 @@
-//! Within a term, a message has at most one live lease in each work group.
+//! A message has at most one live lease in each work group: within a term and, in the ordered group, across terms.
+//! Together with `work_follows_key_order`, a key never has two.
 //!
 //! A lease is known to be live after a later delivery if the broker accepts its tag in a request sent after that
 //! delivery, or if its time has not run out and its holder has not given it up.
@@ -21,7 +22,7 @@ struct Delivery {
 }
 
 fn supersedes(later: Lease, earlier: Lease) -> bool {
-    later.term() == earlier.term() && later.tag > earlier.tag
+    (later.group == WorkGroup::Ordered || later.term() == earlier.term()) && later.tag > earlier.tag
 }
 
 impl Invariant for OneLeasePerMessage {
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_not_delivered_again_in_its_term_while_it_is_held() {
+    fn a_message_is_not_delivered_again_while_it_is_held() {
         let (first, second) = (lease(1, 1, 0), lease(1, 1, 1));
         let delivery =
             WorkEvent::Delivered { lease: first, offset: 1, attempt: 1, redelivered: false, held_until: 9 * MS };
@@ -89,6 +90,6 @@ mod tests {
         bad::<This>([held(), requested(3, first, Action::Extend), delivered(8, second)]);
         good::<This>([held(), requested(3, first, Action::Requeue), delivered(8, second)]);
         good::<This>([held(), delivered(9, second)]);
-        good::<This>([held(), delivered(8, lease(1, 2, 0))]);
+        bad::<This>([held(), delivered(8, lease(1, 2, 0))]);
     }
 }

@@ -24,6 +24,7 @@ mod session;
 mod settings;
 mod signing_keys;
 mod subscriber;
+mod table;
 mod topic_creator;
 mod topics;
 
@@ -32,6 +33,7 @@ pub use cache::{CACHE_WORKLOAD, cache_oracles};
 pub use client::{Actor, ClientInput, ConnectionCommand, ConnectionHandle, Environment, Phase, node_at};
 pub use groups::{GROUPS_WORKLOAD, group_oracles};
 pub use payload::read_batches;
+pub use table::{TABLE_WORKLOAD, table_oracle};
 pub use topic_creator::{TopicPlan, full_name};
 pub use topics::transient_topics;
 

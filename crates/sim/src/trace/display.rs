@@ -117,6 +117,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         AskController AskControllerOk, Led, DescribePartition DescribePartitionOk, Fenced, Lagging, CopyLog CopyLogOk,
         Forward, ForwardedSession ForwardedSessionOk,
         Lease LeaseOk, Settle SettleOk, Extend ExtendOk, DescribeWork DescribeWorkOk, ListMessages ListMessagesOk,
+        Redrive RedriveOk, Compacted,
         Discard DiscardOk, ChangeWorkGroup ChangeWorkGroupOk, ListWorkGroups ListWorkGroupsOk, OpenGroups OpenGroupsOk,
         GroupHeartbeat GroupHeartbeatOk, LeaveGroup LeaveGroupOk, CommitOffsets CommitOffsetsOk,
         DescribeGroup DescribeGroupOk, ListGroups ListGroupsOk, DeleteGroup DeleteGroupOk, AskLeader AskLeaderOk

@@ -148,6 +148,7 @@ impl World {
             clients.extend(group_oracles(&mut Rng::new(seed ^ GROUPS_STREAM), clients.len() as u32, 0));
         }
         clients.extend(crate::oracle::cache_oracles(seed, clients.len() as u32, 0));
+        clients.extend(crate::oracle::table_oracle(seed, clients.len() as u32, 0));
         let count = clients.len();
         Self {
             seed,

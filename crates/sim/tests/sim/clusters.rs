@@ -171,6 +171,7 @@ fn every_fault_of_a_cluster_can_be_left_out() {
             "replica moves",
             "group workloads",
             "cache workloads",
+            "compaction workloads",
         ];
         assert!(
             summary.split(", ").all(|one| harmless.iter().any(|name| one.ends_with(name))),

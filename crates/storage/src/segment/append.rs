@@ -82,7 +82,10 @@ impl Segments {
         let full = last.bytes.saturating_add(frame_bytes(batch)) > self.config.segment_bytes;
         let since = last.first_append_time.unwrap_or(batch.append_time);
         let old = self.config.segment_ms.is_some_and(|ms| is_older(since, batch.append_time, ms));
-        last.sealed || self.is_expiring(last) || (full || old) && last.last_index != batch.index
+        last.sealed
+            || self.closed == Some(last.base)
+            || self.is_expiring(last)
+            || (full || old) && last.last_index != batch.index
     }
 }
 

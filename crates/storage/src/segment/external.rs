@@ -138,8 +138,7 @@ impl Segments {
     /// Whether all closed segments are durable. If so, a write-ahead does not sync them, and a failed sync of one loses
     /// no data.
     pub fn closed_are_durable(&self) -> bool {
-        let closed = self.segments.len().saturating_sub(1);
-        self.segments.iter().take(closed).all(|segment| segment.durable_bytes == segment.bytes)
+        self.closed_segments().all(|segment| segment.durable_bytes == segment.bytes)
     }
 
     /// Whether a write-ahead would have to sync a segment that is about to be removed.

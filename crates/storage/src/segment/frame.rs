@@ -4,7 +4,7 @@
 //!   0  CRC-32C u32, over 4 to 48 and the first 21 bytes of the batch
 //!   4  magic "LGF", version u8        24  append time i64
 //!   8  log index u64                  32  base offset u64
-//!  16  term u64                       40  record count u32
+//!  16  term u64                       40  offset count u32
 //!                                     44  batch bytes u32
 //!  48  the batch, with its own CRC over its bytes from 21 on
 //! ```
@@ -139,7 +139,9 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Frame, Fault> {
     }
     let batch = bytes.slice(HEADER_BYTES..whole);
     let batch_header = BatchHeader::parse(&batch).map_err(|_| Fault::Bad("the batch has no batch header"))?;
-    if batch_header.size() != size || i64::from(batch_header.count) != i64::from(count) {
+    // Compaction leaves fewer records than the frame has offsets.
+    let end = i64::from(batch_header.last_offset_delta) + 1;
+    if batch_header.size() != size || i64::from(batch_header.count) > end || end > i64::from(count) {
         return Err(Fault::Bad("the batch and its frame header state different sizes or counts"));
     }
     if crc32c::crc32c(&batch[BATCH_CRC_FROM..]) != batch_header.crc {

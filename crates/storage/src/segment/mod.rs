@@ -13,6 +13,7 @@
 //! 96 KiB per GiB of log, and never more than one entry per frame.
 
 mod append;
+pub mod compaction;
 mod external;
 mod frame;
 mod index;
@@ -32,6 +33,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
+use lockgate_wire::batch::{BatchHeader, HEADER_BYTES};
 use lockgate_wire::{LogIndex, Offset, Term, WallMs};
 
 use crate::disk::{DiskError, Path};
@@ -72,7 +74,7 @@ pub struct StoredBatch {
     pub append_time: WallMs,
     /// The offset of its first record.
     pub base_offset: Offset,
-    /// Its records, 1 or more.
+    /// The offsets that it covers, 1 or more. After compaction, some or all of them have no record.
     pub count: u32,
     /// The batch as its producer sent it.
     pub batch: Bytes,
@@ -82,6 +84,18 @@ impl StoredBatch {
     /// The offset after its last record.
     pub fn end_offset(&self) -> Offset {
         self.base_offset.plus(u64::from(self.count))
+    }
+
+    /// Whether it only stands for batches that compaction has removed.
+    pub fn is_gap(&self) -> bool {
+        self.batch.len() == HEADER_BYTES
+    }
+
+    /// The offset after the last record that compaction has left.
+    pub fn records_end(&self) -> Offset {
+        let span = BatchHeader::parse(&self.batch)
+            .map_or(self.count, |header| header.last_offset_delta.wrapping_add(1) as u32);
+        self.base_offset.plus(span.into())
     }
 
     /// The log position after its last record.
@@ -168,6 +182,9 @@ pub struct Segments {
     /// A log's sync failed. Its data may never reach the device, so sealing stops until the next open.
     sync_failed: bool,
     stage: Stage,
+    /// The base of a last segment that takes no more frames, so that it can be sealed.
+    closed: Option<Offset>,
+    compacted: compaction::Compacted,
 }
 
 /// A plan that excludes others of its kind until it is confirmed.
@@ -175,6 +192,8 @@ pub struct Segments {
 enum Maintenance {
     /// The segment with this base is being sealed.
     Seal(Offset),
+    /// The compacted log is replacing the one with this base.
+    Swap(Offset),
     /// The start moves here.
     Start(LogPoint),
     /// Files before the start are being removed.

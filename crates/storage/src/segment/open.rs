@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use lockgate_wire::{LogIndex, Offset};
 
 use self::unconfirmed::Unconfirmed;
+use super::compaction::{Compacted, Interrupted};
 use super::external::FrameLocation;
 use super::frame::{self, Fault, Frame, VERSION_STAGED};
 use super::read::Position;
@@ -78,8 +79,10 @@ struct Files {
     /// Sizes of the indexes, by base.
     indexes: BTreeMap<Offset, u64>,
     has_start: bool,
+    has_progress: bool,
     /// Temporary files of interrupted replacements.
     unfinished: Vec<Path>,
+    swaps: Interrupted,
 }
 
 /// The result of scanning a log.
@@ -184,8 +187,12 @@ impl Survey {
                 made => made?,
             }
         }
+        self.files.swaps.finish(disk, &self.config.directory)?;
         tidy(disk, &self.config.directory, &self.files, &self.kept(), &mut self.report)?;
         let mut segments = Segments::with(self.config, self.start, self.found);
+        if self.files.has_progress {
+            segments.compacted = Compacted::load(disk, &segments)?;
+        }
         segments.stage.frames = self.staged;
         Ok((segments, self.report))
     }
@@ -258,6 +265,8 @@ impl Segments {
             in_flight: None,
             sync_failed: false,
             stage: Stage::default(),
+            closed: None,
+            compacted: Compacted::default(),
         };
         segments.advance_synced();
         segments
@@ -293,10 +302,13 @@ impl Files {
             Err(error) if error.is_missing() => return Ok(files),
             entries => entries?,
         };
+        files.swaps = Interrupted::find(disk, directory, &entries)?;
         for entry in entries.into_iter().filter(|entry| !entry.is_directory) {
             let name = entry.name.as_str();
             if name == "start" {
                 files.has_start = true;
+            } else if name == "compacted" {
+                files.has_progress = true;
             } else if let Some(base) = base_of(name, ".log") {
                 files.logs.insert(base, entry.bytes);
             } else if let Some(base) = base_of(name, ".index") {
@@ -305,6 +317,7 @@ impl Files {
                 files.unfinished.push(format!("{directory}/{name}").into());
             }
         }
+        files.swaps.adjust(&mut files.logs, &mut files.indexes);
         Ok(files)
     }
 
@@ -410,7 +423,7 @@ fn find_sealed(
     let mut sealed = BTreeMap::new();
     for (&base, &index_bytes) in files.indexes.range(start.offset..) {
         let log_bytes = files.logs.get(&base).copied();
-        let path = index_path(directory, base);
+        let path = files.swaps.seal_path(directory, base);
         let bytes = if index_bytes <= index::MAX_BYTES {
             disk.read(&path, 0, index_bytes as usize)?
         } else {

@@ -153,7 +153,7 @@ impl Segments {
     }
 
     /// Moves a position at the end of a closed segment to the start of the next.
-    fn settle(&self, position: Position) -> Position {
+    pub(super) fn settle(&self, position: Position) -> Position {
         let Ok(at) = self.segments.binary_search_by_key(&position.segment, |segment| segment.base) else {
             return position;
         };

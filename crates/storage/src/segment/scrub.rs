@@ -23,6 +23,8 @@ pub struct Scrub {
     need: usize,
     /// The size of the in-flight read.
     requested: usize,
+    /// The [generation](Segments::generation) that the position belongs to.
+    generation: u64,
 }
 
 /// A position in the sealed segments: the segment's base and a byte offset in its log. The log's end stands for the
@@ -62,7 +64,7 @@ impl Default for Scrub {
 
 impl Scrub {
     fn of(base: Offset, before: LogPoint) -> Self {
-        Self { at: Position::first(base), before: Some(before), need: 0, requested: 0 }
+        Self { at: Position::first(base), before: Some(before), need: 0, requested: 0, generation: 0 }
     }
 
     /// Where the next read begins.
@@ -78,10 +80,14 @@ impl Segments {
         let from = self.segments.partition_point(|segment| segment.base < scrub.at.segment);
         let number = from + self.segments.range(from..).position(|segment| segment.sealed)?;
         let segment = &self.segments[number];
-        if scrub.place() == (segment.base, 0) || scrub.at.segment != segment.base {
+        if scrub.place() == (segment.base, 0)
+            || scrub.generation != self.generation()
+            || scrub.at.segment != segment.base
+        {
             let before = number.checked_sub(1).map_or(self.start, |before| self.segments[before].end());
             *scrub = Scrub { need: scrub.need, ..Scrub::of(segment.base, before) };
         }
+        scrub.generation = self.generation();
         let left = segment.bytes - scrub.at.byte;
         let (path, offset) = if left == 0 {
             // Request one extra byte to detect trailing data.
@@ -99,7 +105,8 @@ impl Segments {
         let number = self.segments.binary_search_by_key(&scrub.at.segment, |segment| segment.base);
         // A segment that is gone was removed by retention meanwhile; its file may be gone too.
         let Some(segment) = number.ok().map(|number| &self.segments[number]) else { return Scrubbed::Nothing };
-        if result.as_ref().is_err_and(DiskError::is_resource_exhausted) {
+        let is_replaced = scrub.generation != self.generation() || self.compacted.replacing == Some(segment.base);
+        if is_replaced || result.as_ref().is_err_and(DiskError::is_resource_exhausted) {
             return Scrubbed::Nothing;
         }
         let place = scrub.place();

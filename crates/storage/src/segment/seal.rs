@@ -1,5 +1,8 @@
 //! Sealing: makes segments durable, one at a time, so that journal files can be reclaimed.
 
+use lockgate_wire::WallMs;
+
+use super::retention::is_older;
 use super::summary::Segment;
 use super::{Maintenance, Segments, index, index_path, log_path};
 use crate::disk::{DiskError, FileOp};
@@ -31,8 +34,21 @@ impl Segments {
     }
 
     fn oldest_unsealed(&self) -> Option<&Segment> {
-        let closed = self.segments.len().saturating_sub(1);
-        self.segments.iter().take(closed).find(|segment| !segment.sealed)
+        self.closed_segments().find(|segment| !segment.sealed)
+    }
+
+    pub(super) fn closed_segments(&self) -> impl Iterator<Item = &Segment> {
+        let is_active = self.segments.back().is_some_and(|last| self.closed != Some(last.base));
+        self.segments.iter().take(self.segments.len() - usize::from(is_active))
+    }
+
+    /// Closes the last segment if it is due to roll by age. Call it only between entries.
+    pub fn close_if_old(&mut self, now: WallMs) {
+        if let Some(last) = self.segments.back().filter(|_| !self.has_stage() && self.unwritten.is_empty())
+            && last.first_append_time.zip(self.config.segment_ms).is_some_and(|(since, ms)| is_older(since, now, ms))
+        {
+            self.closed = Some(last.base);
+        }
     }
 
     /// Plans to sync the unsealed logs, so that journal files can be reclaimed. Earlier appends are durable afterwards

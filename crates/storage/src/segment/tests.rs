@@ -1,6 +1,7 @@
 //! The guarantees of segments, in examples and property tests.
 
 mod appending;
+mod compacting;
 mod damage;
 mod external;
 mod power_loss;

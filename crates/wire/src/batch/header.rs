@@ -94,6 +94,11 @@ impl BatchHeader {
         self.batch_length as usize + LENGTH_END
     }
 
+    /// Whether compaction has left offsets without a record before the last one.
+    pub fn is_sparse(&self) -> bool {
+        self.last_offset_delta >= self.count
+    }
+
     /// How the records are compressed.
     pub fn codec(&self) -> Result<Codec, BatchError> {
         Codec::from_bits((self.attributes & CODEC_MASK) as u8)

@@ -18,6 +18,7 @@ mod error;
 mod header;
 mod record;
 mod rewrite;
+mod sparse;
 pub mod validate;
 
 pub use builder::BatchBuilder;
@@ -26,7 +27,8 @@ pub use error::BatchError;
 pub use header::{BatchHeader, Producer, delivery_prefix, sequence_after};
 pub use record::{DecodedBatch, MIN_RECORD_BYTES, Record, RecordHeader, RecordRef, decode, find_record};
 pub use rewrite::{repair_max_timestamp, restamp, rewrite_append_time};
-pub use validate::{check_whole, split, validate};
+pub use sparse::{Retained, dense_runs, empty, retain, without};
+pub use validate::{check_whole, split, validate, validate_with};
 
 /// Bytes before the records.
 pub const HEADER_BYTES: usize = 61;

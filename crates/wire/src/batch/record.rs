@@ -30,6 +30,18 @@ pub struct Record {
     pub timestamp_ms: i64,
 }
 
+impl Record {
+    /// The value of the first header with this name.
+    pub fn header(&self, name: &str) -> Option<&Bytes> {
+        self.headers.iter().find(|header| header.name == name)?.value.as_ref()
+    }
+
+    /// What selects its partition: its key, or else its deduplication id.
+    pub fn routing_key(&self) -> Option<&Bytes> {
+        self.key.as_ref().or_else(|| self.header(crate::queue::header::DEDUP_ID))
+    }
+}
+
 /// One named value of a record.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecordHeader {
@@ -59,10 +71,10 @@ pub fn decode(bytes: Bytes, max_decompressed: usize) -> Result<DecodedBatch, Bat
         return Err(BatchError::BaseOffset(header.base_offset));
     }
     let mut records = Vec::with_capacity(header.count as usize);
-    let mut reader = Reader::new(&bytes);
+    let mut reader = Reader::of(&header, &bytes);
     for index in 0..header.count as u32 {
         let parts = reader.record(index)?;
-        let offset = Offset(header.base_offset as u64 + u64::from(index));
+        let offset = Offset(header.base_offset as u64 + u64::from(parts.offset_delta));
         records.push((offset, parts.to_record(&header, &bytes)));
     }
     reader.finish()?;
@@ -70,7 +82,7 @@ pub fn decode(bytes: Bytes, max_decompressed: usize) -> Result<DecodedBatch, Bat
 }
 
 /// A batch's header and its records' bytes, which are not looked at yet.
-fn open(bytes: &Bytes, max_decompressed: usize) -> Result<(BatchHeader, Bytes), BatchError> {
+pub(super) fn open(bytes: &Bytes, max_decompressed: usize) -> Result<(BatchHeader, Bytes), BatchError> {
     let header = check_whole(bytes)?;
     let bytes = header.codec()?.decompress(bytes.slice(HEADER_BYTES..), max_decompressed)?;
     check_count(&header, bytes.len())?;
@@ -79,8 +91,12 @@ fn open(bytes: &Bytes, max_decompressed: usize) -> Result<(BatchHeader, Bytes), 
 
 /// A record in passing.
 pub struct RecordRef<'a> {
-    /// Its place in the batch.
+    /// Its offset, relative to the batch's.
     pub index: u32,
+    /// Its key.
+    pub key: Option<&'a [u8]>,
+    /// Its value.
+    pub value: Option<&'a [u8]>,
     /// As in [`Record`].
     pub timestamp_ms: i64,
     headers: &'a [u8],
@@ -106,11 +122,10 @@ pub fn find_record<T>(
     let opened = open(bytes, *room);
     *room = opened.as_ref().map_or(0, |(_, records)| *room - records.len());
     let (header, records) = opened?;
-    let mut reader = Reader::new(&records);
+    let mut reader = Reader::of(&header, &records);
     for index in 0..header.count as u32 {
         let parts = reader.record(index)?;
-        let record = RecordRef { index, timestamp_ms: parts.timestamp_ms(&header), headers: parts.headers };
-        if let Some(found) = find(&record) {
+        if let Some(found) = find(&parts.to_ref(&header)) {
             return Ok(Some(found));
         }
     }
@@ -120,6 +135,7 @@ pub fn find_record<T>(
 /// A record's parts, as slices of the records' bytes.
 pub(super) struct RecordParts<'a> {
     pub(super) timestamp_delta: i64,
+    offset_delta: u32,
     key: Option<&'a [u8]>,
     value: Option<&'a [u8]>,
     /// All headers, walked over once already.
@@ -128,7 +144,13 @@ pub(super) struct RecordParts<'a> {
     header_count: usize,
 }
 
-impl RecordParts<'_> {
+impl<'a> RecordParts<'a> {
+    #[inline]
+    pub(super) fn to_ref(&self, header: &BatchHeader) -> RecordRef<'a> {
+        let Self { offset_delta: index, key, value, headers, .. } = *self;
+        RecordRef { index, key, value, timestamp_ms: self.timestamp_ms(header), headers }
+    }
+
     fn timestamp_ms(&self, header: &BatchHeader) -> i64 {
         match header.is_append_time() {
             true => header.max_timestamp,
@@ -137,7 +159,7 @@ impl RecordParts<'_> {
     }
 
     /// The record, sharing the bytes that the parts are slices of.
-    fn to_record(&self, header: &BatchHeader, bytes: &Bytes) -> Record {
+    pub(super) fn to_record(&self, header: &BatchHeader, bytes: &Bytes) -> Record {
         let share = |part: Option<&[u8]>| part.map(|part| bytes.slice_ref(part));
         let mut reader = Reader::new(self.headers);
         let mut headers = Vec::with_capacity(self.header_count);
@@ -155,12 +177,19 @@ const ENDS_EARLY: Fault = "it is truncated";
 
 /// Reads records from the front of bytes; never panics.
 pub(super) struct Reader<'a> {
-    rest: &'a [u8],
+    pub(super) rest: &'a [u8],
+    /// The offsets without a record so far, and in the whole batch.
+    skipped: (i64, i64),
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
+        Self { rest: bytes, skipped: (0, 0) }
+    }
+
+    /// A reader that accepts the gaps that a sparse batch's header announces.
+    pub(super) fn of(header: &BatchHeader, records: &'a [u8]) -> Self {
+        Self { rest: records, skipped: (0, i64::from(header.last_offset_delta) + 1 - i64::from(header.count)) }
     }
 
     /// The next record, which must be the batch's `index`th.
@@ -182,7 +211,9 @@ impl<'a> Reader<'a> {
         let length = usize::try_from(self.varint()?).map_err(|_| "its length is negative")?;
         let body = self.take(length).ok_or("its length extends past the end of the batch")?;
         let mut body = Reader::new(body);
+        body.skipped = self.skipped;
         let parts = body.record_body(index)?;
+        self.skipped = body.skipped;
         if body.rest.is_empty() { Ok(parts) } else { Err("its length extends past its last header") }
     }
 
@@ -190,9 +221,12 @@ impl<'a> Reader<'a> {
     fn record_body(&mut self, index: u32) -> Result<RecordParts<'a>, Fault> {
         self.take(1).ok_or(ENDS_EARLY)?; // Attributes: no bit of them has a meaning.
         let timestamp_delta = self.varlong()?;
-        if i64::from(self.varint()?) != i64::from(index) {
+        let offset_delta = self.varint()?;
+        let skipped = i64::from(offset_delta) - i64::from(index);
+        if !(self.skipped.0..=self.skipped.1).contains(&skipped) {
             return Err("its offset delta does not match its position in the batch");
         }
+        self.skipped.0 = skipped;
         let key = self.nullable()?;
         let value = self.nullable()?;
         let header_count = usize::try_from(self.varint()?).map_err(|_| "its header count is negative")?;
@@ -201,7 +235,7 @@ impl<'a> Reader<'a> {
             self.header()?;
         }
         let headers = &headers[..headers.len() - self.rest.len()];
-        Ok(RecordParts { timestamp_delta, key, value, headers, header_count })
+        Ok(RecordParts { timestamp_delta, offset_delta: offset_delta as u32, key, value, headers, header_count })
     }
 
     fn header(&mut self) -> Result<(&'a [u8], Option<&'a [u8]>), Fault> {

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::header::{CODEC_MASK, CRC_FROM};
-use super::record::Reader;
+use super::record::{Reader, RecordRef};
 use super::{
     BatchError, BatchHeader, Codec, HEADER_BYTES, MAX_DECOMPRESSED_BYTES, MIN_RECORD_BYTES, TIMESTAMP_MS_RANGE,
 };
@@ -16,17 +16,29 @@ use super::{
 ///
 /// Base offset and leader epoch are the broker's and not looked at.
 pub fn validate(bytes: &[u8], max_batch_bytes: u32) -> Result<BatchHeader, BatchError> {
+    validate_with(bytes, max_batch_bytes, |_| {})
+}
+
+/// Like [`validate()`], and passes each record of an uncompressed batch to `visit`.
+pub fn validate_with(
+    bytes: &[u8],
+    max_batch_bytes: u32,
+    visit: impl FnMut(&RecordRef<'_>),
+) -> Result<BatchHeader, BatchError> {
     if bytes.len() > max_batch_bytes as usize {
         return Err(BatchError::TooLarge { bytes: bytes.len(), limit: max_batch_bytes });
     }
     let header = check_whole(bytes)?;
+    if header.is_sparse() {
+        return Err(BatchError::Count { count: header.count, last_offset_delta: header.last_offset_delta });
+    }
     if header.attributes & !CODEC_MASK != 0 {
         return Err(BatchError::Attributes(header.attributes));
     }
     check_timestamps(&header)?;
     check_producer(&header)?;
     if header.codec()? == Codec::None {
-        walk(&header, &bytes[HEADER_BYTES..])?;
+        walk(&header, &bytes[HEADER_BYTES..], visit)?;
     }
     Ok(header)
 }
@@ -54,10 +66,10 @@ pub fn check_whole(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     Ok(header)
 }
 
-/// At least one record, deltas that agree, and no more records than fit into `room` bytes.
+/// At least one record, an offset for each, and no more records than fit into `room` bytes.
 pub(super) fn check_count(header: &BatchHeader, room: usize) -> Result<(), BatchError> {
     let (count, last_offset_delta) = (header.count, header.last_offset_delta);
-    if count < 1 || last_offset_delta != count - 1 || count as usize > room / MIN_RECORD_BYTES {
+    if count < 1 || last_offset_delta < count - 1 || count as usize > room / MIN_RECORD_BYTES {
         return Err(BatchError::Count { count, last_offset_delta });
     }
     Ok(())
@@ -81,13 +93,15 @@ fn check_producer(header: &BatchHeader) -> Result<(), BatchError> {
 }
 
 /// Walks over uncompressed records: their lengths, deltas and times, and that nothing follows them.
-fn walk(header: &BatchHeader, records: &[u8]) -> Result<(), BatchError> {
+fn walk(header: &BatchHeader, records: &[u8], mut visit: impl FnMut(&RecordRef<'_>)) -> Result<(), BatchError> {
     let mut reader = Reader::new(records);
     for index in 0..header.count as u32 {
         let parts = reader.record(index)?;
         // A lookup by time trusts the batch's greatest timestamp: a record above it would be missed.
         match header.base_timestamp.checked_add(parts.timestamp_delta) {
-            Some(time) if time <= header.max_timestamp && TIMESTAMP_MS_RANGE.contains(&time) => {}
+            Some(time) if time <= header.max_timestamp && TIMESTAMP_MS_RANGE.contains(&time) => {
+                visit(&parts.to_ref(header))
+            }
             _ => {
                 return Err(BatchError::Record {
                     index,

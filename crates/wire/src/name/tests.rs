@@ -69,11 +69,11 @@ fn a_long_wrong_name_is_not_repeated_whole() {
 }
 
 #[test]
-fn names_with_two_underscores_belong_to_the_system() {
+fn only_reserved_names_belong_to_the_system() {
     for system in ["__groups", "__tenant/a/b", "__ns/t"] {
         assert!(name(system).is_system(), "{system}");
     }
-    for own in ["_groups", "a__b", "orders__"] {
+    for own in ["_groups", "a__b", "orders__", "__debezium-heartbeat.x"] {
         assert!(!name(own).is_system(), "{own}");
     }
 }

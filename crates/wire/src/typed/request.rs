@@ -92,6 +92,7 @@ requests! {
 
     Subscribe @ leader, CommitCursor @ leader, GetCursor @ leader, ListOffsets @ leader, Fetch @ leader,
     ListCursors @ leader, DeleteCursor @ leader, Purge @ leader, Lease @ leader, Settle @ leader, Extend @ leader,
+    Redrive @ leader,
     DescribeWork @ leader, ListMessages @ leader, Discard @ leader, GroupHeartbeat @ leader, LeaveGroup @ leader,
     CommitOffsets @ leader, DescribeGroup @ leader, ListGroups @ leader, DeleteGroup @ leader, AdoptProducer @ leader,
     ClassicGroup @ leader, DeleteOffsets @ leader, Cache @ leader, ScanCache @ leader, WatchCache @ leader;

@@ -65,7 +65,7 @@ macro_rules! responses {
 
 responses! {
     Hello(HelloOk), Auth(AuthOk), Ping(PingOk), Reconcile(ReconcileOk), Close(CloseOk), Topology(TopologyOk),
-    Publish(PublishOk), InitProducer(InitProducerOk), Subscribe(SubscribeOk), Unsubscribe(UnsubscribeOk),
+    InitProducer(InitProducerOk), Subscribe(SubscribeOk), Unsubscribe(UnsubscribeOk),
     CommitCursor(CommitCursorOk), GetCursor(GetCursorOk), ListOffsets(ListOffsetsOk), ListCursors(ListCursorsOk),
     DeleteCursor(DeleteCursorOk), CreateTopic(CreateTopicOk), DeleteTopic(DeleteTopicOk),
     DescribeTopic(DescribeTopicOk), ListTopics(ListTopicsOk), AlterTopic(AlterTopicOk), AddPartitions(AddPartitionsOk),
@@ -74,6 +74,7 @@ responses! {
     ListSettings(ListSettingsOk), ChangeSettings(ChangeSettingsOk), ListNodes(ListNodesOk),
     ListReplicas(ListReplicasOk), ReplaceNode(ReplaceNodeOk), AskController(AskControllerOk),
     DescribePartition(DescribePartitionOk), ForwardedSession(ForwardedSessionOk), Settle(SettleOk), Extend(ExtendOk),
+    Redrive(RedriveOk),
     DescribeWork(DescribeWorkOk), ListMessages(ListMessagesOk), Discard(DiscardOk), ChangeWorkGroup(ChangeWorkGroupOk),
     ListWorkGroups(ListWorkGroupsOk), OpenGroups(OpenGroupsOk), GroupHeartbeat(GroupHeartbeatOk),
     LeaveGroup(LeaveGroupOk), CommitOffsets(CommitOffsetsOk), DescribeGroup(DescribeGroupOk), ListGroups(ListGroupsOk),
@@ -87,7 +88,7 @@ responses! {
     ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk),
     WatchCache(WatchCacheOk);
 
-    Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk)
+    Publish(PublishOk), Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk)
 }
 
 impl Response {

@@ -269,6 +269,7 @@ fn check_message(v: &FrameVector) {
                 append_time_ms: f["append_time_ms"].as_array().expect("times").iter().map(time).collect(),
                 partitioning_version: 0,
                 leases: None,
+                ..Default::default()
             },
         ),
         "CommitCursor" => check_body(

@@ -61,7 +61,7 @@ impl Producer {
         let mut to = Vec::with_capacity(decoded.records.len());
         for (index, (_, record)) in (0..).zip(&decoded.records) {
             let is_directed = batch.directed.binary_search(&index).is_ok();
-            let partition = match &record.key {
+            let partition = match record.routing_key() {
                 Some(key) if !is_directed => partition_of_key(key, self.terms.topic.partitions),
                 _ => from,
             };

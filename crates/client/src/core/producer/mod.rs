@@ -151,7 +151,7 @@ impl Producer {
         record: &Record,
     ) -> Result<u32, ClientError> {
         let partitions = self.terms.topic.partitions;
-        match (target, &record.key) {
+        match (target, record.routing_key()) {
             (Some(partition), _) if partition < partitions => Ok(partition),
             (Some(partition), _) => Err(ClientError::InvalidArgument(format!(
                 "partition {partition} of {}: the topic has partitions 0 to {}",

@@ -307,6 +307,7 @@ impl Partition {
                 append_time_ms: Some(ok.append_time_ms),
                 duplicate: ok.duplicate,
             };
+            context.note_repeats(self.in_flight[at].batch.id, &frame.payload);
             self.resolve(at, Ok(receipt), outcomes);
         } else {
             let error = frame.message().map_err(|error| format!("cannot decode an error response: {error}"))?;

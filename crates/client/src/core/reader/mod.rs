@@ -204,9 +204,9 @@ impl Reader {
         self.take_in(context);
     }
 
-    /// With a filter: up to where nothing that fits is left, for each partition of which nothing is queued.
+    /// With a filter or compaction: up to where nothing that fits is left, for each partition of which nothing is queued.
     pub(super) fn passed(&self) -> impl Iterator<Item = (u32, Offset)> + '_ {
-        let partitions = self.terms.filter.iter().flat_map(|_| &self.partitions);
+        let partitions = self.partitions.iter().filter(|one| one.has_gaps || self.terms.filter.is_some());
         partitions.filter_map(|partition| Some((partition.number, partition.passed()?)))
     }
 

@@ -61,6 +61,8 @@ pub(super) struct Partition {
     lost: bool,
     /// The caller knows that a broker's limit is the reason.
     is_limit_reported: bool,
+    /// A filter or compaction leaves offsets out.
+    pub(super) has_gaps: bool,
     end_told: bool,
     /// Items about losses and recoveries that are not taken.
     pub(super) status_queued: u32,
@@ -103,6 +105,7 @@ impl Partition {
             window_bytes: 0,
             lost: false,
             is_limit_reported: false,
+            has_gaps: false,
             end_told: false,
             status_queued: 0,
             backoff: Backoff::default(),
@@ -320,12 +323,13 @@ impl Partition {
         self.granted_bytes -= payload.len() as i64;
         self.partitioning_version = self.partitioning_version.max(deliver.partitioning_version);
         context.stats.bytes_delivered += payload.len() as u64;
+        self.has_gaps |= deliver.has_gaps || terms.filter.is_some();
         let mut returned = 0;
         for (index, batch) in split(payload).enumerate() {
             let batch = batch.map_err(|error| error.to_string())?;
             let header = BatchHeader::parse(&batch).map_err(|error| error.to_string())?;
             let (base, after) = span(&header)?;
-            if base > position && terms.filter.is_some() {
+            if base > position && self.has_gaps {
                 position = base;
             }
             if base > position {
@@ -357,7 +361,7 @@ impl Partition {
             // Also if what follows in this delivery cannot be read: this does not come twice.
             self.position = Some(position);
         }
-        if terms.filter.is_some() {
+        if self.has_gaps {
             position = position.max(Offset(deliver.next_offset));
         }
         self.position = Some(position);

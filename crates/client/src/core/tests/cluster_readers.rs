@@ -152,6 +152,7 @@ impl Run {
                 append_time_ms: vec![1],
                 partitioning_version: 1,
                 leases: None,
+                ..Default::default()
             };
             self.nodes.world.push(link, &push, vec![payload]);
         }

@@ -59,6 +59,7 @@ fn deliver(world: &mut World, subscribe: &proto::Subscribe, base: u64, values: &
         append_time_ms: vec![77],
         partitioning_version: subscribe.partitioning_version,
         leases: None,
+        ..Default::default()
     };
     let link = world.link();
     world.push(link, &push, vec![delivered(base, values)]);
@@ -532,6 +533,7 @@ impl Broker {
                 append_time_ms: vec![1],
                 partitioning_version: 1,
                 leases: None,
+                ..Default::default()
             };
             let link = world.link();
             world.push(link, &push, vec![payload]);

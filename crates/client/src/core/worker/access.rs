@@ -6,6 +6,7 @@ use lockgate_wire::Now;
 
 use super::partition::Partition;
 use super::settles::{Entry, MAX_PENDING, Waiter};
+use super::throttle::Throttle;
 use super::{Leased, Operation, Phase, SettleId, Settled, Terms, Worker};
 use crate::core::call::Calls;
 use crate::core::context::Context;
@@ -58,7 +59,16 @@ impl Core {
         let topic = self.newest(topic.checked()?);
         self.context.topology.mention(topic.id, &topic.name);
         let key = ReaderKey(self.context.new_id());
-        let terms = Terms { key, topic, config, member, timeout, is_stopped: false, shut_for: None };
+        let terms = Terms {
+            key,
+            topic,
+            config,
+            member,
+            timeout,
+            is_stopped: false,
+            throttle: Throttle::default(),
+            shut_for: None,
+        };
         self.subscribers.workers.insert(key, Worker::new(&mut self.context, terms));
         Ok(key)
     }
@@ -85,6 +95,15 @@ impl WorkerAccess<'_> {
             _ if worker.terms.is_stopped => return Next::Finished,
             _ => {}
         }
+        if let Some((number, _)) = worker.terms.throttle.turn {
+            let at = worker.ready.iter().position(|ready| *ready == number);
+            let Some(at) = at.filter(|_| worker.partitions[number as usize].has_available()) else {
+                worker.is_watched = true;
+                return Next::Empty;
+            };
+            worker.ready.rotate_left(at);
+            worker.terms.throttle.turn = None;
+        }
         while let Some(number) = worker.ready.pop_front() {
             let taken = worker.update(context, number, |partition, context, terms| {
                 partition.is_listed_ready = false;
@@ -94,8 +113,15 @@ impl WorkerAccess<'_> {
                     .then(|| partition.leases.take(context, &mut partition.settles, extend_for_ms))?
             });
             if let Some(message) = taken {
+                worker.terms.throttle.has_taken = true;
                 return Next::Message(message);
             }
+        }
+        let Terms { throttle, config, topic, .. } = &mut worker.terms;
+        let is_limiting =
+            |window| throttle.has_taken || worker.partitions.iter().any(|one| one.leases.held() >= window as usize);
+        if throttle.window.is_some_and(is_limiting) && throttle.starved(config.prefetch, topic.partitions) {
+            worker.update_all(context, |_, _, _| {});
         }
         worker.is_watched = true;
         Next::Empty
@@ -108,9 +134,19 @@ impl WorkerAccess<'_> {
             return Err(ClientError::TooManyCalls { limit: MAX_PENDING });
         }
         let id = SettleId { worker: self.worker.terms.key, number: self.context.new_id() };
+        let is_settle = !matches!(operation, Operation::Extend { .. });
         let queued = self.queue(message, operation, Waiter::Application(id));
-        self.worker.report.failed += u64::from(queued.is_err() && !matches!(operation, Operation::Extend { .. }));
+        self.worker.report.failed += u64::from(queued.is_err() && is_settle);
         queued.map(|()| id)
+    }
+
+    /// Has [`Core::next_settled`] report the end of a held message's lease.
+    pub(crate) fn watch_lease(&mut self, message: &Leased) -> SettleId {
+        let id = SettleId { worker: self.worker.terms.key, number: self.context.new_id() };
+        self.worker.update(self.context, message.record.partition, |partition, context, _| {
+            partition.leases.watch(context, message, id)
+        });
+        id
     }
 
     /// Settles a message that the application dropped.

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use lockgate_wire::{MonoTime, Offset};
 
-use super::Leased;
 use super::settles::{Entry, Operation, Settles, Waiter};
+use super::{Leased, SettleId};
 use crate::core::context::Context;
+use crate::work::SettleError;
 
 /// Buffered messages are requeued after this fraction of their lease, because an expiry would count as a failure.
 const REQUEUE_DIVISOR: u64 = 2;
@@ -17,6 +18,8 @@ const REQUEUE_DIVISOR: u64 = 2;
 const REFRESH_DIVISOR: u64 = 10;
 /// Automatic extension renews a lease after this fraction of it, which leaves time for a second attempt.
 const RENEW_DIVISOR: u64 = 3;
+/// The longest interval between renewals, which also show that a message was cancelled.
+const RENEW_MS_MAX: u64 = 10_000;
 
 #[derive(Debug)]
 pub(super) struct Buffered {
@@ -31,6 +34,16 @@ struct Held {
     /// `None` without automatic extension, or after its limit.
     renew_at: Option<MonoTime>,
     renew_until: MonoTime,
+    /// The end of the last lease that the broker has confirmed.
+    expires: MonoTime,
+    /// The application waits for the end of the lease.
+    watcher: Option<SettleId>,
+}
+
+impl Held {
+    fn notify(&mut self, context: &mut Context) {
+        context.settled.extend(self.watcher.take().map(|id| (id, Err(SettleError::LeaseLost))));
+    }
 }
 
 /// See the module.
@@ -41,6 +54,8 @@ pub(super) struct Leases {
     held: BTreeMap<Offset, Held>,
     /// No renewal is due before this time.
     next_renewal: Option<MonoTime>,
+    /// No watched lease expires before this time.
+    pub(super) next_expiry: Option<MonoTime>,
     /// The buffer is held back until the broker has confirmed this many more leases.
     unverified: usize,
 }
@@ -68,6 +83,42 @@ impl Leases {
         self.held.len()
     }
 
+    pub(super) fn buffered_since(&self) -> Option<MonoTime> {
+        self.buffer.front().map(|oldest| oldest.received)
+    }
+
+    /// Drops all but the first `kept` buffered messages, and returns the first dropped tag.
+    pub(super) fn truncate(&mut self, kept: usize) -> Option<u64> {
+        let tag = self.buffer.get(kept)?.message.tag;
+        self.buffer.truncate(kept);
+        Some(tag)
+    }
+
+    pub(super) fn watch(&mut self, context: &mut Context, message: &Leased, id: SettleId) {
+        let Some(held) = self.held.get_mut(&message.record.offset).filter(|held| held.tag == message.tag) else {
+            return context.settled.push_back((id, Err(SettleError::LeaseLost)));
+        };
+        held.watcher = Some(id);
+        self.next_expiry = Some(held.expires.min(self.next_expiry.unwrap_or(held.expires)));
+    }
+
+    /// The broker has confirmed an extension.
+    pub(super) fn extended(&mut self, now: MonoTime, entry: &Entry, lease_ms: u32) {
+        if let Some(held) = self.held.get_mut(&entry.offset).filter(|held| held.tag == entry.tag) {
+            held.expires = now.plus_ms(lease_ms.into());
+            self.next_expiry = self.next_expiry.map(|next| next.min(held.expires));
+        }
+    }
+
+    /// Notifies the watchers of leases that have run out unconfirmed.
+    pub(super) fn expire(&mut self, context: &mut Context) {
+        let now = context.now.mono;
+        if self.next_expiry.is_some_and(|at| at <= now) {
+            self.held.values_mut().filter(|held| held.expires <= now).for_each(|held| held.notify(context));
+            self.next_expiry = self.held.values().filter(|held| held.watcher.is_some()).map(|held| held.expires).min();
+        }
+    }
+
     pub(super) fn has_available(&self) -> bool {
         !self.buffer.is_empty() && self.unverified == 0
     }
@@ -86,7 +137,7 @@ impl Leases {
             settles.repeat_acks(context, &mut again);
             messages.retain(|message| !message.redelivered || again.contains_key(&message.record.offset));
             for offset in again.keys() {
-                self.held.remove(offset);
+                self.held.remove(offset).iter_mut().for_each(|held| held.notify(context));
             }
         }
         let received = context.now.mono;
@@ -111,7 +162,10 @@ impl Leases {
         let Leased { tag, lease_ms, .. } = buffered.message;
         let renew_at = extend_for_ms.map(|_| leased_at.plus_ms(renewal_ms(lease_ms)));
         let renew_until = now.plus_ms(extend_for_ms.unwrap_or(0));
-        self.held.insert(buffered.message.record.offset, Held { tag, lease_ms, renew_at, renew_until });
+        self.held.insert(
+            buffered.message.record.offset,
+            Held { tag, lease_ms, renew_at, renew_until, expires: leased_at.plus_ms(lease_ms.into()), watcher: None },
+        );
         self.next_renewal = self.next_renewal.into_iter().chain(renew_at).min();
         Some(buffered.message)
     }
@@ -119,15 +173,15 @@ impl Leases {
     /// Queues an operation of the application.
     pub(super) fn apply(&mut self, context: &mut Context, settles: &mut Settles, operation: Operation, entry: Entry) {
         let mut tag = entry.tag;
-        match (self.held.get_mut(&entry.offset).filter(|held| held.tag == tag), operation) {
-            (Some(held), Operation::Extend { lease_ms }) => {
+        match (self.held.get_mut(&entry.offset).filter(|held| held.tag == tag), &operation) {
+            (Some(held), &Operation::Extend { lease_ms }) => {
                 // The next renewal leaves the usual margin, whether this lease is shorter or longer.
                 let margin = u64::from(held.lease_ms.min(lease_ms)) * (RENEW_DIVISOR - 1) / RENEW_DIVISOR;
                 held.renew_at = held.renew_at.map(|_| context.now.mono.plus_ms(u64::from(lease_ms) - margin));
                 self.next_renewal = self.next_renewal.into_iter().chain(held.renew_at).min();
             }
             (Some(_), _) => {
-                self.held.remove(&entry.offset);
+                self.held.remove(&entry.offset).iter_mut().for_each(|held| held.notify(context));
             }
             // The lease is lost, but the work is done: a buffered redelivery is acknowledged in its place.
             (None, Operation::Ack) => {
@@ -177,6 +231,12 @@ impl Leases {
     /// at a gateway whose owner has failed.
     pub(super) fn verify(&mut self, context: &mut Context, settles: &mut Settles) {
         self.requeue_if_due(context, settles);
+        // Held leases are renewed at once, unless that would shorten one that the application has extended.
+        let now = context.now.mono;
+        for held in self.held.values_mut().filter(|held| held.expires <= now.plus_ms(held.lease_ms.into())) {
+            held.renew_at = held.renew_at.map(|_| now);
+            self.next_renewal = Some(now);
+        }
         self.unverified += self.buffer.len();
         self.buffer.iter().for_each(|buffered| buffered.extend(context, settles, Waiter::Verification));
     }
@@ -186,19 +246,20 @@ impl Leases {
     }
 
     /// Forgets a lease that the broker reported as stale.
-    pub(super) fn forget(&mut self, entry: &Entry) {
+    pub(super) fn forget(&mut self, context: &mut Context, entry: &Entry) {
         if self.held.get(&entry.offset).is_some_and(|held| held.tag == entry.tag) {
-            self.held.remove(&entry.offset);
+            self.held.remove(&entry.offset).iter_mut().for_each(|held| held.notify(context));
         } else if let Ok(at) = self.buffer.binary_search_by_key(&entry.tag, |buffered| buffered.message.tag) {
             self.buffer.remove(at);
         }
     }
 
-    pub(super) fn forget_all(&mut self) {
+    pub(super) fn forget_all(&mut self, context: &mut Context) {
+        self.held.values_mut().for_each(|held| held.notify(context));
         *self = Self { unverified: self.unverified, ..Self::default() };
     }
 }
 
 fn renewal_ms(lease_ms: u32) -> u64 {
-    (u64::from(lease_ms) / RENEW_DIVISOR).max(1)
+    (u64::from(lease_ms) / RENEW_DIVISOR).clamp(1, RENEW_MS_MAX)
 }

@@ -7,6 +7,7 @@ mod access;
 mod leases;
 mod partition;
 mod settles;
+mod throttle;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use lockgate_wire::{Frame, proto};
 use self::partition::Partition;
 pub(crate) use self::settles::Operation;
 use self::settles::{Completed, Waiter};
+use self::throttle::Throttle;
 use super::call::Calls;
 use super::context::Context;
 use super::ids::{CallId, ReaderKey, Way};
@@ -47,6 +49,9 @@ pub(crate) struct Leased {
     pub(crate) lease_ms: u32,
     pub(crate) attempt: u32,
     pub(crate) redelivered: bool,
+    pub(crate) fencing: u64,
+    /// The broker wants to know when the application starts on it.
+    pub(crate) is_suspect: bool,
 }
 
 /// What all partitions of a worker share.
@@ -60,16 +65,22 @@ struct Terms {
     timeout: Duration,
     /// The worker hands out no more messages.
     is_stopped: bool,
+    throttle: Throttle,
     /// Why no more requests can be sent.
     shut_for: Option<ClientError>,
 }
 
 impl Terms {
+    fn window(&self) -> u32 {
+        if self.is_stopped { 0 } else { self.throttle.window.unwrap_or(self.config.prefetch) }
+    }
+
     fn subscription(&self) -> proto::WorkSubscription {
         proto::WorkSubscription {
             group: self.config.group.clone(),
             member: self.member,
-            prefetch: if self.is_stopped { 0 } else { self.config.prefetch },
+            prefetch: self.window(),
+            is_throttled: self.throttle.window.is_some() && !self.is_stopped,
             prefetch_bytes: self.config.prefetch_bytes,
             announces_starts: true,
         }
@@ -129,6 +140,10 @@ impl Worker {
         let partition = &mut self.partitions[number as usize];
         let had_opened = partition.has_opened;
         let result = change(partition, context, &self.terms);
+        partition.follow_window(context, &self.terms);
+        if self.terms.topic.partitions > 1 && partition.has_available() {
+            self.terms.throttle.note_available(context.now.mono);
+        }
         partition.schedule(context, &self.terms);
         if partition.has_available() && !std::mem::replace(&mut partition.is_listed_ready, true) {
             self.ready.push_back(number);
@@ -201,9 +216,14 @@ impl Worker {
         self.update(context, number, |partition, context, _| {
             for entry in entries {
                 let (outcome, counter) = match &result {
-                    Ok(stale) if stale.binary_search(&entry.tag).is_err() => (Ok(()), &mut report.settled),
+                    Ok(stale) if stale.binary_search(&entry.tag).is_err() => {
+                        if let Operation::Extend { lease_ms } = operation {
+                            partition.leases.extended(context.now.mono, &entry, lease_ms);
+                        }
+                        (Ok(()), &mut report.settled)
+                    }
                     Ok(_) => {
-                        partition.leases.forget(&entry);
+                        partition.leases.forget(context, &entry);
                         (Err(SettleError::LeaseLost), &mut report.lease_lost)
                     }
                     Err(error) => (Err(SettleError::Client(error.clone())), &mut report.failed),
@@ -316,6 +336,11 @@ impl Subscriber for Worker {
     }
 
     fn tick_partition(&mut self, context: &mut Context, place: u32) {
+        let (now, Terms { throttle, config, .. }) = (context.now.mono, &mut self.terms);
+        throttle.turn.take_if(|(_, until)| until.is_some_and(|until| until <= now));
+        if throttle.check_at.is_some_and(|at| at <= now) && throttle.check(now, config.prefetch, &mut self.partitions) {
+            self.update_all(context, |_, _, _| {});
+        }
         self.update(context, place, Partition::tick);
     }
 

@@ -1,7 +1,7 @@
-//! One partition of a worker: keeps a work subscription at the leader, and decides whether its leases survive.
+//! One partition of a worker: keeps a work subscription at the leader, and its leases with it.
 //!
-//! Leases survive only within a session: a resumed session continues at the next tag. In every other case the buffer is
-//! dropped and the new subscription has no start, which makes the broker requeue everything that the member holds.
+//! Every subscription after the first names the next tag. The broker keeps the member's leases below it, also those of an
+//! earlier leader, and requeues the rest. The worker then asks which of them still exist.
 
 use bytes::Bytes;
 use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, decode};
@@ -31,6 +31,10 @@ pub(super) struct Partition {
     subscription: u64,
     /// The tag after the last one received; `None` if no leases are kept.
     next_tag: Option<u64>,
+    /// The subscription's prefetch. `None`: it has to be replaced in any case.
+    window: Option<u32>,
+    /// Leases may have ended while there was no subscription.
+    was_interrupted: bool,
     backoff: Backoff,
     alarm: Alarm,
     /// Why the partition last became unavailable.
@@ -67,6 +71,8 @@ impl Partition {
             at: None,
             subscription: 0,
             next_tag: None,
+            window: None,
+            was_interrupted: false,
             backoff: Backoff::default(),
             alarm: Alarm::default(),
             last: None,
@@ -78,7 +84,27 @@ impl Partition {
     }
 
     pub(super) fn has_available(&self) -> bool {
-        self.state == State::Active && self.leases.has_available()
+        self.is_live() && self.leases.has_available()
+    }
+
+    /// Whether it is subscribed, or only changing its prefetch.
+    fn is_live(&self) -> bool {
+        self.state == State::Active || (self.is_subscribing() && self.has_opened && !self.was_interrupted)
+    }
+
+    /// Returns all but the first `kept` buffered messages, through the next subscription.
+    pub(super) fn shed(&mut self, kept: usize) {
+        if let Some(tag) = self.leases.truncate(kept) {
+            (self.next_tag, self.window) = (Some(tag), None);
+        }
+    }
+
+    pub(super) fn follow_window(&mut self, context: &mut Context, terms: &Terms) {
+        let is_due = (self.state == State::Active && self.window != Some(terms.window()))
+            || (self.is_subscribing() && self.window.is_none());
+        if let Some(way) = self.at.filter(|way| is_due && context.brokers.is_up(*way)) {
+            self.send_subscribe(context, terms, way);
+        }
     }
 
     pub(super) fn is_subscribing(&self) -> bool {
@@ -88,7 +114,7 @@ impl Partition {
     /// Describes why the partition delivers nothing, unless it is subscribed.
     pub(super) fn unavailable(&self) -> Option<String> {
         let reason = self.last.as_deref().unwrap_or("no response");
-        (self.state != State::Active).then(|| format!("partition {}: {reason}", self.number))
+        (!self.is_live()).then(|| format!("partition {}: {reason}", self.number))
     }
 
     pub(super) fn failure(&self) -> Option<&ClientError> {
@@ -114,7 +140,7 @@ impl Partition {
         let way = context.way(Some(self.id(terms)));
         if context.brokers.takes_work(way) {
             if !self.is_resumed_at(context, way) {
-                self.forget_leases();
+                self.shed(0);
             }
             self.send_subscribe(context, terms, way);
         }
@@ -137,7 +163,7 @@ impl Partition {
         let request = context.new_id();
         let owner = Owner::Subscription(terms.key, self.number);
         context.request(way, request, owner, OutFrame::request(request, &subscribe));
-        self.state = State::Subscribing { request };
+        (self.state, self.window) = (State::Subscribing { request }, Some(terms.window()));
     }
 
     /// Replaces the subscription with one that has the current prefetch, keeps the held leases, and requeues the rest.
@@ -193,7 +219,8 @@ impl Partition {
         }
         let has_moved = self.at != Some(context.way(Some(self.id(terms))));
         if self.is_at_broker() && has_moved {
-            self.unsubscribe(context);
+            // An Unsubscribe would end the leases if only the route has changed. The next subscription replaces this one.
+            self.abandon(context);
             self.lose(context, terms, "leadership moved to another broker".into());
         } else if matches!(self.state, State::Paused { lacks_leader, .. } if lacks_leader || has_moved) {
             self.state = State::Waiting;
@@ -229,7 +256,9 @@ impl Partition {
     fn activate(&mut self, context: &mut Context, terms: &Terms) {
         context.topology.found(self.id(terms));
         (self.state, self.has_opened) = (State::Active, true);
-        self.leases.verify(context, &mut self.settles);
+        if std::mem::take(&mut self.was_interrupted) {
+            self.leases.verify(context, &mut self.settles);
+        }
         if let Some(link) = self.at.and_then(|way| context.brokers.link(way)?.id()) {
             self.trace(context, terms, SubscriptionState::Active { link });
         }
@@ -275,7 +304,7 @@ impl Partition {
     /// Fails, follows a redirect, or retries after a backoff, as the error advises.
     fn refused(&mut self, context: &mut Context, terms: &Terms, error: Error) {
         context.unsubscribed(self.subscription);
-        self.forget_leases();
+        self.shed(0);
         self.lose(context, terms, error.to_string());
         if error.advice() == Advice::Terminal {
             self.state = State::Ended(Some(ClientError::from_terminal(error)));
@@ -293,6 +322,7 @@ impl Partition {
 
     pub(super) fn tick(&mut self, context: &mut Context, terms: &Terms) {
         self.alarm.fired();
+        self.leases.expire(context);
         match self.state {
             State::Paused { until, .. } if until <= context.now.mono => {
                 self.state = State::Waiting;
@@ -310,7 +340,8 @@ impl Partition {
             State::Active => self.leases.deadline(),
             _ => None,
         };
-        if let Some(deadline) = deadline {
+        let others = [self.leases.next_expiry, terms.throttle.deadline()].into_iter().flatten();
+        if let Some(deadline) = others.chain(deadline).min().filter(|_| !matches!(self.state, State::Ended(_))) {
             self.alarm.arm(&mut context.timers, TimerKey::Reader(terms.key, self.number), deadline);
         }
     }
@@ -327,22 +358,22 @@ impl Partition {
         if let Some(way) = self.at.filter(|_| self.is_at_broker()) {
             context.tell(way, &proto::Unsubscribe { subscription_id: self.subscription }, None);
         }
+        self.abandon(context);
+        self.next_tag = None;
+        self.leases.forget_all(context);
+    }
+
+    fn abandon(&mut self, context: &mut Context) {
         if let State::Subscribing { request } = self.state {
             context.forget(request);
         }
         context.unsubscribed(self.subscription);
-        self.forget_leases();
-    }
-
-    fn forget_leases(&mut self) {
-        self.next_tag = None;
-        self.leases.forget_all();
     }
 
     fn lose(&mut self, context: &mut Context, terms: &Terms, reason: String) {
         context.stats.subscriptions_lost += 1;
         self.trace(context, terms, SubscriptionState::Lost { reason: reason.clone() });
-        (self.state, self.last) = (State::Waiting, Some(reason));
+        (self.state, self.last, self.was_interrupted) = (State::Waiting, Some(reason), true);
     }
 
     fn trace(&self, context: &mut Context, terms: &Terms, state: SubscriptionState) {
@@ -363,6 +394,8 @@ fn unpack(partition: u32, deliver: &proto::Deliver, payload: &Bytes) -> Result<V
         lease_ms: leases.lease_ms,
         attempt: leases.attempts[index],
         redelivered: leases.redelivered[index],
+        fencing: if leases.first_fencing == 0 { 0 } else { leases.first_fencing.wrapping_add(index as u64) },
+        is_suspect: leases.announce.get(index).copied().unwrap_or(leases.attempts[index] > 1),
         record: ReceivedRecord {
             partition,
             offset: Offset(leases.offsets[index]),

@@ -22,12 +22,12 @@ const MAX_IN_FLIGHT: usize = 64;
 pub(super) const MAX_PENDING: usize = 4 * MAX_PREFETCH as usize;
 
 /// What to do with a lease. Entries with equal operations share a request.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Operation {
     Ack,
     Requeue,
-    Retry { delay_ms: Option<u64> },
-    Fail,
+    Retry { delay_ms: Option<u64>, error: String },
+    Fail { error: String },
     Extend { lease_ms: u32 },
 }
 
@@ -100,7 +100,8 @@ impl Settles {
         for (operation, entries) in std::mem::take(&mut self.queued) {
             for entries in entries.chunks(MAX_TAGS).map(<[Entry]>::to_vec) {
                 let tags = entries.iter().map(|entry| entry.tag).collect();
-                match start(context, calls, terms, partition, operation, tags) {
+                let operation = operation.clone();
+                match start(context, calls, terms, partition, operation.clone(), tags) {
                     Ok(call) => drop(self.in_flight.insert(call, (operation, entries))),
                     Err(error) => {
                         self.pending -= entries.len();
@@ -167,16 +168,26 @@ fn start(
 ) -> Result<CallId, ClientError> {
     let (topic_id, group, member) = (terms.topic.id.0, terms.config.group.clone(), terms.member);
     let purpose = Purpose::Settle(terms.key, partition);
-    let (action, delay_ms) = match operation {
-        Operation::Ack => (SettleAction::Ack, None),
-        Operation::Requeue => (SettleAction::Requeue, None),
-        Operation::Retry { delay_ms } => (SettleAction::Retry, delay_ms),
-        Operation::Fail => (SettleAction::Fail, None),
+    let (action, delay_ms, error) = match operation {
+        Operation::Ack => (SettleAction::Ack, None, String::new()),
+        Operation::Requeue => (SettleAction::Requeue, None, String::new()),
+        Operation::Retry { delay_ms, error } => (SettleAction::Retry, delay_ms, error),
+        Operation::Fail { error } => (SettleAction::Fail, None, error),
         Operation::Extend { lease_ms } => {
             let extend = proto::Extend { topic_id, partition, group, member, tags, lease_ms };
             return calls.start(context, &extend, None, terms.timeout, Resend::Safe, purpose);
         }
     };
-    let settle = proto::Settle { topic_id, partition, group, member, action: action as i32, tags, delay_ms };
+    let settle = proto::Settle {
+        topic_id,
+        partition,
+        group,
+        member,
+        action: action as i32,
+        tags,
+        delay_ms,
+        error,
+        is_unstarted: false,
+    };
     calls.start(context, &settle, None, terms.timeout, Resend::Repeatable, purpose)
 }

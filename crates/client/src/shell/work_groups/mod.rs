@@ -6,7 +6,7 @@ mod redrive;
 use std::collections::BTreeMap;
 
 use lockgate_wire::name::check_work_group_name;
-use lockgate_wire::proto;
+use lockgate_wire::{Offset, proto};
 
 pub use self::peek::{Peek, PeekedMessage};
 pub use self::redrive::{Redrive, RedriveReport};
@@ -80,7 +80,7 @@ impl WorkGroups {
         let (topic_id, group) = (self.client.id_of(&self.topic)?, checked(group)?);
         let mut partitions = Vec::new();
         for partition in 0..self.topic.partitions {
-            let describe = proto::DescribeWork { topic_id, partition, group: group.clone() };
+            let describe = proto::DescribeWork { topic_id, partition, group: group.clone(), ..Default::default() };
             partitions.push(self.client.call(&describe, Resend::Safe).await?);
         }
         Ok(partitions)
@@ -100,11 +100,16 @@ impl WorkGroups {
         Ok(discarded)
     }
 
+    /// Removes one message from a group, in any state, and returns whether it was unsettled. Its worker loses the lease.
+    pub async fn cancel(&self, group: &str, partition: u32, offset: Offset) -> Result<bool, ClientError> {
+        Ok(self.discard(group, partition, Some(vec![offset.0])).await? > 0)
+    }
+
     /// Moves dead letters from this dead-letter topic back to the topics that they came from. Each is delivered to the
     /// group in which it died, with a fresh attempt count.
     ///
-    /// A message is removed only after it has been republished, so a redrive that is interrupted and repeated may
-    /// duplicate messages but never loses one.
+    /// A message is removed only after it has been republished, so an interrupted redrive loses none. Repeating it
+    /// within the source's `dedup_window_ms` duplicates none.
     pub async fn redrive(&self, redrive: &Redrive) -> Result<RedriveReport, ClientError> {
         redrive::run(self, redrive).await
     }

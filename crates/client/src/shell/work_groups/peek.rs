@@ -1,6 +1,6 @@
 //! Reads a work group's unsettled messages: lists their offsets, then fetches their records.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -33,6 +33,7 @@ pub struct Peek {
     group: String,
     /// The offsets that remain to be listed, by partition.
     ranges: Vec<Range<u64>>,
+    chosen: Option<BTreeSet<(u32, Offset)>>,
     partition: u32,
     listed: VecDeque<proto::MessageSummary>,
     fetched: VecDeque<PeekedMessage>,
@@ -42,7 +43,12 @@ impl Peek {
     pub(super) fn new(groups: WorkGroups, group: &str, stats: &[proto::DescribeWorkOk]) -> Self {
         let ranges = stats.iter().map(|stats| stats.first_unsettled..stats.high_watermark).collect();
         let (listed, fetched) = Default::default();
-        Self { groups, group: group.to_owned(), ranges, partition: 0, listed, fetched }
+        Self { groups, group: group.to_owned(), ranges, chosen: None, partition: 0, listed, fetched }
+    }
+
+    /// Leaves out all messages but these.
+    pub(super) fn restrict(&mut self, chosen: BTreeSet<(u32, Offset)>) {
+        self.chosen = Some(chosen);
     }
 
     /// Returns the next message, or `None` at the end. Cancel-safe, and can be called again after an error.
@@ -61,7 +67,15 @@ impl Peek {
         Ok(self.fetched.pop_front())
     }
 
-    async fn list(&mut self, range: Range<u64>) -> Result<(), ClientError> {
+    async fn list(&mut self, mut range: Range<u64>) -> Result<(), ClientError> {
+        if let Some(chosen) = &self.chosen {
+            let mut left = chosen.range((self.partition, Offset(range.start))..(self.partition, Offset(range.end)));
+            let Some((_, first)) = left.next() else {
+                self.partition += 1;
+                return Ok(());
+            };
+            range.start = first.0;
+        }
         let WorkGroups { client, topic } = &self.groups;
         let (topic_id, partition, group) = (client.id_of(topic)?, self.partition, self.group.clone());
         let list = proto::ListMessages { topic_id, partition, group, from: range.start, limit: PAGE };
@@ -69,6 +83,9 @@ impl Peek {
         self.listed.extend(ok.messages.into_iter().filter(|message| range.contains(&message.offset)));
         let last = self.listed.back().filter(|_| ok.more);
         self.ranges[partition as usize].start = last.map_or(range.end, |last| last.offset + 1);
+        if let Some(chosen) = &self.chosen {
+            self.listed.retain(|message| chosen.contains(&(partition, Offset(message.offset))));
+        }
         Ok(())
     }
 
@@ -87,6 +104,8 @@ impl Peek {
             let batch = batch.and_then(|batch| decode(batch, MAX_DECOMPRESSED_BYTES)).map_err(corrupt)?;
             let append_time_ms = fetched.append_time_ms.get(index).copied().unwrap_or(batch.header.max_timestamp);
             for (offset, record) in batch.records {
+                // Compaction has removed these.
+                while self.listed.pop_front_if(|listed| listed.offset < offset.0).is_some() {}
                 let Some(summary) = self.listed.pop_front_if(|listed| listed.offset == offset.0) else { continue };
                 let (timestamp_ms, key, value, headers) =
                     (record.timestamp_ms, record.key, record.value, record.headers);

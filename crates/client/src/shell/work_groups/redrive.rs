@@ -1,21 +1,19 @@
-//! Moves dead letters back to their source: republishes them in batches, then discards the ones that were acknowledged.
+//! Selects dead letters, and has their partitions' leaders move them back to their sources.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 use lockgate_wire::filter::Filter;
-use lockgate_wire::proto::MessageState;
-use lockgate_wire::queue::{DEFAULT_GROUP, MAX_TAGS, header};
-use lockgate_wire::{ErrorKind, batch};
+use lockgate_wire::partitioner::partition_of_key;
+use lockgate_wire::proto::{self, MessageState};
+use lockgate_wire::queue::{DEFAULT_GROUP, header, revive};
+use lockgate_wire::{ErrorKind, Offset, TopicName};
 
 use super::WorkGroups;
-use crate::config::ProducerConfig;
+use crate::config::Ack;
+use crate::core::{Resend, Topic};
 use crate::error::ClientError;
-use crate::record::{ReceivedRecord, Record};
-use crate::shell::{Client, Delivery, Producer};
-
-/// The most source topics whose producers are open at once.
-const MAX_SOURCES: usize = 64;
+use crate::record::ReceivedRecord;
 
 /// Selects the dead letters for [`WorkGroups::redrive`].
 #[derive(Clone, Debug)]
@@ -28,11 +26,14 @@ pub struct Redrive {
     pub filter: BTreeMap<String, String>,
     /// The most messages to move. Default: no limit.
     pub max: Option<u64>,
+    /// Only the messages at these partitions and offsets of the dead-letter topic. Those that are not moved count as
+    /// skipped. Default: all.
+    pub messages: Option<BTreeSet<(u32, Offset)>>,
 }
 
 impl Default for Redrive {
     fn default() -> Self {
-        Self { group: DEFAULT_GROUP.into(), filter: BTreeMap::new(), max: None }
+        Self { group: DEFAULT_GROUP.into(), filter: BTreeMap::new(), max: None, messages: None }
     }
 }
 
@@ -55,116 +56,120 @@ pub struct RedriveReport {
     pub skipped: u64,
 }
 
-/// A topic that dead letters return to.
-struct Source {
-    producer: Producer,
-    groups: BTreeSet<String>,
-}
+/// The most dead letters in one request.
+const REQUEST_MESSAGES: usize = 1_000;
+/// The most source topics that are remembered.
+const MAX_SOURCES: usize = 1_024;
 
 struct Mover<'a> {
     dead_letters: &'a WorkGroups,
     group: &'a str,
     /// By name; `None` if the topic does not exist.
-    sources: BTreeMap<String, Option<Source>>,
-    /// The partition of the messages in `sent`.
+    sources: BTreeMap<String, Option<Topic>>,
+    /// The partition of the messages in `selected`.
     partition: u32,
-    sent: Vec<(u64, Delivery)>,
+    /// Offsets by the name of their source.
+    selected: BTreeMap<String, Vec<u64>>,
+    pending: usize,
     report: RedriveReport,
 }
 
 pub(super) async fn run(dead_letters: &WorkGroups, redrive: &Redrive) -> Result<RedriveReport, ClientError> {
     let filter = Filter::new(redrive.filter.clone()).map_err(|error| ClientError::InvalidArgument(error.message))?;
-    let dead_letters = &WorkGroups::new(dead_letters.client.with_connection().await?, dead_letters.topic.clone());
-    let (sources, sent, report) = Default::default();
-    let mut mover = Mover { dead_letters, group: &redrive.group, sources, partition: 0, sent, report };
-    let sent = mover.send_all(filter.as_ref(), redrive.max.unwrap_or(u64::MAX)).await;
-    // Also after an error, so that a second redrive does not duplicate what the first one republished.
-    let discarded = mover.discard_sent().await;
-    sent.and(discarded).map(|()| mover.report)
+    let (sources, selected, report) = Default::default();
+    let mut mover = Mover { dead_letters, group: &redrive.group, sources, partition: 0, selected, pending: 0, report };
+    let (mut peek, max) = (dead_letters.peek(&redrive.group).await?, redrive.max.unwrap_or(u64::MAX));
+    redrive.messages.iter().for_each(|chosen| peek.restrict(chosen.clone()));
+    while mover.report.redriven < max
+        && let Some(message) = peek.next().await?
+    {
+        let (partition, offset, letter) = (message.record.partition, message.record.offset, stored(message.record));
+        if filter.as_ref().is_some_and(|filter| !filter.fits(&letter)) {
+            continue;
+        }
+        if partition != mover.partition {
+            mover.flush().await?;
+            mover.partition = partition;
+        }
+        let source = String::from_utf8_lossy(letter.header(header::DEAD_TOPIC).map_or(&[], |name| name)).into_owned();
+        mover.selected.entry(source).or_default().push(offset.0);
+        mover.pending += 1;
+        if mover.pending == REQUEST_MESSAGES || mover.report.redriven + mover.pending as u64 == max {
+            mover.flush().await?;
+        }
+    }
+    mover.flush().await?;
+    if let Some(chosen) = &redrive.messages {
+        mover.report.skipped = chosen.len() as u64 - mover.report.redriven;
+    }
+    Ok(mover.report)
 }
 
 impl Mover<'_> {
-    async fn send_all(&mut self, filter: Option<&Filter>, max: u64) -> Result<(), ClientError> {
-        let mut peek = self.dead_letters.peek(self.group).await?;
-        while self.report.redriven + (self.sent.len() as u64) < max {
-            let Some(message) = peek.next().await? else { break };
-            let ReceivedRecord { partition, offset, timestamp_ms, key, value, headers, .. } = message.record;
-            let record = batch::Record { key, value, headers, timestamp_ms };
-            if filter.is_some_and(|filter| !filter.fits(&record)) {
-                continue;
+    async fn flush(&mut self) -> Result<(), ClientError> {
+        let WorkGroups { client, topic } = self.dead_letters;
+        self.pending = 0;
+        for (name, offsets) in std::mem::take(&mut self.selected) {
+            let (count, mut redriven) = (offsets.len() as u64, 0);
+            if let Some(source) = self.source(name).await? {
+                let (topic_id, partition, group) = (client.id_of(topic)?, self.partition, self.group.to_owned());
+                let request = proto::Redrive { topic_id, partition, group, offsets, source_topic_id: source.id.0 };
+                redriven = match client.call(&request, Resend::Never).await {
+                    Err(ClientError::Refused(error))
+                        if matches!(error.kind, ErrorKind::NotSupported | ErrorKind::UnknownOp) =>
+                    {
+                        self.republish(source, &request.offsets).await?
+                    }
+                    result => result.map(|ok: proto::RedriveOk| ok.redriven.min(count))?,
+                };
             }
-            if partition != self.partition || self.sent.len() == MAX_TAGS {
-                self.discard_sent().await?;
-                self.partition = partition;
-            }
-            let delivery = if message.state == MessageState::Leased { None } else { self.send(record).await? };
-            match delivery {
-                Some(delivery) => self.sent.push((offset.0, delivery)),
-                None => self.report.skipped += 1,
-            }
+            self.report.redriven += redriven;
+            self.report.skipped += count - redriven;
         }
         Ok(())
     }
 
-    /// Republishes a dead letter, unless it has nowhere to go.
-    async fn send(&mut self, record: batch::Record) -> Result<Option<Delivery>, ClientError> {
-        let (Some(topic), Some(group)) = (text(&record, header::DEAD_TOPIC), text(&record, header::DEAD_GROUP)) else {
+    async fn source(&mut self, name: String) -> Result<Option<Topic>, ClientError> {
+        if let Some(known) = self.sources.get(&name) {
+            return Ok(known.clone());
+        }
+        if TopicName::parse(&name).is_err() {
             return Ok(None);
+        }
+        let topic = match self.dead_letters.client.topology(&name).await {
+            Err(ClientError::NotFound(_)) => None,
+            result => Some(result?),
         };
-        if self.sources.len() == MAX_SOURCES && !self.sources.contains_key(&topic) {
-            // Waiting first keeps the order of a source whose producer is reopened.
-            self.discard_sent().await?;
-            self.sources.clear();
+        if self.sources.len() < MAX_SOURCES {
+            self.sources.insert(name, topic.clone());
         }
-        let source = match self.sources.entry(topic) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                let source = Source::open(&self.dead_letters.client, entry.key()).await?;
-                entry.insert(source)
-            }
-        };
-        let Some(source) = source.as_ref().filter(|source| source.groups.contains(&group)) else { return Ok(None) };
-        let batch::Record { key, value, mut headers, timestamp_ms } = record;
-        headers.retain(|kept| !header::is_reserved(&kept.name));
-        let record = Record { key, value, headers, timestamp_ms: Some(timestamp_ms) };
-        let mut sent = source.producer.send(record.clone().with_header(header::GROUP, group)).await;
-        // A message of the maximum size has no space for the header, which a source with one group does not need.
-        if matches!(sent, Err(ClientError::RecordTooLarge { .. })) && source.groups.len() == 1 {
-            sent = source.producer.send(record).await;
-        }
-        match sent {
-            Err(ClientError::RecordTooLarge { .. }) => Ok(None),
-            result => result.map(Some),
-        }
+        Ok(topic)
     }
 
-    async fn discard_sent(&mut self) -> Result<(), ClientError> {
-        let (mut offsets, mut result) = (Vec::new(), Ok(()));
-        for (offset, delivery) in std::mem::take(&mut self.sent) {
-            result = result.and(delivery.await.map(|_| offsets.push(offset)));
+    /// Moves the letters one by one, for a cluster whose brokers cannot do that yet.
+    async fn republish(&self, source: Topic, offsets: &[u64]) -> Result<u64, ClientError> {
+        let client = &self.dead_letters.client;
+        let groups = WorkGroups::new(client.clone(), source.clone()).list().await?;
+        let groups: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
+        let (mut peek, mut moved) = (self.dead_letters.peek(self.group).await?, 0);
+        peek.restrict(offsets.iter().map(|offset| (self.partition, Offset(*offset))).collect());
+        while let Some(letter) = peek.next().await? {
+            let (offset, mut batch) = (letter.record.offset.0, BatchBuilder::new(Codec::None));
+            let message = revive(&stored(letter.record), &groups, source.max_batch_bytes as usize, None);
+            let Some(message) = message.filter(|one| letter.state != MessageState::Leased && batch.push(one).is_ok())
+            else {
+                continue;
+            };
+            let partition =
+                message.key.map_or(offset as u32 % source.partitions, |key| partition_of_key(&key, source.partitions));
+            client.publish_batch(&source, partition, batch.build(None), Ack::Quorum).await?;
+            self.dead_letters.discard(self.group, self.partition, Some(vec![offset])).await?;
+            moved += 1;
         }
-        if !offsets.is_empty() {
-            self.report.redriven += offsets.len() as u64;
-            self.dead_letters.discard(self.group, self.partition, Some(offsets)).await?;
-        }
-        result
+        Ok(moved)
     }
 }
 
-impl Source {
-    async fn open(client: &Client, name: &str) -> Result<Option<Self>, ClientError> {
-        let topic = match client.topology(name).await {
-            Err(ClientError::NotFound(_)) => return Ok(None),
-            Err(ClientError::Refused(error)) if error.kind == ErrorKind::InvalidName => return Ok(None),
-            result => result?,
-        };
-        let groups = WorkGroups::new(client.clone(), topic.clone()).list().await?;
-        let producer = Producer::open(client.clone(), topic, ProducerConfig::default())?;
-        Ok(Some(Self { producer, groups: groups.into_iter().map(|group| group.name).collect() }))
-    }
-}
-
-fn text(record: &batch::Record, name: &str) -> Option<String> {
-    let header = record.headers.iter().find(|header| header.name == name)?;
-    String::from_utf8(header.value.as_ref()?.to_vec()).ok()
+fn stored(ReceivedRecord { timestamp_ms, key, value, headers, .. }: ReceivedRecord) -> Record {
+    Record { key, value, headers, timestamp_ms }
 }

@@ -152,6 +152,16 @@ pub struct ShardMetrics {
     pub checkpoints: u64,
     /// Segments removed by retention.
     pub segments_expired: u64,
+    /// Complete compaction passes.
+    pub compactions: u64,
+    /// Compaction steps that failed.
+    pub compaction_failures: u64,
+    /// Bytes that compaction has freed.
+    pub compaction_freed_bytes: u64,
+    /// Records that were not stored because of their deduplication ids.
+    pub dedup_repeats: u64,
+    /// Deduplication ids that were forgotten within their window.
+    pub dedup_evictions: u64,
     /// Gauge: topics whose new partitions wait for the old ones.
     pub topics_growing: u64,
     /// Records deleted by purges.

@@ -41,6 +41,8 @@ pub struct Limits {
     pub dormant_bytes_per_shard: u64,
     /// A connection that takes none of the bytes sent to it for this long is closed.
     pub send_stall_ms: u64,
+    /// A consumer group without members or commits for this long is deleted; 0: never.
+    pub group_expiry_ms: u64,
     /// Cursors of a partition. A commit under a new name is refused with `limit_reached`.
     pub cursors_per_partition: u32,
     /// Idempotent producers that a partition remembers. If none can be evicted, a new one is rejected with `limit_reached`.
@@ -60,6 +62,10 @@ pub struct Limits {
     pub catch_up_bytes_per_shard: u32,
     /// A rolled segment is synced and sealed after this long, when the kernel has written most of it back by itself.
     pub seal_after_ms: u64,
+    /// The bytes that a shard's compaction reads and writes per second.
+    pub compaction_bytes_per_second: u64,
+    /// The memory of the key maps of all shards.
+    pub compaction_memory_bytes: u64,
     /// Payload of one delivery; one batch is always delivered whole.
     pub delivery_bytes: u32,
     /// Longest wait of a fetch.
@@ -129,6 +135,7 @@ impl Default for Limits {
             reconnect_grace_ms: 5_000,
             dormant_bytes_per_shard: 16 << 20,
             send_stall_ms: 30_000,
+            group_expiry_ms: 0,
             cursors_per_partition: 10_000,
             producers_per_partition: 10_000,
             producers_headroom_part: 10,
@@ -138,6 +145,8 @@ impl Default for Limits {
             tail_bytes_per_shard: 64 << 20,
             catch_up_bytes_per_shard: 64 << 20,
             seal_after_ms: 30_000,
+            compaction_bytes_per_second: 64 << 20,
+            compaction_memory_bytes: 384 << 20,
             delivery_bytes: 1 << 20,
             fetch_wait_ms: 30_000,
             drain_ms: 10_000,

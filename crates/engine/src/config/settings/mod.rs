@@ -90,6 +90,27 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         "A node that sends no heartbeat for this long is dead; nodes send six heartbeats in this time."
     ),
     number!(
+        "compaction.bytes_per_second",
+        Plain::Bytes { min: 1 << 20, max: 16 << 30, multiple_of: 1 },
+        "64MiB",
+        limits.compaction_bytes_per_second: u64,
+        "Maximum bytes that each shard reads and writes per second for compaction."
+    ),
+    number!(
+        "compaction.memory_bytes",
+        Plain::Bytes { min: 1 << 20, max: 64 << 30, multiple_of: 1 },
+        "384MiB",
+        limits.compaction_memory_bytes: u64,
+        "Memory for compaction's key maps, divided among the shards, up to 192MiB each. A pass covers 55,000 keys per MiB."
+    ),
+    number!(
+        "groups.expire_after",
+        duration(0, 365 * 24 * 3_600_000),
+        "0ms",
+        limits.group_expiry_ms: u64,
+        "A consumer group without members or commits for this long is deleted with its offsets; 0 disables expiry."
+    ),
+    number!(
         "limits.cursors_per_partition",
         // A replica that lags is given all cursors and producers of a partition in one frame.
         count(100_000),

@@ -54,7 +54,7 @@ pub(super) fn deliver(
         return Next::Keep;
     }
     reader.scan.read_at_once(env.catch_up_share());
-    match reader.scan.poll(log) {
+    match reader.scan.poll_records(log) {
         Found::End => {
             (reader.has_caught_up, reader.catches_up) = (true, None);
             Next::Keep
@@ -103,8 +103,8 @@ fn take_fitting(
     reader: &mut Subscription,
     most: usize,
 ) -> Vec<StoredBatch> {
-    let Some(filter) = &reader.filter else { return reader.scan.take(log, most) };
-    let mut batches = reader.scan.take(log, most.min(FILTER_AT_ONCE_BYTES));
+    let Some(filter) = &reader.filter else { return reader.scan.take_records(log, most) };
+    let mut batches = reader.scan.take_records(log, most.min(FILTER_AT_ONCE_BYTES));
     let mut capacity = FILTERED_BYTES_MAX;
     batches.retain(|stored| {
         let fits = filter.fits_some(&stored.batch, &mut capacity);
@@ -139,6 +139,7 @@ fn send(
         append_time_ms: payload.append_times,
         partitioning_version,
         leases: None,
+        has_gaps: reader.scan.has_gaps,
     };
     let delivery = Delivery { body, payload: payload.pieces };
     outbox.replies.push_back(Reply::Deliver { session, delivery });
@@ -152,7 +153,7 @@ pub(super) fn serve_fetch(
     id: ReaderId,
     fetch: &mut Fetch,
 ) -> Next {
-    let batches = match fetch.scan.poll(log) {
+    let batches = match fetch.scan.poll_records(log) {
         Found::Reading => return Next::Keep,
         Found::Read(op) => {
             start_read(outbox, partition, id, &mut fetch.scan, op);
@@ -167,7 +168,7 @@ pub(super) fn serve_fetch(
             outbox.reject(fetch.origin, &out_of_range(partition, log, fetch.scan.next()));
             return Next::Drop;
         }
-        Found::Batches => fetch.scan.take(log, fetch.max_bytes),
+        Found::Batches => fetch.scan.take_records(log, fetch.max_bytes),
     };
     let payload = payload(outbox, &batches);
     let body = proto::FetchOk {

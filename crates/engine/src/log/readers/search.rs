@@ -55,7 +55,7 @@ pub(super) enum Searched {
 impl Search {
     pub(crate) fn new(log: &Log, time: WallMs, goal: Goal) -> Self {
         let scan = match log.segments.locate_time(time.0) {
-            Some(position) if position.offset <= log.end() => Scan::at(position),
+            Some(position) if position.offset <= log.end() => Scan::at(log, position),
             // No segment has a late enough timestamp, so only memory remains. Data written ahead does not count yet.
             _ => Scan::new(log.tail_start()),
         };
@@ -65,7 +65,7 @@ impl Search {
     pub(super) fn run(&mut self, log: &Log, inspection: &mut Inspection) -> Searched {
         let mut is_moved = false;
         loop {
-            match self.scan.poll(log) {
+            match self.scan.poll_records(log) {
                 Found::Read(op) => return Searched::Read(op),
                 Found::Reading => return Searched::Reading,
                 Found::End => return Searched::Ended(None),
@@ -77,7 +77,7 @@ impl Search {
                     self.scan = Scan::new(log.start());
                 }
                 Found::Batches => {
-                    let batches = self.scan.take(log, READ_AHEAD_BYTES);
+                    let batches = self.scan.take_records(log, READ_AHEAD_BYTES);
                     if let Some(found) = batches.iter().find_map(|b| self.find_in(b, log.start(), inspection)) {
                         return Searched::Ended(Some(found));
                     }

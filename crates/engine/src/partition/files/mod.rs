@@ -1,6 +1,7 @@
 //! A partition's background file work: flushing applied batches, sealing, retention and checkpoints.
 
 mod checkpoint;
+mod compactor;
 mod encoding;
 mod retention;
 
@@ -11,6 +12,7 @@ use lockgate_storage::segment::LogPoint;
 use lockgate_wire::{LogIndex, MonoTime, PartitionId};
 
 use self::checkpoint::Checkpointer;
+use self::compactor::Compactor;
 use self::retention::{Queue, SegmentLifecycle};
 use crate::api::output::{About, Level};
 use crate::config::limits::FLUSH_TIMER_SLACK_MS;
@@ -35,6 +37,7 @@ enum Done {
     CopyingMarked,
     /// The log was reset to a later start offset.
     LogReset,
+    CompactionStep,
     /// Stale staged frames are gone from the files.
     Discarded,
 }
@@ -66,6 +69,7 @@ pub(crate) struct Files {
     may_flush: bool,
     pub(crate) checkpoints: Checkpointer,
     segments: SegmentLifecycle,
+    pub(crate) compactor: Compactor,
 }
 
 impl Files {
@@ -80,6 +84,7 @@ impl Files {
             may_flush: true,
             checkpoints: Checkpointer::default(),
             segments: SegmentLifecycle::default(),
+            compactor: Compactor::default(),
         }
     }
 
@@ -162,7 +167,7 @@ impl Files {
 
     /// Resets the log to a start beyond its current end.
     pub(crate) fn reset_log(&mut self, log: &mut Log, start: LogPoint) -> Result<(), String> {
-        if !self.background.is_idle() || log.is_in_flight() {
+        if !self.background.is_idle() || log.is_in_flight() || self.compactor.deadline().is_some() {
             return Err("its own files are being written; retrying".into());
         }
         let ops = log.begin_anew(start);
@@ -247,6 +252,15 @@ impl Files {
             self.checkpoints.advance_full_flush(env, raft, &mut self.background, replica, log, state);
         }
         self.checkpoints.write_checkpoint(raft, &mut self.background, replica);
+        // On a full disk, the pass only removes its temporary files, ahead of the writes that need their space.
+        if self.is_out_of_space() {
+            self.compactor.cancel();
+        }
+        if self.may_compact()
+            && let Some(step) = self.compactor.next_step(env, log)
+        {
+            self.background.plan_reclaim_once(step, Done::CompactionStep, true);
+        }
         self.background.run(env, outbox, raft);
     }
 
@@ -279,6 +293,7 @@ impl Files {
             Done::Sealed => self.segments.sealed(outbox, raft, replica, log, &result),
             Done::StartMoved => self.segments.start_moved(raft, &mut self.background, replica, log),
             Done::Expired => log.segments.expired(),
+            Done::CompactionStep => self.compactor.stepped(env, outbox, replica.partition, log),
             Done::Checkpointed(index) => {
                 let base = self.checkpoints.checkpointed(outbox, &mut self.background, replica.partition, log, index);
                 return base.map(FileEvent::Durable);
@@ -287,16 +302,21 @@ impl Files {
         None
     }
 
+    fn may_compact(&self) -> bool {
+        self.background.is_idle() || (self.is_out_of_space() && !self.background.has(&Done::CompactionStep))
+    }
+
     /// Whether a seal or a checkpoint is pending.
     pub(crate) fn is_busy(&self) -> bool {
-        self.segments.awaits_seal() || !self.checkpoints.is_idle()
+        self.segments.awaits_seal() || self.compactor.is_waiting || !self.checkpoints.is_idle()
     }
 
     pub(crate) fn deadline(&self, log: &Log, now: MonoTime) -> Option<MonoTime> {
         let encoding = self.checkpoints.is_encoding().then_some(now);
         let slack = MonoTime(0).plus_ms(FLUSH_TIMER_SLACK_MS).0;
         let flush = self.flush_deadline(log).map(|at| MonoTime(at.0.next_multiple_of(slack)));
-        [flush, self.background.deadline(), encoding].into_iter().flatten().min()
+        let compaction = self.compactor.deadline().filter(|_| self.may_compact());
+        [flush, self.background.deadline(), encoding, compaction].into_iter().flatten().min()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sealing and expiring a partition's segments, once the journal has made their contents durable.
 
 use lockgate_catalog::TopicKind;
-use lockgate_catalog::settings::TopicConfig;
+use lockgate_catalog::settings::{Cleanup, TopicConfig};
 use lockgate_storage::disk::DiskResult;
 use lockgate_storage::journal::Sequence;
 use lockgate_storage::segment::Retention;
@@ -49,8 +49,11 @@ impl SegmentLifecycle {
         let is_queue = topic.kind == TopicKind::Queue;
         let TopicConfig { retention_ms, retention_bytes, .. } = topic.config;
         // The retention limits may have been raised. Until the view is current, only purged records are removed.
-        let (max_age_ms, max_bytes) =
-            if env.is_behind || is_queue { (None, None) } else { (retention_ms, retention_bytes) };
+        let (max_age_ms, max_bytes) = if env.is_behind || is_queue || topic.config.cleanup == Cleanup::Compact {
+            (None, None)
+        } else {
+            (retention_ms, retention_bytes)
+        };
         let policy = Retention { max_age_ms, max_bytes, purged: log.purged() };
         let durable = self.durable_offset(raft, replica, log);
         // A seal queued behind a write that lacks space would keep retention from freeing any.
@@ -93,6 +96,8 @@ impl SegmentLifecycle {
         }
         if let Some((since, after)) = self.rolled
             && (log.segments.closed_are_durable()
+                // Only sealed segments are compacted.
+                || replica.topic().is_some_and(|topic| topic.config.compacts())
                 || env.now.mono.ms_since(since) >= env.node.limits.seal_after_ms)
             && raft.journals.buffered.synced_sequence() >= after
             && may_let_go(log) && (log.segments.closed_are_durable() || may_sync)

@@ -113,6 +113,7 @@ impl Health<'_> {
         });
         let failed = partitions.clone().filter_map(|partition| partition.replica.failure());
         let failed = failed.map(move |error| format!("shard {shard}: {}", error.message));
+        let uncompacted = partitions.clone().filter_map(|partition| partition.files.compactor.error.clone());
         let damaged = partitions.filter_map(move |partition| {
             let (id, (places, first)) = (partition.id, partition.damaged_places());
             Some(format!(
@@ -124,6 +125,7 @@ impl Health<'_> {
             .take(NAMED_MAX)
             .chain(failed.take(NAMED_MAX))
             .chain(damaged.take(NAMED_MAX))
+            .chain(uncompacted.take(NAMED_MAX))
             .chain(self.set_aside.impairments())
     }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use lockgate_consensus::Base;
 use lockgate_storage::disk::FileOp;
 use lockgate_storage::segment::{LogPoint, StoredBatch};
+use lockgate_wire::batch::{HEADER_BYTES, check_whole, empty};
 use lockgate_wire::proto::{self, copy_log_ok};
 use lockgate_wire::{LogIndex, MonoTime, NodeId, Offset, OutFrame, PartitionId, ReplicaId, Term, WallMs};
 
@@ -200,7 +201,10 @@ impl Receiver {
             source.deadline = Some(env.now.mono.plus_ms(TRANSFER_STALL_MS));
         }
         for batch in &piece.batches {
-            let stored = take_batch(batch, &mut payload)?;
+            let mut stored = take_batch(batch, &mut payload)?;
+            if stored.is_gap() {
+                to.log.clip_gap(&mut stored);
+            }
             if stored.end_offset() <= to.log.end() {
                 continue; // The Raft log brought it meanwhile.
             }
@@ -310,8 +314,11 @@ fn take_batch(said: &copy_log_ok::Batch, payload: &mut Bytes) -> Result<StoredBa
         return Err("a batch is truncated".into());
     }
     let batch = payload.split_to(bytes);
-    let header = lockgate_wire::batch::check_whole(&batch).map_err(|error| error.to_string())?;
-    if header.count as u32 != count {
+    let last_delta = match bytes == HEADER_BYTES && batch == empty() {
+        true => 0,
+        false => check_whole(&batch).map_err(|error| error.to_string())?.last_offset_delta,
+    };
+    if last_delta as u32 >= count {
         return Err("a batch's record count does not match its metadata".into());
     }
     let (append_time, base_offset) = (WallMs(said.append_time_ms), Offset(said.base_offset));

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use lockgate_consensus::{EntryKind, Host};
 use lockgate_storage::segment::StoredBatch;
+use lockgate_wire::batch::HEADER_BYTES;
 use lockgate_wire::replication::{Envelope, LogEntry, Message};
 use lockgate_wire::{GroupId, LogIndex, Offset, Term, WallMs, proto};
 
@@ -39,7 +40,11 @@ impl Applied<'_> {
         let differs = |batch: &proto::copy_log_ok::Batch| {
             let (index, term, append_time) = (LogIndex(batch.index), Term(batch.term), WallMs(batch.append_time_ms));
             let base_offset = Offset(batch.base_offset);
-            let stored = StoredBatch { index, term, append_time, base_offset, count: batch.count, batch: Bytes::new() };
+            let mut stored =
+                StoredBatch { index, term, append_time, base_offset, count: batch.count, batch: Bytes::new() };
+            if batch.bytes as usize == HEADER_BYTES {
+                self.log.clip_gap(&mut stored);
+            }
             match batch.base_offset.saturating_add(batch.count.into()) <= end.0 {
                 true => append_time > self.log.last_append_time(),
                 false => !self.log.goes_on_with(&stored),

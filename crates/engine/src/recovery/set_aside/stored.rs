@@ -126,7 +126,8 @@ impl Report {
     ) -> Result<Vec<String>, String> {
         let mut rebuilt = Rebuilt::open(disk, self.id());
         let mut pass = |one: TailBatch| {
-            if all || !rebuilt.has(Offset(one.base_offset), WallMs(one.append_time_ms), &one.batch) {
+            let is_gap = one.batch.len() == lockgate_wire::batch::HEADER_BYTES;
+            if !is_gap && (all || !rebuilt.has(Offset(one.base_offset), WallMs(one.append_time_ms), &one.batch)) {
                 batch(Offset(one.base_offset), one.batch);
             }
         };

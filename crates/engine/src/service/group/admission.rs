@@ -59,7 +59,7 @@ fn admit_for(admission: &Admission<'_>, at: (u64, u32), group: &TopicName, op: G
     admit(admission, at, group.to_string(), op)
 }
 
-/// A stream of the group's namespace that the session may read.
+/// A stream or queue of the group's namespace that the session may read.
 fn topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64) -> Result<&'a TopicView> {
     let topic = admission.identity.topic(admission.view, id, Action::Subscribe)?;
     let name = TopicName::parse(&topic.name)?;
@@ -69,10 +69,8 @@ fn topic<'a>(admission: &mut Admission<'a>, group: &TopicName, id: u64) -> Resul
             "group {group} cannot read topic {name} of another namespace; use a group in {namespace}"
         )));
     }
-    if topic.kind != TopicKind::Stream {
-        return Err(invalid(format!(
-            "topic {name} is a queue; read it with a work group, such as by `lockgate queue take`"
-        )));
+    if topic.kind == TopicKind::Cache {
+        return Err(invalid(format!("topic {name} is a cache, and has no records")));
     }
     Ok(topic)
 }
@@ -92,7 +90,13 @@ pub(crate) fn heartbeat(admission: &mut Admission<'_>, body: &proto::GroupHeartb
         return Err(invalid("a heartbeat needs a random instance other than 0, and at least one topic"));
     }
     at_most("topics of one member", body.topics.len() as u64, MAX_TOPICS as u64)?;
-    body.topics.iter().try_for_each(|id| topic(admission, &group, *id).map(drop))?;
+    for id in &body.topics {
+        if let TopicView { kind: TopicKind::Queue, name, .. } = topic(admission, &group, *id)? {
+            return Err(invalid(format!(
+                "topic {name} is a queue; read it with a work group, such as by `lockgate queue take`"
+            )));
+        }
+    }
     let mut topics = body.topics.clone();
     topics.sort_unstable();
     topics.dedup();

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use lockgate_catalog::access::Action;
+use lockgate_catalog::features::DURABLE_LEASES;
+use lockgate_catalog::view::TopicView;
 use lockgate_catalog::work_group::WorkGroupChange;
-use lockgate_wire::batch::{BatchError, BatchHeader, Codec, MAX_DECOMPRESSED_BYTES, RecordRef, find_record};
 use lockgate_wire::name::{TopicName, check_work_group_name};
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, SettleAction};
 use lockgate_wire::queue::{
-    DEFAULT_GROUP, DEFAULT_PREFETCH_BYTES, MAX_DELAY_MS, MAX_LEASE_MS, MAX_PREFETCH, MAX_TAGS, Schedule,
+    DEFAULT_GROUP, DEFAULT_PREFETCH_BYTES, MAX_DELAY_MS, MAX_LEASE_MS, MAX_PREFETCH, MAX_TAGS, error_text,
 };
 use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId};
 
 use crate::admission::{
-    Admission, Admitted, at_most, decompression_budget, find_partition, invalid, page, with_records,
+    Admission, Admitted, Source, at_most, check_feature, find_partition, find_topic, invalid, page, with_records,
 };
-use crate::api::{ControllerRequest, PartitionRequest, ServiceRequest, WorkRequest, WorkSubscription};
+use crate::api::{ControllerRequest, PartitionRequest, Pull, ServiceRequest, Settle, WorkRequest, WorkSubscription};
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
 
@@ -43,6 +43,9 @@ fn locate(
 ) -> Result<(PartitionId, String)> {
     let topic = with_records(admission.identity.topic(admission.view, topic_id, action)?)?;
     admission.check_groups_feature()?;
+    if action == Action::Subscribe {
+        check_uncompacted(topic)?;
+    }
     let (partition, group) = (find_partition(topic, partition)?, group_name(group)?);
     topic.work_group(group).map(|_| (partition, group.to_owned()))
 }
@@ -69,6 +72,7 @@ pub(crate) fn subscription(
         prefetch,
         prefetch_bytes,
         announces_starts: work.announces_starts,
+        is_throttled: work.is_throttled,
         keep_below,
     };
     Ok((partition, PartitionRequest::Service(ServiceRequest::Work(group, WorkRequest::Subscribe(request)))))
@@ -97,6 +101,11 @@ pub(crate) fn lease(admission: &mut Admission<'_>, body: &proto::Lease) -> Resul
         max_messages: body.max_messages.max(1),
         max_bytes: admission.long_poll(body.max_bytes, body.max_wait_ms)?,
         max_wait_ms: body.max_wait_ms,
+        pull: Pull {
+            is_named: body.is_named,
+            spans_partitions: body.spans_partitions,
+            holds_others: body.holds_others,
+        },
     };
     admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
 }
@@ -108,9 +117,19 @@ pub(crate) fn settle(admission: &mut Admission<'_>, body: &proto::Settle) -> Res
     if body.delay_ms.is_some() && action != SettleAction::Retry {
         return Err(invalid("only a retry can have a delay"));
     }
+    let error = Some(error_text(&body.error)).filter(|text| !text.is_empty()).map(Into::into);
+    if error.is_some() && !matches!(action, SettleAction::Retry | SettleAction::Fail) {
+        return Err(invalid("only a retry or a fail can have an error text"));
+    }
     at_most("milliseconds of delay", body.delay_ms.unwrap_or(0), MAX_DELAY_MS)?;
-    let request =
-        WorkRequest::Settle { member: member(body.member)?, action, tags: tags(&body.tags)?, delay_ms: body.delay_ms };
+    let request = WorkRequest::Settle(Settle {
+        member: member(body.member)?,
+        action,
+        tags: tags(&body.tags)?,
+        delay_ms: body.delay_ms,
+        error,
+        is_unstarted: body.is_unstarted,
+    });
     admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
 }
 
@@ -122,7 +141,8 @@ pub(crate) fn extend(admission: &mut Admission<'_>, body: &proto::Extend) -> Res
 }
 
 pub(crate) fn describe(admission: &mut Admission<'_>, body: &proto::DescribeWork) -> Result {
-    admit(admission, (body.topic_id, body.partition, &body.group), Action::View, WorkRequest::Describe)
+    let keys = if admission.source == Source::Broker { body.keys_from..body.keys_below } else { 0..0 };
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::View, WorkRequest::Describe(keys))
 }
 
 pub(crate) fn list(admission: &mut Admission<'_>, body: &proto::ListMessages) -> Result {
@@ -148,6 +168,11 @@ pub(crate) fn change_group(admission: &Admission<'_>, body: &proto::ChangeWorkGr
         false => Err(error),
     })?;
     check_dead_letter(admission, &set)?;
+    if let Ok(known) = find_topic(admission.view, &topic)
+        && create
+    {
+        check_uncompacted(known)?;
+    }
     let change = WorkGroupChange { topic, group: group_name(&group)?.to_owned(), create, set, paused, delete };
     Ok(Admitted::Controller(ControllerRequest::ChangeWorkGroup(change)))
 }
@@ -169,17 +194,20 @@ pub(crate) fn check_dead_letter(admission: &Admission<'_>, set: &BTreeMap<String
     }
 }
 
-/// Rejects a queue's batch with an invalid delay or expiry, or with records that cannot be read. The work is bounded by
-/// the batch's size, and a batch that needs more passes.
-pub(crate) fn check_messages(header: &BatchHeader, batch: &Bytes) -> Result<()> {
-    let mut budget =
-        if header.codec() == Ok(Codec::None) { MAX_DECOMPRESSED_BYTES } else { decompression_budget(batch) };
-    let fault = |record: &RecordRef<'_>| {
-        record.headers().find_map(|(name, value)| Schedule::default().read(name, value, 0).err())
-    };
-    match find_record(batch, &mut budget, fault) {
-        Ok(None) | Err(BatchError::RecordsTooLarge { .. }) => Ok(()),
-        Ok(Some(error)) => Err(error),
-        Err(error) => Err(error.to_error()),
+/// The broker publishes on the principal's behalf, so that needs the permission on the source.
+pub(crate) fn redrive(admission: &mut Admission<'_>, body: &proto::Redrive) -> Result {
+    let source = with_records(admission.identity.topic(admission.view, body.source_topic_id, Action::Publish)?)?.id;
+    check_feature(admission, DURABLE_LEASES)?;
+    let request = WorkRequest::Redrive { source, offsets: tags(&body.offsets)?.into_iter().collect() };
+    admit(admission, (body.topic_id, body.partition, &body.group), Action::Subscribe, request)
+}
+
+fn check_uncompacted(topic: &TopicView) -> Result<()> {
+    if topic.config.compacts() {
+        return Err(invalid(format!(
+            "{} is compacted, so work groups would miss messages; use a consumer group",
+            topic.name
+        )));
     }
+    Ok(())
 }

@@ -4,27 +4,69 @@ use lockgate_catalog::TopicKind;
 use lockgate_catalog::settings::Overflow;
 use lockgate_catalog::view::TopicView;
 use lockgate_wire::{Error, ErrorKind, MonoTime, Offset};
+use roaring::RoaringTreemap;
 
 use super::state::Ledger;
 use crate::log::Log;
 use crate::service::leader::Leader;
-use crate::service::{Change, State};
+use crate::service::map::PagedMap;
+use crate::service::{Change, Service, State};
 
 /// How often settled messages are deleted. Each time may replace the active segment, which costs several syncs.
 const RELEASE_EVERY_MS: u64 = 5_000;
 
-/// The lowest offset that some group has not settled. A queue without groups keeps everything.
-fn first_unsettled(topic: &TopicView, state: &State, log: &Log) -> Offset {
+fn ledgers<'a>(topic: &'a TopicView, state: &'a State) -> impl Iterator<Item = &'a Ledger> {
     // The log may already have a group that this node's view lacks.
     let groups =
         topic.work_groups.values().map(|group| group.id).chain(state.work.ids().filter(|id| *id > topic.version));
-    let groups = groups.map(|id| state.work.of(id).next_unsettled(0));
+    groups.map(|id| state.work.of(id))
+}
+
+/// The messages that some group has not settled: these, and all from the offset on.
+pub(crate) fn unsettled_offsets(topic: &TopicView, state: &State) -> (RoaringTreemap, Offset) {
+    let next = ledgers(topic, state).map(|ledger| ledger.progress.next).min();
+    (ledgers(topic, state).fold(RoaringTreemap::new(), |all, ledger| all | &ledger.open), Offset(next.unwrap_or(0)))
+}
+
+/// The stored sizes of a group's indexed, unsettled messages. Only a queue with `max_bytes` tracks them.
+#[derive(Default)]
+pub(super) struct Usage {
+    sizes: PagedMap<u64, u32>,
+    bytes: u64,
+}
+
+impl Usage {
+    pub(super) fn add(&mut self, offset: u64, bytes: u32) {
+        self.sizes.insert(offset, bytes);
+        self.bytes += u64::from(bytes);
+    }
+
+    pub(super) fn remove(&mut self, offset: u64) {
+        self.bytes -= u64::from(self.sizes.remove(&offset).unwrap_or(0));
+    }
+
+    pub(super) fn remove_below(&mut self, end: u64) {
+        while let Some((_, bytes)) = self.sizes.pop_first_if(|offset| *offset < end) {
+            self.bytes -= u64::from(bytes);
+        }
+    }
+
+    /// Includes everything that is not indexed yet.
+    pub(super) fn total(&self, log: &Log, indexed: u64) -> u64 {
+        self.bytes + log.bytes_from(Offset(indexed).max(log.start()))
+    }
+}
+
+/// The lowest offset that some group has not settled. A queue without groups keeps everything.
+fn first_unsettled(topic: &TopicView, state: &State, log: &Log) -> Offset {
+    let groups = ledgers(topic, state).map(|ledger| ledger.next_unsettled(0));
     Offset(groups.min().unwrap_or(0)).clamp(log.start().min(log.end()), log.end())
 }
 
 /// Rejects a batch for which a queue has no space. `pending` gives the records and bytes of earlier publishes in flight.
 pub(crate) fn check(
     (topic, state, log): (&TopicView, &State, &Log),
+    service: Option<&dyn Service>,
     (records, bytes): (u64, u64),
     pending: impl FnOnce() -> (u64, u64),
 ) -> Result<(), Error> {
@@ -55,7 +97,8 @@ pub(crate) fn check(
     }
     if let Some(max) = config.max_bytes {
         // An empty queue accepts any batch.
-        let used = log.bytes_from(first_unsettled(topic, state, log)) + pending_bytes;
+        let tracked = service.and_then(|service| service.unsettled_bytes(log)).unwrap_or(u64::MAX);
+        let used = log.bytes_from(first_unsettled(topic, state, log)).min(tracked) + pending_bytes;
         if used > 0 && used + bytes > max {
             return full("max_bytes", max);
         }
@@ -64,7 +107,7 @@ pub(crate) fn check(
 }
 
 /// With `overflow = drop_oldest`, the offset below which a group has to drop messages. `first` is its lowest unsettled.
-pub(super) fn overflow_start(cx: &Leader<'_>, ledger: &Ledger, first: u64) -> u64 {
+pub(super) fn overflow_start(cx: &Leader<'_>, ledger: &Ledger, first: u64, (usage, indexed): (&Usage, u64)) -> u64 {
     let (config, end) = (&cx.topic.config, cx.end());
     // A stale view may have a lower limit.
     if config.overflow != Overflow::DropOldest || cx.env.is_behind || first >= end {
@@ -73,6 +116,17 @@ pub(super) fn overflow_start(cx: &Leader<'_>, ledger: &Ledger, first: u64) -> u6
     let max_messages = config.max_messages.filter(|max| ledger.unsettled(first, end) > *max);
     let by_count = max_messages.map_or(0, |max| ledger.start_of_last(max, end));
     let Some(max) = config.max_bytes.filter(|max| cx.log.bytes_from(Offset(first)) > *max) else { return by_count };
+    // Between the unindexed messages lie settled ones, whose bytes must not cause a drop.
+    let mut left = usage.total(cx.log, indexed.max(ledger.progress.next));
+    if left <= max {
+        return by_count;
+    }
+    for (offset, bytes) in usage.sizes.iter() {
+        left -= u64::from(*bytes);
+        if left <= max {
+            return by_count.max((offset + 1).min(end - 1));
+        }
+    }
     // The newest message always stays.
     let (mut low, mut high) = (first, end - 1);
     while low < high {

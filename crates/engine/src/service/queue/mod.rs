@@ -5,7 +5,6 @@ pub(crate) mod capacity;
 mod leader;
 mod state;
 
-pub(crate) use self::admission::check_messages;
 pub(crate) use self::leader::WorkGroups;
 #[cfg(test)]
 pub(crate) use self::state::Failure;

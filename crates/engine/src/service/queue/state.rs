@@ -1,10 +1,12 @@
-//! The replicated progress of a partition's work groups: which messages are settled, and which have failed.
+//! The replicated progress of a partition's work groups: which messages are settled, have failed or are leased.
 //!
 //! A backlog costs no memory: everything from `next` on is unsettled. Delays are not stored either, since they are in
 //! the records. The leader makes every decision, so applying needs neither settings nor a clock.
 
 use std::collections::BTreeMap;
 use std::iter::{from_fn, once};
+use std::ops::Range;
+use std::sync::Arc;
 
 use prost::{Enumeration, Message};
 use roaring::RoaringTreemap;
@@ -34,6 +36,30 @@ pub(crate) struct Failure {
     /// A [`Death`]: it only waits to be published as a dead letter. As an enumeration, it would not default to 0.
     #[prost(int32, tag = "3")]
     pub(crate) death: i32,
+    /// A worker was lost while it held the message, so the next one announces its start.
+    #[prost(bool, tag = "4")]
+    pub(crate) was_lost: bool,
+}
+
+/// The most error texts that wait for their dead letters. Further dead letters have none.
+const MAX_ERRORS: usize = 20_000;
+
+/// A lease that the next leader honours.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct LoggedLease {
+    /// In a log entry, 0 ends the message's lease.
+    #[prost(fixed64, tag = "1")]
+    pub(crate) member: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) tag: u64,
+    /// On the ledger's lease clock.
+    #[prost(uint64, tag = "3")]
+    pub(crate) deadline_ms: u64,
+    #[prost(uint32, tag = "4")]
+    pub(crate) bytes: u32,
+    /// It came from a Lease request, so its member need not subscribe again.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_pulled: bool,
 }
 
 impl Failure {
@@ -74,6 +100,19 @@ pub(crate) struct WorkChange {
     pub(crate) horizon: Option<u64>,
     #[prost(bool, tag = "11")]
     pub(crate) delete: bool,
+    /// From here on, the fields need the feature [`DURABLE_LEASES`](lockgate_catalog::features::DURABLE_LEASES).
+    #[prost(btree_map = "uint64, message", tag = "12")]
+    pub(crate) leases: BTreeMap<u64, LoggedLease>,
+    #[prost(uint64, tag = "13")]
+    pub(crate) lease_clock_ms: u64,
+    #[prost(uint64, tag = "14")]
+    pub(crate) fencing: u64,
+    /// The error texts of messages that die.
+    #[prost(btree_map = "uint64, string", tag = "15")]
+    pub(crate) errors: BTreeMap<u64, String>,
+    /// The ends of offset ranges that compaction has removed, by their starts.
+    #[prost(btree_map = "uint64, uint64", tag = "16")]
+    pub(crate) removed: BTreeMap<u64, u64>,
 }
 
 impl WorkChange {
@@ -98,6 +137,12 @@ pub(crate) struct Progress {
     pub(crate) dead_lettered: u64,
     #[prost(uint64, tag = "5")]
     pub(crate) dropped: u64,
+    /// The time that leaders have served the group. It stands still between them, and ignores their wall clocks.
+    #[prost(uint64, tag = "6")]
+    pub(crate) lease_clock_ms: u64,
+    /// No fencing number from here on has been used.
+    #[prost(uint64, tag = "7")]
+    pub(crate) fencing: u64,
 }
 
 /// One work group in one partition.
@@ -107,6 +152,8 @@ pub(crate) struct Ledger {
     /// The unsettled offsets below `progress.next`.
     pub(crate) open: RoaringTreemap,
     pub(crate) failures: PagedMap<u64, Failure>,
+    pub(crate) leases: PagedMap<u64, LoggedLease>,
+    pub(crate) errors: PagedMap<u64, Arc<str>>,
 }
 
 impl Ledger {
@@ -154,17 +201,24 @@ impl Ledger {
                 (self.progress.next, settled) = (offset.saturating_add(1), settled + 1);
             }
             self.failures.remove(&offset);
+            self.leases.remove(&offset);
+            self.errors.remove(&offset);
         }
         settled
     }
 
-    fn settle_below(&mut self, end: u64) -> u64 {
-        if end == 0 {
+    fn settle_range(&mut self, range: Range<u64>) -> u64 {
+        if range.is_empty() {
             return 0;
         }
-        let settled = self.open.remove_range(..end) + end.saturating_sub(self.progress.next);
-        self.progress.next = self.progress.next.max(end);
-        while self.failures.pop_first_if(|offset| *offset < end).is_some() {}
+        if range.start > self.progress.next {
+            self.open.insert_range(std::mem::replace(&mut self.progress.next, range.start)..range.start);
+        }
+        let settled = self.open.remove_range(range.clone()) + range.end.saturating_sub(self.progress.next);
+        self.progress.next = self.progress.next.max(range.end);
+        self.failures.remove_range(&range);
+        self.leases.remove_range(&range);
+        self.errors.remove_range(&range);
         settled
     }
 }
@@ -202,16 +256,32 @@ impl Machine for Ledgers {
             return;
         }
         let ledger = self.by_id.entry(change.group).or_default();
-        ledger.settle_below(change.start_at);
+        ledger.settle_range(0..change.start_at);
         for (offset, failure) in &change.failed {
             if ledger.is_unsettled(*offset) {
+                ledger.leases.remove(offset);
                 ledger.failures.insert(*offset, *failure);
             }
         }
+        for (offset, lease) in &change.leases {
+            if lease.member != 0 && ledger.is_unsettled(*offset) {
+                ledger.leases.insert(*offset, *lease);
+            } else {
+                ledger.leases.remove(offset);
+            }
+        }
+        for (offset, text) in &change.errors {
+            if ledger.is_unsettled(*offset) && ledger.errors.len() < MAX_ERRORS {
+                ledger.errors.insert(*offset, text.as_str().into());
+            }
+        }
+        change.removed.iter().for_each(|(start, end)| _ = ledger.settle_range(*start..*end));
+        ledger.progress.lease_clock_ms = ledger.progress.lease_clock_ms.max(change.lease_clock_ms);
+        ledger.progress.fencing = ledger.progress.fencing.max(change.fencing);
         ledger.progress.acked += ledger.settle(&change.acked);
         ledger.progress.dead_lettered += ledger.settle(&change.dead_lettered);
         ledger.settle(&change.skipped);
-        ledger.progress.dropped += ledger.settle(&change.dropped) + ledger.settle_below(change.drop_below);
+        ledger.progress.dropped += ledger.settle(&change.dropped) + ledger.settle_range(0..change.drop_below);
         ledger.progress.horizon = change.horizon.unwrap_or(ledger.progress.horizon);
     }
 
@@ -236,6 +306,10 @@ pub(crate) struct LedgerItem {
     open: Vec<u64>,
     #[prost(btree_map = "uint64, message", tag = "4")]
     failures: BTreeMap<u64, Failure>,
+    #[prost(btree_map = "uint64, message", tag = "5")]
+    leases: BTreeMap<u64, LoggedLease>,
+    #[prost(btree_map = "uint64, string", tag = "6")]
+    errors: BTreeMap<u64, String>,
 }
 
 fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> {
@@ -255,7 +329,17 @@ fn ledger_items(group: u64, ledger: Ledger) -> impl Iterator<Item = LedgerItem> 
     });
     let failures = in_parts(ledger.failures.frozen());
     let failures = failures.map(move |failures| LedgerItem { failures: failures.into_iter().collect(), ..item() });
-    once(LedgerItem { progress: Some(ledger.progress), ..item() }).chain(open).chain(failures)
+    let leases = in_parts(ledger.leases.frozen())
+        .map(move |leases| LedgerItem { leases: leases.into_iter().collect(), ..item() });
+    let errors = ledger
+        .errors
+        .frozen()
+        .map(move |(offset, text)| LedgerItem { errors: [(offset, text.to_string())].into(), ..item() });
+    once(LedgerItem { progress: Some(ledger.progress), ..item() })
+        .chain(open)
+        .chain(failures)
+        .chain(leases)
+        .chain(errors)
 }
 
 fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
@@ -267,6 +351,8 @@ fn restore_ledger(ledger: &mut Ledger, item: LedgerItem) -> Option<()> {
         ledger.open.insert_range(start..end);
     }
     item.failures.into_iter().for_each(|(offset, failure)| ledger.failures.insert(offset, failure));
+    item.leases.into_iter().for_each(|(offset, lease)| ledger.leases.insert(offset, lease));
+    item.errors.into_iter().for_each(|(offset, text)| ledger.errors.insert(offset, text.into()));
     Some(())
 }
 

@@ -59,7 +59,8 @@ fn chunks_that_are_none_are_refused() {
 fn large_work_and_consumer_groups_are_restored_in_steps_as_they_were_when_the_snapshot_was_taken() {
     let mut state = State::default();
     let base: u64 = (1 << 32) - 100_000;
-    let failure = |offset: u64| (base + 2 * offset + 1, Failure { count: 3, retry_at: i64::MAX, death: 0 });
+    let failure =
+        |offset: u64| (base + 2 * offset + 1, Failure { count: 3, retry_at: i64::MAX, death: 0, ..Default::default() });
     let acked = (0..100_000_u64).map(|offset| base + 2 * offset).collect();
     let work = WorkChange { group: 7, acked, failed: (0..100_000).map(failure).collect(), ..WorkChange::default() };
     let owned = (0..20_000).map(|partition| Ownership { topic: 1, partition, since: 1, is_revoked: false }).collect();

@@ -1,22 +1,18 @@
 //! Admission of requests about records, cursors and producers.
 
 use bytes::Bytes;
-use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
-use lockgate_catalog::features::KAFKA;
-use lockgate_catalog::settings::Timestamps;
-use lockgate_wire::batch::{BatchHeader, Codec, RecordRef, find_record, validate};
+use lockgate_catalog::features::{DURABLE_LEASES, KAFKA};
 use lockgate_wire::filter::Filter;
 use lockgate_wire::name::check_cursor_name;
 use lockgate_wire::proto::start_position::At;
 use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::{Error, ErrorKind, Offset, PartitionId, ProducerId, WallMs};
 
-use crate::admission::{
-    Admission, Admitted, Source, check_feature, decompression_budget, find_partition, invalid, page, with_records,
-};
+use super::dedup::{ID_BYTES, PAIR_BYTES_MAX};
+use super::inspection::inspect;
+use crate::admission::{Admission, Admitted, Source, check_feature, find_partition, invalid, page, with_records};
 use crate::api::{PartitionRequest, Start, StreamRequest};
-use crate::service::queue::check_messages;
 
 pub(crate) fn publish(
     admission: &mut Admission<'_>,
@@ -31,24 +27,27 @@ pub(crate) fn publish(
     let max = admission.node.topic_limits().max_batch_bytes();
     // A dead letter is larger than its original, and has nowhere else to go.
     let max = if admission.source == Source::Broker { max } else { max.min(topic.config.max_batch_bytes) };
-    let header = validate(batch, u32::try_from(max).unwrap_or(u32::MAX)).map_err(|error| error.to_error())?;
+    let (header, ids) = inspect(topic, batch, u32::try_from(max).unwrap_or(u32::MAX))?;
     // A field that was never filled in: every batch but the first would count as a duplicate.
     if header.producer_id == 0 {
         let message = "producer id 0 is invalid; use -1 for a non-idempotent batch, or the id from InitProducer";
         return Err(Error::new(ErrorKind::BadBatch, message));
     }
-    // A gateway has already checked a forwarded batch.
-    if admission.source == Source::Client && topic.config.timestamps != Timestamps::Append {
-        check_compressed_timestamps(&header, batch)?;
-    }
-    if admission.source == Source::Client && topic.kind == TopicKind::Queue {
-        check_messages(&header, batch)?;
+    if !ids.is_empty() {
+        check_feature(admission, DURABLE_LEASES)?;
+        let max = (admission.node.journal.max_write_bytes as usize / 2).min(PAIR_BYTES_MAX.saturating_sub(batch.len()))
+            / ID_BYTES;
+        if ids.len() > max {
+            let message =
+                format!("a batch has {} deduplication ids, at most {max} fit with it; send smaller batches", ids.len());
+            return Err(Error::new(ErrorKind::BatchTooLarge, message).with_limit(max as u64));
+        }
     }
     if ack != Ack::Quorum && header.producer().is_some() {
         return Err(invalid("a batch from an idempotent producer requires acknowledgement level quorum"));
     }
     let (partitioning_version, batch) = (body.partitioning_version, batch.clone());
-    Ok(stream(partition, StreamRequest::Publish { ack, partitioning_version, header, batch }))
+    Ok(stream(partition, StreamRequest::Publish { ack, partitioning_version, header, ids: ids.into(), batch }))
 }
 
 pub(crate) fn subscribe(admission: &mut Admission<'_>, body: &proto::Subscribe) -> Result<Admitted<'static>, Error> {
@@ -144,23 +143,4 @@ fn start(start: Option<&proto::StartPosition>) -> Result<Start, Error> {
         Some(At::Last(count)) => Start::Last(*count),
         Some(At::Cursor(name)) => Start::Cursor(cursor_name(name)?),
     })
-}
-
-/// A lookup by time trusts a batch's max timestamp, and would miss a later record. `validate` checks that only for
-/// uncompressed batches. The work here is bounded by the batch's size; what exceeds that, or cannot be decoded, passes.
-fn check_compressed_timestamps(header: &BatchHeader, batch: &Bytes) -> Result<(), Error> {
-    if header.codec() == Ok(Codec::None) {
-        return Ok(());
-    }
-    let mut budget = decompression_budget(batch);
-    let is_later = |record: &RecordRef<'_>| {
-        (record.timestamp_ms > header.max_timestamp).then_some((record.index, record.timestamp_ms))
-    };
-    let Ok(Some((index, timestamp))) = find_record(batch, &mut budget, is_later) else { return Ok(()) };
-    let message = format!(
-        "record {index} has the timestamp {timestamp}, above the batch's max timestamp {}; set that to the latest \
-         record's timestamp",
-        header.max_timestamp
-    );
-    Err(Error::new(ErrorKind::BadBatch, message))
 }

@@ -9,8 +9,8 @@ use crate::log::Log;
 use crate::log::readers::Readers;
 use crate::replica::Replica;
 use crate::runtime::{Env, Outbox, Raft};
-use crate::service::State;
 use crate::service::clock::AppendClock;
+use crate::service::{Service, State};
 
 /// Unlike the other services, the stream service owns the order of the records, so it may change the log and the clock.
 pub(crate) struct StreamContext<'a> {
@@ -22,6 +22,7 @@ pub(crate) struct StreamContext<'a> {
     pub(crate) readers: &'a mut Readers,
     pub(crate) state: &'a mut State,
     pub(crate) clock: &'a mut AppendClock,
+    pub(crate) service: Option<&'a dyn Service>,
     /// Why the partition's files cannot be written, if so.
     pub(crate) file_error: Option<&'a DiskError>,
 }

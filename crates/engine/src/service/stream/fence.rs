@@ -3,9 +3,12 @@
 //! Once the view shows an expansion, publishes with older versions are rejected. Publishes already accepted are
 //! proposed first, then the fence. The controller is notified only when the fence is durable, since readers rely on it.
 //!
+//! Publishes with [`ANY_PARTITIONING`] are exempt: Kafka's producers choose partitions without regard to fences.
+//!
 //! The leader's node may not know of the expansion yet, so a fence in the log applies regardless of the view.
 
 use lockgate_storage::journal::Purpose;
+use lockgate_wire::partitioner::ANY_PARTITIONING;
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use super::context::StreamContext;
@@ -80,6 +83,9 @@ impl Fencing {
 /// The error for a publish with this partitioning version, if any.
 pub(super) fn partitioning_refusal(replica: &Replica, state: &State, version: u32) -> Option<Error> {
     let Some((_, topic)) = &replica.placed else { return Some(not_known_here(replica, version)) };
+    if version == ANY_PARTITIONING {
+        return None;
+    }
     let newest = topic.growing().map_or(topic.partitioning_version, |growth| growth.version);
     let newest = newest.max(state.stream.fence.version);
     if version >= newest {

@@ -4,19 +4,19 @@ use std::collections::VecDeque;
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::features::CLOCK_OFFSETS;
-use lockgate_catalog::settings::Timestamps;
 use lockgate_consensus::ProposeError;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, LogIndex, Offset, proto};
 
 use super::clock_offsets::ClockChange;
 use super::context::StreamContext;
+use super::dedup::recall;
 use super::deferred::{Deferred, Effect, purge_refusal};
 use super::fence::{Fencing, partitioning_refusal};
 use super::loss::LossMarker;
-use super::pipeline::{Pipeline, Publish, acknowledge_remembered};
+use super::pipeline::{Pipeline, Publish, response};
 use super::producer_expiry::{ProducerExpiry, warn_of_first_eviction};
-use super::producers::Check;
+use super::producers::{Check, Remembered};
 use super::reads::{list_cursors, list_offsets, subscribe};
 use super::state::{CommitCursor, DeleteCursor};
 use crate::api::{Origin, ReaderId, StreamRequest};
@@ -24,6 +24,7 @@ use crate::config::limits::{LEAD_UNFLUSHED_MS, LEAD_WITHOUT_SPACE_MS, PROPOSE_EA
 use crate::log::readers::Subscribe;
 use crate::replica::{Phase, Replica};
 use crate::runtime::Raft;
+use crate::service::entry::Stamp;
 use crate::service::machine::Verdict;
 use crate::service::queue::capacity;
 use crate::service::{Change, State, entry};
@@ -74,8 +75,8 @@ impl StreamService {
     pub(crate) fn handle(&mut self, cx: &mut StreamContext<'_>, origin: Origin, request: StreamRequest) {
         let reader = |subscription| ReaderId::Subscription(origin.session(), subscription);
         match request {
-            StreamRequest::Publish { ack, partitioning_version, header, batch, .. } => {
-                self.publish(cx, partitioning_version, Publish { origin, ack, header, batch });
+            StreamRequest::Publish { ack, partitioning_version, header, ids, batch } => {
+                self.publish(cx, partitioning_version, Publish { origin, ack, header, ids, batch });
             }
             StreamRequest::Subscribe { subscription, start, credit, filter, .. } => {
                 subscribe(cx, Subscribe { origin, subscription, credit, filter }, start);
@@ -125,6 +126,9 @@ impl StreamService {
     pub(crate) fn applied(&mut self, cx: &mut StreamContext<'_>, index: LogIndex, change: &Change, verdict: Verdict) {
         let origin = self.changes.pop_front_if(|(at, _)| *at == index).map(|(_, origin)| origin);
         match (change, verdict, origin) {
+            (Change::Dedup(change), ..) if cx.replica.is_serving() => {
+                self.pipeline.deduplicator.report_evictions(cx, change)
+            }
             (Change::Fence(_), ..) => {
                 self.deferred.once_durable(cx, &mut self.fencing, Effect::Fence(cx.state.stream.fence))
             }
@@ -195,11 +199,18 @@ impl StreamService {
             match cx.state.stream.producers.check(&producer, publish.header.last_sequence(), max) {
                 Check::Append => {}
                 Check::InFlight(serial) => return self.pipeline.join(serial, origin),
-                Check::Duplicate(batch) => {
+                Check::Duplicate(Remembered { base_offset, append_time, .. }) => {
                     cx.outbox.metrics.publish_duplicates += 1;
-                    let term = cx.term();
-                    let at = (batch.base_offset, batch.append_time);
-                    return acknowledge_remembered(cx.outbox, origin, cx.replica.partition.partition, at, term, true);
+                    let repeats = recall(&cx.state.stream.dedup, &publish.ids, base_offset);
+                    let stamp = Stamp {
+                        base_offset,
+                        append_time,
+                        count: publish.header.count as u32 - repeats.len() as u32,
+                        bytes: 0,
+                    };
+                    return cx
+                        .outbox
+                        .respond(origin, response(cx.replica.partition.partition, &stamp, cx.term(), repeats, true));
                 }
                 Check::Refused(error) => {
                     cx.state.stream.producers.withdraw_later_adoption(&producer);
@@ -213,8 +224,14 @@ impl StreamService {
             return cx.refuse_by_log(origin, &error);
         }
         if let Some((_, topic)) = &cx.replica.placed
-            && let size = (publish.header.count as u64, publish.batch.len() as u64)
-            && let Err(error) = capacity::check((topic, cx.state, cx.log), size, || self.pipeline.pending())
+            && topic.kind == TopicKind::Queue
+            && let repeats = self.pipeline.deduplicator.count_repeats(
+                (&cx.state.stream.dedup, &topic.config),
+                cx.clock.stamp(cx.env.now),
+                &publish.ids,
+            )
+            && let size @ (1.., _) = (publish.header.count as u64 - repeats as u64, publish.batch.len() as u64)
+            && let Err(error) = capacity::check((topic, cx.state, cx.log), cx.service, size, || self.pipeline.pending())
         {
             publish.header.producer().into_iter().for_each(|producer| cx.state.stream.producers.rejected(&producer));
             return cx.refuse_by_log(origin, &error);
@@ -260,12 +277,9 @@ impl StreamService {
         if !self.log_clock_offset(cx) {
             return;
         }
-        let timestamps = cx.replica.placed.as_ref().map_or(Timestamps::Create, |(_, topic)| topic.config.timestamps);
-        if self
-            .pipeline
-            .propose(cx.env, cx.raft, (cx.replica.group, cx.replica.journal()), cx.clock, timestamps)
-            .is_err()
-        {
+        let Some(topic) = cx.replica.topic() else { return };
+        let known = (&cx.state.stream.dedup, &topic.config);
+        if self.pipeline.propose(cx.env, cx.raft, (cx.replica.group, cx.replica.journal()), cx.clock, known).is_err() {
             let error = cx.replica.refusal();
             self.refuse_waiting(cx, &error);
         }

@@ -6,17 +6,19 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use lockgate_catalog::settings::Timestamps;
+use lockgate_catalog::settings::{Timestamps, TopicConfig};
 use lockgate_consensus::ProposeError;
 use lockgate_storage::journal::{JournalKind, Purpose};
 use lockgate_wire::batch::{BatchHeader, rewrite_append_time};
 use lockgate_wire::proto::{Ack, PublishOk};
 use lockgate_wire::{Error, ErrorKind, GroupId, LogIndex, Offset, Term, WallMs};
 
+use super::dedup::{DedupChange, Deduplicator, Filtered, Id, PAIR_BYTES_MAX, Repeats, Window};
 use super::producers::Serial;
-use crate::api::Origin;
+use crate::api::{Origin, Response};
 use crate::config::limits::{COPY_BELOW_BYTES, SHARED_ENTRY_BYTES};
 use crate::runtime::{Env, Outbox, Raft, journal_slot};
+use crate::service::Change;
 use crate::service::clock::AppendClock;
 use crate::service::entry::{self, STAMP_BYTES, Stamp};
 
@@ -25,6 +27,7 @@ pub(crate) struct Publish {
     pub(crate) origin: Origin,
     pub(crate) ack: Ack,
     pub(crate) header: BatchHeader,
+    pub(super) ids: Box<[Id]>,
     pub(crate) batch: Bytes,
 }
 
@@ -45,6 +48,8 @@ struct Proposed {
     ack: Ack,
     /// `None` once acknowledged at level `leader`.
     origin: Option<Origin>,
+    /// Set for a batch with deduplication ids.
+    dedup: Option<Box<(DedupChange, Repeats)>>,
     resends: Vec<Origin>,
 }
 
@@ -60,6 +65,7 @@ pub(crate) struct Pipeline {
     persisted: usize,
     /// The offset of the next record to be proposed.
     next_offset: Offset,
+    pub(super) deduplicator: Deduplicator,
 }
 
 impl Pipeline {
@@ -133,47 +139,100 @@ impl Pipeline {
         raft: &mut Raft,
         (group, journal): (GroupId, JournalKind),
         clock: &mut AppendClock,
-        timestamps: Timestamps,
+        known @ (_, config): (&Window, &TopicConfig),
     ) -> Result<(), ProposeError> {
         // Half a journal write leaves space for the entry's overhead.
         let shared_bytes = SHARED_ENTRY_BYTES.min(env.node.journal.max_write_bytes as usize / 2);
         // A full journal exceeds its limit by at most one entry, which its reserve can hold.
         while self.has_waiting() && raft.space_error(env, journal, Purpose::Publish).is_none() {
-            let take = self.together(shared_bytes);
-            let append_time = clock.stamp(env.now);
-            if timestamps == Timestamps::Append {
-                for Taken { publish, .. } in self.waiting.range_mut(..take) {
-                    publish.batch = rewrite_append_time(std::mem::take(&mut publish.batch), append_time.0);
-                }
+            let time = clock.stamp(env.now);
+            // The first of two entries must not be accepted without the second.
+            if !self.waiting[0].publish.ids.is_empty() && self.proposed_bytes > PAIR_BYTES_MAX as u64 {
+                return Ok(());
             }
-            let (context, data) = self.entry(take, append_time);
-            let bytes = data.len() as u64;
-            let proposed = match raft.host.propose(group, context, data) {
-                Ok(proposed) => proposed,
+            let proposed = if self.waiting[0].publish.ids.is_empty() {
+                self.propose_together(raft, group, self.together(shared_bytes), (time, config.timestamps))
+            } else {
+                self.propose_with_ids(raft, group, known, time)
+            };
+            match proposed {
+                Ok(bytes) => raft.proposed_bytes[journal_slot(journal)] += bytes as u64,
                 // They stay queued: either the leadership moves soon, or this leader resumes.
                 Err(ProposeError::TooManyUncommitted { .. } | ProposeError::TransferInProgress) => return Ok(()),
                 Err(error) => return Err(error),
-            };
-            raft.proposed_bytes[journal_slot(journal)] += bytes;
-            for taken in self.waiting.drain(..take) {
-                let publish = taken.publish;
-                let stamp = stamp_of(&publish, self.next_offset, append_time);
-                self.next_offset = self.next_offset.plus(u64::from(stamp.count));
-                self.waiting_bytes -= publish.batch.len();
-                self.proposed_bytes += u64::from(stamp.bytes);
-                self.proposed.push_back(Proposed {
-                    serial: taken.serial,
-                    index: proposed.index,
-                    term: proposed.term,
-                    stamp,
-                    ack: publish.ack,
-                    origin: Some(publish.origin),
-                    resends: taken.resends,
-                });
             }
         }
         release_memory(&mut self.waiting);
         Ok(())
+    }
+
+    /// Proposes the first `take` publishes as one entry, and returns its size.
+    fn propose_together(
+        &mut self,
+        raft: &mut Raft,
+        group: GroupId,
+        take: usize,
+        (time, timestamps): (WallMs, Timestamps),
+    ) -> Result<usize, ProposeError> {
+        if timestamps == Timestamps::Append {
+            for Taken { publish, .. } in self.waiting.range_mut(..take) {
+                publish.batch = rewrite_append_time(std::mem::take(&mut publish.batch), time.0);
+            }
+        }
+        let (context, data) = self.entry(take, time);
+        let bytes = data.len();
+        let at = raft.host.propose(group, context, data)?;
+        for _ in 0..take {
+            self.advance((at.index, at.term), stamp_of(&self.waiting[0].publish, self.next_offset, time), None);
+        }
+        Ok(bytes)
+    }
+
+    /// Proposes the first publish's new ids, and then its new records. A batch of repeats has only the first entry, whose
+    /// commit shows that the originals are committed.
+    fn propose_with_ids(
+        &mut self,
+        raft: &mut Raft,
+        group: GroupId,
+        known: (&Window, &TopicConfig),
+        append_time: WallMs,
+    ) -> Result<usize, ProposeError> {
+        let (Publish { header, batch, ids, .. }, base_offset) = (&self.waiting[0].publish, self.next_offset);
+        // Admission has read every record, so only a batch at the decompression limit can fail to be encoded again.
+        let Ok(Filtered { change, batch, repeats }) =
+            self.deduplicator.filter(known, (header, batch, ids), (base_offset, append_time))
+        else {
+            return Err(ProposeError::Empty);
+        };
+        let (count, bytes) = (header.count as u32 - repeats.len() as u32, batch.as_ref().map_or(0, Bytes::len) as u32);
+        let stamp = Stamp { base_offset, append_time, count, bytes };
+        let (context, data) = entry::command(Change::Dedup(change.clone()));
+        let bytes = data.len() + bytes as usize;
+        let mut at = raft.host.propose(group, context, data)?;
+        if let Some(batch) = batch {
+            at = raft.host.propose(group, entry::batches_context(&[stamp]), batch)?;
+        }
+        self.deduplicator.proposed(&change);
+        self.advance((at.index, at.term), stamp, Some(Box::new((change, repeats))));
+        Ok(bytes)
+    }
+
+    /// The first waiting publish has been proposed.
+    fn advance(&mut self, (index, term): (LogIndex, Term), stamp: Stamp, dedup: Option<Box<(DedupChange, Repeats)>>) {
+        let Some(Taken { serial, publish, resends }) = self.waiting.pop_front() else { return };
+        self.next_offset = self.next_offset.plus(u64::from(stamp.count));
+        self.waiting_bytes -= publish.batch.len();
+        self.proposed_bytes += u64::from(stamp.bytes);
+        self.proposed.push_back(Proposed {
+            serial,
+            index,
+            term,
+            stamp,
+            ack: publish.ack,
+            origin: Some(publish.origin),
+            dedup,
+            resends,
+        });
     }
 
     /// How many batches at the front share an entry: a large one has its own, small ones fill one up to `max_bytes`.
@@ -184,7 +243,7 @@ impl Pipeline {
         let mut bytes = 0;
         let small = |taken: &&Taken| {
             bytes += taken.publish.batch.len() + STAMP_BYTES;
-            taken.publish.batch.len() < COPY_BELOW_BYTES && bytes <= max_bytes
+            taken.publish.batch.len() < COPY_BELOW_BYTES && bytes <= max_bytes && taken.publish.ids.is_empty()
         };
         self.waiting.iter().take_while(small).count()
     }
@@ -232,9 +291,13 @@ impl Pipeline {
             if let Some(origin) = done.origin.take() {
                 acknowledge_appended(outbox, origin, partition, &done);
             }
-            for origin in done.resends {
+            for origin in &done.resends {
                 outbox.metrics.publish_duplicates += 1;
-                respond(outbox, origin, partition, &done.stamp, done.term, true);
+                respond(outbox, *origin, partition, &done, true);
+            }
+            if let Some((change, repeats)) = done.dedup.as_deref() {
+                self.deduplicator.applied(change);
+                outbox.metrics.dedup_repeats += repeats.len() as u64;
             }
         }
         release_memory(&mut self.proposed);
@@ -259,6 +322,7 @@ impl Pipeline {
             "the partition's leader stopped before the publish was committed; it may or may not be in the log",
         );
         (self.persisted, self.proposed_bytes) = (0, 0);
+        self.deduplicator = Deduplicator::default();
         for proposed in self.proposed.drain(..) {
             for origin in proposed.origin.into_iter().chain(proposed.resends) {
                 outbox.reject(origin, &error);
@@ -282,27 +346,33 @@ fn stamp_of(publish: &Publish, base_offset: Offset, append_time: WallMs) -> Stam
 }
 
 fn acknowledge_appended(outbox: &mut Outbox, origin: Origin, partition: u32, proposed: &Proposed) {
-    let Proposed { ack, stamp, term, .. } = proposed;
+    let Proposed { ack, stamp, .. } = proposed;
     outbox.metrics.publish_records[*ack as usize] += u64::from(stamp.count);
     outbox.metrics.publish_bytes[*ack as usize] += u64::from(stamp.bytes);
-    respond(outbox, origin, partition, stamp, *term, false);
+    respond(outbox, origin, partition, proposed, false);
 }
 
-fn respond(outbox: &mut Outbox, origin: Origin, partition: u32, stamp: &Stamp, term: Term, duplicate: bool) {
-    acknowledge_remembered(outbox, origin, partition, (stamp.base_offset, stamp.append_time), term, duplicate);
-}
-
-/// Responds to a publish, or repeats the response for a duplicate.
-pub(crate) fn acknowledge_remembered(
+fn respond(
     outbox: &mut Outbox,
     origin: Origin,
     partition: u32,
-    (base_offset, append_time): (Offset, WallMs),
-    term: Term,
-    duplicate: bool,
+    Proposed { stamp, term, dedup, .. }: &Proposed,
+    is_resend: bool,
 ) {
-    let leader_epoch = term.0 as u32;
-    let body =
-        PublishOk { partition, base_offset: base_offset.0, append_time_ms: append_time.0, leader_epoch, duplicate };
-    outbox.respond(origin, body);
+    let repeats = dedup.as_ref().map(|dedup| dedup.1.clone()).unwrap_or_default();
+    outbox.respond(origin, response(partition, stamp, *term, repeats, is_resend));
+}
+
+/// The response to a publish whose new records have this stamp.
+pub(super) fn response(partition: u32, stamp: &Stamp, term: Term, repeats: Repeats, is_resend: bool) -> Response {
+    let original = repeats.get(&0).copied().filter(|_| stamp.count == 0);
+    let (base_offset, duplicate) = (original.unwrap_or(stamp.base_offset.0), is_resend || original.is_some());
+    let body = PublishOk {
+        partition,
+        base_offset,
+        append_time_ms: stamp.append_time.0,
+        leader_epoch: term.0 as u32,
+        duplicate,
+    };
+    Response::Publish(body, lockgate_wire::dedup::Repeats::encode(&repeats))
 }

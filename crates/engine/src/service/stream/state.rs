@@ -5,7 +5,9 @@ use prost::Message;
 
 use super::clock_offsets::{ClockOffset, ClockOffsets};
 use super::cursors::{Cursors, Position};
+use super::dedup::{Window, WindowItem};
 use super::producers::{Applied, Producers, Remembered};
+use super::tombstones::Tombstones;
 use crate::api::Fence;
 use crate::service::Change;
 use crate::service::machine::{Applying, Items, Machine, Verdict, in_parts};
@@ -25,6 +27,8 @@ pub(crate) struct Stream {
     pub(crate) boot: u64,
     pub(crate) loss: Option<PossibleLoss>,
     pub(crate) clock_offsets: ClockOffsets,
+    pub(crate) dedup: Window,
+    pub(crate) tombstones: Tombstones,
 }
 
 /// Acknowledged records may be missing, and later ones may have their offsets.
@@ -108,6 +112,8 @@ impl Machine for Stream {
                 self.loss = lost_ms.map(|ms| PossibleLoss { from: end, found: WallMs(ms), term }).or(self.loss);
             }
             Change::Clock(change) => self.clock_offsets.apply(end, *change),
+            Change::Dedup(change) => self.dedup.apply(change, end, &mut self.producers),
+            Change::Tombstones(tombstones) => self.tombstones = *tombstones,
             // The other machines' commands.
             _ => {}
         }
@@ -128,6 +134,8 @@ impl Machine for Stream {
         self.loss = chunk.loss.map(possible_loss).or(self.loss);
         self.producers.evicted_up_to = self.producers.evicted_up_to.max(chunk.evicted_up_to.map(ProducerId));
         self.clock_offsets.0.extend(chunk.clock_offsets);
+        chunk.dedup.into_iter().for_each(|item| self.dedup.restore(item));
+        self.tombstones = chunk.tombstones.unwrap_or(self.tombstones);
         for item in chunk.producers {
             let epoch = i16::try_from(item.epoch).ok()?;
             let batches = item.batches.into_iter().map(remembered).collect();
@@ -165,6 +173,10 @@ pub(crate) struct StreamItem {
     evicted_up_to: Option<i64>,
     #[prost(message, repeated, tag = "13")]
     clock_offsets: Vec<ClockOffset>,
+    #[prost(message, repeated, tag = "14")]
+    dedup: Vec<WindowItem>,
+    #[prost(message, optional, tag = "15")]
+    tombstones: Option<Tombstones>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -221,7 +233,9 @@ fn stream_items(stream: &Stream) -> impl Iterator<Item = StreamItem> + use<> {
     });
     let offsets = in_parts(stream.clock_offsets.0.clone().into_iter());
     let offsets = offsets.map(|clock_offsets| StreamItem { clock_offsets, ..StreamItem::default() });
-    producers.chain(cursors).chain(offsets).chain([StreamItem {
+    let dedup = stream.dedup.snapshot().map(|item| StreamItem { dedup: vec![item], ..StreamItem::default() });
+    producers.chain(cursors).chain(offsets).chain(dedup).chain([StreamItem {
+        tombstones: Some(stream.tombstones).filter(|tombstones| *tombstones != Tombstones::default()),
         append_time_ms: stream.append_time.0,
         purged: stream.purged.0,
         fence_version: stream.fence.version,

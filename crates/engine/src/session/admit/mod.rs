@@ -117,6 +117,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::Extend(body) => queue::extend(admission, body)?,
         Request::DescribeWork(body) => queue::describe(admission, body)?,
         Request::ListMessages(body) => queue::list(admission, body)?,
+        Request::Redrive(body) => queue::redrive(admission, body)?,
         Request::Discard(body) => queue::discard(admission, body)?,
         Request::ChangeWorkGroup(body) => queue::change_group(admission, body)?,
         Request::ListWorkGroups(body) => Admitted::Query(Query::WorkGroups(

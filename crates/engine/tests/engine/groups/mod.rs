@@ -2,6 +2,7 @@
 
 mod assignment;
 mod commits;
+mod expiry;
 mod membership;
 
 use bytes::Bytes;

@@ -243,6 +243,11 @@ impl Brokers {
         self.cluster.kill(node);
     }
 
+    pub fn stop(&mut self, node: usize) {
+        self.shared.remove(&node);
+        self.cluster.stop(node);
+    }
+
     pub fn start(&mut self, node: usize) {
         self.cluster.restart(node);
         self.cluster.until_ready();

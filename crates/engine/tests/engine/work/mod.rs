@@ -2,9 +2,13 @@
 
 mod administration;
 mod capacity;
+mod compaction;
 mod dead_letters;
+mod dedup;
+mod handover;
 mod leases;
 mod ordering;
+mod redrive;
 mod retries;
 mod schedules;
 mod sessions;
@@ -273,7 +277,16 @@ impl Queue {
 
     fn settle_request(&self, worker: &Worker, action: SettleAction, tags: Vec<u64>) -> proto::Settle {
         let (group, member, partition) = (worker.work.group.clone(), worker.work.member, worker.partition);
-        proto::Settle { topic_id: self.topic, partition, group, member, action: action as i32, tags, delay_ms: None }
+        proto::Settle {
+            topic_id: self.topic,
+            partition,
+            group,
+            member,
+            action: action as i32,
+            tags,
+            delay_ms: None,
+            ..Default::default()
+        }
     }
 
     /// Settles on the worker's session, and returns the stale tags.
@@ -311,7 +324,16 @@ impl Queue {
 
     fn lease_request(&self, worker: &Worker, max_messages: u32, max_wait_ms: u32) -> proto::Lease {
         let (group, member, partition) = (worker.work.group.clone(), worker.work.member, worker.partition);
-        proto::Lease { topic_id: self.topic, partition, group, member, max_messages, max_bytes: 0, max_wait_ms }
+        proto::Lease {
+            topic_id: self.topic,
+            partition,
+            group,
+            member,
+            max_messages,
+            max_bytes: 0,
+            max_wait_ms,
+            ..Default::default()
+        }
     }
 
     fn lease(&mut self, worker: &Worker, max_messages: u32) -> Vec<Message> {
@@ -320,7 +342,12 @@ impl Queue {
     }
 
     fn describe_request(&self) -> proto::DescribeWork {
-        proto::DescribeWork { topic_id: self.topic, partition: self.partition, group: self.group.into() }
+        proto::DescribeWork {
+            topic_id: self.topic,
+            partition: self.partition,
+            group: self.group.into(),
+            ..Default::default()
+        }
     }
 
     fn describe(&mut self) -> proto::DescribeWorkOk {

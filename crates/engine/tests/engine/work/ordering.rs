@@ -47,6 +47,8 @@ fn key_order_holds_across_a_failover() {
         q.ack(&worker, &held[1..2]);
         q.fail_over();
         let mut worker = q.worker(10);
+        assert_eq!(values(&q.receive(&mut worker)), NONE, "the first worker may still return");
+        q.advance(GRACE_MS);
         assert_eq!(values(&q.drain(&mut worker)), ["c1", "b2", "c2"]);
         let (retried, _) = q.await_delivery(&mut worker);
         assert_eq!(values(&retried), ["a1"]);
@@ -89,6 +91,12 @@ fn messages_behind_an_expansion_wait_until_all_earlier_ones_are_settled() {
             });
             q.advance(3_000);
             let held = workers.each_mut().map(|worker| q.receive(worker));
+            if setting.0 == "ordering" {
+                assert_eq!(held.each_ref().map(|held| values(held)), [vec!["b2"], vec!["a1", "c2"], vec![]]);
+                q.ack(&workers[1], &held[1]);
+                assert_eq!(values(&q.await_delivery(&mut workers[2]).0), ["a2"]);
+                continue;
+            }
             assert_eq!(held.each_ref().map(|held| values(held)), [vec![], vec!["a1"], vec![]], "{setting:?}");
             q.ack(&workers[1], &held[1]);
             let next = workers.each_mut().map(|worker| q.await_delivery(worker).0);
@@ -108,6 +116,24 @@ fn an_expansion_holds_back_nothing_in_an_unordered_group() {
     q.publish_keyed(&["a2"]);
     let mut worker = q.worker(1);
     assert_eq!(values(&q.receive(&mut worker)), ["a2"]);
+}
+
+#[test]
+fn a_delayed_message_holds_back_only_its_own_key_across_two_expansions() {
+    for layout in Layout::ALL {
+        let mut q = Queue::new(layout, &[("ordering", "key")]);
+        q.publish_records(&[with_header(keyed("a1"), "lockgate-delay-ms", 86_400_000)]).unwrap();
+        expand(&mut q, 2);
+        expand(&mut q, 3);
+        q.partition = 2;
+        q.publish_keyed(&["a2", "b1"]);
+        let mut worker = q.worker(5);
+        assert_eq!(values(&q.await_delivery(&mut worker).0), ["b1"]);
+        assert!(q.describe().waiting.concat().contains("before partitions were added"));
+        q.partition = 0;
+        q.discard(&[0], false);
+        assert_eq!(values(&q.await_delivery(&mut worker).0), ["a2"]);
+    }
 }
 
 fn expand(q: &mut Queue, partitions: u32) {

@@ -61,7 +61,7 @@ fn attempts_survive_restarts_and_a_failover() {
         }
         interrupt(&mut q);
         let mut worker = q.worker(1);
-        let last = q.receive(&mut worker);
+        let (last, _) = q.await_delivery(&mut worker);
         assert_eq!(attempts(&last), [(3, true)]);
         q.settle(&worker, SettleAction::Retry, &last);
         q.until(|work| work.dropped == 1);

@@ -105,7 +105,7 @@ impl<S: Socket> Connection<S> {
                 return Err(Refused::of_peer(tls::missing_on_peer()));
             }
             (Preface::Http, _) if self.transport.web.is_none() && !self.listener.over_quic => {
-                return self.upgrade_to_websocket().map(|()| None);
+                return self.detect_http();
             }
             (_, Some(_)) if !self.transport.is_tls() => {
                 return Err(self.explain(Refused::new(Refusal::PlainText, FrameError::TlsRequired)));
@@ -161,16 +161,32 @@ impl<S: Socket> Connection<S> {
         }
     }
 
-    /// Accepts a WebSocket upgrade once the HTTP request is complete. Any other request gets an HTTP response and no
-    /// frames.
-    fn upgrade_to_websocket(&mut self) -> Result<(), Refused> {
-        let request = match self.listener.tls.is_some() && !self.transport.is_tls() {
-            _ if self.check_protocol(Protocol::WebSocket).is_err() => {
+    /// Passes on a request for the HTTP API once its head is complete, and responds to any other.
+    fn detect_http(&mut self) -> Result<Option<Received>, Refused> {
+        let request = match http::is_for_api(self.incoming.first_bytes()) {
+            _ if self.listener.tls.is_some() && !self.transport.is_tls() => {
+                http::refused("400 Bad Request", "", "this port requires TLS: use https, or wss for a WebSocket")
+            }
+            None => Request::Incomplete,
+            Some(true) if self.listener.http.is_some() => {
+                (self.incoming.foreign, self.is_detecting) = (Some(Protocol::Http), false);
+                return Ok(Some(Received::Foreign(Protocol::Http, self.incoming.take_first_bytes().freeze())));
+            }
+            Some(false) if self.check_protocol(Protocol::WebSocket).is_err() => {
                 http::refused("400 Bad Request", "", "this port does not serve WebSockets")
             }
-            false => Request::read(self.incoming.first_bytes(), &self.listener.origins),
-            true => http::refused("400 Bad Request", "", "this port requires TLS: use https, or wss for a WebSocket"),
+            Some(false) => Request::read(self.incoming.first_bytes(), &self.listener.origins),
+            Some(true) => {
+                let why =
+                    format!("this port does not serve the HTTP API; see listener.{}.protocols", self.listener.name);
+                http::refused("400 Bad Request", "", &why)
+            }
         };
+        self.upgrade_to_websocket(request).map(|()| None)
+    }
+
+    /// Accepts a WebSocket upgrade. A rejected request gets an HTTP response and no frames.
+    fn upgrade_to_websocket(&mut self, request: Request) -> Result<(), Refused> {
         match request {
             Request::Incomplete => Ok(()),
             Request::WebSocket { bytes, response } => {

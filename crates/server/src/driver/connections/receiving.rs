@@ -141,6 +141,10 @@ impl<S: Socket> Connections<S> {
             if !connection.is_readable {
                 return false;
             }
+            if connection.incoming.announced(limit).is_some_and(|bytes| !handler.reserve(id, bytes)) {
+                connection.paused = true;
+                return false;
+            }
             match connection.incoming.read(&mut connection.transport, &mut self.shared, limit) {
                 Ok(Read::Bytes { count, last }) => {
                     *bytes += count;

@@ -31,10 +31,10 @@ fn pages_connect_only_if_their_origin_is_listed() {
 }
 
 #[test]
-fn a_request_for_anything_else_is_told_what_the_port_is_for() {
+fn a_handshake_without_an_upgrade_is_rejected() {
     for head in ["GET / HTTP/1.1\r\nHost: x\r\n", "POST /v1 HTTP/1.1\r\n", &ASKS.replace("GET", "PUT")] {
         let Request::Refused { response, why } = read(head, &[]) else { panic!("taken") };
-        assert!(response.starts_with(b"HTTP/1.1 426 ") && why.contains("admin.listen"), "{why}");
+        assert!(response.starts_with(b"HTTP/1.1 426 ") && why.contains("Upgrade: websocket"), "{why}");
     }
     assert_eq!(status(&read(&ASKS.replace("13", "8"), &[])), "426");
 }
@@ -44,4 +44,19 @@ fn a_request_is_waited_for_up_to_a_bound() {
     assert_eq!(Request::read(ASKS.as_bytes(), &[]), Request::Incomplete);
     assert_eq!(Request::read(&[b'x'; MAX_HEAD_BYTES - 1], &[]), Request::Incomplete);
     assert_eq!(status(&Request::read(&[b'x'; MAX_HEAD_BYTES], &[])), "431");
+}
+
+#[test]
+fn requests_for_the_api_are_told_from_handshakes_within_a_bound() {
+    let long = |path: &str, bytes: usize| format!("GET {path} HTTP/1.1\r\nAuthorization: {}", "x".repeat(bytes));
+    for (head, expected) in [
+        ("GET /v1/whoami HTTP/1.1\r\nUpgrade: h2c\r\n\r\n".into(), Some(true)),
+        (ASKS.into(), None),
+        (format!("{ASKS}\r\n").replace("/any", "/v1/whoami"), Some(false)),
+        (long("/", MAX_HEAD_BYTES), Some(false)),
+        (long("/v1/whoami", MAX_HEAD_BYTES), None),
+        (long("/v1/whoami", MAX_API_HEAD_BYTES), Some(true)),
+    ] {
+        assert_eq!(is_for_api(head.as_bytes()), expected, "{head:.80}");
+    }
 }

@@ -72,9 +72,12 @@ impl Role for Auditor {
         }
         self.is_in_flight = true;
         match self.pending.last() {
-            Some(&(group, partition)) => {
-                io.request(&proto::DescribeWork { topic_id: queue.topic_id, partition, group: group.name().into() })
-            }
+            Some(&(group, partition)) => io.request(&proto::DescribeWork {
+                topic_id: queue.topic_id,
+                partition,
+                group: group.name().into(),
+                ..Default::default()
+            }),
             None => {
                 let (topic_id, offset) = (queue.dead_letter_topic_id, self.next_offset);
                 io.request(&proto::Fetch { topic_id, offset, ..Default::default() })

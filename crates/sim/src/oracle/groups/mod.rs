@@ -33,6 +33,8 @@ pub(super) struct Shared {
     /// Messages sent so far.
     messages: MessageNo,
     publishes_in_flight: u32,
+    /// The faults have paused at least once, so an audit may have started.
+    has_settled: bool,
     /// The count of messages at the last completed audit.
     audited: MessageNo,
     /// Commits sent so far.

@@ -49,6 +49,9 @@ impl Operator {
             ("dead_letter", DEAD_LETTERS.into()),
             ("retry_backoff_ms", format!("{}ms", rng.pick(&[0, 50, 500]))),
             ("retry_backoff_max_ms", "1s".into()),
+            // Longer than any clock jump.
+            ("dedup_window_ms", "365d".into()),
+            ("segment_ms", "2s".into()),
             ("lookahead", rng.pick(&[5, 100, 10_000]).to_string()),
         ]);
         Self { partitions, settings, done: 0, in_flight: None }

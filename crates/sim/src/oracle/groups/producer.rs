@@ -1,9 +1,11 @@
 //! Publishes to the queue, one batch at a time. Some messages have a key, a delay or a time to live.
+//! Half of them have a deduplication id, and may be repeated in the next batches.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use lockgate_wire::batch::{BatchBuilder, Codec, Record, RecordHeader};
+use lockgate_wire::dedup::Repeats;
 use lockgate_wire::queue::header;
 use lockgate_wire::{Error, Frame, proto};
 
@@ -22,11 +24,21 @@ pub(super) struct Producer {
     /// Kept until a publish succeeds, so that the client follows the redirects to one leader.
     partition: u32,
     in_flight: Option<Range<MessageNo>>,
+    /// The repeats that precede the new messages of the batch in flight.
+    repeated: Vec<MessageNo>,
+    /// The last batch's messages with an id, each with its partition and partitioning version.
+    repeatable: Vec<(MessageNo, (u32, u32), Record)>,
 }
 
 impl Producer {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Self { pace: rng.magnitude(SECOND / 2..=2 * SECOND), partition: 0, in_flight: None }
+        Self {
+            pace: rng.magnitude(SECOND / 2..=2 * SECOND),
+            partition: 0,
+            in_flight: None,
+            repeated: Vec::new(),
+            repeatable: Vec::new(),
+        }
     }
 
     fn record(&self, io: &mut Io<'_>, queue: Queue) -> Record {
@@ -64,13 +76,25 @@ impl Role for Producer {
 
     fn act(&mut self, io: &mut Io<'_>) {
         io.act_within(self.pace / 20..=self.pace);
+        io.board.groups.has_settled |= io.phase == Phase::Settle;
         let Some(queue) = io.board.groups.queue.filter(|_| self.in_flight.is_none() && io.phase == Phase::Chaos) else {
             return;
         };
         let codec = if io.rng.per_mille(800) { Codec::None } else { *io.rng.pick(&Codec::ALL) };
         let (mut batch, first) = (BatchBuilder::new(codec), io.board.groups.messages);
-        for _ in 0..io.rng.magnitude(1..=6) {
-            batch.push(&self.record(io, queue)).expect("the batch is small");
+        let place = (self.partition, queue.version);
+        self.repeatable.retain(|(_, at, _)| *at == place && io.rng.per_mille(700));
+        self.repeated = self.repeatable.iter().map(|(message, ..)| *message).collect();
+        self.repeatable.iter().for_each(|(_, _, record)| batch.push(record).expect("the batch is small"));
+        // Only a new message restarts the audit.
+        let has_new = batch.is_empty() || io.board.groups.has_settled || io.rng.per_mille(800);
+        for _ in 0..if has_new { io.rng.magnitude(1..=6) } else { 0 } {
+            let (message, mut record) = (io.board.groups.messages, self.record(io, queue));
+            if io.rng.coin() {
+                record.headers.push(RecordHeader { name: header::DEDUP_ID.into(), value: record.value.clone() });
+                self.repeatable.push((message, place, record.clone()));
+            }
+            batch.push(&record).expect("the batch is small");
         }
         let (topic_id, partitioning_version) = (queue.topic_id, queue.version);
         let request =
@@ -82,7 +106,12 @@ impl Role for Producer {
 
     fn on_response(&mut self, io: &mut Io<'_>, _request: u64, response: Result<Frame, Error>) {
         let Some((messages, published)) = self.finish(io).zip(body::<proto::PublishOk>(io, &response)) else { return };
-        for (message, offset) in messages.zip(published.base_offset..) {
+        let repeats = Repeats::decode(&response.map(|frame| frame.payload).unwrap_or_default());
+        let mut offsets = (0..).map(|index| repeats.locate(published.base_offset, index).0);
+        for (message, offset) in self.repeated.iter().zip(&mut offsets) {
+            record_event(io, WorkEvent::Repeated(*message, offset));
+        }
+        for (message, offset) in messages.zip(offsets) {
             record_event(io, WorkEvent::Acknowledged { message, offset, term: published.leader_epoch.into() });
         }
         if let Some(queue) = io.board.groups.queue.filter(|_| io.rng.per_mille(300)) {

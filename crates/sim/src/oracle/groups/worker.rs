@@ -103,6 +103,7 @@ impl Worker {
             max_messages: self.prefetch,
             max_bytes: 0,
             max_wait_ms: *io.rng.pick(&[0, 300, 1_000]),
+            ..Default::default()
         };
         self.in_flight.insert(io.request(&request), Request::Lease { sent_at: io.now });
     }
@@ -116,6 +117,7 @@ impl Worker {
             let lease = Lease { group: self.group, message, tag: leases.first_tag + at as u64 };
             let (offset, attempt, redelivered) = (leases.offsets[at], leases.attempts[at], leases.redelivered[at]);
             record_event(io, WorkEvent::Delivered { lease, offset, attempt, redelivered, held_until });
+            record_event(io, WorkEvent::Fenced(lease, leases.first_fencing + at as u64));
             self.hold(io, lease);
         }
     }
@@ -164,7 +166,16 @@ impl Worker {
             Action::Requeue => (SettleAction::Requeue, None),
             Action::Retry(delay) => (SettleAction::Retry, delay.map(|delay| delay / MS)),
         };
-        io.request(&proto::Settle { topic_id, partition, group, member, action: action as i32, tags, delay_ms })
+        io.request(&proto::Settle {
+            topic_id,
+            partition,
+            group,
+            member,
+            action: action as i32,
+            tags,
+            delay_ms,
+            ..Default::default()
+        })
     }
 
     fn acted(
@@ -183,6 +194,9 @@ impl Worker {
             let applied = stale.as_ref().is_some_and(|stale| !stale.contains(&lease.tag));
             if !is_unknown(response) {
                 record_event(io, WorkEvent::Responded { lease, action, sent_at, applied });
+            }
+            if stale.is_some() && !applied {
+                record_event(io, WorkEvent::Stale(lease));
             }
             let repeats = io.phase == Phase::Chaos && io.rng.per_mille(if stale.is_none() { 700 } else { 30 });
             if repeats || (applied && action == Action::Extend) {

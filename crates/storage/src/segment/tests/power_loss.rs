@@ -29,11 +29,11 @@ impl File {
 
 /// A disk of one directory that fails every call once its fuse has burnt down.
 #[derive(Default)]
-struct FailingDisk {
+pub(super) struct FailingDisk {
     files: RefCell<Vec<File>>,
     live_names: RefCell<BTreeMap<String, usize>>,
     synced_names: RefCell<BTreeMap<String, usize>>,
-    fuse: Cell<Option<u32>>,
+    pub(super) fuse: Cell<Option<u32>>,
     /// The next sync of a file fails, as Linux has it: its pages count as clean from then on.
     fails_next_sync: Cell<bool>,
 }
@@ -55,7 +55,7 @@ impl FailingDisk {
     }
 
     /// Restores power. `chance` decides each name, and how much unsynced data survives.
-    fn restore(&self, mut chance: impl FnMut() -> u64) {
+    pub(super) fn restore(&self, mut chance: impl FnMut() -> u64) {
         self.fuse.set(None);
         let (mut live, mut synced) = (self.live_names.borrow_mut(), self.synced_names.borrow_mut());
         let names: Vec<String> = live.keys().chain(synced.keys()).cloned().collect();

@@ -6,6 +6,7 @@
 
 mod assignor;
 mod classic;
+mod expiry;
 mod live;
 mod membership;
 mod queries;
@@ -16,6 +17,7 @@ use lockgate_wire::proto::classic_group::Step;
 use lockgate_wire::proto::{self, ClassicOutcome, CloseReason, GroupState};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
+use self::expiry::Expiry;
 use self::live::{LiveGroup, Protocol};
 use self::queries::Access;
 use super::state::{Action, Commit, GroupChange, MAX_GROUPS, Partitions, too_many_groups};
@@ -40,8 +42,9 @@ pub(crate) struct Coordinator {
     visits: BTreeSet<(MonoTime, String)>,
     /// The view version for which all groups were last scheduled.
     view_version: u64,
-    /// Commits and deletions in flight.
-    proposed: VecDeque<(LogIndex, Origin)>,
+    /// Commits and deletions in flight, with their groups.
+    proposed: VecDeque<(LogIndex, Origin, String)>,
+    expiry: Expiry,
     /// An entry was proposed late in the round, so another round has to write it.
     has_unwritten: bool,
 }
@@ -107,8 +110,8 @@ impl Coordinator {
             }
             GroupOp::Delete => Action::Delete(()),
         };
-        let index = cx.propose(Change::Group(GroupChange { name, action: Some(action) }))?;
-        self.proposed.push_back((index, origin));
+        let index = cx.propose(Change::Group(GroupChange { name: name.clone(), action: Some(action) }))?;
+        self.proposed.push_back((index, origin, name));
         Ok(())
     }
 
@@ -151,12 +154,13 @@ impl Service for Coordinator {
 
     fn applied(&mut self, cx: &mut Leader<'_>, index: LogIndex, change: &Change, effects: Effects) {
         let (Change::Group(GroupChange { name, .. }), Effects::Verdict(result)) = (change, effects) else { return };
-        match (self.proposed.pop_front_if(|(at, _)| *at == index), result) {
-            (Some((_, origin)), Ok(Some(response))) => {
+        self.expiry.applied(cx.outbox, index, name, result.is_ok());
+        match (self.proposed.pop_front_if(|(at, ..)| *at == index), result) {
+            (Some((_, origin, _)), Ok(Some(response))) => {
                 cx.outbox.metrics.groups.commits += u64::from(matches!(response, Response::CommitOffsets(_)));
                 cx.outbox.respond(origin, response);
             }
-            (Some((_, origin)), Err(error)) => cx.outbox.reject(origin, &error),
+            (Some((_, origin, _)), Err(error)) => cx.outbox.reject(origin, &error),
             _ => {}
         }
         if self.rosters.contains_key(name) {
@@ -184,6 +188,10 @@ impl Service for Coordinator {
             }
             let Some((_, name)) = self.visits.pop_first() else { break };
             let Some(roster) = self.rosters.get_mut(&name) else { continue };
+            // A classic group's members are stored only once their rebalance completes.
+            if roster.members() > 0 {
+                self.expiry.reset(&name);
+            }
             self.has_unwritten |= roster.run(cx);
             roster.visit_at = roster.deadline();
             if roster.is_unused() {
@@ -192,6 +200,9 @@ impl Service for Coordinator {
                 self.visits.insert((at, name));
             }
         }
+        let is_busy =
+            |name: &str| self.rosters.contains_key(name) || self.proposed.iter().any(|(.., group)| group == name);
+        self.has_unwritten |= self.expiry.run(cx, is_stopping, is_busy);
         if is_stopping {
             let error = Error::new(ErrorKind::ShuttingDown, "the group's coordinator is shutting down; retry");
             self.rosters.values_mut().for_each(|roster| roster.reject_heartbeats(cx.outbox, &error));
@@ -199,7 +210,8 @@ impl Service for Coordinator {
     }
 
     fn deadline(&self, now: MonoTime) -> Option<MonoTime> {
-        if self.has_unwritten { Some(now) } else { self.visits.first().map(|(at, _)| *at) }
+        let visit = self.visits.first().map(|(at, _)| *at);
+        if self.has_unwritten { Some(now) } else { visit.into_iter().chain(self.expiry.next_step).min() }
     }
 
     fn has_requests(&self) -> bool {
@@ -213,7 +225,7 @@ impl Service for Coordinator {
     fn step_down(self: Box<Self>, outbox: &mut Outbox, _: CloseReason, error: &Error) {
         let Self { rosters, proposed, .. } = *self;
         let unknown = Error::new(ErrorKind::OutcomeUnknown, "the coordinator stopped before the change was committed");
-        proposed.into_iter().for_each(|(_, origin)| outbox.reject(origin, &unknown));
+        proposed.into_iter().for_each(|(_, origin, _)| outbox.reject(origin, &unknown));
         rosters.into_values().for_each(|roster| roster.end(outbox, error, &unknown));
     }
 

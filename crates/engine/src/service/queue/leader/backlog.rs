@@ -4,6 +4,7 @@
 //! one of five sets. The sets are compressed bitmaps, so only a delay or a key costs memory per message.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use lockgate_wire::proto::MessageState;
 use roaring::RoaringTreemap;
@@ -30,6 +31,8 @@ pub(super) struct Backlog {
     keys: BTreeMap<u64, VecDeque<u64>>,
     /// The key hash of each message in progress.
     owners: BTreeMap<u64, u64>,
+    /// The blocked messages whose predecessor is in another partition, from before an expansion.
+    pub(super) fenced: RoaringTreemap,
     /// Delivered before, by this leader.
     pub(super) returned: RoaringTreemap,
     /// Held by a lost member together with others.
@@ -68,6 +71,32 @@ impl Backlog {
     pub(super) fn block(&mut self, key: u64, offset: u64) {
         self.keys.entry(key).or_default().push_back(offset);
         self.blocked.insert(offset);
+    }
+
+    /// The messages in progress in this range, with their keys.
+    pub(super) fn keys_in(&self, offsets: Range<u64>) -> impl Iterator<Item = (u64, u64)> {
+        self.owners.range(offsets).map(|(offset, key)| (*offset, *key))
+    }
+
+    pub(super) fn key_of(&self, offset: u64) -> Option<u64> {
+        self.owners.get(&offset).copied()
+    }
+
+    pub(super) fn fence(&mut self, offset: u64) {
+        self.ready.remove(offset);
+        self.blocked.insert(offset);
+        self.fenced.insert(offset);
+    }
+
+    /// Makes the fenced messages ready, except those for whose offset and key `is_held` is true.
+    pub(super) fn unfence(&mut self, is_held: impl Fn(u64, u64) -> bool) {
+        for offset in std::mem::take(&mut self.fenced) {
+            if self.key_of(offset).is_some_and(|key| is_held(offset, key)) {
+                self.fenced.insert(offset);
+            } else if self.blocked.remove(offset) {
+                self.ready.insert(offset);
+            }
+        }
     }
 
     /// Passes a message's key on to the next message that waits for it.
@@ -127,12 +156,19 @@ impl Backlog {
     /// Puts delivered messages back at their places in the order.
     pub(super) fn requeue(&mut self, offsets: impl IntoIterator<Item = u64>) {
         for offset in offsets {
-            // Otherwise it was discarded meanwhile.
-            if self.taken.remove(offset) {
+            if self.taken.contains(offset) {
                 self.returned.insert(offset);
-                if offset < self.indexed {
-                    self.ready.insert(offset);
-                }
+            }
+            self.put_back([offset]);
+        }
+    }
+
+    /// Like [`Self::requeue`], for messages that no application has seen.
+    pub(super) fn put_back(&mut self, offsets: impl IntoIterator<Item = u64>) {
+        for offset in offsets {
+            // Otherwise it was discarded meanwhile.
+            if self.taken.remove(offset) && offset < self.indexed {
+                self.ready.insert(offset);
             }
         }
     }
@@ -165,8 +201,8 @@ impl Backlog {
         }
     }
 
-    fn sets(&mut self) -> [&mut RoaringTreemap; 8] {
-        let Self { ready, delayed, blocked, taken, dead, returned, suspects, isolated, .. } = self;
-        [ready, delayed, blocked, taken, dead, returned, suspects, isolated]
+    fn sets(&mut self) -> [&mut RoaringTreemap; 9] {
+        let Self { ready, delayed, blocked, taken, dead, fenced, returned, suspects, isolated, .. } = self;
+        [ready, delayed, blocked, taken, dead, fenced, returned, suspects, isolated]
     }
 }

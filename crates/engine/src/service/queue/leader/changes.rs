@@ -1,6 +1,7 @@
 //! A work group's decisions on their way into the log, and the requests that wait for their commit.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 
@@ -8,17 +9,16 @@ use crate::api::{Origin, Response};
 use crate::runtime::Outbox;
 use crate::service::Change;
 use crate::service::leader::{Leader, PROPOSE_AGAIN_MS};
-use crate::service::queue::state::{Failure, WorkChange};
+use crate::service::queue::state::{Failure, LoggedLease, WorkChange};
 
 /// An upper bound on the encoded size of one decision.
-const DECISION_BYTES: usize = 48;
+const DECISION_BYTES: usize = 64;
 /// Decisions in one entry, which bounds the time to apply it.
 const ENTRY_DECISIONS: usize = 16_384;
 /// Uncommitted decisions at which the leader stops making more of its own.
 const BACKLOG_DECISIONS: u64 = 100_000;
 
 /// A decision about an offset.
-#[derive(Clone, Copy)]
 pub(super) enum Decision {
     Acked,
     DeadLettered,
@@ -28,6 +28,13 @@ pub(super) enum Decision {
     StartAt,
     DropBelow,
     Horizon,
+    Fencing,
+    Lease(LoggedLease),
+    Error(Arc<str>),
+    /// Compaction has removed the offsets up to this one.
+    Removed(u64),
+    /// Only records the lease clock.
+    Tick,
 }
 
 /// Decisions are numbered in order, from 1.
@@ -62,6 +69,19 @@ impl Changes {
         self.requests.push_back((self.decided, origin, response.into()));
     }
 
+    /// The number of the last decision.
+    pub(super) fn decided(&self) -> u64 {
+        self.decided
+    }
+
+    pub(super) fn is_proposed(&self, decision: u64) -> bool {
+        decision <= self.decided - self.unproposed.len() as u64
+    }
+
+    pub(super) fn is_committed(&self, decision: u64) -> bool {
+        decision <= self.committed
+    }
+
     pub(super) fn has_requests(&self) -> bool {
         !self.requests.is_empty()
     }
@@ -74,17 +94,30 @@ impl Changes {
         (!self.unproposed.is_empty()).then_some(self.propose_at)
     }
 
-    pub(super) fn propose(&mut self, cx: &mut Leader<'_>, group: u64) {
+    pub(super) fn propose(&mut self, cx: &mut Leader<'_>, group: u64, lease_clock_ms: u64) {
         while !self.unproposed.is_empty() {
-            let count = self.unproposed.len().min(cx.max_entry_bytes() / DECISION_BYTES).min(ENTRY_DECISIONS);
-            let mut change = WorkChange { group, time_ms: cx.time, ..WorkChange::default() };
-            for &(decision, offset) in self.unproposed.range(..count) {
-                match decision {
+            let (mut bytes, max) = (0, cx.max_entry_bytes().min(ENTRY_DECISIONS * DECISION_BYTES));
+            let fitting = self.unproposed.iter().take_while(|(decision, _)| {
+                bytes += DECISION_BYTES + if let Decision::Error(text) = decision { text.len() } else { 0 };
+                bytes <= max
+            });
+            let count = fitting.count();
+            let mut change = WorkChange { group, time_ms: cx.time, lease_clock_ms, ..WorkChange::default() };
+            for &(ref decision, offset) in self.unproposed.range(..count) {
+                match *decision {
                     Decision::Acked => change.acked.push(offset),
                     Decision::DeadLettered => change.dead_lettered.push(offset),
                     Decision::Dropped => change.dropped.push(offset),
                     Decision::Skipped => change.skipped.push(offset),
-                    Decision::Failed(failure) => drop(change.failed.insert(offset, failure)),
+                    Decision::Failed(failure) => {
+                        change.leases.remove(&offset);
+                        change.failed.insert(offset, failure);
+                    }
+                    Decision::Lease(lease) => drop(change.leases.insert(offset, lease)),
+                    Decision::Error(ref text) => drop(change.errors.insert(offset, text.to_string())),
+                    Decision::Removed(end) => drop(change.removed.insert(offset, end)),
+                    Decision::Fencing => change.fencing = offset,
+                    Decision::Tick => {}
                     Decision::StartAt => change.start_at = offset,
                     Decision::DropBelow => change.drop_below = offset,
                     Decision::Horizon => change.horizon = Some(offset),

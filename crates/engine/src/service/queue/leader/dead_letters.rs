@@ -7,26 +7,22 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lockgate_catalog::TopicConfig;
 use lockgate_catalog::view::TopicView;
-use lockgate_wire::batch::{BatchBuilder, Record, RecordHeader};
-use lockgate_wire::partitioner::partition_of_key;
+use lockgate_wire::MonoTime;
+use lockgate_wire::batch::{Record, RecordHeader};
 use lockgate_wire::queue::header;
-use lockgate_wire::{MonoTime, PartitionId, proto};
 
 use super::backlog::Backlog;
 use super::changes::{Changes, Decision};
 use super::delivery::STEP_MESSAGES;
-use super::message::{builder_for, record_bytes};
 use super::records::{Records, Stage};
+use super::republish::Batches;
+use crate::api::Outcome;
 use crate::api::output::{About, Level};
-use crate::api::{Outcome, Request};
 use crate::config::limits::REPEAT_WARNING_MS;
 use crate::runtime::Ticket;
 use crate::service::leader::Leader;
-use crate::service::queue::state::{Death, Failure};
+use crate::service::queue::state::Death;
 
-/// The most messages and bytes in flight per group and partition.
-const IN_FLIGHT_MESSAGES: usize = 1_000;
-const IN_FLIGHT_BYTES: u64 = 1 << 20;
 /// The pause after a failure.
 const RETRY_MS: u64 = 500;
 
@@ -40,9 +36,32 @@ pub(super) struct DeadLetters {
     /// Since when attempts have been failing, or since the last warning about that.
     failing_since: Option<MonoTime>,
     has_warned: bool,
+    /// The messages dropped since the last log line about that, with the first of them.
+    dropped: Option<(u64, u64, Death)>,
+    next_drop_warning: MonoTime,
 }
 
 impl DeadLetters {
+    /// Drops a dead message for lack of a dead-letter topic.
+    pub(super) fn drop_message(&mut self, changes: &mut Changes, offset: u64, death: Death) {
+        changes.push(Decision::Dropped, offset);
+        self.dropped.get_or_insert((0, offset, death)).0 += 1;
+    }
+
+    /// Returns when the next log line is due.
+    pub(super) fn log_dropped(&mut self, cx: &mut Leader<'_>, group: &str) -> Option<MonoTime> {
+        if let Some((count, offset, death)) = self.dropped.take_if(|_| self.next_drop_warning <= cx.now()) {
+            self.next_drop_warning = cx.now().plus_ms(REPEAT_WARNING_MS);
+            let (topic, partition, reason) = (&cx.topic.name, cx.id.partition, reason(death));
+            let message = format!(
+                "work group {group} of topic {topic} dropped dead messages: {count}, the first at partition {partition} \
+                 offset {offset} ({reason}); set dead_letter to keep them"
+            );
+            cx.outbox.log_about(Level::Warn, About::default().of(cx.id), message);
+        }
+        self.dropped.map(|_| self.next_drop_warning)
+    }
+
     /// Publishes the next dead messages. Returns when to call again.
     pub(super) fn run(
         &mut self,
@@ -66,7 +85,7 @@ impl DeadLetters {
             None => {
                 for offset in backlog.dead.iter().take(STEP_MESSAGES).collect::<Vec<_>>() {
                     backlog.withdraw(offset);
-                    changes.push(Decision::Dropped, offset);
+                    self.drop_message(changes, offset, cx.state.work.of(group.0).failure(offset).death());
                 }
             }
         }
@@ -81,34 +100,17 @@ impl DeadLetters {
         backlog: &Backlog,
         records: &mut Records,
     ) {
-        let partitions = target.open_partitions().len() as u32;
-        let max_messages = Some(target.max_batch_records() as usize).filter(|max| *max > 0).unwrap_or(usize::MAX);
-        let max_bytes = target.config.max_batch_bytes.min(IN_FLIGHT_BYTES) as usize;
-        let (mut batches, mut bytes) = (BTreeMap::<u32, (BatchBuilder, Vec<u64>)>::new(), 0);
-        for offset in backlog.dead.iter().take(max_messages.min(IN_FLIGHT_MESSAGES)) {
+        let mut batches = Batches::new(target);
+        for offset in backlog.dead.iter().take(batches.max_messages()) {
             let Some(batch) = records.batch(cx, (group.0, Stage::DeadLetters), offset) else { break };
-            let failure = cx.state.work.of(group.0).failure(offset);
-            let letter = dead_letter(batch.record(offset).cloned().unwrap_or_default(), cx, (group.1, offset), failure);
-            if bytes > 0 && bytes + record_bytes(&letter) > max_bytes {
-                break;
-            }
-            bytes += record_bytes(&letter);
-            let partition =
-                letter.key.as_ref().map_or(cx.id.partition % partitions, |key| partition_of_key(key, partitions));
-            let (builder, offsets) =
-                batches.entry(partition).or_insert_with(|| (builder_for(&letter, max_bytes as u64), Vec::new()));
-            match builder.push(&letter) {
-                Ok(()) => offsets.push(offset),
+            let letter = dead_letter(batch.record(offset).cloned().unwrap_or_default(), cx, group, offset);
+            match batches.push(cx, offset, &letter) {
+                Ok(true) => {}
+                Ok(false) => break,
                 Err(error) => self.failed(cx, group.1, format!("message {offset} cannot be encoded: {error}")),
             }
         }
-        for (partition, (builder, offsets)) in batches.into_iter().filter(|(_, (builder, _))| !builder.is_empty()) {
-            let (topic_id, partitioning_version) = (target.id.0, target.partitioning_version);
-            let body = proto::Publish { topic_id, partition, ack: proto::Ack::Quorum as i32, partitioning_version };
-            let route = (cx.id, PartitionId { topic: target.id, partition });
-            let ticket = cx.outbox.leader_rpc.send(cx.env.now.mono, route, Request::Publish(body, builder.build(None)));
-            self.in_flight.insert(ticket, offsets);
-        }
+        self.in_flight = batches.send(cx);
     }
 
     /// Returns the messages that the target has committed.
@@ -138,15 +140,21 @@ impl DeadLetters {
     }
 }
 
-fn dead_letter(mut record: Record, cx: &Leader<'_>, (group, offset): (&str, u64), failure: Failure) -> Record {
-    let reason = match failure.death() {
+fn reason(death: Death) -> &'static str {
+    match death {
         Death::Rejected => "rejected",
         Death::MaxAttempts => "max_attempts",
         Death::Expired => "expired",
         Death::Malformed => "malformed",
-    };
+    }
+}
+
+fn dead_letter(mut record: Record, cx: &Leader<'_>, (id, group): (u64, &str), offset: u64) -> Record {
+    let ledger = cx.state.work.of(id);
+    let failure = ledger.failure(offset);
+    let error = ledger.errors.get(&offset).map(|text| (header::DEAD_ERROR, text.to_string()));
     let added = [
-        (header::DEAD_REASON, reason.to_owned()),
+        (header::DEAD_REASON, reason(failure.death()).to_owned()),
         (header::DEAD_TOPIC, cx.topic.name.clone()),
         (header::DEAD_PARTITION, cx.id.partition.to_string()),
         (header::DEAD_OFFSET, offset.to_string()),
@@ -158,6 +166,6 @@ fn dead_letter(mut record: Record, cx: &Leader<'_>, (group, offset): (&str, u64)
         name: Bytes::from_static(name.as_bytes()),
         value: Some(value.into()),
     };
-    record.headers.extend(added.map(header));
+    record.headers.extend(added.into_iter().chain(error).map(header));
     record
 }

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use lockgate_catalog::TopicKind;
+use lockgate_catalog::features::DURABLE_LEASES;
 use lockgate_catalog::settings::Ordering;
 use lockgate_wire::batch::Record;
 use lockgate_wire::proto;
 
 use super::changes::Decision;
-use super::dispatcher::Dispatcher;
+use super::dispatcher::{Dispatcher, Head};
+use super::expansion::expansions_before;
+use super::grant::Grant;
 use super::members::Link;
 use super::message::{builder_for, is_for_another, key_hash, record_bytes, schedule};
 use super::records::{Batch, Records, Stage};
-use crate::api::{Delivery, Reply, Response};
 use crate::service::leader::Leader;
 use crate::service::queue::state::{Death, Ledger};
 
@@ -32,6 +34,10 @@ pub(super) struct Round<'a, 'b> {
     next_tag: &'a mut u64,
     examined: usize,
     decoded_before: usize,
+    /// Whether leases are replicated.
+    is_durable: bool,
+    /// Whether leases could not be logged now.
+    is_suspended: bool,
 }
 
 impl<'a, 'b> Round<'a, 'b> {
@@ -42,7 +48,9 @@ impl<'a, 'b> Round<'a, 'b> {
         next_tag: &'a mut u64,
     ) -> Self {
         let (ledger, decoded_before) = (cx.state.work.of(group.id), records.decoded_bytes);
-        Self { group, cx, ledger, records, next_tag, examined: 0, decoded_before }
+        let is_durable = cx.env.has_features(DURABLE_LEASES);
+        let is_suspended = is_durable && (cx.is_transferring() || (group.is_ordered() && cx.check_space().is_err()));
+        Self { group, cx, ledger, records, next_tag, examined: 0, decoded_before, is_durable, is_suspended }
     }
 
     /// Returns whether it stopped at the bound of a round.
@@ -103,10 +111,14 @@ impl<'a, 'b> Round<'a, 'b> {
 
     fn place(&mut self, offset: u64, batch: &Batch) -> Placed {
         let group = &mut *self.group;
+        let record = batch.record(offset);
+        group.arrivals.note(self.ledger, offset, batch.append_time);
+        if let Some(record) = record.filter(|_| group.config.max_bytes.is_some()) {
+            group.usage.add(offset, batch.share_of(record));
+        }
         if group.backlog.dead.contains(offset) {
             return Placed::Elsewhere;
         }
-        let record = batch.record(offset);
         let key = record.filter(|_| group.config.ordering == Ordering::Key).and_then(key_hash);
         // It was indexed before the settings changed.
         if group.backlog.taken.contains(offset) {
@@ -114,7 +126,15 @@ impl<'a, 'b> Round<'a, 'b> {
             return Placed::Elsewhere;
         }
         let Some(record) = record else {
-            group.kill(self.cx, offset, Death::Malformed);
+            match batch.gap_end(offset) {
+                Some(end) => {
+                    // Inherited leases and dead messages in the gap end as usual.
+                    let busy = [&group.backlog.taken, &group.backlog.dead].map(|set| set.select(set.rank(offset)));
+                    group.backlog.indexed = busy.into_iter().flatten().fold(end, u64::min);
+                    group.changes.push(Decision::Removed(group.backlog.indexed), offset);
+                }
+                None => group.kill(self.cx, offset, Death::Malformed),
+            }
             return Placed::Elsewhere;
         };
         if is_for_another(record, &group.name) {
@@ -128,14 +148,19 @@ impl<'a, 'b> Round<'a, 'b> {
             return Placed::Blocked;
         }
         if self.check_schedule(offset, record, batch.append_time).is_none() {
-            return Placed::Elsewhere;
+            return if self.group.backlog.fenced.contains(offset) { Placed::Blocked } else { Placed::Elsewhere };
         }
         self.group.backlog.ready.insert(offset);
         Placed::Ready
     }
 
-    /// Returns the expiry of a message that is due. Any other is delayed, or dies.
-    fn check_schedule(&mut self, offset: u64, record: &Record, append_time: i64) -> Option<i64> {
+    /// Returns the times of a message that may be delivered. Any other is delayed or held back, or dies.
+    fn check_schedule(&mut self, offset: u64, record: &Record, append_time: i64) -> Option<Head> {
+        let Dispatcher { expansion, backlog, .. } = &mut *self.group;
+        if !expansion.is_settled() && backlog.key_of(offset).is_some_and(|key| expansion.holds(self.cx, offset, key)) {
+            backlog.fence(offset);
+            return None;
+        }
         let arrival = (append_time, self.cx.state.stream.clock_offsets.at(offset));
         let schedule = schedule(record, arrival, (&self.group.config, self.cx.topic.kind == TopicKind::Queue));
         let due = schedule.not_before.max(self.ledger.failure(offset).retry_at);
@@ -144,7 +169,7 @@ impl<'a, 'b> Round<'a, 'b> {
         } else if due > self.cx.time {
             self.group.backlog.delay(offset, due.min(schedule.expires));
         } else {
-            return Some(schedule.expires);
+            return Some(Head { offset, due: due.max(append_time), expires: schedule.expires });
         }
         None
     }
@@ -155,10 +180,14 @@ impl<'a, 'b> Round<'a, 'b> {
             let offset = self.group.backlog.ready.min()?;
             let batch = self.batch(Stage::Delivery, offset)?;
             match batch.record(offset) {
+                None if batch.gap_end(offset).is_some() => {
+                    self.group.backlog.take(offset);
+                    self.group.changes.push(Decision::Skipped, offset);
+                }
                 None => self.group.kill(self.cx, offset, Death::Malformed),
                 Some(record) => {
-                    if let Some(expires) = self.check_schedule(offset, record, batch.append_time) {
-                        self.group.head = Some((offset, expires));
+                    if let Some(head) = self.check_schedule(offset, record, batch.append_time) {
+                        self.group.head = Some(head);
                         return Some((offset, batch));
                     }
                 }
@@ -168,27 +197,30 @@ impl<'a, 'b> Round<'a, 'b> {
     }
 
     /// The member that may have this message, with the messages and bytes that it gets at most.
-    fn recipient(&self, offset: u64) -> Option<(u64, Link, usize, u64)> {
+    fn recipient(&self, offset: u64) -> Option<(u64, (Link, u64), usize, u64)> {
         let group = &*self.group;
-        if group.is_paused || offset >= group.horizon.limit {
+        let numbers = if self.is_durable { group.fencing.available() } else { usize::MAX };
+        if group.is_paused || self.is_suspended || numbers == 0 || offset >= group.horizon.limit {
             return None;
         }
         let alone = group.backlog.isolated.contains(offset);
         let (id, member, candidates) = group.members.next(group.config.exclusive, alone)?;
         let (messages, bytes) = member.capacity();
         let share = if alone { 1 } else { (group.backlog.ready.len() as usize).div_ceil(candidates) };
-        Some((id, member.link, messages.min(share), bytes))
+        Some((id, (member.link, member.attachment), messages.min(share).min(numbers), bytes))
     }
 
     /// Makes one delivery. `None`: there is no message or no recipient.
     fn deliver(&mut self) -> Option<()> {
         let first = self.group.backlog.ready.min()?;
-        let is_checked = self.group.head.is_some_and(|(offset, expires)| offset == first && expires > self.cx.time);
+        self.group.members.stagger(self.cx.id.partition);
+        let is_checked = self.group.head.is_some_and(|head| head.offset == first && head.expires > self.cx.time);
         if is_checked && self.recipient(first).is_none() {
             return None;
         }
         let (first, batch) = self.head()?;
-        let (member, link, max_messages, prefetch_bytes) = self.recipient(first)?;
+        let (member, (link, attachment), max_messages, prefetch_bytes) = self.recipient(first)?;
+        let (expansions, fence) = expansions_before(self.cx, first);
         let max_bytes = match link {
             Link::Waiting { max_bytes, .. } => max_bytes,
             _ => self.cx.env.node.limits.delivery_bytes as usize,
@@ -196,14 +228,16 @@ impl<'a, 'b> Round<'a, 'b> {
         let (append_time, alone) = (batch.append_time, self.group.backlog.isolated.contains(first));
         let mut builder = builder_for(batch.record(first)?, self.cx.topic.config.max_batch_bytes);
         let (first_tag, lease_ms) = (*self.next_tag, self.group.config.lease_ms);
-        let mut leases = proto::Leases { first_tag, lease_ms: lease_ms as u32, ..proto::Leases::default() };
+        let mut leases =
+            proto::Leases { first_tag, lease_ms: lease_ms as u32, is_isolated: alone, ..proto::Leases::default() };
         let (mut granted, mut bytes, mut next) = (Vec::new(), 0, Some((first, batch)));
         while let Some((offset, batch)) = next
             && let Some(record) = batch.record(offset)
         {
             let (size, group) = (record_bytes(record), &mut *self.group);
-            let fits =
-                offset < group.horizon.limit && bytes + size <= max_bytes && !group.backlog.isolated.contains(offset);
+            let fits = offset < group.horizon.limit.min(fence)
+                && bytes + size <= max_bytes
+                && !group.backlog.isolated.contains(offset);
             if !(granted.is_empty() || fits) || builder.push(record).is_err() {
                 break;
             }
@@ -226,36 +260,28 @@ impl<'a, 'b> Round<'a, 'b> {
         }
         *self.next_tag += granted.len() as u64;
         self.group.members.grant(member, first_tag, &granted, (self.cx.now().plus_ms(lease_ms), alone));
-        self.send(link, leases, builder.build(None), append_time);
+        if self.is_durable {
+            leases.first_fencing = self.group.fencing.take(expansions, granted.len());
+            if leases.attempts.iter().any(|attempt| *attempt > 1) {
+                leases.announce = leases.offsets.iter().map(|offset| self.ledger.failure(*offset).was_lost).collect();
+            }
+        }
+        self.dispatch(Grant { member, link, attachment, leases, batch: builder.build(None), append_time });
         Some(())
     }
 
-    fn send(&mut self, link: Link, leases: proto::Leases, batch: bytes::Bytes, append_time: i64) {
-        let metrics = &mut self.cx.outbox.metrics;
-        metrics.work.deliveries += leases.offsets.len() as u64;
-        metrics.work.redeliveries += leases.redelivered.iter().filter(|is| **is).count() as u64;
-        metrics.delivered_records += leases.offsets.len() as u64;
-        metrics.delivered_bytes += batch.len() as u64;
-        match link {
-            Link::Subscribed { subscription: (session, subscription), .. } => {
-                let body = proto::Deliver {
-                    subscription_id: subscription.0,
-                    next_offset: *self.next_tag,
-                    high_watermark: self.cx.end(),
-                    append_time_ms: vec![append_time],
-                    partitioning_version: self.cx.topic.partitioning_version,
-                    leases: Some(leases),
-                };
-                self.cx
-                    .outbox
-                    .replies
-                    .push_back(Reply::Deliver { session, delivery: Delivery { body, payload: vec![batch] } });
-            }
-            Link::Waiting { origin, .. } => {
-                self.cx.outbox.respond(origin, Response::Lease(proto::LeaseOk { leases: Some(leases) }, vec![batch]));
-            }
-            Link::None | Link::Dormant(_) => self.cx.outbox.bug("a member without a link was given a delivery"),
+    fn dispatch(&mut self, grant: Grant) {
+        let group = &mut *self.group;
+        if group.config.exclusive {
+            group.members.activate(grant.member);
         }
+        if self.is_durable && group.is_ordered() {
+            return group.lease_log.hold((&mut group.members, &mut group.changes), grant);
+        }
+        if self.is_durable {
+            group.lease_log.log_later(self.cx.now(), &grant);
+        }
+        grant.send(self.cx);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use lockgate_catalog::features::DURABLE_LEASES;
 use lockgate_catalog::settings::Ordering;
 use lockgate_catalog::view::TopicView;
 use lockgate_catalog::work_group::WorkGroup;
@@ -15,20 +16,30 @@ use super::changes::{Changes, Decision};
 use super::dead_letters::DeadLetters;
 use super::delivery::{Round, STEP_MESSAGES};
 use super::expansion::Expansion;
+use super::fencing::Fencing;
 use super::horizon::Horizon;
-use super::members::{Link, Members, Overdue};
+use super::lease_log::{LeaseLog, TRANSFER_POLL_MS, log_ended};
+use super::members::{Kind, Link, Members, Overdue};
 use super::message::backoff_ms;
 use super::records::Records;
-use crate::api::metrics::WorkGauges;
-use crate::api::{Origin, Outcome, WorkRequest, WorkSubscription};
+use super::redrive::Redrives;
+use super::report::{self, Arrivals};
+use crate::api::{Origin, Outcome, Settle, WorkRequest, WorkSubscription};
 use crate::runtime::{Outbox, Ticket};
-use crate::service::State;
 use crate::service::leader::Leader;
-use crate::service::queue::capacity;
+use crate::service::queue::capacity::{self, Usage};
 use crate::service::queue::state::{Death, Failure, WorkChange};
 
 /// How much longer a Lease request waits while messages are being read from disk.
 const READ_GRACE_MS: u64 = 2_000;
+
+/// A ready message, with the partition times at which it became due and expires.
+#[derive(Clone, Copy)]
+pub(super) struct Head {
+    pub(super) offset: u64,
+    pub(super) due: i64,
+    pub(super) expires: i64,
+}
 
 pub(super) struct Dispatcher {
     pub(super) id: u64,
@@ -40,9 +51,14 @@ pub(super) struct Dispatcher {
     pub(super) changes: Changes,
     pub(super) horizon: Horizon,
     pub(super) expansion: Expansion,
-    dead_letters: DeadLetters,
-    /// The first ready message and its expiry, so that an idle group need not read it again.
-    pub(super) head: Option<(u64, i64)>,
+    pub(super) dead_letters: DeadLetters,
+    pub(super) lease_log: LeaseLog,
+    pub(super) fencing: Fencing,
+    pub(super) redrives: Redrives,
+    pub(super) usage: Usage,
+    pub(super) arrivals: Arrivals,
+    /// The first ready message, so that an idle group need not read it again.
+    pub(super) head: Option<Head>,
     /// A moving average of the indexed messages' sizes.
     pub(super) message_bytes: usize,
 }
@@ -50,13 +66,19 @@ pub(super) struct Dispatcher {
 impl Dispatcher {
     pub(super) fn new(cx: &Leader<'_>, name: &str, group: &WorkGroup) -> Self {
         let ledger = cx.state.work.of(group.id);
+        let (config, mut members, mut backlog) = (group.config(cx.topic), Members::default(), Backlog::default());
         let mut this = Self {
             id: group.id,
             name: name.to_owned(),
-            config: group.config(cx.topic),
+            lease_log: LeaseLog::inherit(cx, (ledger, config.lease_ms), &mut members, &mut backlog),
+            fencing: Fencing::new(ledger.progress.fencing),
+            redrives: Redrives::default(),
+            usage: Usage::default(),
+            arrivals: Arrivals::default(),
+            config,
             is_paused: group.is_paused,
-            backlog: Backlog::default(),
-            members: Members::default(),
+            backlog,
+            members,
             changes: Changes::default(),
             horizon: Horizon::new(ledger.progress.horizon, cx.end(), cx.now()),
             expansion: Expansion::default(),
@@ -77,8 +99,10 @@ impl Dispatcher {
 
     pub(super) fn configure(&mut self, topic: &TopicView, group: &WorkGroup) {
         let config = group.config(topic);
-        if config.ordering != self.config.ordering || config.message_ttl_ms != self.config.message_ttl_ms {
+        let indexed = |config: &TopicConfig| (config.ordering, config.message_ttl_ms, config.max_bytes.is_some());
+        if indexed(&config) != indexed(&self.config) {
             self.backlog.reindex();
+            (self.usage, self.expansion) = Default::default();
         }
         (self.config, self.is_paused, self.head) = (config, group.is_paused, None);
     }
@@ -98,25 +122,25 @@ impl Dispatcher {
         self.trim(cx);
         match request {
             WorkRequest::Subscribe(request) => self.subscribe(cx, origin, request, next_tag)?,
-            WorkRequest::Lease { member, max_messages, max_bytes, max_wait_ms } => {
+            WorkRequest::Lease { member, max_messages, max_bytes, max_wait_ms, pull } => {
                 let prefetch = (self.members.held(member).0 + max_messages as usize).min(MAX_PREFETCH as usize);
                 cx.outbox.waits(&mut origin);
                 let link = Link::Waiting { origin, until: cx.now().plus_ms(max_wait_ms.into()), max_bytes };
                 // The origin has released its mesh slot, which the caller's copy does not show.
-                if let Err(error) = self.members.attach(cx.outbox, member, link, (prefetch, u64::MAX)) {
+                if let Err(error) =
+                    self.members.attach(cx.outbox, member, (link, Kind::Puller(pull)), (prefetch, u64::MAX))
+                {
                     cx.outbox.reject(origin, &error);
                 }
             }
-            WorkRequest::Settle { member, action, tags, delay_ms } => {
-                self.settle(cx, origin, (member, tags), (action, delay_ms))?;
+            WorkRequest::Settle(request) => self.settle(cx, origin, request)?,
+            WorkRequest::Extend { member, tags, lease_ms } => self.extend(cx, origin, (member, tags), lease_ms),
+            WorkRequest::Describe(keys) => cx.outbox.respond(origin, report::describe(self, cx, keys)),
+            WorkRequest::List { from, limit } => cx.outbox.respond(origin, report::list(self, cx, from, limit)),
+            WorkRequest::Redrive { source, offsets } => {
+                cx.check_space()?;
+                self.redrives.start(cx.outbox, origin, source, offsets)?;
             }
-            WorkRequest::Extend { member, mut tags, lease_ms } => {
-                let deadline = cx.now().plus_ms(if lease_ms == 0 { self.config.lease_ms } else { lease_ms.into() });
-                tags.retain(|tag| !self.members.extend(member, *tag, deadline));
-                cx.outbox.respond(origin, proto::ExtendOk { stale_tags: tags });
-            }
-            WorkRequest::Describe => cx.outbox.respond(origin, self.describe(cx)),
-            WorkRequest::List { from, limit } => cx.outbox.respond(origin, self.list(cx, from, limit)),
             WorkRequest::Discard(offsets) => self.discard(cx, origin, offsets)?,
         }
         Ok(())
@@ -130,38 +154,49 @@ impl Dispatcher {
         tag: u64,
     ) -> Result<(), Error> {
         let link = Link::Subscribed { subscription: (origin.session(), requested.subscription), slot_is_free: true };
-        self.members.attach(
-            cx.outbox,
-            requested.member,
-            link,
-            (requested.prefetch as usize, requested.prefetch_bytes),
-        )?;
-        self.members.set_announces_starts(requested.member, requested.announces_starts);
-        self.backlog.requeue(self.members.release(requested.member, requested.keep_below));
+        let WorkSubscription { member, prefetch, prefetch_bytes, announces_starts, is_throttled, .. } = requested;
+        let kind = Kind::Subscriber { announces_starts, is_throttled };
+        self.members.attach(cx.outbox, member, (link, kind), (prefetch as usize, prefetch_bytes))?;
+        let released = self.members.release(member, requested.keep_below);
+        if is_throttled {
+            self.backlog.put_back(released);
+        } else {
+            self.backlog.requeue(released);
+        }
         let (earliest_offset, high_watermark, leader_epoch) = (cx.log.start().0, cx.end(), cx.term.0 as u32);
         cx.outbox
             .respond(origin, proto::SubscribeOk { next_offset: tag, earliest_offset, high_watermark, leader_epoch });
         Ok(())
     }
 
-    fn settle(
-        &mut self,
-        cx: &mut Leader<'_>,
-        origin: Origin,
-        (member, tags): (u64, Vec<u64>),
-        (action, delay_ms): (SettleAction, Option<u64>),
-    ) -> Result<(), Error> {
+    fn settle(&mut self, cx: &mut Leader<'_>, origin: Origin, request: Settle) -> Result<(), Error> {
+        let Settle { member, action, tags, delay_ms, error, is_unstarted } = request;
         if action != SettleAction::Requeue {
             cx.check_space()?;
         }
+        log_ended(&mut self.members, &mut self.changes);
         let (offsets, stale_tags) = self.members.take(member, tags);
+        // The other decisions imply the end of the lease.
+        if action != SettleAction::Requeue {
+            self.members.ended.clear();
+        }
+        if !self.members.ended.is_empty() && cx.check_space().is_ok() {
+            log_ended(&mut self.members, &mut self.changes);
+        }
+        let error = error.filter(|_| cx.env.has_features(DURABLE_LEASES));
         cx.outbox.metrics.work.settles[action as usize] += offsets.len() as u64;
         cx.outbox.metrics.work.stale_settles += stale_tags.len() as u64;
         for offset in offsets {
+            if let Some(text) =
+                error.as_ref().filter(|_| action == SettleAction::Fail || self.is_last_attempt(cx, offset))
+            {
+                self.changes.push(Decision::Error(text.clone()), offset);
+            }
             match action {
                 SettleAction::Ack => self.changes.push(Decision::Acked, offset),
+                SettleAction::Requeue if is_unstarted => self.backlog.put_back([offset]),
                 SettleAction::Requeue => self.backlog.requeue([offset]),
-                SettleAction::Retry => self.fail(cx, offset, delay_ms),
+                SettleAction::Retry => self.fail(cx, offset, delay_ms, false),
                 SettleAction::Fail => self.kill(cx, offset, Death::Rejected),
             }
         }
@@ -169,13 +204,35 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// The extension of a logged lease is confirmed once it is committed, unless the disk is full.
+    fn extend(&mut self, cx: &mut Leader<'_>, origin: Origin, (member, mut tags): (u64, Vec<u64>), lease_ms: u32) {
+        let deadline = cx.now().plus_ms(if lease_ms == 0 { self.config.lease_ms } else { lease_ms.into() });
+        let (decided, has_space) = (self.changes.decided(), cx.check_space().is_ok());
+        tags.retain(|&tag| {
+            let is_logged = self.members.extend(member, tag, deadline);
+            if is_logged == Some(true) && has_space {
+                self.lease_log.log((&mut self.members, &mut self.changes), member, tag..tag + 1);
+            }
+            is_logged.is_none()
+        });
+        let response = proto::ExtendOk { stale_tags: tags };
+        if self.changes.decided() == decided {
+            return cx.outbox.respond(origin, response);
+        }
+        self.changes.respond_when_committed(cx.outbox, origin, response);
+    }
+
+    fn is_last_attempt(&self, cx: &Leader<'_>, offset: u64) -> bool {
+        (1..=u64::from(cx.state.work.of(self.id).failure(offset).count) + 1).contains(&self.config.max_attempts)
+    }
+
     /// Counts a failure. Without a delay, the backoff applies.
-    fn fail(&mut self, cx: &mut Leader<'_>, offset: u64, delay_ms: Option<u64>) {
-        let count = cx.state.work.of(self.id).failure(offset).count.saturating_add(1);
-        if (1..=u64::from(count)).contains(&self.config.max_attempts) {
+    fn fail(&mut self, cx: &mut Leader<'_>, offset: u64, delay_ms: Option<u64>, was_lost: bool) {
+        if self.is_last_attempt(cx, offset) {
             return self.kill(cx, offset, Death::MaxAttempts);
         }
-        let mut failure = Failure { count, ..Failure::default() };
+        let count = cx.state.work.of(self.id).failure(offset).count.saturating_add(1);
+        let mut failure = Failure { count, was_lost, ..Failure::default() };
         let delay_ms = delay_ms.unwrap_or_else(|| backoff_ms(&self.config, offset, failure));
         failure.retry_at = cx.time.saturating_add_unsigned(delay_ms);
         self.changes.push(Decision::Failed(failure), offset);
@@ -186,24 +243,18 @@ impl Dispatcher {
         self.backlog.take(offset);
         // A stale view may lack the dead-letter topic.
         if self.config.dead_letter.is_none() && !cx.env.is_behind {
-            return self.changes.push(Decision::Dropped, offset);
+            return self.dead_letters.drop_message(&mut self.changes, offset, death);
         }
         let has_failed = matches!(death, Death::Rejected | Death::MaxAttempts);
         let count = cx.state.work.of(self.id).failure(offset).count.saturating_add(has_failed.into());
-        self.changes.push(Decision::Failed(Failure { count, retry_at: 0, death: death as i32 }), offset);
+        self.changes.push(Decision::Failed(Failure { count, death: death as i32, ..Failure::default() }), offset);
     }
 
     fn discard(&mut self, cx: &mut Leader<'_>, origin: Origin, offsets: Option<BTreeSet<u64>>) -> Result<(), Error> {
         cx.check_space()?;
         let (ledger, start, end) = (cx.state.work.of(self.id), self.backlog.start, cx.end());
-        let discarded = if let Some(mut offsets) = offsets {
-            offsets.retain(|offset| (start..end).contains(offset) && ledger.is_unsettled(*offset));
-            self.members.revoke(|offset| offsets.contains(&offset));
-            for offset in &offsets {
-                self.backlog.withdraw(*offset);
-                self.changes.push(Decision::Dropped, *offset);
-            }
-            offsets.len() as u64
+        let discarded = if let Some(offsets) = offsets {
+            self.drop_messages(cx, offsets)
         } else {
             self.drop_below(end);
             ledger.unsettled(start, end)
@@ -212,11 +263,25 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// Returns how many were unsettled.
+    fn drop_messages(&mut self, cx: &Leader<'_>, mut offsets: BTreeSet<u64>) -> u64 {
+        offsets.retain(|offset| {
+            (self.backlog.start..cx.end()).contains(offset) && cx.state.work.of(self.id).is_unsettled(*offset)
+        });
+        self.members.revoke(|offset| offsets.contains(&offset));
+        for offset in &offsets {
+            self.backlog.withdraw(*offset);
+            self.changes.push(Decision::Dropped, *offset);
+        }
+        offsets.len() as u64
+    }
+
     fn drop_below(&mut self, end: u64) {
         if self.backlog.taken.min().is_some_and(|offset| offset < end) {
             self.members.revoke(|offset| offset < end);
         }
         self.backlog.remove_below(end);
+        self.usage.remove_below(end);
         self.changes.push(Decision::DropBelow, end);
     }
 
@@ -224,7 +289,8 @@ impl Dispatcher {
     fn trim(&mut self, cx: &Leader<'_>) {
         let ledger = cx.state.work.of(self.id);
         let first = ledger.next_unsettled(self.backlog.start);
-        let start = cx.log.start().0.max(capacity::overflow_start(cx, ledger, first));
+        let start =
+            cx.log.start().0.max(capacity::overflow_start(cx, ledger, first, (&self.usage, self.backlog.indexed)));
         if start > first {
             self.drop_below(start);
         }
@@ -246,30 +312,39 @@ impl Dispatcher {
                 }
             }
         }
-        change.settled().for_each(|offset| self.backlog.remove(offset));
+        for offset in change.settled() {
+            self.backlog.remove(offset);
+            self.usage.remove(offset);
+        }
+        self.fencing.applied(change.fencing);
         change.horizon.into_iter().for_each(|horizon| self.horizon.applied(horizon));
         cx.outbox.metrics.work.dead_lettered += change.dead_lettered.len() as u64;
         self.changes.applied(cx.outbox, index);
+        self.lease_log.release(cx, &self.changes, &mut self.members, &mut self.backlog);
     }
 
     fn expire(&mut self, cx: &mut Leader<'_>) {
+        let was_lost = cx.env.has_features(DURABLE_LEASES);
         for _ in 0..STEP_MESSAGES {
             match self.members.pop_overdue(cx.now()) {
                 None => return,
                 Some(Overdue::Lease(offset)) => {
                     cx.outbox.metrics.work.expired_leases += 1;
-                    self.fail(cx, offset, None);
+                    self.fail(cx, offset, None, false);
                 }
-                // A message of another partition may have crashed the member. A first failure is counted, so that the
-                // next start is announced, but it is never fatal.
-                Some(Overdue::Unannounced(offset)) if cx.state.work.of(self.id).failure(offset).count == 0 => {
-                    self.changes.push(Decision::Failed(Failure { count: 1, ..Failure::default() }), offset);
+                // A message of another partition may have crashed the member. This one is marked, so that its next
+                // start is announced, and gets at most its first failure.
+                Some(Overdue::Unannounced(offset)) => {
+                    let count = cx.state.work.of(self.id).failure(offset).count.max(1);
+                    self.changes.push(Decision::Failed(Failure { count, was_lost, ..Failure::default() }), offset);
                 }
-                Some(Overdue::Unannounced(offset)) => self.backlog.requeue([offset]),
-                Some(Overdue::Member(offsets)) => match offsets[..] {
-                    [offset] => self.fail(cx, offset, Some(0)),
-                    _ => self.backlog.requeue_lost(offsets),
-                },
+                Some(Overdue::Started(offset)) => self.fail(cx, offset, Some(0), was_lost),
+                Some(Overdue::Suspects(offsets)) => self.backlog.requeue_lost(offsets),
+                Some(Overdue::Batch(offsets)) => {
+                    cx.outbox.metrics.work.expired_leases += offsets.len() as u64;
+                    self.backlog.requeue_lost(offsets);
+                }
+                Some(Overdue::Unclaimed(offsets)) => self.backlog.requeue(offsets),
             }
         }
     }
@@ -280,30 +355,46 @@ impl Dispatcher {
         self.expire(cx);
         if self.config.exclusive {
             self.members.replace_stopped();
+            self.members.review_active(cx.env);
         }
         self.backlog.release_due(cx.time, STEP_MESSAGES);
         let has_more = Round::new(self, cx, records, next_tag).run();
         let indexed = (self.members.len() > 0).then_some(self.backlog.indexed);
         let horizon = self.horizon.run(&mut self.changes, indexed, cx.now());
-        let is_loading = has_more || self.horizon.is_moving || records.is_reading(self.id);
-        let head = self.head.filter(|(offset, _)| self.backlog.ready.min() == Some(*offset));
-        let expiry = head.map(|(_, expires)| expires).filter(|expires| *expires > cx.time && *expires < i64::MAX);
-        let (group, indexed) = ((self.id, self.name.as_str()), self.backlog.indexed);
+        if indexed.is_some() && cx.env.has_features(DURABLE_LEASES) {
+            self.fencing.reserve(&mut self.changes);
+        }
+        let is_suspended = !self.backlog.ready.is_empty() && (cx.is_transferring() || cx.check_space().is_err());
+        let is_loading = has_more
+            || is_suspended
+            || self.horizon.is_moving
+            || self.fencing.is_reserving()
+            || records.is_reading(self.id);
+        let expiry = self.head().map(|head| head.expires).filter(|expires| *expires > cx.time && *expires < i64::MAX);
+        let group = (self.id, self.name.as_str());
         let deadlines = [
+            (is_suspended && indexed.is_some()).then(|| cx.now().plus_ms(2 * TRANSFER_POLL_MS)),
             has_more.then(|| cx.now()),
             horizon,
             self.members.deadline(),
             self.members.end_waits(cx.env, cx.outbox, if is_loading { READ_GRACE_MS } else { 0 }),
             self.backlog.next_due().into_iter().chain(expiry).min().map(|time| cx.when(time)),
-            if self.is_ordered() { self.expansion.run(cx, &self.name, indexed) } else { None },
+            if self.is_ordered() { self.expansion.run(cx, &self.name, &self.backlog) } else { None },
             self.dead_letters.run(cx, (group, &self.config), (&mut self.backlog, &mut self.changes), records),
+            self.dead_letters.log_dropped(cx, &self.name),
+            self.redrives.run(cx, self.id, (&self.backlog, &mut self.changes), records),
+            self.members.review_active(cx.env),
+            self.lease_log.run(cx, cx.state.work.of(self.id), (&mut self.members, &mut self.changes)),
             self.changes.deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
 
     pub(super) fn rpc_done(&mut self, cx: &mut Leader<'_>, ticket: Ticket, outcome: &Outcome) {
-        self.expansion.rpc_done(cx.now(), ticket, outcome);
+        self.expansion.rpc_done(cx, ticket, outcome, &mut self.backlog);
+        if let Some(offsets) = self.redrives.rpc_done(cx.now(), ticket, outcome) {
+            self.drop_messages(cx, offsets);
+        }
         for offset in self.dead_letters.rpc_done(cx, &self.name, ticket, outcome) {
             if self.backlog.dead.contains(offset) {
                 self.backlog.withdraw(offset);
@@ -315,46 +406,22 @@ impl Dispatcher {
     pub(super) fn end(mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) {
         self.members.close_all(outbox, reason, error);
         self.changes.end(outbox, error);
+        self.lease_log.end(outbox, error);
+        self.redrives.end(outbox);
     }
 
-    pub(super) fn gauges(&self, state: &State) -> WorkGauges {
-        let Backlog { start, delayed, blocked, taken, dead, .. } = &self.backlog;
-        let (delayed, blocked, dead) = (delayed.len(), blocked.len(), dead.len());
-        let unsettled = state.work.of(self.id).unsettled(*start, state.next_offset.0);
-        let ready = unsettled.saturating_sub(delayed + blocked + dead + taken.len());
-        WorkGauges { ready, delayed, leased: taken.len(), blocked, dead, members: self.members.len() as u64 }
+    pub(super) fn has_requests(&self) -> bool {
+        self.changes.has_requests() || self.lease_log.is_holding() || self.lease_log.is_behind(&self.changes)
     }
 
-    fn describe(&self, cx: &Leader<'_>) -> proto::DescribeWorkOk {
-        let WorkGauges { ready, delayed, leased, blocked, dead, members } = self.gauges(cx.state);
-        let ledger = cx.state.work.of(self.id);
-        proto::DescribeWorkOk {
-            ready,
-            delayed,
-            leased,
-            blocked,
-            dead,
-            first_unsettled: ledger.next_unsettled(0).min(cx.end()),
-            high_watermark: cx.end(),
-            members: members as u32,
-            acked: ledger.progress.acked,
-            dead_lettered: ledger.progress.dead_lettered,
-            dropped: ledger.progress.dropped,
-            dead_letter_error: self.dead_letters.error.clone().filter(|_| dead > 0).unwrap_or_default(),
-        }
+    /// With `is_last`, this leader may not get to propose again.
+    pub(super) fn propose(&mut self, cx: &mut Leader<'_>, is_last: bool) {
+        self.lease_log.flush(cx, (&mut self.members, &mut self.changes), is_last);
+        let clock_ms = if cx.env.has_features(DURABLE_LEASES) { self.lease_log.clock_ms(cx.now()) } else { 0 };
+        self.changes.propose(cx, self.id, clock_ms);
     }
 
-    fn list(&self, cx: &Leader<'_>, from: u64, limit: usize) -> proto::ListMessagesOk {
-        let (ledger, end) = (cx.state.work.of(self.id), cx.end());
-        let first = ledger.next_unsettled(from.clamp(self.backlog.start.min(end), end));
-        let offsets = std::iter::successors(Some(first), |offset| Some(ledger.next_unsettled(offset + 1)));
-        let mut offsets = offsets.take_while(|offset| *offset < end);
-        let summary = |offset| proto::MessageSummary {
-            offset,
-            state: self.backlog.state(offset) as i32,
-            failures: ledger.failure(offset).count,
-        };
-        let messages = offsets.by_ref().take(limit).map(summary).collect();
-        proto::ListMessagesOk { messages, more: offsets.next().is_some(), high_watermark: end }
+    pub(super) fn head(&self) -> Option<Head> {
+        self.head.filter(|head| self.backlog.ready.min() == Some(head.offset))
     }
 }

@@ -1,6 +1,6 @@
 //! The replicated bound on what may have been delivered.
 //!
-//! Deliveries are not logged. Instead the leader commits a horizon well ahead of them, and stays below it. The next
+//! Most deliveries are not logged. So the leader commits a horizon well ahead of them, and stays below it. The next
 //! leader sets `redelivered` on everything below the horizon, and not on a backlog that no worker has reached.
 
 use lockgate_wire::MonoTime;

@@ -4,12 +4,14 @@
 //! requests has no session at all.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use lockgate_wire::proto::{CloseReason, LeaseOk};
 use lockgate_wire::{Error, ErrorKind, MonoTime, SubscriptionId};
 
-use crate::api::{Closed, Departure, Departures, Origin, Reply, Response, SessionRef};
+use crate::api::{Closed, Departure, Departures, Origin, Pull, Reply, Response, SessionRef};
 use crate::runtime::{Env, Outbox};
+use crate::service::queue::state::LoggedLease;
 
 /// Members per group and partition.
 const MAX_MEMBERS: usize = 100_000;
@@ -32,6 +34,19 @@ pub(super) enum Link {
     Waiting { origin: Origin, until: MonoTime, max_bytes: usize },
 }
 
+#[derive(Clone, Copy, Default)]
+pub(super) enum Kind {
+    /// An earlier leader's subscriber that has not returned yet.
+    #[default]
+    Inherited,
+    Subscriber {
+        /// It extends a suspect message's lease before it starts on the message.
+        announces_starts: bool,
+        is_throttled: bool,
+    },
+    Puller(Pull),
+}
+
 #[derive(Default)]
 pub(super) struct Member {
     pub(super) link: Link,
@@ -41,8 +56,9 @@ pub(super) struct Member {
     prefetch_bytes: u64,
     /// It holds an isolated message, and gets no other.
     is_isolated: bool,
-    /// It extends a failed message's lease before it starts on the message.
-    announces_starts: bool,
+    pub(super) kind: Kind,
+    /// Identifies its last subscription or request.
+    pub(super) attachment: u64,
     joined: u64,
     /// Its place among the members that can take a delivery.
     turn: Option<u64>,
@@ -54,6 +70,9 @@ struct Lease {
     deadline: MonoTime,
     bytes: u32,
     is_extended: bool,
+    is_logged: bool,
+    /// Its member may not have received it, so its expiry is no failure.
+    is_unconfirmed: bool,
 }
 
 impl Member {
@@ -71,9 +90,15 @@ impl Member {
 /// What a deadline has ended.
 pub(super) enum Overdue {
     Lease(u64),
-    /// The offsets that a member held, which has not returned within the reconnect grace.
-    Member(Vec<u64>),
-    /// Such a member's only message, which it may not have started on.
+    /// The only message of a member that has not returned within the reconnect grace.
+    Started(u64),
+    /// Messages of which any, or none, may have crashed their worker.
+    Suspects(Vec<u64>),
+    /// The same for a puller, whose leases have expired.
+    Batch(Vec<u64>),
+    /// Leases that their member has not reclaimed from a new leader, or has never received.
+    Unclaimed(Vec<u64>),
+    /// A lost member's only message, which it may not have started on.
     Unannounced(u64),
 }
 
@@ -90,6 +115,12 @@ pub(super) struct Members {
     expiries: BTreeSet<(MonoTime, u64, u64)>,
     dormant: BTreeSet<(MonoTime, u64)>,
     waiting: BTreeSet<(MonoTime, u64)>,
+    /// An exclusive group's active puller. Between its requests, it stays that until this time.
+    active: Option<(u64, Option<MonoTime>)>,
+    /// Whether a member has joined since the last delivery.
+    has_joined: bool,
+    /// The offsets of logged leases that have ended.
+    pub(super) ended: Vec<u64>,
 }
 
 impl Members {
@@ -111,18 +142,14 @@ impl Members {
         &mut self,
         outbox: &mut Outbox,
         id: u64,
-        link: Link,
+        (link, kind): (Link, Kind),
         prefetch: (usize, u64),
     ) -> Result<(), Error> {
-        if !self.by_id.contains_key(&id) {
-            if self.by_id.len() >= MAX_MEMBERS {
-                let message = format!("the work group is at its limit of {MAX_MEMBERS} members in this partition");
-                return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_MEMBERS as u64));
-            }
-            self.counter += 1;
-            self.by_age.insert(self.counter, id);
+        if !self.by_id.contains_key(&id) && self.by_id.len() >= MAX_MEMBERS {
+            let message = format!("the work group is at its limit of {MAX_MEMBERS} members in this partition");
+            return Err(Error::new(ErrorKind::LimitReached, message).with_limit(MAX_MEMBERS as u64));
         }
-        let member = self.by_id.entry(id).or_insert_with(|| Member { joined: self.counter, ..Member::default() });
+        let member = self.join(id, kind);
         (member.prefetch, member.prefetch_bytes) = prefetch;
         match self.relink(id, link) {
             Link::Subscribed { subscription: (session, subscription), .. } => {
@@ -137,8 +164,97 @@ impl Members {
         Ok(())
     }
 
-    pub(super) fn set_announces_starts(&mut self, id: u64, announces: bool) {
-        self.by_id.entry(id).and_modify(|member| member.announces_starts = announces);
+    fn join(&mut self, id: u64, kind: Kind) -> &mut Member {
+        self.counter += 1;
+        let member = self.by_id.entry(id).or_insert_with(|| {
+            self.by_age.insert(self.counter, id);
+            self.has_joined |= matches!(kind, Kind::Subscriber { .. });
+            Member { joined: self.counter, ..Member::default() }
+        });
+        (member.kind, member.attachment) = (kind, self.counter);
+        member
+    }
+
+    /// Adds an earlier leader's lease. A subscriber has to return by `claim_by`.
+    pub(super) fn inherit(&mut self, offset: u64, logged: &LoggedLease, deadline: MonoTime, claim_by: MonoTime) {
+        let LoggedLease { member: id, tag, bytes, is_pulled, .. } = *logged;
+        let pull = Pull { spans_partitions: true, ..Pull::default() };
+        let member = self.join(id, if is_pulled { Kind::Puller(pull) } else { Kind::Inherited });
+        member.leases.insert(
+            tag,
+            Lease { offset, deadline, bytes, is_extended: false, is_logged: true, is_unconfirmed: !is_pulled },
+        );
+        member.leased_bytes += u64::from(bytes);
+        self.expiries.insert((deadline, tag, id));
+        self.relink(id, if is_pulled { Link::None } else { Link::Dormant(claim_by) });
+    }
+
+    /// Passes the offset and the deadline of each of these leases that is open.
+    pub(super) fn mark_logged(&mut self, id: u64, tags: Range<u64>, mut log: impl FnMut(u64, MonoTime, LoggedLease)) {
+        let Some(member) = self.by_id.get_mut(&id) else { return };
+        let is_pulled = matches!(member.kind, Kind::Puller(_));
+        for (&tag, lease) in member.leases.range_mut(tags) {
+            lease.is_logged = true;
+            log(
+                lease.offset,
+                lease.deadline,
+                LoggedLease { member: id, tag, deadline_ms: 0, bytes: lease.bytes, is_pulled },
+            );
+        }
+    }
+
+    /// Marks leases as waiting for their delivery or, with a new deadline, as delivered.
+    pub(super) fn mark_sent(&mut self, id: u64, tags: Range<u64>, deadline: Option<MonoTime>) {
+        let Some(member) = self.by_id.get_mut(&id) else { return };
+        for (&tag, lease) in member.leases.range_mut(tags) {
+            lease.is_unconfirmed = deadline.is_none();
+            if let Some(deadline) = deadline {
+                self.expiries.remove(&(std::mem::replace(&mut lease.deadline, deadline), tag, id));
+                self.expiries.insert((deadline, tag, id));
+            }
+        }
+    }
+
+    pub(super) fn ids(&self) -> Vec<u64> {
+        self.by_id.keys().copied().collect()
+    }
+
+    /// The tags in this range that a member holds.
+    pub(super) fn tags(&self, id: u64, range: Range<u64>) -> impl Iterator<Item = u64> {
+        self.by_id.get(&id).map(|member| member.leases.range(range)).into_iter().flatten().map(|(tag, _)| *tag)
+    }
+
+    pub(super) fn is_subscribed(&self, id: u64, attachment: u64) -> bool {
+        self.by_id
+            .get(&id)
+            .is_some_and(|member| member.attachment == attachment && matches!(member.link, Link::Subscribed { .. }))
+    }
+
+    /// Workers join all partitions in the same order, so each partition starts its turns at another one.
+    pub(super) fn stagger(&mut self, partition: u32) {
+        if !self.turns.is_empty() && std::mem::take(&mut self.has_joined) {
+            for _ in 0..partition as usize % self.turns.len() {
+                let Some((_, id)) = self.turns.pop_first() else { return };
+                self.by_id.entry(id).and_modify(|member| member.turn = None);
+                self.update(id);
+            }
+        }
+    }
+
+    /// Makes a named puller an exclusive group's active member.
+    pub(super) fn activate(&mut self, id: u64) {
+        if self.by_id.get(&id).is_some_and(|member| matches!(member.kind, Kind::Puller(Pull { is_named: true, .. }))) {
+            self.active = Some((id, None));
+        }
+    }
+
+    /// Ends the active puller's role once it has been away for the reconnect grace. Returns when that is due.
+    pub(super) fn review_active(&mut self, env: &Env) -> Option<MonoTime> {
+        let ((id, until), now) = (self.active?, env.now.mono);
+        let until =
+            (!self.by_id.contains_key(&id)).then(|| until.unwrap_or(now.plus_ms(env.node.limits.reconnect_grace_ms)));
+        self.active = until.is_none_or(|until| now < until).then_some((id, until));
+        until
     }
 
     /// Replaces a member's link, and returns the previous one.
@@ -194,7 +310,10 @@ impl Members {
 
     /// An exclusive group's active member is replaced if it wants no messages.
     pub(super) fn replace_stopped(&mut self) {
-        let wants_none = |id: &&u64| self.by_id[*id].prefetch == 0 && self.by_id[*id].leases.is_empty();
+        let wants_none = |id: &&u64| {
+            let Member { prefetch, leases, kind, .. } = &self.by_id[*id];
+            *prefetch == 0 && leases.is_empty() && !matches!(kind, Kind::Subscriber { is_throttled: true, .. })
+        };
         for id in self.by_age.values().take_while(wants_none).copied().collect::<Vec<_>>() {
             self.demote(id);
         }
@@ -203,8 +322,13 @@ impl Members {
     /// The member that gets the next delivery, and how many can take one. With `alone`, it must hold nothing.
     pub(super) fn next(&self, is_exclusive: bool, alone: bool) -> Option<(u64, &Member, usize)> {
         let (candidates, count) = if is_exclusive { (&self.by_age, 1) } else { (&self.turns, self.turns.len()) };
-        let mut candidates = candidates.values().take(count).map(|id| (*id, &self.by_id[id], count));
-        let found = candidates.find(|(_, member, _)| member.can_receive() && (!alone || member.leases.is_empty()));
+        let active = self.active.filter(|_| is_exclusive).map(|(id, _)| id);
+        let ids = active.into_iter().chain(candidates.values().copied()).take(count);
+        let mut candidates = ids.filter_map(|id| Some((id, self.by_id.get(&id)?, count)));
+        let is_idle = |member: &Member| {
+            member.leases.is_empty() && !matches!(member.kind, Kind::Puller(Pull { holds_others: true, .. }))
+        };
+        let found = candidates.find(|(_, member, _)| member.can_receive() && (!alone || is_idle(member)));
         found.filter(|_| self.leases() < MAX_LEASES)
     }
 
@@ -218,7 +342,10 @@ impl Members {
     ) {
         let Some(member) = self.by_id.get_mut(&id) else { return };
         for (tag, &(offset, bytes)) in (first_tag..).zip(messages) {
-            member.leases.insert(tag, Lease { offset, deadline, bytes, is_extended: false });
+            member.leases.insert(
+                tag,
+                Lease { offset, deadline, bytes, is_extended: false, is_logged: false, is_unconfirmed: false },
+            );
             member.leased_bytes += u64::from(bytes);
             self.expiries.insert((deadline, tag, id));
         }
@@ -248,6 +375,7 @@ impl Members {
             member.leased_bytes -= u64::from(lease.bytes);
             self.expiries.remove(&(lease.deadline, tag, id));
             offsets.push(lease.offset);
+            self.ended.extend(lease.is_logged.then_some(lease.offset));
         }
         self.update(id);
         (offsets, stale)
@@ -255,8 +383,7 @@ impl Members {
 
     /// Ends a member's leases from a tag on, and returns their offsets.
     pub(super) fn release(&mut self, id: u64, from_tag: u64) -> Vec<u64> {
-        let tags = self.by_id.get(&id).into_iter().flat_map(|member| member.leases.range(from_tag..));
-        self.take(id, tags.map(|(tag, _)| *tag).collect()).0
+        self.take(id, self.tags(id, from_tag..u64::MAX).collect()).0
     }
 
     /// Ends the leases of messages that are gone.
@@ -269,13 +396,13 @@ impl Members {
         }
     }
 
-    /// Returns false if the tag is not the member's.
-    pub(super) fn extend(&mut self, id: u64, tag: u64, deadline: MonoTime) -> bool {
-        let Some(lease) = self.by_id.get_mut(&id).and_then(|member| member.leases.get_mut(&tag)) else { return false };
+    /// Returns whether the lease is logged, or `None` if the tag is not the member's.
+    pub(super) fn extend(&mut self, id: u64, tag: u64, deadline: MonoTime) -> Option<bool> {
+        let lease = self.by_id.get_mut(&id)?.leases.get_mut(&tag)?;
         self.expiries.remove(&(std::mem::replace(&mut lease.deadline, deadline), tag, id));
         self.expiries.insert((deadline, tag, id));
-        lease.is_extended = true;
-        true
+        (lease.is_extended, lease.is_unconfirmed) = (true, false);
+        Some(lease.is_logged)
     }
 
     fn remove(&mut self, id: u64) -> Vec<u64> {
@@ -312,18 +439,39 @@ impl Members {
     pub(super) fn pop_overdue(&mut self, now: MonoTime) -> Option<Overdue> {
         if let Some(&(_, id)) = self.dormant.first().filter(|(until, _)| *until <= now) {
             let member = &self.by_id[&id];
-            let is_unannounced = member.announces_starts && member.leases.values().all(|lease| !lease.is_extended);
+            let (kind, is_extended) = (member.kind, member.leases.values().any(|lease| lease.is_extended));
             let offsets = self.remove(id);
-            return Some(match offsets[..] {
-                [offset] if is_unannounced => Overdue::Unannounced(offset),
-                _ => Overdue::Member(offsets),
+            return Some(match (kind, &offsets[..]) {
+                (Kind::Inherited, _) => Overdue::Unclaimed(offsets),
+                (Kind::Subscriber { announces_starts: true, .. }, [offset]) if !is_extended => {
+                    Overdue::Unannounced(*offset)
+                }
+                (_, [offset]) => Overdue::Started(*offset),
+                _ => Overdue::Suspects(offsets),
             });
         }
         let &(_, tag, id) = self.expiries.first().filter(|(deadline, ..)| *deadline <= now)?;
-        let offset = self.take(id, vec![tag]).0.pop();
+        let member @ &Member { kind, is_isolated, .. } = &self.by_id[&id];
+        if member.leases[&tag].is_unconfirmed {
+            return Some(Overdue::Unclaimed(self.take(id, vec![tag]).0));
+        }
+        // A puller has no connection, so only the expiry of its batch shows that it has crashed.
+        let tags = match kind {
+            Kind::Puller(_) => {
+                member.leases.range(tag..).filter(|(_, lease)| lease.deadline <= now).map(|(tag, _)| *tag).collect()
+            }
+            _ => vec![tag],
+        };
+        let offsets = self.take(id, tags).0;
         // It may hang.
         self.demote(id);
-        offset.map(Overdue::Lease)
+        self.active.take_if(|(active, _)| *active == id && !self.by_id.contains_key(&id));
+        Some(match (kind, &offsets[..]) {
+            (Kind::Inherited, _) => Overdue::Unclaimed(offsets),
+            (Kind::Puller(Pull { spans_partitions: true, .. }), _) if !is_isolated => Overdue::Batch(offsets),
+            (_, [offset]) => Overdue::Lease(*offset),
+            _ => Overdue::Batch(offsets),
+        })
     }
 
     pub(super) fn deadline(&self) -> Option<MonoTime> {
@@ -356,7 +504,15 @@ impl Members {
 
     /// Removes every member with an error, and returns the offsets that they held.
     pub(super) fn close_all(&mut self, outbox: &mut Outbox, reason: CloseReason, error: &Error) -> Vec<u64> {
-        let members = std::mem::take(self).by_id;
+        let Self { by_id: members, counter, mut ended, .. } = std::mem::take(self);
+        ended.extend(
+            members
+                .values()
+                .flat_map(|member| member.leases.values())
+                .filter(|one| one.is_logged)
+                .map(|one| one.offset),
+        );
+        (self.counter, self.ended) = (counter, ended);
         for member in members.values() {
             match member.link {
                 Link::Subscribed { subscription: (session, subscription), .. } => {
@@ -372,6 +528,6 @@ impl Members {
     }
 }
 
-fn respond_empty(outbox: &mut Outbox, origin: Origin) {
+pub(super) fn respond_empty(outbox: &mut Outbox, origin: Origin) {
     outbox.respond(origin, Response::Lease(LeaseOk::default(), Vec::new()));
 }

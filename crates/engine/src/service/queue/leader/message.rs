@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use lockgate_catalog::TopicConfig;
 use lockgate_wire::batch::{BatchBuilder, Codec, Record};
+use lockgate_wire::partitioner::fingerprint;
 use lockgate_wire::queue::{Schedule, header};
 
 use crate::service::queue::state::Failure;
@@ -26,9 +27,7 @@ pub(super) fn builder_for(first: &Record, max_batch_bytes: u64) -> BatchBuilder 
 }
 
 pub(super) fn key_hash(record: &Record) -> Option<u64> {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(record.key.as_ref()?);
-    Some(hasher.finish())
+    record.key.as_ref().map(|key| fingerprint(key) as u64)
 }
 
 /// Whether the record is addressed to another group.

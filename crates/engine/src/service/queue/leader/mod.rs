@@ -1,7 +1,7 @@
 //! Work groups on a partition's leader: leases, delays, key order and dead letters.
 //!
-//! Settles and failures are replicated in the [ledger](super::state). Everything here is derived from the
-//! ledger and the log, and is rebuilt by each new leader, which therefore starts without leases.
+//! Settles, failures and long leases are replicated in the [ledger](super::state). Each new leader rebuilds everything
+//! here from the ledger and the log.
 
 mod backlog;
 mod changes;
@@ -9,10 +9,16 @@ mod dead_letters;
 mod delivery;
 mod dispatcher;
 mod expansion;
+mod fencing;
+mod grant;
 mod horizon;
+mod lease_log;
 mod members;
 mod message;
 mod records;
+mod redrive;
+mod report;
+mod republish;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,11 +102,22 @@ impl WorkGroups {
         self.deadline =
             [deadline, self.records.expire(cx.now()), self.retention.deadline(cx)].into_iter().flatten().min();
         self.is_runnable = self.deadline.is_some_and(|at| at <= cx.now());
+        self.defer_transfer(cx);
+    }
+
+    /// A leader without disk space cannot log its leases, and has to give way all the same.
+    fn defer_transfer(&self, cx: &mut Leader<'_>) {
+        let is_behind = self.dispatchers.values().any(|one| one.lease_log.is_behind(&one.changes));
+        cx.defer_transfer(is_behind && cx.check_space().is_ok());
     }
 
     /// Replaces [`Self::dispatch`] during a shutdown: nothing is delivered, and nobody waits for messages.
-    fn drain(&mut self, outbox: &mut Outbox) {
-        self.stop_waiting(outbox, &|_| true);
+    fn drain(&mut self, cx: &mut Leader<'_>) {
+        self.stop_waiting(cx.outbox, &|_| true);
+        for one in self.dispatchers.values_mut() {
+            one.redrives.end(cx.outbox);
+            one.lease_log.flush(cx, (&mut one.members, &mut one.changes), true);
+        }
         self.deadline = self.dispatchers.values().filter_map(|one| one.changes.deadline()).min();
         self.is_runnable = false;
     }
@@ -124,8 +141,10 @@ impl Service for WorkGroups {
     }
 
     fn propose(&mut self, cx: &mut Leader<'_>) {
-        for (id, dispatcher) in &mut self.dispatchers {
-            dispatcher.changes.propose(cx, *id);
+        let is_last = cx.is_transferring();
+        self.dispatchers.values_mut().for_each(|dispatcher| dispatcher.propose(cx, is_last));
+        if is_last {
+            self.defer_transfer(cx);
         }
         let delete = |group| Change::Work(WorkChange { group, delete: true, ..WorkChange::default() });
         self.deleted.retain(|id| cx.propose(delete(*id)).is_err());
@@ -141,7 +160,7 @@ impl Service for WorkGroups {
 
     fn run(&mut self, cx: &mut Leader<'_>, round: Round) {
         if round.is_stopping {
-            self.drain(cx.outbox);
+            self.drain(cx);
         } else if round.has_lease && self.is_in_use(cx) {
             self.dispatch(cx);
         }
@@ -152,7 +171,13 @@ impl Service for WorkGroups {
     }
 
     fn has_requests(&self) -> bool {
-        self.dispatchers.values().any(|dispatcher| dispatcher.changes.has_requests())
+        self.dispatchers.values().any(Dispatcher::has_requests)
+    }
+
+    fn unsettled_bytes(&self, log: &Log) -> Option<u64> {
+        let tracked =
+            |one: &Dispatcher| one.config.max_bytes.map_or(u64::MAX, |_| one.usage.total(log, one.backlog.indexed));
+        self.dispatchers.values().map(tracked).max()
     }
 
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
@@ -164,7 +189,7 @@ impl Service for WorkGroups {
     }
 
     fn gauge(&self, state: &State, shard: &mut ShardMetrics, topic: &mut TopicMetrics) {
-        for gauges in self.dispatchers.values().map(|dispatcher| dispatcher.gauges(state)) {
+        for gauges in self.dispatchers.values().map(|dispatcher| report::gauges(dispatcher, state)) {
             (shard.work.gauges, topic.work) = (shard.work.gauges.plus(gauges), topic.work.plus(gauges));
         }
     }

@@ -29,14 +29,17 @@ pub(super) enum Stage {
     Index,
     Delivery,
     DeadLetters,
+    Redrive,
 }
 
 pub(super) struct Batch {
     base: u64,
     end: u64,
     pub(super) append_time: i64,
-    /// Empty if the batch cannot be decoded.
     records: Vec<(Offset, Record)>,
+    is_malformed: bool,
+    /// Its size in the log, and the sum of its records' sizes.
+    stored_bytes: (usize, usize),
     bytes: usize,
 }
 
@@ -45,25 +48,44 @@ impl Batch {
         (self.base..self.end).contains(&offset)
     }
 
-    /// `None`: the batch cannot be decoded.
+    /// `None`: the batch cannot be decoded, or compaction has removed the record.
     pub(super) fn record(&self, offset: u64) -> Option<&Record> {
-        self.records.get(usize::try_from(offset - self.base).ok()?).map(|(_, record)| record)
+        let dense = self.records.get(usize::try_from(offset - self.base).ok()?).filter(|(at, _)| at.0 == offset);
+        dense.or_else(|| self.first_from(offset).filter(|(at, _)| at.0 == offset)).map(|(_, record)| record)
+    }
+
+    fn first_from(&self, offset: u64) -> Option<&(Offset, Record)> {
+        self.records.get(self.records.partition_point(|(at, _)| at.0 < offset))
+    }
+
+    /// For an offset without a record: the end of what compaction has removed, unless the batch is malformed.
+    pub(super) fn gap_end(&self, offset: u64) -> Option<u64> {
+        (!self.is_malformed).then(|| self.first_from(offset).map_or(self.end, |(at, _)| at.0))
+    }
+
+    /// A record's share of the batch's size in the log.
+    pub(super) fn share_of(&self, record: &Record) -> u32 {
+        (record_bytes(record) * self.stored_bytes.0).div_ceil(self.stored_bytes.1) as u32
     }
 
     fn decode(stored: StoredBatch) -> Self {
         let (base, end, append_time) = (stored.base_offset.0, stored.end_offset().0, stored.append_time.0);
+        let (is_gap, stored_bytes) = (stored.is_gap(), stored.batch.len());
         // The stored prefix is the producer's, and may hold any base offset.
         let batch = match stored.batch.first().is_some_and(|byte| *byte >= 0x7f) {
             true => [&[0][..], &stored.batch[1..]].concat().into(),
             false => stored.batch,
         };
         let decoded = decode(batch, MAX_DECOMPRESSED_BYTES);
+        let is_malformed = decoded.is_err() && !is_gap;
         // A failure may have taken as long as the largest batch.
-        let failed_bytes = if decoded.is_err() { CACHE_BYTES_MAX / 2 } else { 0 };
-        let records = decoded.map(|batch| batch.records).unwrap_or_default();
-        let bytes =
-            records.iter().map(|(_, record)| record_bytes(record) + size_of::<(Offset, Record)>()).sum::<usize>();
-        Self { base, end, append_time, records, bytes: bytes + failed_bytes + size_of::<Self>() }
+        let failed_bytes = if is_malformed { CACHE_BYTES_MAX / 2 } else { 0 };
+        let (stated, mut records) =
+            decoded.map(|batch| (batch.header.base_offset as u64, batch.records)).unwrap_or_default();
+        records.iter_mut().for_each(|(offset, _)| offset.0 = offset.0 - stated + base);
+        let sum = records.iter().map(|(_, record)| record_bytes(record)).sum::<usize>();
+        let bytes = sum + size_of_val(&records[..]) + failed_bytes + size_of::<Self>();
+        Self { base, end, append_time, records, is_malformed, stored_bytes: (stored_bytes, sum), bytes }
     }
 }
 
@@ -133,7 +155,9 @@ impl Records {
             self.bytes -= self.batches.remove(&oldest).map_or(0, |evicted| evicted.bytes);
         }
         self.order.push_back(batch.base);
-        self.batches.insert(batch.base, batch);
+        // A gap may overlap batches that were cached before they were compacted.
+        self.bytes -= self.batches.insert(batch.base, batch.clone()).map_or(0, |replaced| replaced.bytes);
+        self.cursors.get_mut(&reader)?.current = Some(batch);
         self.cached(cx.now(), reader, offset)
     }
 

@@ -1,0 +1,149 @@
+//! Decides when a replica compacts its segments, and paces the pass. A shard compacts one partition at a time.
+//!
+//! A stream keeps the last record of each key. A queue keeps its unsettled messages, when an old one prevents the purge
+//! of the settled ones behind it.
+
+use std::sync::Arc;
+
+use lockgate_catalog::TopicKind;
+use lockgate_catalog::features::COMPACTION;
+use lockgate_catalog::settings::Cleanup;
+use lockgate_catalog::view::TopicView;
+use lockgate_storage::disk::FileOp;
+use lockgate_storage::segment::compaction::{Compaction, Keep};
+use lockgate_wire::{MonoTime, Offset, PartitionId, WallMs};
+
+use crate::api::output::{About, Level};
+use crate::config::limits::RETENTION_LATE_PART;
+use crate::log::Log;
+use crate::runtime::{Env, Outbox};
+use crate::service::State;
+use crate::service::queue::capacity::unsettled_offsets;
+
+/// The pause after a pass, in which other partitions get their turn.
+const PAUSE_MS: u64 = 2_000;
+const PAUSE_AFTER_FAILURE_MS: u64 = 15_000;
+/// How soon a step that has failed or had to wait is tried again.
+const RETRY_MS: u64 = 100;
+/// How long a queue's first segment has to stay before compaction is worth more than waiting for its purge.
+const PINNED_MS: u64 = 15_000;
+/// Enough for ten million keys.
+const MAP_BYTES_MAX: u64 = 192 << 20;
+
+#[derive(Default)]
+pub(crate) struct Compactor {
+    /// With a clone of [`Env::compacting`].
+    pass: Option<(Compaction, Arc<()>)>,
+    /// The earliest time of the next step or pass.
+    next: MonoTime,
+    /// A pass is due, and waits for another partition's.
+    pub(super) is_waiting: bool,
+    is_cancelled: bool,
+    /// A queue's first segment, and since when it has been a candidate.
+    pinned: Option<(Offset, MonoTime)>,
+    /// Why the last pass failed.
+    pub(crate) error: Option<String>,
+}
+
+impl Compactor {
+    /// Starts a pass if one is due.
+    pub(crate) fn consider(&mut self, env: &Env, topic: &TopicView, (log, state): (&Log, &State), time: WallMs) {
+        self.is_waiting = false;
+        if topic.kind != TopicKind::Queue && !topic.config.compacts() {
+            self.error = None;
+            return self.cancel();
+        }
+        if topic.kind != TopicKind::Queue && state.work.ids().next().is_some() {
+            self.error =
+                Some(format!("topic {} is not compacted while it has work groups in use; delete them", topic.name));
+            return self.cancel();
+        }
+        if self.pass.is_some() || env.now.mono < self.next || env.is_behind || !env.has_features(COMPACTION) {
+            return;
+        }
+        let due = match topic.kind {
+            TopicKind::Queue => self.due_in_queue(env, topic, log, state),
+            _ => due_in_stream(env, topic, (log, state), time),
+        };
+        let Some((end, keep)) = due else { return self.error = None };
+        self.is_waiting = Arc::strong_count(&env.compacting) > 1;
+        if !self.is_waiting {
+            let retention_ms = topic.config.retention_ms.filter(|_| topic.config.cleanup == Cleanup::CompactDelete);
+            let merge_ms = retention_ms.map_or(u64::MAX, |ms| ms / RETENTION_LATE_PART);
+            self.pass = Some((Compaction::start(&log.segments, end, keep, merge_ms), env.compacting.clone()));
+            self.is_cancelled = false;
+        }
+    }
+
+    fn due_in_queue(&mut self, env: &Env, topic: &TopicView, log: &Log, state: &State) -> Option<(Offset, Keep)> {
+        let (start, now) = (log.segments.start_offset(), env.now.mono);
+        let pinned = self.pinned.take().filter(|(first, _)| *first == start);
+        self.pinned = (log.segments.synced_end().offset > start).then(|| pinned.unwrap_or((start, now)));
+        self.pinned.filter(|(_, since)| now.ms_since(*since) >= PINNED_MS)?;
+        self.next = now.plus_ms(PINNED_MS);
+        let (open, next) = unsettled_offsets(topic, state);
+        let (end, progress) =
+            (log.segments.compaction_candidates(next, WallMs(i64::MAX)).end, log.segments.compaction_progress());
+        let stored =
+            end.0.saturating_sub(progress.clean.max(start).0) + if progress.clean > start { progress.kept } else { 0 };
+        let needed = open.range_cardinality(..end.0);
+        // A pass also keeps its last record.
+        (needed > 0 && stored >= 2 * (needed + 1))
+            .then(|| (end, Keep::Offsets(Box::new(move |range| open.range_cardinality(range) > 0))))
+    }
+
+    pub(crate) fn cancel(&mut self) {
+        self.is_cancelled = true;
+    }
+
+    /// Call it only between steps.
+    pub(super) fn next_step(&mut self, env: &Env, log: &mut Log) -> Option<FileOp> {
+        let (pass, _) = self.pass.as_ref().filter(|_| self.next <= env.now.mono)?;
+        if self.is_cancelled {
+            pass.cancel();
+        }
+        let step = pass.next_step(&mut log.segments);
+        self.next = env.now.mono.plus_ms(if step.is_some() { 0 } else { RETRY_MS });
+        step
+    }
+
+    pub(super) fn stepped(&mut self, env: &Env, outbox: &mut Outbox, id: PartitionId, log: &mut Log) {
+        let Some((pass, _)) = &self.pass else { return };
+        let (stepped, now) = (pass.stepped(&mut log.segments), env.now.mono);
+        self.next = MonoTime(self.next.0 + stepped.cost * 1_000_000_000 / env.node.limits.compaction_bytes_per_second);
+        outbox.metrics.compaction_freed_bytes += stepped.freed;
+        if let Some(error) = stepped.error {
+            outbox.metrics.compaction_failures += 1;
+            self.next = now.plus_ms(RETRY_MS);
+            let message = format!("partition {id} cannot be compacted, and grows until a retry succeeds: {error}");
+            if self.error.replace(message.clone()).is_none() {
+                outbox.log_about(Level::Warn, About::default().of(id), message);
+            }
+        }
+        if let Some(is_complete) = stepped.ended {
+            outbox.metrics.compactions += u64::from(is_complete);
+            self.error.take_if(|_| is_complete);
+            (self.pass, self.next) =
+                (None, now.plus_ms(if self.error.is_some() { PAUSE_AFTER_FAILURE_MS } else { PAUSE_MS }));
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<MonoTime> {
+        self.pass.as_ref().map(|_| self.next)
+    }
+}
+
+fn due_in_stream(env: &Env, topic: &TopicView, (log, state): (&Log, &State), time: WallMs) -> Option<(Offset, Keep)> {
+    let (config, ago) = (&topic.config, |ms| WallMs(time.0.saturating_sub_unsigned(ms)));
+    let newest = if config.min_compaction_lag_ms == 0 { WallMs(i64::MAX) } else { ago(config.min_compaction_lag_ms) };
+    let all = log.segments.compaction_candidates(state.next_offset, newest);
+    let tombstones_from = Offset(state.stream.tombstones.released);
+    // A segment is open for the other half of the lag.
+    let is_overdue = config.max_compaction_lag_ms.zip(all.dirty_since).is_some_and(|(ms, since)| since <= ago(ms / 2));
+    let is_dirty = all.dirty_bytes > 0
+        && u128::from(all.dirty_bytes) * 1_000_000 >= u128::from(all.bytes) * u128::from(config.min_dirty_ratio);
+    let has_released =
+        log.segments.compaction_progress().first_tombstone.is_some_and(|first| first < tombstones_from.min(all.end));
+    let map_bytes = (env.node.limits.compaction_memory_bytes / u64::from(env.node.shards)).min(MAP_BYTES_MAX) as usize;
+    (is_overdue || is_dirty || has_released).then_some((all.end, Keep::LastPerKey { tombstones_from, map_bytes }))
+}

@@ -1,0 +1,55 @@
+//! A delivery that is decided and ready to be sent.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use lockgate_wire::proto;
+
+use super::members::Link;
+use crate::api::{Delivery, Reply, Response};
+use crate::service::leader::Leader;
+
+pub(super) struct Grant {
+    pub(super) member: u64,
+    pub(super) link: Link,
+    /// Tells the member's link from a later one with the same subscription id.
+    pub(super) attachment: u64,
+    pub(super) leases: proto::Leases,
+    pub(super) batch: Bytes,
+    pub(super) append_time: i64,
+}
+
+impl Grant {
+    pub(super) fn tags(&self) -> Range<u64> {
+        self.leases.first_tag..self.leases.first_tag + self.leases.offsets.len() as u64
+    }
+
+    pub(super) fn send(self, cx: &mut Leader<'_>) {
+        let (next_offset, Self { link, leases, batch, append_time, .. }) = (self.tags().end, self);
+        let metrics = &mut cx.outbox.metrics;
+        metrics.work.deliveries += leases.offsets.len() as u64;
+        metrics.work.redeliveries += leases.redelivered.iter().filter(|is| **is).count() as u64;
+        metrics.delivered_records += leases.offsets.len() as u64;
+        metrics.delivered_bytes += batch.len() as u64;
+        match link {
+            Link::Subscribed { subscription: (session, subscription), .. } => {
+                let body = proto::Deliver {
+                    subscription_id: subscription.0,
+                    next_offset,
+                    high_watermark: cx.end(),
+                    append_time_ms: vec![append_time],
+                    partitioning_version: cx.topic.partitioning_version,
+                    leases: Some(leases),
+                    has_gaps: false,
+                };
+                cx.outbox
+                    .replies
+                    .push_back(Reply::Deliver { session, delivery: Delivery { body, payload: vec![batch] } });
+            }
+            Link::Waiting { origin, .. } => {
+                cx.outbox.respond(origin, Response::Lease(proto::LeaseOk { leases: Some(leases) }, vec![batch]))
+            }
+            Link::None | Link::Dormant(_) => cx.outbox.bug("a member without a link was given a delivery"),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What a work group reports about its messages: counts, ages, and why they wait.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use lockgate_wire::proto;
+
+use super::backlog::Backlog;
+use super::dispatcher::Dispatcher;
+use super::expansion::unsettled_keys;
+use crate::api::metrics::WorkGauges;
+use crate::service::State;
+use crate::service::leader::Leader;
+use crate::service::queue::state::Ledger;
+
+const RESOLUTION_MS: i64 = 1_000;
+
+/// The append times of the indexed messages, sampled.
+#[derive(Default)]
+pub(super) struct Arrivals {
+    times: BTreeMap<u64, i64>,
+    /// The last sample.
+    last: Option<(u64, i64)>,
+    prune_at: usize,
+}
+
+impl Arrivals {
+    pub(super) fn note(&mut self, ledger: &Ledger, offset: u64, time: i64) {
+        if self.last.is_some_and(|(at, last)| offset <= at || time < last.saturating_add(RESOLUTION_MS)) {
+            return;
+        }
+        if self.times.len() > self.prune_at {
+            let mut ends = self.times.keys().skip(1).copied().collect::<Vec<_>>().into_iter();
+            self.times.retain(|first, _| ledger.next_unsettled(*first) < ends.next().unwrap_or(offset));
+            self.prune_at = 2 * self.times.len();
+        }
+        self.times.insert(offset, time);
+        self.last = Some((offset, time));
+    }
+}
+
+pub(super) fn gauges(group: &Dispatcher, state: &State) -> WorkGauges {
+    let Backlog { start, delayed, blocked, taken, dead, .. } = &group.backlog;
+    let (delayed, blocked, dead) = (delayed.len(), blocked.len(), dead.len());
+    let unsettled = state.work.of(group.id).unsettled(*start, state.next_offset.0);
+    let ready = unsettled.saturating_sub(delayed + blocked + dead + taken.len());
+    WorkGauges { ready, delayed, leased: taken.len(), blocked, dead, members: group.members.len() as u64 }
+}
+
+pub(super) fn describe(group: &Dispatcher, cx: &Leader<'_>, keys: Range<u64>) -> proto::DescribeWorkOk {
+    let WorkGauges { ready, delayed, leased, blocked, dead, members } = gauges(group, cx.state);
+    let (ledger, backlog) = (cx.state.work.of(group.id), &group.backlog);
+    let first_unsettled = ledger.next_unsettled(0).min(cx.end());
+    let between = |from: i64, to: i64| to.saturating_sub(from).max(0).cast_unsigned();
+    let oldest =
+        group.arrivals.times.range(..=first_unsettled).next_back().filter(|_| first_unsettled < backlog.indexed);
+    proto::DescribeWorkOk {
+        ready,
+        delayed,
+        leased,
+        blocked,
+        dead,
+        first_unsettled,
+        high_watermark: cx.end(),
+        members: members as u32,
+        acked: ledger.progress.acked,
+        dead_lettered: ledger.progress.dead_lettered,
+        dropped: ledger.progress.dropped,
+        dead_letter_error: group.dead_letters.error.clone().filter(|_| dead > 0).unwrap_or_default(),
+        oldest_age_ms: oldest.map(|(_, time)| between(*time, cx.time)),
+        ready_age_ms: group.head().map(|head| between(head.due, cx.time)),
+        next_due_ms: backlog.next_due().filter(|_| delayed > 0).map(|due| between(cx.time, due)),
+        waiting: reasons(group, cx),
+        keys: unsettled_keys(backlog, keys, group.config.exclusive).filter(|_| group.is_ordered()),
+    }
+}
+
+/// The texts have no counts, so that those of all partitions can be merged.
+fn reasons(group: &Dispatcher, cx: &Leader<'_>) -> Vec<String> {
+    let Dispatcher { backlog, members, config, is_paused, .. } = group;
+    let (first, has_unindexed) = (backlog.ready.min(), backlog.indexed < cx.end());
+    let has_workers = members.len() > 0;
+    let is_isolated = first.is_some_and(|offset| backlog.isolated.contains(offset));
+    let is_unserved = first.is_some() && !is_paused && members.next(config.exclusive, is_isolated).is_none();
+    let is_stopped = has_unindexed && group.is_ordered() && backlog.indexed >= group.expansion.limit(cx);
+    let reasons = [
+        (first.is_some() && *is_paused, "the group is paused"),
+        (first.is_some() && cx.check_space().is_err(), "the leader has no disk space to record progress"),
+        (is_unserved && !has_workers, "no worker is connected"),
+        (is_unserved && has_workers && is_isolated, "a message that may crash workers waits for an idle one"),
+        (is_unserved && has_workers && !is_isolated, "the workers are busy"),
+        (!backlog.delayed.is_empty(), "a delay or a retry backoff has not passed"),
+        (backlog.blocked.len() > backlog.fenced.len(), "an earlier message with the same key is unsettled"),
+        (!backlog.fenced.is_empty(), "the key has an unsettled message from before partitions were added"),
+        (is_stopped, "the backlog from before partitions were added goes first"),
+        (has_unindexed && backlog.blocked.len() >= config.lookahead, "too many messages are blocked; raise lookahead"),
+    ];
+    reasons.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+}
+
+pub(super) fn list(group: &Dispatcher, cx: &Leader<'_>, from: u64, limit: usize) -> proto::ListMessagesOk {
+    let (ledger, end) = (cx.state.work.of(group.id), cx.end());
+    let first = ledger.next_unsettled(from.clamp(group.backlog.start.min(end), end));
+    let offsets = std::iter::successors(Some(first), |offset| Some(ledger.next_unsettled(offset + 1)));
+    let mut offsets = offsets.take_while(|offset| *offset < end);
+    let summary = |offset| proto::MessageSummary {
+        offset,
+        state: group.backlog.state(offset) as i32,
+        failures: ledger.failure(offset).count,
+    };
+    let messages = offsets.by_ref().take(limit).map(summary).collect();
+    proto::ListMessagesOk { messages, more: offsets.next().is_some(), high_watermark: end }
+}

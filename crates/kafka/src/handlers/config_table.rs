@@ -1,0 +1,218 @@
+//! Kafka's topic configurations as native settings, and back.
+
+use std::collections::BTreeMap;
+
+use lockgate_wire::name::shown;
+use lockgate_wire::proto::{self, SettingOrigin};
+use lockgate_wire::value;
+
+use crate::errors::{Code, Failure, Outcome};
+
+/// A name and a value; without a value, the default applies.
+pub(super) type Config = (String, Option<String>);
+
+/// The native setting that holds the [`RECORDED`] configurations, as `NAME=VALUE;…`.
+pub(super) const RECORD: &str = "kafka_configs";
+pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
+/// Accepted with any value, and reported as the majority that `acks=all` always needs.
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+const LONG_MAX: &str = "9223372036854775807";
+const CENTURY_MS: u64 = 36_500 * 86_400_000;
+const WEEK_MS: &str = "604800000";
+
+#[derive(Clone, Copy)]
+enum Type {
+    /// Clamped to this range.
+    Number(u64, u64),
+    /// Raised to the minimum. A negative value, or one above the maximum, is unlimited.
+    Limit(u64, u64),
+    Integer,
+    Ratio,
+    Policy,
+    Timestamps,
+    Choice(&'static [&'static str]),
+    Text,
+}
+
+const BOOLEAN: Type = Type::Choice(&["true", "false"]);
+const DISABLED: Type = Type::Choice(&["false"]);
+const COUNT: Type = Type::Number(0, u64::MAX);
+
+/// Kafka's name, the native name, and the type.
+const MAPPED: &[(&str, &str, Type)] = &[
+    (CLEANUP_POLICY, "cleanup", Type::Policy),
+    ("retention.ms", "retention_ms", Type::Limit(1_000, CENTURY_MS)),
+    ("retention.bytes", "retention_bytes", Type::Limit(1 << 20, 1 << 50)),
+    ("segment.bytes", "segment_bytes", Type::Number(1 << 20, 1 << 30)),
+    ("segment.ms", "segment_ms", Type::Number(1, CENTURY_MS)),
+    ("delete.retention.ms", "delete_retention_ms", Type::Number(0, CENTURY_MS)),
+    ("min.compaction.lag.ms", "min_compaction_lag_ms", Type::Number(0, CENTURY_MS)),
+    ("max.compaction.lag.ms", "max_compaction_lag_ms", Type::Limit(1, CENTURY_MS)),
+    ("min.cleanable.dirty.ratio", "min_dirty_ratio", Type::Ratio),
+    ("max.message.bytes", "max_batch_bytes", COUNT),
+    ("message.timestamp.type", "timestamps", Type::Timestamps),
+];
+
+/// Configurations without a native setting of their own, with their defaults. Only the timestamp bounds have an effect.
+const RECORDED: &[(&str, &str, Type)] = &[
+    ("compression.type", "producer", Type::Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"])),
+    ("compression.gzip.level", "-1", Type::Integer),
+    ("compression.lz4.level", "9", Type::Integer),
+    ("compression.zstd.level", "3", Type::Integer),
+    ("file.delete.delay.ms", "0", COUNT),
+    ("flush.messages", "1", COUNT),
+    ("flush.ms", "0", COUNT),
+    ("follower.replication.throttled.replicas", "", Type::Text),
+    ("leader.replication.throttled.replicas", "", Type::Text),
+    ("index.interval.bytes", "4096", COUNT),
+    ("local.retention.bytes", "-2", Type::Integer),
+    ("local.retention.ms", "-2", Type::Integer),
+    ("message.downconversion.enable", "false", BOOLEAN),
+    ("message.format.version", "3.0-IV1", Type::Text),
+    ("message.timestamp.after.max.ms", LONG_MAX, COUNT),
+    ("message.timestamp.before.max.ms", LONG_MAX, COUNT),
+    ("message.timestamp.difference.max.ms", LONG_MAX, COUNT),
+    ("preallocate", "false", BOOLEAN),
+    ("remote.log.copy.disable", "false", BOOLEAN),
+    ("remote.log.delete.on.disable", "false", BOOLEAN),
+    ("remote.storage.enable", "false", DISABLED),
+    ("segment.index.bytes", "10485760", COUNT),
+    ("segment.jitter.ms", "0", COUNT),
+    ("unclean.leader.election.enable", "false", DISABLED),
+];
+
+impl Type {
+    /// The error describes the allowed values.
+    fn to_native(self, value: &str) -> Result<String, String> {
+        let integer = || value.parse::<i64>().map_err(|_| "a whole number");
+        Ok(match self {
+            Self::Number(min, max) => u64::try_from(integer()?).map_err(|_| "0 or more")?.clamp(min, max).to_string(),
+            Self::Limit(min, max) => match u64::try_from(integer()?) {
+                Ok(number) if number <= max => number.max(min).to_string(),
+                _ => "none".into(),
+            },
+            Self::Integer => integer()?.to_string(),
+            Self::Ratio => value.parse::<f64>().map_err(|_| "0 to 1")?.to_string(),
+            Self::Policy => {
+                let mut words: Vec<_> = value.split(',').map(str::trim).collect();
+                words.sort_unstable();
+                words.dedup();
+                let is_valid = words.iter().all(|word| matches!(*word, "compact" | "delete"));
+                is_valid.then(|| words.join(",")).ok_or("delete, compact, or both")?
+            }
+            Self::Timestamps => match value {
+                "CreateTime" => "create".into(),
+                "LogAppendTime" => "append".into(),
+                _ => return Err("CreateTime, LogAppendTime".into()),
+            },
+            Self::Choice(words) => {
+                (*words.iter().find(|word| word.eq_ignore_ascii_case(value)).ok_or_else(|| words.join(", "))?).into()
+            }
+            Self::Text if value.contains(';') => return Err("text without a semicolon".into()),
+            Self::Text => value.into(),
+        })
+    }
+
+    /// Kafka's number for it.
+    fn code(self) -> i8 {
+        match self {
+            Self::Choice([.., "false"]) => 1,
+            Self::Timestamps | Self::Choice(_) | Self::Text => 2,
+            Self::Number(..) | Self::Limit(..) | Self::Integer => 5,
+            Self::Ratio => 6,
+            Self::Policy => 7,
+        }
+    }
+}
+
+/// The pairs in a value of [`RECORD`].
+pub(super) fn recorded(text: &str) -> BTreeMap<&str, &str> {
+    text.split(';').filter_map(|pair| pair.split_once('=')).collect()
+}
+
+pub(super) fn value_of<'a>(settings: &'a [proto::Setting], name: &str) -> &'a str {
+    settings.iter().find(|setting| setting.name == name).map_or("", |setting| &setting.value)
+}
+
+/// The changes to a topic with the `current` settings. An empty value restores the default.
+pub(super) fn to_settings(configs: &[Config], current: &[proto::Setting]) -> Outcome<BTreeMap<String, String>> {
+    let before = recorded(value_of(current, RECORD));
+    let mut record: BTreeMap<_, _> = before.iter().map(|(name, value)| (*name, format!("{name}={value}"))).collect();
+    let mut settings = BTreeMap::new();
+    for (name, value) in configs {
+        let invalid = |why: &str| {
+            let value = shown(value.as_deref().unwrap_or_default());
+            Failure::new(Code::InvalidConfig, format!("{}={value}: {why}", shown(name)))
+        };
+        let convert = |of: Type| {
+            let native = value.as_deref().map(|value| of.to_native(value.trim())).transpose();
+            native.map_err(|allowed| invalid(&format!("unsupported value; allowed: {allowed}")))
+        };
+        if let Some((_, setting, of)) = MAPPED.iter().find(|(kafka, ..)| kafka == name) {
+            settings.insert((*setting).to_owned(), convert(*of)?.unwrap_or_default());
+        } else if let Some((name, _, of)) = RECORDED.iter().find(|(kafka, ..)| kafka == name) {
+            match convert(*of)? {
+                Some(value) => record.insert(name, format!("{name}={value}")),
+                None => record.remove(name),
+            };
+        } else if name != MIN_IN_SYNC {
+            return Err(invalid("not a topic configuration of Apache Kafka; remove it"));
+        }
+    }
+    let record = Vec::from_iter(record.into_values()).join(";");
+    if recorded(&record) != before {
+        settings.insert(RECORD.into(), record);
+    }
+    // A queue deletes records, but has no such setting.
+    if !current.is_empty() && value_of(current, "cleanup").is_empty() {
+        settings.retain(|name, value| name != "cleanup" || value.contains("compact"));
+    }
+    Ok(settings)
+}
+
+/// A configuration as it is reported.
+#[derive(Clone)]
+pub(super) struct Entry {
+    pub(super) name: &'static str,
+    pub(super) value: String,
+    pub(super) is_set: bool,
+    pub(super) is_read_only: bool,
+    pub(super) type_code: i8,
+}
+
+impl Entry {
+    pub(super) fn fixed(name: &'static str, value: &dyn ToString) -> Self {
+        Self { name, value: value.to_string(), is_set: false, is_read_only: true, type_code: Type::Text.code() }
+    }
+
+    /// Kafka's number for a topic's own value, or for a default.
+    pub(super) fn source(&self) -> i8 {
+        if self.is_set { 1 } else { 5 }
+    }
+}
+
+pub(super) fn to_entries(settings: &[proto::Setting], replication_factor: u32) -> Vec<Entry> {
+    let entry =
+        |name, value, is_set, of: Type| Entry { name, value, is_set, is_read_only: false, type_code: of.code() };
+    let mapped = MAPPED.iter().filter_map(|&(name, native, of)| {
+        let Some(setting) = settings.iter().find(|setting| setting.name == native) else {
+            return (name == CLEANUP_POLICY).then(|| Entry::fixed(name, &"delete"));
+        };
+        let value = match (native, setting.value.as_str()) {
+            ("timestamps", "append") => "LogAppendTime".into(),
+            ("timestamps", _) => "CreateTime".into(),
+            ("cleanup" | "min_dirty_ratio", text) | (_, text @ "0") => text.into(),
+            ("retention_ms" | "retention_bytes", "none") => "-1".into(),
+            ("segment_ms", "none") if value_of(settings, "cleanup").contains("compact") => WEEK_MS.into(),
+            (_, "none") => LONG_MAX.into(),
+            (_, text) if native.ends_with("_ms") => value::duration_ms(text)?.to_string(),
+            (_, text) => value::size(text)?.to_string(),
+        };
+        Some(entry(name, value, setting.origin() == SettingOrigin::Topic, of))
+    });
+    let record = recorded(value_of(settings, RECORD));
+    let others = RECORDED.iter().map(|&(name, default, of)| {
+        entry(name, record.get(name).copied().unwrap_or(default).to_owned(), record.contains_key(name), of)
+    });
+    mapped.chain(others).chain([Entry::fixed(MIN_IN_SYNC, &(replication_factor / 2 + 1))]).collect()
+}

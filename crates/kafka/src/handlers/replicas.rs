@@ -1,0 +1,115 @@
+//! A partition's replicas under the broker ids that Kafka clients see, and DescribeLogDirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use kafka_protocol::messages::{BrokerId, DescribeLogDirsResponse};
+use lockgate_catalog::ClusterView;
+use lockgate_wire::error::Advice;
+use lockgate_wire::{PartitionId, TopicId, proto};
+
+use super::brokers::Brokers;
+use crate::context::Cx;
+use crate::errors::{Failure, NativeResult, Result, code};
+use crate::reader::Reader;
+use crate::response::{Body, encode, topic_name};
+use crate::topics;
+
+/// Stands for the data directory, whose path is not for clients.
+const LOG_DIR: &str = "/lockgate";
+
+#[derive(Default)]
+pub(super) struct Replicas {
+    pub(super) all: Vec<BrokerId>,
+    pub(super) in_sync: Vec<BrokerId>,
+    pub(super) offline: Vec<BrokerId>,
+}
+
+impl Replicas {
+    /// Uses the catalog alone, so that metadata never waits for another node. The leader trades its id with the broker
+    /// that stands for it, which keeps the counts right.
+    pub(super) fn of(
+        view: &ClusterView,
+        brokers: &Brokers,
+        topic_id: u64,
+        partition: &proto::PartitionTopology,
+    ) -> Self {
+        let shown = brokers.leader_of(partition).map(|broker| BrokerId(broker.id));
+        let Some(assignment) =
+            view.assignment(PartitionId { topic: TopicId(topic_id), partition: partition.partition })
+        else {
+            return Self {
+                all: vec![shown.unwrap_or(BrokerId(brokers.own.id))],
+                in_sync: Vec::from_iter(shown),
+                offline: Vec::new(),
+            };
+        };
+        let is_down = |node| !view.nodes.get(&node).is_some_and(|node| node.is_running());
+        let leader =
+            assignment.replicas.iter().min_by_key(|one| (one.node.0 != partition.leader_node, is_down(one.node)));
+        let traded = leader.map(|one| BrokerId(one.node.0 as i32)).zip(shown);
+        let mut replicas = Self::default();
+        for one in &assignment.replicas {
+            let id = match (BrokerId(one.node.0 as i32), traded) {
+                (id, Some((leader, shown))) if id == leader => shown,
+                (id, Some((leader, shown))) if id == shown => leader,
+                (id, _) => id,
+            };
+            replicas.all.push(id);
+            if Some(id) != shown && is_down(one.node) {
+                replicas.offline.push(id);
+            } else if Some(id) == shown || ![assignment.joining, assignment.adding()].contains(&Some(one.replica)) {
+                replicas.in_sync.push(id);
+            }
+        }
+        replicas
+    }
+}
+
+/// This broker's replicas, each with its leader's size. `None` requests all.
+async fn stored(
+    cx: &Cx,
+    requested: Option<BTreeMap<String, BTreeSet<i32>>>,
+) -> NativeResult<Vec<DescribeLogDirsTopic>> {
+    let (namespace, brokers, mut stored) = (topics::namespace(cx).await?, Brokers::load(cx).await?, Vec::new());
+    let names: Vec<String> = match &requested {
+        Some(topics) => topics.keys().cloned().collect(),
+        None => topics::list(cx, &namespace).await?.into_iter().map(|(name, _)| name).collect(),
+    };
+    for name in names {
+        let described =
+            cx.call::<_, proto::DescribeTopicOk>(proto::DescribeTopic { name: namespace.full(&name) }).await;
+        let (topic, described) = match topics::look_up(cx, &name).await.and_then(|topic| Ok((topic, described?))) {
+            Err(error) if error.advice() == Advice::Terminal => continue,
+            found => found?,
+        };
+        let view = cx.view();
+        let own = topic.partitions.iter().zip(described.partitions).filter(|(one, description)| {
+            description.error.is_none()
+                && requested.as_ref().is_none_or(|topics| topics[&name].contains(&(one.partition as i32)))
+                && Replicas::of(&view, &brokers, topic.topic_id, one).all.contains(&BrokerId(brokers.own.id))
+        });
+        let partitions: Vec<_> = own
+            .map(|(_, one)| {
+                DescribeLogDirsPartition::default()
+                    .with_partition_index(one.partition as i32)
+                    .with_partition_size(one.size_bytes as i64)
+            })
+            .collect();
+        if !partitions.is_empty() {
+            stored.push(DescribeLogDirsTopic::default().with_name(topic_name(name)).with_partitions(partitions));
+        }
+    }
+    Ok(stored)
+}
+
+pub(crate) async fn describe_log_dirs(cx: &Cx, request: &mut Reader) -> Result<Body> {
+    let requested =
+        request.nullable_structs(|topic| Ok((topic.string()?, BTreeSet::from_iter(topic.array(Reader::i32)?))))?;
+    let outcome = stored(cx, requested.map(BTreeMap::from_iter)).await.map_err(Failure::of_cluster);
+    let directory = DescribeLogDirsResult::default().with_log_dir(LOG_DIR.into()).with_error_code(code(&outcome));
+    let results = vec![directory.with_topics(outcome.unwrap_or_default())];
+    encode(&DescribeLogDirsResponse::default().with_results(results), request.version.max(1))
+}
