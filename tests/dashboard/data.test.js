@@ -203,9 +203,9 @@ test("a redrive states its count, and moves hidden dead letters only on request"
   await server.createTopic("tasks", { kind: "queue", settings: { dead_letter: "tasks-failed" } });
   await server.publish(
     "tasks",
-    [1, 2, 3, 4].map((n) => ({ value: `task-${n}` })),
+    [1, 2, 3, 4, 5, 6].map((n) => ({ value: `task-${n}` })),
   );
-  await server.reject("tasks", 4);
+  await server.reject("tasks", 6);
   const path = `${pathOf("tasks")}/dead-letters`;
   const dead = async () => (await server.api("GET", path)).items.map((one) => one.value);
   const all = await dead();
@@ -216,25 +216,41 @@ test("a redrive states its count, and moves hidden dead letters only on request"
     await stated(page, text);
   };
 
-  await redrive(all[0], "redrives 1 dead letter.");
+  await listed(page, all);
+  assert.equal(await page.getByTitle("no such user").count(), 6);
+  await click(page, "Redrive 0:5");
   await fillDialog(page, {}, "Redrive");
-  await notified(page, "Redrove 1 message");
-  assert.deepEqual(await dead(), all.slice(1));
+  await listed(page, all.slice(0, 5));
 
-  await redrive(all[1], "shows 1 of 3");
-  await server.api("POST", `${path}/redrive`, { max: 1 });
+  await redrive(all[4], "redrives 1 dead letter.");
   await fillDialog(page, {}, "Redrive");
-  await stated(page, "changed after you opened");
-  await click(page, "Cancel");
+  await listed(page, []);
+  assert.deepEqual(await dead(), all.slice(0, 4));
 
-  await redrive(all[3], "cannot redrive just the rows shown");
+  await redrive(all[0], "shows 1 of 4");
+  await server.api("POST", `${path}/redrive`, { max: 2 });
   await fillDialog(page, {}, "Redrive");
-  await stated(page, "Nothing was redriven");
-  assert.deepEqual(await dead(), all.slice(2));
+  await notified(page, "Redrove 0 messages; skipped 1");
+  assert.deepEqual(await dead(), all.slice(2, 4));
+
+  await redrive(all[3], "shows 1 of 2");
   await page.getByLabel("Include hidden ones").check();
   await stated(page, "redrives 2 dead letters");
   await fillDialog(page, {}, "Redrive");
   await shown(page, "No dead letters");
+});
+
+test("a queue says why a message waits and for how long, and cancels it", async (t) => {
+  await fixture.server.createTopic("reminders", { kind: "queue" });
+  await fixture.server.publish("reminders", [{ value: "tomorrow", delay_ms: 86_400_000 }, { value: "now" }]);
+  const page = await fixture.open(t, "queues/reminders");
+  await shown(page, "a delay or a retry backoff has not passed");
+  await shown(page, "next in 24 h");
+  assert.match(await tile(page, "Oldest"), /^\d/);
+  await click(page, "Cancel 0:0");
+  await fillDialog(page, {}, "Remove message");
+  await notified(page, "Cancelled the message");
+  await listed(page, ["now"]);
 });
 
 test("a consumer group shows its lag and the trend, and is reset", async (t) => {

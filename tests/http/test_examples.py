@@ -5,9 +5,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from launcher import free_address
 
 from support.api import topic_name, unique, values
-from support.broker import background, environment
+from support.broker import Broker, background, environment
 from support.waiting import PATIENCE, until
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -30,7 +31,44 @@ def test_a_worker_acknowledges_successes_and_retries_failures(api, tmp_path, exa
         api.publish(queue, 'grüße "$HOME"\n\n', "bad", {"value_base64": base64.b64encode(binary).decode()}, {})
         until(lambda: {"acked": 3, "dead_lettered": 1}.items() <= api.counts(queue).items())
     assert (tmp_path / "handled").read_bytes() == 'grüße "$HOME"\n\n'.encode() + binary
-    assert values(api.items(f"{queue}/dead-letters")) == ["bad"]
+    letters = api.items(f"{queue}/dead-letters")
+    assert values(letters) == ["bad"]
+    assert {"name": "lockgate-dead-error", "value": "exit status 1"} in letters[0]["headers"]
+
+
+class FixedPortBroker(Broker):
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.admin_address = free_address()
+
+    def server_command(self):
+        return [*super().server_command()[:-1], self.admin_address]
+
+
+@each_worker
+def test_a_worker_of_an_exclusive_group_survives_a_broker_crash(tmp_path, example):
+    with FixedPortBroker(tmp_path / "broker") as broker:
+        queue = broker.admin.create_queue(exclusive="true")
+        command, options = invocation(broker.admin, example, queue, "echo $LOCKGATE_FENCING >> seen", tmp_path)
+        with background(command, **options):
+            broker.admin.publish(queue, "before")
+            until(lambda: {"acked": 1, "members": 1}.items() <= broker.admin.counts(queue).items())
+            broker.kill()
+            broker.start()
+            broker.admin.publish(queue, "after")
+            until(lambda: broker.admin.counts(queue)["acked"] == 2)
+    before, after = map(int, (tmp_path / "seen").read_text().split())
+    assert before < after
+
+
+def test_the_python_worker_stops_a_cancelled_job(api, tmp_path):
+    queue = api.create_queue(lease_ms="1500ms")
+    command, options = invocation(api, "http_worker.py", queue, "touch started; sleep $(cat)", tmp_path)
+    api.publish(queue, "600", "0")
+    with background(command, **options):
+        until((tmp_path / "started").exists)
+        api.post(f"{queue}/groups/default/cancel", partition=0, offset=0)
+        until(lambda: api.counts(queue)["acked"] == 1)
 
 
 @each_worker

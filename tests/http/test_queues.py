@@ -82,7 +82,8 @@ def test_a_receipt_settles_nothing_in_another_topic_or_group(api):
 
 def test_delay_and_expiry_apply_to_published_messages(api):
     queue = api.create_queue()
-    api.publish(queue, {"value": "late", "delay_ms": 600_000}, {"value": "expired", "delay_ms": 50, "ttl_ms": 1})
+    api.publish(queue, {"value": "late", "delay_ms": 600_000}, {"value": "expired", "ttl_ms": 1})
+    until(lambda: api.counts(queue)["dropped"] == 1)
     api.publish(queue, {"value": "soon", "delay_ms": 100})
     assert values(api.lease(queue, max_messages=3, wait_ms=LONG_POLL_MS)) == ["soon"]
     until(lambda: {"delayed": 1, "dropped": 1}.items() <= api.counts(queue).items())
@@ -175,6 +176,33 @@ def test_dead_letters_are_listed_and_redriven_by_source_and_reason(api):
     assert [(one["value"], one["attempt"]) for one in api.lease(queue, max_messages=9)] == [("c", 1), ("a", 1)]
     assert api.items(f"{queue}/dead-letters") == []
     assert values(api.items(f"{neighbor}/dead-letters")) == ["b"]
+
+
+def test_chosen_dead_letters_are_redriven(api):
+    failed = api.create_queue()
+    queue = api.create_queue(dead_letter=topic_name(failed))
+    api.publish(queue, *"abc")
+    api.settle(queue, api.lease(queue, max_messages=3), action="fail")
+    until(lambda: api.counts(failed)["ready"] == 3)
+    letter, redrive = api.items(f"{queue}/dead-letters")[1], f"{queue}/dead-letters/redrive"
+    chosen = {name: letter[name] for name in ("topic", "partition", "offset")}
+    assert failure(api.send("POST", redrive, {"messages": [chosen | {"topic": "other"}]})) == (400, "invalid_request")
+    assert api.post(redrive, messages=[]) == {"redriven": 0, "skipped": 0}
+    assert api.post(redrive, messages=[chosen]) == {"redriven": 1, "skipped": 0}
+    assert api.post(redrive, messages=[chosen]) == {"redriven": 0, "skipped": 1}
+    assert values(api.lease(queue, max_messages=3)) == [letter["value"]]
+
+
+def test_an_exclusive_group_requires_a_worker_name(api):
+    queue = api.create_queue(exclusive="true")
+    assert failure(api.send("POST", f"{queue}/groups/default/lease", {})) == (400, "invalid_request")
+
+
+def test_an_invalid_id_header_keeps_the_records_of_all_partitions_from_being_published(api):
+    queue = api.create_queue(partitions=2)
+    records = [{"partition": 0}, {"partition": 1, "headers": [{"name": "lockgate-dedup-id", "value": ""}]}]
+    assert failure(api.send("POST", f"{queue}/records", {"records": records})) == (400, "bad_batch")
+    assert api.counts(queue)["ready"] == 0
 
 
 def test_a_queue_without_a_dead_letter_topic_has_none_to_redrive(api):

@@ -30,6 +30,13 @@ CONFIGS = {
     "segment.bytes": "2097152",
     "max.message.bytes": "65536",
     "message.timestamp.type": "LogAppendTime",
+    "segment.ms": "600000",
+    "delete.retention.ms": "0",
+    "min.compaction.lag.ms": "5000",
+    "max.compaction.lag.ms": "9223372036854775807",
+    "min.cleanable.dirty.ratio": "0.01",
+    "flush.messages": "1000",
+    "unclean.leader.election.enable": "false",
 }
 WITHOUT_EFFECT = {"cleanup.policy": "delete", "compression.type": "producer", "min.insync.replicas": "2"}
 
@@ -89,18 +96,19 @@ def test_topics_are_created_expanded_trimmed_and_deleted(cluster):
         ("no spaces", {}, KafkaError.TOPIC_EXCEPTION),
         ("wide", {"num_partitions": 5000}, KafkaError.INVALID_PARTITIONS),
         ("replicated", {"replication_factor": 3}, KafkaError.INVALID_REPLICATION_FACTOR),
-        ("compacted", {"config": {"cleanup.policy": "compact"}}, KafkaError.INVALID_CONFIG),
-        ("both", {"config": {"cleanup.policy": "compact,delete"}}, KafkaError.INVALID_CONFIG),
-        ("unknown", {"config": {"flush.messages": "1"}}, KafkaError.INVALID_CONFIG),
+        ("__consumer_offsets", {}, KafkaError.TOPIC_EXCEPTION),
+        ("policy", {"config": {"cleanup.policy": "shred"}}, KafkaError.INVALID_CONFIG),
+        ("unclean", {"config": {"unclean.leader.election.enable": "true"}}, KafkaError.INVALID_CONFIG),
+        ("unknown", {"config": {"flush.often": "1"}}, KafkaError.INVALID_CONFIG),
         ("unparsable", {"config": {"retention.ms": "soon"}}, KafkaError.INVALID_CONFIG),
-        ("tiny", {"config": {"segment.bytes": "100"}}, KafkaError.INVALID_CONFIG),
+        ("tiny", {"config": {"max.message.bytes": "100"}}, KafkaError.INVALID_CONFIG),
     ],
 )
 def test_an_invalid_topic_is_rejected_with_the_matching_error(single, name, options, code):
     admin, topic = admin_of(single), NewTopic(name, **{"num_partitions": 1, **options})
     assert error(admin.create_topics([topic])) == code
     # validate_only does not check the catalog's limits.
-    if name not in ("replicated", "tiny"):
+    if name not in ("replicated", "__consumer_offsets"):
         assert error(admin.create_topics([topic], validate_only=True)) == code
     assert name not in single.topics()
 
@@ -114,9 +122,28 @@ def test_topic_configs_are_the_native_settings(single):
 
     result(change(admin, topic, "retention.ms", "-1"))
     result(change(admin, topic, "segment.bytes", None, AlterConfigOpType.DELETE))
-    assert error(change(admin, topic, "cleanup.policy", "compact")) == KafkaError.INVALID_CONFIG
+    result(change(admin, topic, "compression.type", "lz4"))
+    result(change(admin, topic, "cleanup.policy", "compact", AlterConfigOpType.APPEND))
+    assert configs(admin, topic).items() >= {"cleanup.policy": "compact,delete", "compression.type": "lz4"}.items()
     assert configs(admin, topic).items() >= (CONFIGS | {"retention.ms": "-1", "segment.bytes": "67108864"}).items()
     assert single.topic_settings(topic)["retention_ms"] == "none"
+
+
+def test_a_described_configuration_creates_an_equal_topic(single):
+    admin, source, copy = admin_of(single), unique("__debezium-heartbeat.x"), unique("topic")
+    result(admin.create_topics([NewTopic(source, 1, config={"retention.ms": str(2**63 - 1), "segment.ms": "100"})]))
+    result(admin.create_topics([NewTopic(copy, 1, config=configs(admin, source))]))
+    assert configs(admin, copy) == configs(admin, source) | {"retention.ms": "-1"}
+    assert source in admin.list_topics(timeout=PATIENCE).topics
+    assert error(admin.create_topics([NewTopic(source, 1, 3, config={"a": "b"})])) == KafkaError.TOPIC_ALREADY_EXISTS
+
+
+def test_a_broker_describes_the_defaults_of_topics(proxied):
+    admin = admin_of(proxied)
+    [broker] = admin.list_topics(timeout=PATIENCE).brokers
+    described = result(admin.describe_configs([ConfigResource("broker", str(broker))]))
+    expected = {"default.replication.factor": "3", "min.insync.replicas": "2", "log.retention.ms": "604800000"}
+    assert {name: described[name].value for name in expected} == expected
 
 
 @layouts

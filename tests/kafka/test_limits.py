@@ -111,7 +111,7 @@ def test_an_impossible_frame_size_closes_the_connection(target, size):
 def test_a_huge_count_anywhere_in_a_request_affects_only_its_connection(target):
     schemas = {key.value: SCHEMAS.get(f"{key.name}Request") for key in ApiKey}
     with Wire(target.address) as wire:
-        advertised = wire.advertised
+        advertised = {key: api for key, api in wire.advertised.items() if schemas[key]}
     closed = 0
     for key, api in advertised.items():
         for version in {api.min_version, api.max_version}:

@@ -236,6 +236,56 @@ def test_an_expired_token_closes_its_connections(secured, provider, tenant):
         until(closed)
 
 
+@pytest.mark.parametrize("layout", ["single", pytest.param("proxied", marks=full)])
+def test_a_renewed_token_keeps_its_connection(tmp_path, provider, layout):
+    with brokers.LAYOUTS[layout](tmp_path, oidc_trusted_hosts=provider.host) as cluster:
+        create_key(cluster, "view:cluster:*")
+        for tenant in ("acme", "other"):
+            cluster.cli("tenant", "create", tenant)
+            cluster.cli("role", "create", f"{tenant}/member", "--grant", f"manage:tenant:{tenant}")
+        cluster.topic(4, "acme/default/orders")
+        long, short, foreign = (
+            provider.token(cluster.nodes[1], tenant, "member", token_lifetime_ms=ms)
+            for tenant, ms in [("acme", 600_000), ("acme", 5000), ("other", 600_000)]
+        )
+
+        def has_expired():
+            with Wire(cluster.address) as other:
+                return other.login("$key", short).error_code
+
+        with Wire(cluster.address) as wire:
+
+            def produces():
+                return not any(wire.produce("orders", batch([b"v"]), partition=n).error_code for n in range(4))
+
+            assert 0 < wire.login("$key", short).session_lifetime_ms <= 6000
+            wire.produce("orders", batch([b"v"]))
+            wire.fetch("orders", 1, max_wait_ms=10)
+            assert wire.login("$key", long).session_lifetime_ms > 6000
+            until(has_expired)
+            until(produces)
+            assert wire.login("$key", foreign).error_code == SASL_AUTHENTICATION_FAILED
+
+
+def test_grants_are_described_as_acls(secured, tenant):
+    grants = [f"subscribe:topic:{tenant}/*/orders", f"publish:topic:{tenant}/default/eu.*"]
+    app = create_key(secured, *grants, f"publish:topic:{tenant}/other/x", name=f"{tenant}/app")
+    manager = create_key(secured, f"assume:role:{tenant}/member", name=f"{tenant}/manager")
+    everything = dict.fromkeys(["resource_type_filter", "pattern_type_filter", "operation", "permission_type"], 1)
+    everything |= dict.fromkeys(["resource_name_filter", "principal_filter", "host_filter"])
+    with Wire(secured.address) as wire:
+        wire.login("$key", manager)
+        for version in wire.versions("DescribeAcls"):
+            resources = wire.call("DescribeAcls", version, **everything).resources
+            found = {(acl.principal, one.resource_name, acl.operation) for one in resources for acl in one.acls}
+            expected = {(f"Key:{tenant}/manager", "*", operation) for operation in (3, 4, 5, 6, 7, 11)}
+            expected |= {(f"Key:{tenant}/app", *acl) for acl in [("orders", 3), ("eu.", 4)][: version + 1]}
+            assert found == expected
+    with Wire(secured.address) as wire:
+        wire.login("$key", app)
+        assert wire.call("DescribeAcls", **everything).error_code == 31
+
+
 def test_every_version_of_the_sasl_apis_logs_in(secured):
     with Wire(secured.address) as wire:
         handshakes, authentications = wire.versions("SaslHandshake"), wire.versions("SaslAuthenticate")

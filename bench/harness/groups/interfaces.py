@@ -43,6 +43,10 @@ def slowest_page(report: Report) -> Figure:
     return Figure(max(seconds), f"Fastest page: {number(min(seconds))} s")
 
 
+def retried(report: Report) -> Figure:
+    return Figure(report["retried_ratio"], per_second(report["retried_records_per_second"]))
+
+
 GROUPS = (
     Group(
         "queue",
@@ -52,6 +56,11 @@ GROUPS = (
             Row("… memory per ready message", whole_bytes("bytes_per_ready_message"), at_most(0), "bytes"),
             Row("… memory per delayed message", whole_bytes("bytes_per_delayed_message"), at_most(32), "bytes"),
         ),
+    ),
+    Group(
+        "queue-retried",
+        lambda context: context.bench("queue", "--retried", "--no-memory", "--backlog", 1),
+        (Row("Lease and ack of a backlog that has failed once, against a fresh one", retried, at_least(0.5)),),
     ),
     Group(
         "cache",

@@ -36,11 +36,23 @@ def reading(theirs: str) -> Reader:
     return compare("lockgate", theirs, lambda row: row["read_per_second"], per_second)
 
 
-def lease_and_ack(report: Report) -> Figure | None:
-    if (peer := find(report, "rabbitmq")) is None:
-        return None
-    ours, theirs = report["queues"]["lockgate"], report["queues"]["rabbitmq"]
-    return Figure(ours / theirs, f"{per_second(ours)}; RabbitMQ {peer['version']}: {per_second(theirs)}")
+def lease_and_ack(name: str) -> Reader:
+    def read(report: Report) -> Figure | None:
+        if (peer := find(report, "rabbitmq")) is None:
+            return None
+        ours, theirs = report["queues"][name], report["queues"]["rabbitmq"]
+        return Figure(ours / theirs, f"{per_second(ours)}; RabbitMQ {peer['version']}: {per_second(theirs)}")
+
+    return read
+
+
+def queues(context: Context) -> Report:
+    report = context.peers("--only", "queues")
+    if peer := find(report, "rabbitmq"):
+        load = ("--records", peer["records"], "--backlog", 1, "--size", report["size"])
+        ordered = context.bench("queue", "--no-memory", "--keys", 10_000, "--prefetch", report["prefetch"], *load)
+        report["queues"]["key-ordered"] = ordered["backlog_records_per_second"]
+    return report
 
 
 def sweep(context: Context) -> Report:
@@ -92,14 +104,19 @@ GROUPS = (
     ),
     Group(
         "rabbitmq",
-        lambda context: context.peers("--only", "queues"),
+        queues,
         (
             Row(
                 "Single records, 256 in flight, against a RabbitMQ quorum queue",
                 throughput("lockgate", "rabbitmq"),
                 is_internal=True,
             ),
-            Row("Durable lease and ack, prefetch 256, against a RabbitMQ quorum queue", lease_and_ack, at_least(10)),
+            Row(
+                "Durable lease and ack, prefetch 256, against a RabbitMQ quorum queue",
+                lease_and_ack("lockgate"),
+                at_least(10),
+            ),
+            Row("… in key order, with 10,000 keys", lease_and_ack("key-ordered"), at_least(5), is_internal=True),
         ),
         ("optional-peers",),
     ),

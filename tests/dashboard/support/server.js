@@ -106,7 +106,7 @@ class Server {
 
   /** Rejects the first messages of a queue, and waits until they are dead letters. */
   async reject(name, count) {
-    await run(["queue", "take", name, "--max", String(count), "--settle", "fail"], this.env);
+    await run(["queue", "take", name, "--max", String(count), "--settle", "fail", "--error", "no such user"], this.env);
     await until(
       "the dead letters",
       async () => (await this.api("GET", `${pathOf(name)}/dead-letters`)).items.length >= count,

@@ -204,6 +204,7 @@ OPERATIONS = {
     "lease": of_topic(subscriber, "work_group", body={}),
     "extend": of_topic(subscriber, "message", body=RECEIPTS),
     "settle": of_topic(subscriber, "message", body=RECEIPTS),
+    "cancel_message": of_topic(subscriber, "work_group", body={"partition": 0, "offset": 0}),
     "list_dead_letters": of_topic(subscriber, "dead_letter"),
     "redrive": of_topic(on_topic("subscribe", "publish"), "dead_letter", body={}),
     # Caches

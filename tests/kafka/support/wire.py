@@ -154,7 +154,8 @@ class Wire:
     def group(self):
         """A new group id whose coordinator is ready."""
         name = unique("group")
-        until(lambda: self.describe_group(name).error_code == 0)
+        # From version 6 on, an unknown group is an error.
+        until(lambda: self.describe_group(name, 5).error_code == 0)
         return name
 
     def send_join(self, group, member="", version=None, **options):
@@ -185,9 +186,9 @@ class Wire:
     def heartbeat(self, group, member, generation, version=None):
         return self.call("Heartbeat", version, group_id=group, member_id=member, generation_id=generation).error_code
 
-    def commit(self, group, topic, offset, version=None, metadata="", member="", generation=-1):
+    def commit(self, group, topic, offset, version=None, metadata="", member="", generation=-1, **fields):
         partitions = [{"partition_index": 0, "committed_offset": offset, "committed_metadata": metadata}]
-        fields = {"group_id": group, "member_id": member, "generation_id_or_member_epoch": generation}
+        fields |= {"group_id": group, "member_id": member, "generation_id_or_member_epoch": generation}
         response = self.call("OffsetCommit", version, topics=[{"name": topic, "partitions": partitions}], **fields)
         return response.topics[0].partitions[0].error_code
 
