@@ -1,6 +1,7 @@
 //! Brokers without controllers, and brokers in other regions.
 
 use crate::support::members::{Members, node};
+use crate::support::wait_until;
 use crate::support::workload::Workload;
 
 #[test]
@@ -46,6 +47,7 @@ fn a_broker_routes_its_clients_only_to_allowed_regions() {
     members.join([3], &[("LOCKGATE_NODE_REGION", "ap")]);
     members.run("node drain 2");
     members.run("topic create forbidden --replicas 1");
+    wait_until("its new node describes the topic", || !members.replicas("forbidden")[0].is_empty());
     assert_eq!([members.replicas("allowed"), members.replicas("forbidden")], [[[2]], [[3]]]);
 
     let through = |id| format!("--server {}", members.broker(id).client);
