@@ -275,7 +275,12 @@ impl<'a, 'b> Round<'a, 'b> {
         if group.config.exclusive {
             group.members.activate(grant.member);
         }
-        if self.is_durable && group.is_ordered() {
+        // Until the end of a message's logged lease is committed, the next leader would revive that lease.
+        let is_logging = group.lease_log.is_uncommitted(&group.changes);
+        let replaces = |offset: &u64| {
+            self.ledger.leases.get(offset).is_some() || (is_logging && group.backlog.returned.contains(*offset))
+        };
+        if self.is_durable && (group.is_ordered() || grant.leases.offsets.iter().any(replaces)) {
             return group.lease_log.hold((&mut group.members, &mut group.changes), grant);
         }
         if self.is_durable {

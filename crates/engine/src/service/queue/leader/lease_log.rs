@@ -151,6 +151,10 @@ impl LeaseLog {
         !self.unlogged.is_empty() || !changes.is_proposed(self.last)
     }
 
+    pub(super) fn is_uncommitted(&self, changes: &Changes) -> bool {
+        !changes.is_committed(self.last)
+    }
+
     pub(super) fn is_holding(&self) -> bool {
         !self.held.is_empty()
     }
