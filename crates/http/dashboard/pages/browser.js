@@ -1,6 +1,7 @@
 // The message browser and its live tail. Reading moves no cursor and leases nothing.
 
 import { ApiError, get, pathOf, query } from "../lib/api.js";
+import { gapsBefore, isCompacted } from "../lib/compaction.js";
 import { h, withValue } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { readMerged } from "../lib/merge.js";
@@ -39,7 +40,11 @@ function startOf({ start, offset, time }) {
  * @param {EventTarget} changes Emits `published` after the user has published a record.
  */
 export function messageBrowser(parent, name, topic, changes) {
-  const table = recordTable("messages", "There are none at this position. Publish one, or start the live tail.");
+  let gaps = gapsBefore([]);
+  const table = recordTable("messages", "There are none at this position. Publish one, or start the live tail.", [], {
+    isEnabled: () => isCompacted(topic.data),
+    gapBefore: (record) => gaps.get(record),
+  });
   /** @type {Selection} */
   const selection = { start: "newest", partition: "", offset: "", time: "" };
   /** @type {Scope | undefined} */
@@ -160,7 +165,12 @@ export function messageBrowser(parent, name, topic, changes) {
   const results = (shown) => {
     const { items, unavailable_partitions: unavailable, hasSkipped } = shown;
     const hasMore = selection.start !== "newest" && items.length > 0;
-    const note = `${plural(items.length, "message")} loaded${hasSkipped ? "; the tail skipped some to keep up" : ""}`;
+    let note = `${plural(items.length, "message")} loaded`;
+    if (hasSkipped) note += "; the tail skipped some to keep up";
+    else if (selection.start === "newest" && isCompacted(topic.data))
+      note += " from the latest offsets; start from Oldest to see every key";
+    // The tail leaves gaps of its own: where it skips, and before old records that stay because they are expanded.
+    gaps = gapsBefore(hasSkipped ? [] : items.slice(0, MAX_KEPT));
     return [
       unavailable.length > 0 && notice("warn", `${plural(unavailable.length, "partition")} could not be read.`),
       table.draw(

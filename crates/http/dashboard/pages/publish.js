@@ -1,6 +1,7 @@
 // The form that publishes one record.
 
 import { pathOf, send } from "../lib/api.js";
+import { isCompacted } from "../lib/compaction.js";
 import { pairs, shortName } from "../lib/format.js";
 import { field, fieldRow, openDialog } from "../ui/dialog.js";
 
@@ -20,13 +21,15 @@ export function encodeValue({ encoding, value }) {
 }
 
 /** @param {Api.Topic} topic @param {() => void} onPublished */
-export function publishRecord({ name, kind, partitions }, onPublished) {
+export function publishRecord(topic, onPublished) {
+  const { name, kind, partitions } = topic;
   openDialog({
     title: `Publish to ${shortName(name)}`,
     submit: "Publish",
-    content: () => [
-      field("key", "Key", { placeholder: "none" }),
-      field("value", "Value", { rows: 6, autofocus: true }),
+    content: ({ tombstone }) => [
+      field("key", "Key", isCompacted(topic) ? { required: true } : { placeholder: "none" }),
+      isCompacted(topic) && field("tombstone", "Tombstone: delete this key", { type: "checkbox" }),
+      field("value", "Value", { rows: 6, autofocus: true, disabled: Boolean(tombstone) }),
       fieldRow(
         field("encoding", "Format", { choices: FORMATS }),
         field("partition", "Partition", { type: "number", min: 0, max: partitions.length - 1, placeholder: "auto" }),
@@ -36,7 +39,7 @@ export function publishRecord({ name, kind, partitions }, onPublished) {
     ],
     action: async (values) => {
       const record = {
-        ...encodeValue(values),
+        ...(values.tombstone ? { value: null } : encodeValue(values)),
         key: values.key || undefined,
         headers: pairs(values.headers).map(([header, value]) => ({ name: header, value })),
         partition: values.partition ? Number(values.partition) : undefined,

@@ -1,6 +1,7 @@
 // One topic: its records, partitions and settings.
 
 import { get, nameParts, pathOf, send } from "../lib/api.js";
+import { isCompacted } from "../lib/compaction.js";
 import { h } from "../lib/dom.js";
 import { NONE, bytes, count, plural, sentence, shortName, time } from "../lib/format.js";
 import { may } from "../lib/identity.js";
@@ -12,7 +13,7 @@ import { backLink, badge, button, loaded, pageHeader, switcher, tabs, tiles } fr
 import { messageBrowser } from "./browser.js";
 import { publishRecord } from "./publish.js";
 import { groupsTab } from "./topic-groups.js";
-import { healthBadge, totals } from "./topics.js";
+import { healthBadge, recordCount, totals } from "./topics.js";
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
@@ -134,13 +135,16 @@ function settingsTab(name, topic) {
 }
 
 /** What a deletion removes. An unavailable topic cannot be counted, but can be deleted. @param {Api.Topic} topic */
-async function describeContents({ name, kind }) {
+async function describeContents(topic) {
+  const { name, kind } = topic;
   const read = (/** @type {string} */ part) =>
     get(`${pathOf("topics", name)}/${part}`, AbortSignal.timeout(COUNT_TIMEOUT_MS));
   try {
     if (kind === "cache") return plural((await read("cache")).keys, "key");
-    const all = totals((await read("partitions")).items);
-    return `${all.unavailable ? "at least " : ""}${plural(all.records, "record")} (${bytes(all.bytes)})`;
+    const all = totals({ ...topic, partitions: (await read("partitions")).items });
+    if (all.unavailable && all.isUpperBound) return `at least ${bytes(all.bytes)} of records`;
+    const bound = all.unavailable ? "at least " : all.isUpperBound ? "at most " : "";
+    return `${bound}${plural(all.records, "record")} (${bytes(all.bytes)})`;
   } catch {
     return `an unknown number of ${kind === "cache" ? "keys" : "records"}`;
   }
@@ -192,13 +196,13 @@ export function topicPage(scope, given) {
   const show = switcher(scope);
   return () => {
     const { data } = topic;
-    const all = data && totals(data.partitions);
+    const all = data && totals(data);
     const isCache = data?.kind === "cache";
     return [
       backLink("topics", "Topics"),
       pageHeader(
         [shortName(name), all && healthBadge(all)],
-        data && `${sentence(data.kind)}, created ${time(data.created_ms)}.`,
+        data && `${isCompacted(data) ? "Compacted stream" : sentence(data.kind)}, created ${time(data.created_ms)}.`,
         data && [
           h("a.button", { href: href(isCache ? "caches" : "queues", name) }, isCache ? "Keys" : "Work groups"),
           may.topic("manage", name) && button("Delete", () => deleteTopic(data), { class: "danger" }),
@@ -209,7 +213,7 @@ export function topicPage(scope, given) {
       ),
       loaded(topic, ({ kind, partitions, replication_factor }) => [
         tiles(
-          isCache ? ["Kind", "Cache"] : ["Records", count(all?.records)],
+          isCache ? ["Kind", "Cache"] : ["Records", all && recordCount(all)],
           ["Size", bytes(all?.bytes)],
           ["Partitions", count(partitions.length)],
           ["Replicas", replication_factor],

@@ -1,6 +1,7 @@
 // The list of topics, and the form that creates one.
 
 import { MAX_PAGES, get, nameParts, pathOf, segment, send } from "../lib/api.js";
+import { CLEANUPS, isCompacted } from "../lib/compaction.js";
 import { h } from "../lib/dom.js";
 import { NONE, bytes, count, pairs, plural, shortName, sum } from "../lib/format.js";
 import { identity, may } from "../lib/identity.js";
@@ -11,16 +12,22 @@ import { badge, button, lazyCell, loaded, nameLink, pageHeader } from "../ui/wid
 
 /** @import { Resource, Scope } from "../lib/scope.js" */
 
-/** @param {Api.Partition[]} partitions */
-export function totals(partitions) {
+/** @param {Api.Topic} topic */
+export function totals(topic) {
+  const { partitions } = topic;
   const available = partitions.filter((one) => !one.error);
   return {
     records: sum(available, (one) => one.high_watermark - one.earliest_offset),
+    // Offsets that compaction has removed count as records.
+    isUpperBound: isCompacted(topic),
     bytes: sum(available, (one) => one.size_bytes),
     unavailable: partitions.length - available.length,
     lagging: available.filter((one) => one.in_sync.length < one.replicas.length).length,
   };
 }
+
+/** @param {ReturnType<typeof totals>} state */
+export const recordCount = ({ records, isUpperBound }) => `${isUpperBound && records ? "≤ " : ""}${count(records)}`;
 
 /** @param {ReturnType<typeof totals>} state */
 export function healthBadge({ unavailable, lagging }) {
@@ -40,6 +47,10 @@ const KINDS = {
   queue: { section: "queues", settings: "dead_letter=failed\nmax_attempts=5" },
   cache: { section: "caches", settings: "max_bytes=256MiB\neviction=evict_lru\nttl_ms=1h" },
 };
+const COMPACTION_SETTINGS = "segment_ms=1h\nmin_dirty_ratio=0.5\ndelete_retention_ms=1d";
+
+/** @param {import("../ui/dialog.js").Values} values */
+const compacts = ({ kind, cleanup = "delete" }) => kind === "stream" && cleanup !== "delete";
 
 /** @param {"stream" | "queue" | "cache"} kind The preselected kind. */
 export function createTopic(kind) {
@@ -66,9 +77,10 @@ export function createTopic(kind) {
         field("partitions", "Partitions", { type: "number", min: 1, max: 1024, value: 1, required: true }),
         field("replicas", "Replicas", { type: "number", min: 1, placeholder: "auto" }),
       ),
+      (values.kind ?? kind) === "stream" && field("cleanup", "Cleanup", { choices: CLEANUPS }),
       field("settings", "Settings", {
         rows: 3,
-        placeholder: KINDS[values.kind ?? kind].settings,
+        placeholder: compacts(values) ? COMPACTION_SETTINGS : KINDS[values.kind ?? kind].settings,
         hint: "Optional; one NAME=VALUE per line.",
       }),
     ],
@@ -80,7 +92,10 @@ export function createTopic(kind) {
         kind: values.kind,
         partitions: Number(values.partitions),
         replication_factor: Number(values.replicas) || undefined,
-        settings: Object.fromEntries(pairs(values.settings)),
+        settings: {
+          ...(compacts(values) && { cleanup: values.cleanup }),
+          ...Object.fromEntries(pairs(values.settings)),
+        },
       });
       location.hash = href(KINDS[values.kind].section, created.name);
       return `Created ${shortName(created.name)}`;
@@ -92,9 +107,7 @@ export function createTopic(kind) {
 export function topicsPage(scope) {
   /** @type {Resource<Api.TopicSummary[]>} */
   const topics = scope.list(15_000, "topics");
-  const details = scope.rows(15_000, async (name, signal) =>
-    totals((await get(pathOf("topics", name), signal)).partitions),
-  );
+  const details = scope.rows(15_000, async (name, signal) => totals(await get(pathOf("topics", name), signal)));
   /** @type {Table<Api.TopicSummary>} */
   const table = new Table({
     noun: "topics",
@@ -115,7 +128,7 @@ export function topicsPage(scope) {
       {
         title: "Records",
         class: "num wide",
-        cell: ({ name, kind }) => (kind === "cache" ? NONE : lazyCell(details.get(name), (all) => count(all.records))),
+        cell: ({ name, kind }) => (kind === "cache" ? NONE : lazyCell(details.get(name), recordCount)),
       },
       { title: "Size", class: "num", cell: ({ name }) => lazyCell(details.get(name), (all) => bytes(all.bytes)) },
       { title: "Health", cell: ({ name }) => lazyCell(details.get(name), healthBadge) },

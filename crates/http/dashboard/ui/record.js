@@ -1,5 +1,6 @@
 // Shows records: a table of previews, and each one's key, value and headers.
 
+import { isTombstone } from "../lib/compaction.js";
 import { h } from "../lib/dom.js";
 import { NONE, bytes, count, time } from "../lib/format.js";
 import { copyButton } from "./dialog.js";
@@ -117,8 +118,17 @@ function details(record) {
  * @param {string} noun
  * @param {string} hint Shown if there are none.
  * @param {import("./table.js").Column<Api.Message>[]} [columns] Further columns, before the key. Buttons go last.
+ * @param {{ isEnabled: () => boolean, gapBefore: (record: Api.Message) => number | undefined }} [compaction]
  */
-export function recordTable(noun, hint, columns = []) {
+export function recordTable(noun, hint, columns = [], compaction) {
+  const offset = (/** @type {Api.Message} */ record) => {
+    const gap = compaction?.gapBefore(record) ?? 0;
+    return [record.offset, gap > 0 && h("small.muted.description", `after ${count(gap)} removed`)];
+  };
+  const value = (/** @type {Api.Message} */ record) =>
+    compaction?.isEnabled() && isTombstone(record)
+      ? badge("tombstone", "warn")
+      : h("div.preview", inline(record.value, record.value_base64));
   return new Table({
     noun,
     hint,
@@ -130,11 +140,11 @@ export function recordTable(noun, hint, columns = []) {
       [record.key, record.value, ...record.headers.map((one) => `${one.name}=${one.value}`)].join("\n"),
     columns: [
       { title: "Partition", class: "num wide", cell: (record) => record.partition },
-      { title: "Offset", class: "num", cell: (record) => record.offset },
+      { title: "Offset", class: "num", cell: offset },
       { title: "Timestamp", class: "wide nowrap", cell: (record) => time(record.timestamp_ms) },
       ...columns.filter(({ title }) => title),
       { title: "Key", class: "wide", cell: (record) => h("div.preview.key", inline(record.key, record.key_base64)) },
-      { title: "Value", class: "fill", cell: (record) => h("div.preview", inline(record.value, record.value_base64)) },
+      { title: "Value", class: "fill", cell: value },
       { title: "Size", class: "num wide", cell: (record) => bytes(record.value_bytes) },
       ...columns.filter(({ title }) => !title),
     ],
