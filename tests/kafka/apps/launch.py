@@ -1,0 +1,72 @@
+"""The applications that install.sh has installed, as child processes."""
+
+import os
+import subprocess
+from pathlib import Path
+
+from support.waiting import PATIENCE, unique, until
+
+INSTALLED = Path(os.environ["LOCKGATE_KAFKA_APPS"])
+PROGRAMS = Path(__file__).parent / "programs"
+# Longer than the default session timeouts, which a failover can make a group wait for.
+TIMEOUT = 3 * PATIENCE
+# Directories of jars, by name. The first one includes Connect.
+JARS = {f"java-{version}": INSTALLED / version for version in ("3.9", "4.3")}
+if home := os.environ.get("KAFKA_HOME"):
+    JARS = {"java": Path(home) / "libs"}
+
+
+def java(jars):
+    logging = f"-Dlog4j2.configurationFile={PROGRAMS / 'log4j2.properties'}"
+    return ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", logging, "-cp", jars / "*"]
+
+
+COMMANDS = {
+    **{name: [*java(jars), PROGRAMS / "Client.java"] for name, jars in JARS.items()},
+    **{name: [INSTALLED / "venv/bin/python", PROGRAMS / f"with_{name}.py"] for name in ("faust", "quix")},
+    "connect": [*java(next(iter(JARS.values()))), "org.apache.kafka.connect.cli.ConnectDistributed"],
+    "sarama": [INSTALLED / "sarama"],
+}
+
+
+class Application:
+    """A process in a new working directory, so it starts without local state."""
+
+    def __init__(self, parent, name, *arguments):
+        directory = parent / unique(name)
+        directory.mkdir()
+        self.out, self.err = directory / "stdout", directory / "stderr"
+        with self.out.open("w") as out, self.err.open("w") as err:
+            command = [*COMMANDS[name], *arguments]
+            self.process = subprocess.Popen(
+                command, cwd=directory, stdin=subprocess.PIPE, stdout=out, stderr=err, bufsize=0
+            )
+
+    def lines(self):
+        return self.out.read_text().split("\n")[:-1]
+
+    def report(self):
+        return f"{self.err}:\n{self.err.read_text(errors='replace')[-3000:]}"
+
+    def check(self):
+        assert self.process.poll() is None, f"exit code {self.process.returncode}; {self.report()}"
+
+    def until(self, condition):
+        return until(lambda: self.check() or condition(), self.report, TIMEOUT)
+
+    def send(self, line):
+        self.check()
+        self.process.stdin.write(f"{line}\n".encode())
+
+    def finish(self):
+        self.process.stdin.close()
+        assert self.process.wait(TIMEOUT) == 0, self.report()
+
+    def stop(self):
+        self.check()
+        self.process.terminate()
+        self.process.wait(TIMEOUT)
+
+    def close(self):
+        self.process.kill()
+        self.process.wait(PATIENCE)
