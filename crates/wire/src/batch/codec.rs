@@ -21,6 +21,9 @@ pub const MAX_DECOMPRESSED_BYTES: usize = 64 * 1024 * 1024;
 /// The largest zstd window that is read: what the format's own tools take, so that every producer's level is served.
 /// The library reserves the window and touches only what it writes, which the bound stops.
 pub const MAX_ZSTD_WINDOW_LOG: u32 = 27;
+/// An output buffer doubles up to this size, and then moves once to a reservation for the whole bound, of which only
+/// the written pages take memory. The allocator retains outgrown buffers, so doubling further would triple the peak.
+const DOUBLING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// zstd's own default level.
 const ZSTD_LEVEL: i32 = 3;
 /// Begins snappy's block framing; two versions (u32, big endian) follow.
@@ -93,7 +96,7 @@ impl Codec {
             Self::Lz4 => unlz4(&data, max_bytes),
             Self::Zstd => unzstd(&data, max_bytes),
         };
-        decompressed.map(Bytes::from).map_err(|failure| match failure {
+        decompressed.map(trimmed).map_err(|failure| match failure {
             Failure::TooLarge => BatchError::RecordsTooLarge { limit: max_bytes },
             Failure::Bad(reason) => BatchError::Decompress { codec: self, reason },
         })
@@ -138,11 +141,27 @@ impl From<snap::Error> for Failure {
     }
 }
 
-/// Everything that `reader` gives, if that is at most `max_bytes`. The buffer grows with what was read, never ahead.
-fn read_bounded(reader: impl Read, max_bytes: usize) -> Result<Vec<u8>, Failure> {
+/// Everything that `reader` gives, if that is at most `max_bytes`.
+fn read_bounded(mut reader: impl Read, max_bytes: usize) -> Result<Vec<u8>, Failure> {
     let mut out = Vec::new();
-    reader.take(max_bytes as u64 + 1).read_to_end(&mut out)?;
-    if out.len() > max_bytes { Err(Failure::TooLarge) } else { Ok(out) }
+    reader.by_ref().take(max_bytes.min(DOUBLING_BYTES_MAX) as u64).read_to_end(&mut out)?;
+    if out.len() == DOUBLING_BYTES_MAX {
+        reserve_bound(&mut out, max_bytes);
+        reader.by_ref().take((max_bytes - out.len()) as u64).read_to_end(&mut out)?;
+    }
+    if out.len() == max_bytes && reader.read(&mut [0])? > 0 { Err(Failure::TooLarge) } else { Ok(out) }
+}
+
+fn reserve_bound(out: &mut Vec<u8>, max_bytes: usize) {
+    out.reserve_exact(max_bytes.min(MAX_DECOMPRESSED_BYTES).saturating_sub(out.len()));
+}
+
+/// Releases a mostly unused reservation, since the caller may keep the records.
+fn trimmed(mut out: Vec<u8>) -> Bytes {
+    if out.len() >= DOUBLING_BYTES_MAX && out.len() < out.capacity() / 2 {
+        out.shrink_to_fit();
+    }
+    out.into()
 }
 
 fn gzip(data: &[u8]) -> io::Result<Vec<u8>> {
@@ -211,8 +230,31 @@ fn unsnappy_block(block: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> Result<(
     if length > max_bytes - start {
         return Err(Failure::TooLarge);
     }
+    if start > 0 && start + length > DOUBLING_BYTES_MAX {
+        reserve_bound(out, max_bytes);
+    }
     out.resize(start + length, 0);
     let written = snap::raw::Decoder::new().decompress(block, &mut out[start..])?;
     out.truncate(start + written);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_output_takes_no_more_than_its_bound() {
+        let data = vec![7; 2 * DOUBLING_BYTES_MAX + 100_000];
+        for codec in Codec::ALL {
+            let compressed = Bytes::from(codec.compress(&data));
+            for limit in [DOUBLING_BYTES_MAX, data.len() - 1] {
+                assert_eq!(codec.decompress(compressed.clone(), limit), Err(BatchError::RecordsTooLarge { limit }));
+            }
+            for limit in [data.len(), MAX_DECOMPRESSED_BYTES] {
+                let out = Vec::from(codec.decompress(compressed.clone(), limit).unwrap());
+                assert!(out == data && out.capacity() == data.len(), "{codec}: {}", out.capacity());
+            }
+        }
+    }
 }
