@@ -111,30 +111,25 @@ const NOT_MOVED: &[(&str, &str)] = &[
     ("lockgate_placement_failures_total", "it takes a plan that races with another change of the catalog"),
     ("lockgate_mesh_misrouted_total", "it counts bugs"),
     ("lockgate_partitions_unsynced", "a sync fails only on a device that fails; the engine's tests have one"),
-    ("lockgate_journal_stalled", "it takes a device that does not answer; the engine's tests have one"),
     ("lockgate_forward_second_attempts_total", "it takes a leader change mid-request; the engine's tests have one"),
     ("lockgate_log_lines_lost_total", "it takes megabytes that nobody reads; the tests of the log have them"),
-    (
-        "lockgate_mesh_requests_parked",
-        "it takes a thousand requests that another shard has not answered yet; the engine's tests have room for few",
-    ),
-    (
-        "lockgate_mesh_frames_waiting",
-        "a shard empties its inbox faster than another one fills it; the tests of the shard's loop have one that does not",
-    ),
     (
         "lockgate_sessions_closed_total{reason=\"evicted\"}",
         "it takes more sessions at rest than there is room for; the engine's tests make room for few",
     ),
     ("lockgate_topics_growing", "an idle topic has grown before anybody can look; the engine's tests hold one up"),
     (
-        "lockgate_file_ops_waiting",
-        "a lane takes more than a shard asks of a disk that works; the tests of the shard's helpers have a busy one",
-    ),
-    (
         "lockgate_connections_closed_total{reason=\"half_frame\"}",
         "it takes half a minute; the engine's tests have time",
     ),
+];
+
+/// Gauges that move only if a thread or the disk happens to fall behind, and the tests that force that.
+const MOVED_UNDER_LOAD: &[(&str, &str)] = &[
+    ("lockgate_mesh_requests_parked", "the engine's tests"),
+    ("lockgate_mesh_frames_waiting", "the shard loop's tests"),
+    ("lockgate_file_ops_waiting", "the file workers' tests"),
+    ("lockgate_journal_stalled", "the engine's tests"),
 ];
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -205,6 +200,13 @@ impl Watched {
     }
 }
 
+/// A connection that is not closed as silent, however slowly the test runs.
+fn without_heartbeats(address: &str) -> Raw {
+    let mut raw = Raw::connect(address);
+    let _: proto::HelloOk = raw.ask(&proto::Hello { heartbeat_ms: 300_000, ..proto::Hello::default() }).unwrap();
+    raw
+}
+
 fn batch(producer: Option<Producer>) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(&Record { value: Some(vec![b'x'; 100].into()), ..Record::default() }).unwrap();
@@ -227,6 +229,9 @@ fn every_metric_of_the_page_is_moved_by_a_real_broker() {
 
     publish_and_read(&mut watched, quiet);
     churn(&mut watched);
+    // More than a socket buffers, and no retention that could end a subscription before it stalls.
+    watched.run(&["topic", "create", "retained"]);
+    watched.run(&["produce", "retained", "--file", "input"]);
     wait_for_data(&mut watched, quiet);
     publish_to_another_shard(&mut watched, quiet);
     end_connections(&mut watched, quiet);
@@ -236,7 +241,7 @@ fn every_metric_of_the_page_is_moved_by_a_real_broker() {
     let excused = |series: &str| {
         let name = series.split('{').next().unwrap().trim_end_matches("_count");
         let is_named = |list: &[(&str, &str)]| list.iter().any(|(what, _)| *what == series || *what == name);
-        is_named(MOVED_ELSEWHERE) || is_named(NOT_MOVED)
+        is_named(MOVED_ELSEWHERE) || is_named(MOVED_UNDER_LOAD) || is_named(NOT_MOVED)
     };
     let wrong: Vec<_> = not_moved.iter().filter(|series| !excused(series)).collect();
     assert!(wrong.is_empty(), "nobody moves {wrong:#?}\n{}", watched.broker.log());
@@ -251,7 +256,7 @@ fn what_other_tests_move_is_looked_at_there_and_is_a_metric_of_the_page() {
         let text = fs::read_to_string(folder.join(file)).unwrap();
         assert!(text.contains(metric), "{file} does not look at {metric}");
     }
-    for (series, _) in MOVED_ELSEWHERE.iter().chain(NOT_MOVED) {
+    for (series, _) in MOVED_ELSEWHERE.iter().chain(MOVED_UNDER_LOAD).chain(NOT_MOVED) {
         let name = series.split('{').next().unwrap();
         assert!(METRICS.iter().any(|metric| metric.name == name), "there is no metric {name}");
     }
@@ -274,9 +279,9 @@ fn per_topic_metrics_are_exported_only_on_request() {
 
 /// Each level, a batch sent twice, one that is lost, a reader at the end with and without credit.
 fn publish_and_read(watched: &mut Watched, topic_id: u64) {
-    let mut raw = Raw::hello(&watched.broker.client);
-    let mut reader = Raw::hello(&watched.broker.client);
-    let mut poor = Raw::hello(&watched.broker.client);
+    let mut raw = without_heartbeats(&watched.broker.client);
+    let mut reader = without_heartbeats(&watched.broker.client);
+    let mut poor = without_heartbeats(&watched.broker.client);
     let latest = proto::start_position::At::Latest(true);
     let _: proto::SubscribeOk = reader.ask(&subscribe(topic_id, 1 << 30, latest.clone())).unwrap();
     let _: proto::SubscribeOk = poor.ask(&subscribe(topic_id, 1, latest)).unwrap();
@@ -347,7 +352,7 @@ fn wait_for_data(watched: &mut Watched, topic_id: u64) {
     let offset = 3;
     // Room for the answer is reserved: little, so that many may wait.
     let fetch = proto::Fetch { topic_id, offset, max_bytes: 1, max_wait_ms: 30_000, ..proto::Fetch::default() };
-    let mut waiting = Raw::hello(&watched.broker.client);
+    let mut waiting = without_heartbeats(&watched.broker.client);
     for _ in 0..WAITING {
         waiting.request(&fetch, &[]);
     }
@@ -359,7 +364,7 @@ fn wait_for_data(watched: &mut Watched, topic_id: u64) {
 fn publish_to_another_shard(watched: &mut Watched, topic_id: u64) {
     let publish = proto::Publish { topic_id, partitioning_version: 1, ..proto::Publish::default() };
     let record = batch(None);
-    let mut connections: Vec<Raw> = (0..4).map(|_| Raw::hello(&watched.broker.client)).collect();
+    let mut connections: Vec<Raw> = (0..4).map(|_| without_heartbeats(&watched.broker.client)).collect();
     watched.until(&["lockgate_mesh_requests"], |_, _| {
         for raw in &mut connections {
             for _ in 1..AT_ONCE {
@@ -383,8 +388,8 @@ fn end_connections(watched: &mut Watched, topic_id: u64) {
     broken.request(&proto::Ping {}, &[]);
     broken.stream.peek(&mut [0]).unwrap();
     drop(broken);
-    let mut stalled = Raw::hello(&address);
-    stalled.request(&subscribe(watched.topic_id("synced"), 1 << 40, proto::start_position::At::Earliest(true)), &[]);
+    let mut stalled = without_heartbeats(&address);
+    stalled.request(&subscribe(watched.topic_id("retained"), 1 << 40, proto::start_position::At::Earliest(true)), &[]);
     let fetch = proto::Fetch { topic_id, ..proto::Fetch::default() };
     stalled.request(&fetch, &[]);
     let reasons = ["client", "lost", "refused", "no_hello", "silent", "stalled"];
@@ -397,7 +402,7 @@ fn end_connections(watched: &mut Watched, topic_id: u64) {
 /// A stop that has to wait can be watched.
 fn stop_with_a_reader_that_takes_nothing(watched: &mut Watched) {
     let mut stuck = Raw::hello(&watched.broker.client);
-    let topic_id = watched.topic_id("synced");
+    let topic_id = watched.topic_id("retained");
     stuck.request(&subscribe(topic_id, 1 << 40, proto::start_position::At::Earliest(true)), &[]);
     watched.until(&["lockgate_outgoing_bytes"], |_, _| {});
     watched.broker.signal(Signal::TERM);
