@@ -28,7 +28,7 @@ def create(wire, partitions=1, configs=None):
 
 def produce_to_all(wire, topic, partitions, records):
     data = [{"name": topic, "partition_data": [{"index": index, "records": records} for index in range(partitions)]}]
-    [response] = wire.call("Produce", transactional_id=None, acks=-1, timeout_ms=30_000, topic_data=data).responses
+    [response] = wire.call("Produce", 12, transactional_id=None, acks=-1, timeout_ms=30_000, topic_data=data).responses
     return {partition.error_code for partition in response.partition_responses}
 
 
@@ -144,6 +144,17 @@ def test_a_dead_node_is_not_in_sync(tmp_path):
         topic = create(wire, 3)
         cluster.nodes[3].close()
         until(lambda: replica_counts(wire, topic) == [(3, 2)] * 3)
+
+
+def test_a_lagging_follower_is_not_in_sync(tmp_path):
+    """The catalog keeps regarding its node as running."""
+    with brokers.direct(tmp_path) as cluster, Wire(cluster.nodes[1].address) as wire:
+        topic = create(wire, 3)
+        until(lambda: replica_counts(wire, topic) == [(3, 3)] * 3)
+        cluster.cli("settings", "set", "cluster.node_timeout=600s")
+        cluster.nodes[3].close()
+        until(lambda: replica_counts(wire, topic) == [(3, 2)] * 3)
+        assert not any(one.offline_replicas for one in wire.topic(topic).partitions)
 
 
 def test_a_produce_response_has_the_append_time(wire):

@@ -319,3 +319,15 @@ def test_a_listener_serves_only_its_protocols(tmp_path):
         assert brokers.Cluster(cluster.nodes, native).topics() == []
         with pytest.raises(AssertionError, match="error"):
             brokers.Cluster(cluster.nodes, kafka).topics()
+
+
+def test_a_topic_id_reveals_nothing_of_another_tenant(secured, tenant):
+    key = create_key(secured, f"manage:tenant:{tenant}", name=f"{tenant}/app")
+    name = secured.topic(name=f"acme/default/{unique('secret')}")
+    with Wire(secured.address) as owner, Wire(secured.address) as other:
+        assert [owner.login("acme/ann", PASSWORD).error_code, other.login("$key", key).error_code] == [0, 0]
+        topic = owner.topic(name).topic_id
+        assert owner.produce(topic, batch([b"v"]), 13).error_code == 0
+        result = other.produce(topic, batch([b"v"]), 13)
+        assert result.error_code == other.fetch(topic, 0, 13).error_code == 100  # UNKNOWN_TOPIC_ID
+        assert "secret" not in result.error_message

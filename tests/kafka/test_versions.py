@@ -7,7 +7,7 @@ import pytest
 from kafka.protocol.api_key import ApiKey
 
 from support.waiting import unique
-from support.wire import SCHEMAS, batch, values_in
+from support.wire import SCHEMAS, Wire, batch, values_in
 
 CHECKS = {}
 # test_security.py covers these.
@@ -16,6 +16,7 @@ SECURITY = {"SaslHandshake", "SaslAuthenticate", "DescribeAcls"}
 JAVA_4_MINIMUM = {"Produce": 3, "Fetch": 4, "ListOffsets": 1, "OffsetCommit": 2, "OffsetFetch": 1, "CreateTopics": 2}
 JAVA_4_MINIMUM |= {"DeleteTopics": 1, "DescribeConfigs": 1}
 TOPIC = 2
+UNKNOWN_TOPIC_ID = 100
 
 
 def check(api):
@@ -93,7 +94,8 @@ def fetch(wire, version):
     assert version < 5 or result.log_start_offset == 0
     assert result.preferred_read_replica == -1
     assert wire.fetch(topic, 2, version, max_wait_ms=0).records == b""
-    assert [wire.fetch(topic, 3, version).error_code, wire.fetch("missing", 0, version).error_code] == [1, 3]
+    assert wire.fetch(topic, 3, version).error_code == 1
+    assert wire.fetch("missing", 0, version).error_code == (3 if version < 13 else UNKNOWN_TOPIC_ID)
 
 
 @check("ListOffsets")
@@ -325,6 +327,19 @@ def test_every_advertised_version_works(wire, subtests, api):
     for version in wire.versions(api):
         with subtests.test(version=version):
             CHECKS[api](wire, version)
+
+
+def test_a_topic_id_does_not_address_a_later_topic_of_the_same_name(single, wire):
+    name = new_topic(wire, [b"old"])
+    old = wire.topic(name).topic_id
+    with Wire(single.address) as other:
+        assert other.call("DeleteTopics", 5, topic_names=[name], timeout_ms=30_000).responses[0].error_code == 0
+        new = other.topic(single.topic(name=name)).topic_id
+    [produced] = wire.receive(*wire.send_produce(new, batch([b"new"]), 13)).responses
+    assert (produced.topic_id, produced.partition_responses[0].error_code) == (new, 0)
+    assert wire.produce(old, batch([b"v"]), 13).error_code == wire.fetch(old, 0, 13).error_code == UNKNOWN_TOPIC_ID
+    [fetched] = wire.receive(*wire.send_fetch(new, [0], 13)).responses
+    assert (fetched.topic_id, values_in(fetched.partitions[0])) == (new, [b"new"])
 
 
 def test_every_advertised_api_has_a_check(wire):

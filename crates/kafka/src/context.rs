@@ -56,6 +56,8 @@ pub(crate) struct Context {
     pub(crate) new_member: RefCell<Option<String>>,
     /// From when a metadata request may wait for elections.
     pub(crate) awaits_leaders_from: Cell<MonoTime>,
+    /// From when a metadata request may ask leaders for their in-sync replicas.
+    pub(crate) requests_reports_from: Cell<MonoTime>,
     calls: RefCell<Calls>,
     draws: Cell<u64>,
 }
@@ -76,6 +78,7 @@ impl Context {
             parked: RefCell::default(),
             new_member: RefCell::default(),
             awaits_leaders_from: now.into(),
+            requests_reports_from: now.into(),
             calls: RefCell::default(),
             draws: Cell::default(),
         })

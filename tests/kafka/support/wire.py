@@ -4,6 +4,7 @@ import io
 import itertools
 import struct
 import time
+import uuid
 
 from kafka.protocol import admin, consumer, metadata, producer, sasl
 from kafka.record.default_records import DefaultRecordBatchBuilder
@@ -15,6 +16,8 @@ from .waiting import unique, until
 SCHEMAS = {name: item for module in (admin, consumer, metadata, producer, sasl) for name, item in vars(module).items()}
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 NO_PRODUCER = (-1, -1)
+# The last version of Produce and Fetch that addresses topics by name.
+BY_NAME = 12
 
 
 def build(schema, fields, **version):
@@ -54,7 +57,7 @@ def values_in(partition):
 
 
 class Wire:
-    """One connection. Requests default to the highest version that the broker advertises."""
+    """One connection. Requests default to the highest advertised version; `produce` and `fetch` to BY_NAME."""
 
     def __init__(self, address):
         self.socket, self.ids = connect(address), itertools.count(1)
@@ -112,8 +115,15 @@ class Wire:
         [topic] = self.call("Metadata", version, topics=[{"name": name}], allow_auto_topic_creation=create).topics
         return topic
 
-    def send_produce(self, topic, records, version=None, partition=0, acks=-1, transactional_id=None):
-        data = [{"name": topic, "partition_data": [{"index": partition, "records": records}]}]
+    def topic_id(self, topic, version):
+        """Looks a name up if the version needs an id. A missing topic gets a random one."""
+        if version <= BY_NAME:
+            return None
+        return topic if isinstance(topic, uuid.UUID) else self.topic(topic).topic_id or uuid.uuid4()
+
+    def send_produce(self, topic, records, version=BY_NAME, partition=0, acks=-1, transactional_id=None):
+        address = {"name": str(topic), "topic_id": self.topic_id(topic, version)}
+        data = [{**address, "partition_data": [{"index": partition, "records": records}]}]
         return self.send(
             "Produce", version, transactional_id=transactional_id, acks=acks, timeout_ms=30_000, topic_data=data
         )
@@ -121,16 +131,17 @@ class Wire:
     def produce(self, *arguments, **options):
         return self.receive(*self.send_produce(*arguments, **options)).responses[0].partition_responses[0]
 
-    def send_fetch(self, topic, offsets, version=None, partition_max_bytes=1 << 20, **options):
+    def send_fetch(self, topic, offsets, version=BY_NAME, partition_max_bytes=1 << 20, **options):
         """`offsets` has an offset for each partition."""
         partitions = [
             {"partition": partition, "fetch_offset": offset, "partition_max_bytes": partition_max_bytes}
             for partition, offset in enumerate(offsets)
         ]
         options = {"replica_id": -1, "max_wait_ms": 10_000, "min_bytes": 1, "max_bytes": 1 << 24, **options}
-        return self.send("Fetch", version, topics=[{"topic": topic, "partitions": partitions}], **options)
+        address = {"topic": str(topic), "topic_id": self.topic_id(topic, version)}
+        return self.send("Fetch", version, topics=[{**address, "partitions": partitions}], **options)
 
-    def fetch(self, topic, offset=0, version=None, **options):
+    def fetch(self, topic, offset=0, version=BY_NAME, **options):
         return self.receive(*self.send_fetch(topic, [offset], version, **options)).responses[0].partitions[0]
 
     def list_offset(self, topic, timestamp, version=None):

@@ -9,6 +9,7 @@ use bytes::{Buf, BufMut, Bytes};
 use lockgate_wire::batch::PREFIX_BYTES;
 use lockgate_wire::{Error, proto};
 
+use super::topic_ids::{Address, read_topics};
 use crate::context::{Call, Cx};
 use crate::errors::{Failure, Outcome, Result, code};
 use crate::reader::Reader;
@@ -78,11 +79,11 @@ struct Fetch<'a> {
 }
 
 pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
-    let (_replica, max_wait_ms, min_bytes, max_bytes) =
-        (request.i32()?, request.i32()?, request.i32()?, request.i32()?);
+    let _replica = if request.version < 15 { request.i32()? } else { -1 };
+    let (max_wait_ms, min_bytes, max_bytes) = (request.i32()?, request.i32()?, request.i32()?);
     // Without transactions the isolation levels are the same, and the session id 0 declines fetch sessions.
     let _ = (request.i8()?, request.since(7, Reader::i64)?);
-    let requested = request.topics(|partition| {
+    let requested = read_topics(request, |partition| {
         let (_leader_epoch, offset) = (partition.since(9, Reader::i32)?, partition.i64()?);
         let _ = (partition.since(12, Reader::i32)?, partition.since(5, Reader::i64)?);
         Ok((offset, partition.i32()?))
@@ -91,9 +92,10 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
     let mut fetch =
         Fetch { cx, slots: Vec::new(), min_bytes: size(min_bytes), max_bytes: size(max_bytes).max(1), bytes: 0 };
     let (mut names, mut parked) = (Vec::new(), std::mem::take(&mut cx.parked.borrow_mut().reads));
-    for (topic_at, (name, partitions)) in requested.into_iter().enumerate() {
-        let topic = topics::find(cx, &name).await.map_err(Failure::of_read);
-        names.push((name, partitions.len()));
+    let start = cx.now.get();
+    for (topic_at, (mut address, partitions)) in requested.into_iter().enumerate() {
+        let topic = address.resolve(cx, start).await;
+        names.push((address, partitions.len()));
         fetch.slots.extend(partitions.into_iter().map(|(index, (offset, max_bytes))| {
             let read = topic.as_ref().ok().and_then(|topic| parked.remove(&(topic.id, index as u32)));
             let read = read.filter(|read| read.offset == offset as u64);
@@ -118,7 +120,7 @@ pub(crate) async fn fetch(cx: &Cx, request: &mut Reader) -> Result<Body> {
         if let Ok(topic) = slot.topic {
             parked.extend(slot.read.take().map(|read| ((topic.id, slot.index as u32), read)));
             if let Some(error) = slot.error.take() {
-                let error = topics::revise(cx, &names[slot.topic_at].0, topic, error).await;
+                let error = topics::revise(cx, &names[slot.topic_at].0.name, topic, error).await;
                 slot.topic = Err(Failure::of_read(error));
             }
         }
@@ -240,7 +242,7 @@ impl Fetch<'_> {
 }
 
 /// Clients discard a response that omits a requested partition, so one that was not reached has no records and offsets of -1.
-fn write(request: &Reader, names: &[(String, usize)], slots: Vec<Slot>) -> Body {
+fn write(request: &Reader, names: &[(Address, usize)], slots: Vec<Slot>) -> Body {
     let (version, mut out, mut slots) = (request.version, Writer::new(request.is_flexible), slots.into_iter());
     // No throttling.
     out.bytes.put_i32(0);
@@ -249,8 +251,11 @@ fn write(request: &Reader, names: &[(String, usize)], slots: Vec<Slot>) -> Body 
         out.bytes.put_bytes(0, 6);
     }
     out.length(names.len());
-    for (name, count) in names {
-        out.string(name);
+    for (address, count) in names {
+        match address.id {
+            Some(id) => out.bytes.put_slice(id.as_bytes()),
+            None => out.string(&address.name),
+        }
         out.length(*count);
         for slot in slots.by_ref().take(*count) {
             // Records that were read before an error are delivered, and the next request meets the error again.

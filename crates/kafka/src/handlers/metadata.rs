@@ -18,7 +18,8 @@ use uuid::Uuid;
 
 use super::brokers::{Broker, Brokers};
 use super::produce::no_transactions;
-use super::replicas::Replicas;
+use super::replicas::{self, Replicas};
+use super::topic_ids::{cluster_id, topic_uuid};
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Fatal, NativeResult, Outcome, Result, code, message};
 use crate::reader::Reader;
@@ -35,17 +36,8 @@ const LEADER_POLL_MS: u64 = 25;
 /// After a wait in vain, the connection does not wait for this long, because its other requests wait too.
 const LEADER_WAIT_PAUSE_MS: u64 = 10_000;
 
-fn cluster_id(cx: &Cx) -> Vec<u8> {
-    cx.hello.borrow().as_ref().map(|hello| hello.cluster_id.to_vec()).unwrap_or_default()
-}
-
 fn cluster_name(cx: &Cx) -> StrBytes {
     text(URL_SAFE_NO_PAD.encode(cluster_id(cx)))
-}
-
-/// The same on all brokers, and new when a topic is created again.
-pub(super) fn topic_uuid(cx: &Cx, topic_id: u64) -> Uuid {
-    Uuid::from_u64_pair(cluster_id(cx).first_chunk().map_or(1, |bytes| u64::from_be_bytes(*bytes)), topic_id)
 }
 
 pub(crate) async fn metadata(cx: &Cx, request: &mut Reader) -> Result<Body> {
@@ -108,6 +100,7 @@ async fn describe_topics(
         );
     }
     let deadline = cx.now.get().plus_ms(LEADER_WAIT_MS);
+    let mut report_wait = replicas::REPORT_WAIT;
     let elected_by = election_deadline(cx, 0);
     for chunk in Vec::from_iter(names).chunks(TOPICS_AT_ONCE) {
         let topics = chunk.iter().map(|name| namespace.full(name)).collect();
@@ -124,7 +117,10 @@ async fn describe_topics(
                 Ok(topic) if !Topic::from(&topic).has_records || topic.name == GROUPS_TOPIC => {
                     failed(name.clone(), Code::InvalidTopicException)
                 }
-                Ok(topic) => describe(cx, brokers, name, &topic),
+                Ok(topic) => {
+                    let reports = replicas::leader_reports(cx, &topic, &mut report_wait).await;
+                    describe(cx, brokers, name, &topic, &reports)
+                }
                 Err(error) if error.advice() != Advice::Terminal => failed(name.clone(), Code::LeaderNotAvailable),
                 // It was deleted after it was listed.
                 Err(_) if requested.is_none() => continue,
@@ -178,10 +174,17 @@ async fn create(cx: &Cx, namespace: &Namespace, name: &str, deadline: MonoTime) 
     }
 }
 
-fn describe(cx: &Cx, brokers: &Brokers, name: &str, topic: &proto::TopicTopology) -> MetadataResponseTopic {
+fn describe(
+    cx: &Cx,
+    brokers: &Brokers,
+    name: &str,
+    topic: &proto::TopicTopology,
+    reports: &[proto::PartitionDescription],
+) -> MetadataResponseTopic {
     let view = cx.view();
     let partitions = topic.partitions.iter().map(|partition| {
-        let replicas = Replicas::of(&view, brokers, topic.topic_id, partition);
+        let replicas =
+            Replicas::of(&view, brokers, topic.topic_id, partition, reports.get(partition.partition as usize));
         let leader = brokers.leader_of(partition).map(|broker| BrokerId(broker.id));
         MetadataResponsePartition::default()
             .with_partition_index(partition.partition as i32)

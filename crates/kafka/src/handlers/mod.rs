@@ -15,6 +15,7 @@ pub(crate) mod replicas;
 pub(crate) mod sasl;
 mod scram;
 pub(crate) mod topic_admin;
+mod topic_ids;
 pub(crate) mod unsupported;
 
 pub(crate) use self::fetch::Parked;

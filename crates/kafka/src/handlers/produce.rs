@@ -21,6 +21,7 @@ use lockgate_wire::typed::Request;
 use lockgate_wire::{Error, ErrorKind, TopicId};
 
 use super::config_table::recorded;
+use super::topic_ids::{Address, read_topics};
 use crate::context::{Call, Cx, has_compaction};
 use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
 use crate::reader::Reader;
@@ -90,7 +91,7 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     // The engine would keep all of a large request, and its reservation, for as long as it caches one slice of it.
     let copies = request.remaining() > cx.frame_bytes() / 2;
     let (transactional_id, acks, _timeout_ms) = (request.nullable_string()?, request.i16()?, request.i32()?);
-    let batches = request.topics(Reader::bytes)?;
+    let batches = read_topics(request, Reader::bytes)?;
     let ack = match acks {
         _ if transactional_id.is_some_and(|id| !id.is_empty()) => Err(no_transactions()),
         -1 => Ok(Ack::Quorum),
@@ -99,9 +100,9 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
     };
     let bytes: usize = batches.iter().flat_map(|(_, batches)| batches).map(|(_, batch)| batch.len()).sum();
     let max_decompressed = (bytes * MAX_COMPRESSION_RATIO).clamp(MIN_DECOMPRESSED_BYTES, MAX_DECOMPRESSED_BYTES);
-    let (mut submitted, mut checked_bytes) = (Vec::new(), 0);
-    for (name, batches) in batches {
-        let (mut topic, view) = (topics::find(cx, &name).await.map_err(Failure::of_read), cx.view());
+    let (mut submitted, mut checked_bytes, start) = (Vec::new(), 0, cx.now.get());
+    for (mut address, batches) in batches {
+        let (mut topic, view) = (address.resolve(cx, start).await, cx.view());
         if let Ok(topic) = &mut topic
             && has_compaction(&view)
         {
@@ -124,14 +125,14 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
             checked_bytes += size + max_decompressed - budget;
             partitions.push((index, outcome));
         }
-        submitted.push((name, config.is_some_and(|config| config.timestamps == Timestamps::Append), partitions));
+        submitted.push((address, config.is_some_and(|config| config.timestamps == Timestamps::Append), partitions));
     }
     // Frees the request while its batches replicate.
     let version = std::mem::replace(request, Reader::new(Bytes::new())).version;
     cx.pipelines.borrow_mut().is_submitting = false;
     cx.is_released.set(true);
     let mut response = ProduceResponse::default();
-    for (name, has_append_time, batches) in submitted {
+    for (Address { name, id }, has_append_time, batches) in submitted {
         let mut partitions = Vec::new();
         for (index, batch) in batches {
             let outcome = async { acknowledged(cx, (&name, index as u32), batch?).await }.await;
@@ -150,9 +151,11 @@ pub(crate) async fn produce(cx: &Cx, request: &mut Reader) -> Result<Body> {
                     .with_base_offset(outcome.map_or(-1, |ok| ok.base_offset as i64)),
             );
         }
-        response
-            .responses
-            .push(TopicProduceResponse::default().with_name(topic_name(name)).with_partition_responses(partitions));
+        let topic = match id {
+            Some(id) => TopicProduceResponse::default().with_topic_id(id),
+            None => TopicProduceResponse::default().with_name(topic_name(name)),
+        };
+        response.responses.push(topic.with_partition_responses(partitions));
     }
     if acks == 0 { Ok(Body::new()) } else { encode(&response, version) }
 }

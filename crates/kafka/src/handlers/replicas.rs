@@ -1,6 +1,7 @@
 //! A partition's replicas under the broker ids that Kafka clients see, and DescribeLogDirs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -8,7 +9,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{BrokerId, DescribeLogDirsResponse};
 use lockgate_catalog::ClusterView;
 use lockgate_wire::error::Advice;
-use lockgate_wire::{PartitionId, TopicId, proto};
+use lockgate_wire::{MonoTime, PartitionId, TopicId, proto};
 
 use super::brokers::Brokers;
 use crate::context::Cx;
@@ -19,6 +20,33 @@ use crate::topics;
 
 /// Stands for the data directory, whose path is not for clients.
 const LOG_DIR: &str = "/lockgate";
+/// How long a metadata request waits for leaders' reports in all. Clients need it most when a leader is unresponsive.
+pub(super) const REPORT_WAIT: Duration = Duration::from_millis(250);
+/// After a wait in vain, the connection requests no reports for this long.
+const REPORT_PAUSE_MS: u64 = 5_000;
+
+/// What the leaders of a replicated topic know of their followers. Empty if that takes longer than `wait`, which is
+/// reduced by the time taken.
+pub(super) async fn leader_reports(
+    cx: &Cx,
+    topic: &proto::TopicTopology,
+    wait: &mut Duration,
+) -> Vec<proto::PartitionDescription> {
+    let is_replicated = cx.view().topic(TopicId(topic.topic_id)).is_some_and(|topic| topic.replication_factor > 1);
+    let start = cx.now.get();
+    if !is_replicated || wait.is_zero() || start < cx.requests_reports_from.get() {
+        return Vec::new();
+    }
+    let call = cx.call::<_, proto::DescribeTopicOk>(proto::DescribeTopic { name: topic.name.clone() });
+    cx.until(MonoTime(start.0 + wait.as_nanos() as u64), || call.is_done()).await;
+    *wait = wait.saturating_sub(Duration::from_nanos(cx.now.get().0.saturating_sub(start.0)));
+    match call.take() {
+        Some(Ok((described, _))) if described.topic_id == topic.topic_id => return described.partitions,
+        Some(_) => {}
+        None => cx.requests_reports_from.set(cx.now.get().plus_ms(REPORT_PAUSE_MS)),
+    }
+    Vec::new()
+}
 
 #[derive(Default)]
 pub(super) struct Replicas {
@@ -28,13 +56,14 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    /// Uses the catalog alone, so that metadata never waits for another node. The leader trades its id with the broker
+    /// Without the leader's report, a lagging follower counts as in sync. The leader trades its id with the broker
     /// that stands for it, which keeps the counts right.
     pub(super) fn of(
         view: &ClusterView,
         brokers: &Brokers,
         topic_id: u64,
         partition: &proto::PartitionTopology,
+        report: Option<&proto::PartitionDescription>,
     ) -> Self {
         let shown = brokers.leader_of(partition).map(|broker| BrokerId(broker.id));
         let Some(assignment) =
@@ -50,6 +79,7 @@ impl Replicas {
         let leader =
             assignment.replicas.iter().min_by_key(|one| (one.node.0 != partition.leader_node, is_down(one.node)));
         let traded = leader.map(|one| BrokerId(one.node.0 as i32)).zip(shown);
+        let in_sync = report.map(|report| &report.in_sync_nodes).filter(|nodes| !nodes.is_empty());
         let mut replicas = Self::default();
         for one in &assignment.replicas {
             let id = match (BrokerId(one.node.0 as i32), traded) {
@@ -57,10 +87,12 @@ impl Replicas {
                 (id, Some((leader, shown))) if id == shown => leader,
                 (id, _) => id,
             };
+            let lags = [assignment.joining, assignment.adding()].contains(&Some(one.replica))
+                || in_sync.is_some_and(|nodes| !nodes.contains(&one.node.0));
             replicas.all.push(id);
             if Some(id) != shown && is_down(one.node) {
                 replicas.offline.push(id);
-            } else if Some(id) == shown || ![assignment.joining, assignment.adding()].contains(&Some(one.replica)) {
+            } else if Some(id) == shown || !lags {
                 replicas.in_sync.push(id);
             }
         }
@@ -89,7 +121,7 @@ async fn stored(
         let own = topic.partitions.iter().zip(described.partitions).filter(|(one, description)| {
             description.error.is_none()
                 && requested.as_ref().is_none_or(|topics| topics[&name].contains(&(one.partition as i32)))
-                && Replicas::of(&view, &brokers, topic.topic_id, one).all.contains(&BrokerId(brokers.own.id))
+                && Replicas::of(&view, &brokers, topic.topic_id, one, None).all.contains(&BrokerId(brokers.own.id))
         });
         let partitions: Vec<_> = own
             .map(|(_, one)| {

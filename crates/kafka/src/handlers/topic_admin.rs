@@ -13,7 +13,8 @@ use uuid::Uuid;
 
 use super::config_table::{Config, to_entries};
 use super::configs;
-use super::metadata::{elected, election_deadline, topic_uuid};
+use super::metadata::{elected, election_deadline};
+use super::topic_ids::topic_uuid;
 use crate::context::Cx;
 use crate::errors::{Code, Failure, Fatal, Outcome, Result, code, message};
 use crate::reader::Reader;
