@@ -93,13 +93,13 @@ fn print(report: &Report, disk: &dyn Disk, all: bool, sink: Sink<'_>) -> Result<
 }
 
 fn records(report: &Report, base: Offset, bytes: Bytes) -> Result<Vec<ReceivedRecord>, batch::BatchError> {
-    let records = batch::decode(bytes, MAX_DECOMPRESSED_BYTES)?.records.into_iter().zip(0..);
-    let record = |((_, record), number): ((Offset, batch::Record), u64)| {
+    let batch::DecodedBatch { header, records } = batch::decode(bytes, MAX_DECOMPRESSED_BYTES)?;
+    let record = |(decoded, record): (Offset, batch::Record)| {
         let batch::Record { key, value, headers, timestamp_ms } = record;
-        let (partition, offset) = (report.id().partition, base.plus(number));
+        let (partition, offset) = (report.id().partition, base.plus(decoded.0 - header.base_offset as u64));
         ReceivedRecord { partition, offset, timestamp_ms, append_time_ms: 0, key, value, headers }
     };
-    Ok(records.map(record).collect())
+    Ok(records.into_iter().map(record).collect())
 }
 
 fn kind(report: &Report) -> &'static str {

@@ -5,10 +5,20 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use lockgate_storage::disk::{Disk, Path};
 use lockgate_storage::segment::inspect;
-use lockgate_wire::batch::HEADER_BYTES;
+use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::{Offset, PartitionId, WallMs};
 
 use crate::config::partition_directory;
+
+/// Whether the rebuilt replica has a batch.
+#[derive(PartialEq, Eq)]
+pub(super) enum Presence {
+    /// It has the batch, or has compacted it.
+    Present,
+    /// It has compacted this batch or another one at its offset.
+    InGap,
+    Absent,
+}
 
 /// Reads one segment at a time. The broker may be changing the files, so whatever cannot be read counts as absent.
 pub(super) struct Rebuilt<'a> {
@@ -16,8 +26,8 @@ pub(super) struct Rebuilt<'a> {
     segments: BTreeMap<Offset, Path>,
     /// The segment whose batches are loaded.
     loaded: Option<Offset>,
-    /// Each batch's append time and header, which has its checksum.
-    batches: BTreeMap<Offset, (WallMs, Vec<u8>)>,
+    /// Each batch's end, append time and header, which has its checksum.
+    batches: BTreeMap<Offset, (Offset, WallMs, BatchHeader)>,
 }
 
 impl<'a> Rebuilt<'a> {
@@ -29,18 +39,29 @@ impl<'a> Rebuilt<'a> {
         Self { disk, segments: segments.collect(), loaded: None, batches: BTreeMap::new() }
     }
 
-    pub(super) fn has(&mut self, offset: Offset, append_time: WallMs, batch: &Bytes) -> bool {
-        let Some((base, path)) = self.segments.range(..=offset).next_back() else { return false };
+    pub(super) fn find(&mut self, offset: Offset, append_time: WallMs, batch: &Bytes) -> Presence {
+        let Some((base, path)) = self.segments.range(..=offset).next_back() else { return Presence::Absent };
         if self.loaded.replace(*base) != Some(*base) {
             self.batches.clear();
             drop(inspect::batches(self.disk, path, &mut |stored| {
-                self.batches.insert(stored.base_offset, (stored.append_time, header(&stored.batch).to_vec()));
+                if let Ok(header) = BatchHeader::parse(&stored.batch) {
+                    self.batches.insert(stored.base_offset, (stored.end_offset(), stored.append_time, header));
+                }
             }));
         }
-        self.batches.get(&offset).is_some_and(|(time, known)| *time == append_time && known == header(batch))
+        let covering = self.batches.range(..=offset).next_back().filter(|(_, (end, ..))| offset < *end);
+        let (Some((base, (end, time, known))), Ok(header)) = (covering, BatchHeader::parse(batch)) else {
+            return Presence::Absent;
+        };
+        if known.count == 0 {
+            // A gap has the append time of its last batch.
+            let is_last = *time == append_time && offset.plus(header.last_offset_delta.max(0) as u64 + 1) == *end;
+            return if is_last { Presence::Present } else { Presence::InGap };
+        }
+        // Removing records changes the checksum, but not these fields.
+        let origin = |one: &BatchHeader| (one.base_timestamp, one.producer_id, one.base_sequence);
+        let is_compacted = (known.count.min(header.count) as u64) < end.0 - base.0;
+        let is_same = *known == header || (is_compacted && origin(known) == origin(&header));
+        if (*base, *time) == (offset, append_time) && is_same { Presence::Present } else { Presence::Absent }
     }
-}
-
-fn header(batch: &[u8]) -> &[u8] {
-    batch.get(..HEADER_BYTES).unwrap_or(batch)
 }

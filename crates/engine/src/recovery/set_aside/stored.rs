@@ -11,7 +11,7 @@ use lockgate_storage::segment::{StoredBatch, inspect};
 use lockgate_wire::{Offset, PartitionId, TopicId, WallMs};
 use prost::Message;
 
-use super::rebuilt::Rebuilt;
+use super::rebuilt::{Presence, Rebuilt};
 use crate::config::partition_directory;
 use crate::service::State;
 
@@ -125,10 +125,29 @@ impl Report {
         batch: &mut dyn FnMut(Offset, Bytes),
     ) -> Result<Vec<String>, String> {
         let mut rebuilt = Rebuilt::open(disk, self.id());
+        let mut find = |one: &TailBatch| rebuilt.find(Offset(one.base_offset), WallMs(one.append_time_ms), &one.batch);
+        // The logs were equal up to the last batch that both have, so a gap before it hides no loss.
+        let mut last_common = 0;
+        if !all {
+            // The second pass reports a failure, after the batches that are readable.
+            drop(self.visit_batches(disk, &mut |one| {
+                if find(&one) == Presence::Present {
+                    last_common = one.base_offset;
+                }
+            }));
+        }
+        self.visit_batches(disk, &mut |one| match if all { Presence::Absent } else { find(&one) } {
+            Presence::Present => {}
+            Presence::InGap if one.base_offset < last_common => {}
+            Presence::InGap | Presence::Absent => batch(Offset(one.base_offset), one.batch),
+        })
+    }
+
+    fn visit_batches(&self, disk: &dyn Disk, visit: &mut dyn FnMut(TailBatch)) -> Result<Vec<String>, String> {
         let mut pass = |one: TailBatch| {
             let is_gap = one.batch.len() == lockgate_wire::batch::HEADER_BYTES;
-            if !is_gap && (all || !rebuilt.has(Offset(one.base_offset), WallMs(one.append_time_ms), &one.batch)) {
-                batch(Offset(one.base_offset), one.batch);
+            if !is_gap {
+                visit(one);
             }
         };
         let (mut faults, mut next) = (Vec::new(), 0);

@@ -4,6 +4,7 @@ use lockgate_catalog::Catalog;
 use lockgate_engine::EventKind;
 use lockgate_engine::set_aside::{self, Report};
 use lockgate_storage::disk::Disk;
+use lockgate_wire::batch::{BatchBuilder, Codec, Record};
 
 use super::*;
 
@@ -178,4 +179,30 @@ fn a_contradicted_catalog_is_set_aside() {
         assert_eq!(view.topics().map(|topic| &*topic.name).collect::<Vec<_>>(), ["default/default/lost"]);
         cluster.until(|cluster| cluster.node(good).ready > 0 && cluster.topics(good) == ["new"]);
     }
+}
+
+#[test]
+fn compacted_records_are_not_exported_as_lost() {
+    let mut cluster = founders();
+    let topic = cluster.create(0, TOPIC, 3);
+    let append = |cluster: &mut Cluster, node, keys: &[&'static str]| {
+        let mut builder = BatchBuilder::new(Codec::None);
+        for key in keys.iter().map(|key| Some(Bytes::from(*key))) {
+            builder.push(&Record { key: key.clone(), value: key, ..Record::default() }).unwrap();
+        }
+        let leader = cluster.partition(node).leader_node as usize - 1;
+        let _: proto::PublishOk = cluster.try_call(leader, &publish(topic, 0), builder.build(None)).unwrap();
+    };
+    [&["a"][..], &["a"], &["a", "b"]].into_iter().for_each(|keys| append(&mut cluster, 0, keys));
+    roll_back(&mut cluster, 0, |cluster| append(cluster, 0, &["lost"]));
+    // The record that takes the lost one's offset is compacted too.
+    (0..2).for_each(|_| append(&mut cluster, 1, &["a"]));
+    cluster.restart(0);
+    let report = report(&mut cluster, 0, false);
+    let set = [("cleanup", "compact"), ("segment_ms", "1s")].map(|(name, value)| (name.into(), value.into())).into();
+    let _: proto::AlterTopicOk = cluster.call(1, &proto::AlterTopic { name: TOPIC.into(), set, if_version: None });
+    cluster.advance(30_000);
+    let node = cluster.node(0);
+    assert!((0..node.shards.len()).any(|shard| node.metrics(shard).compaction_freed_bytes > 0));
+    assert_eq!(exported(&mut cluster, 0, &report), ["lost"]);
 }
