@@ -219,3 +219,12 @@ fn walk(directory: &Path) -> Vec<PathBuf> {
     }
     found
 }
+
+#[test]
+fn the_compaction_benchmark_compares_two_sizes_and_the_publish_latency() {
+    let found = standalone("compaction --keys 5000 --seconds 1");
+    for figure in [&found["time_ratio"], &found["p99_ratio"], &found["large"]["freed_bytes"]] {
+        assert!(figure.as_f64().unwrap() > 0.0, "{found}");
+    }
+    assert!(found["memory_bytes"].is_u64() && found["small"]["keys"] == 500, "{found}");
+}

@@ -5,6 +5,7 @@
 
 mod baseline;
 mod cache;
+mod compaction;
 mod consume;
 mod counts;
 mod e2e;
@@ -44,6 +45,8 @@ pub(crate) enum BenchCommand {
     Queue(queue::Queue),
     /// Measure durable puts, gets and the memory per key; or how checkpoints and a rebuild delay a shard
     Cache(cache::Cache),
+    /// Measure compaction's memory, its time for ten times the data, and publish latency meanwhile
+    Compaction(compaction::Compaction),
     /// Repeatedly stop the leader of three local brokers and measure the client-visible pause
     Failover(failover::Failover),
     /// Compare forwarded with direct clients on a local cluster of one public and two private brokers
@@ -70,6 +73,7 @@ pub(crate) fn run(command: BenchCommand, global: &Global) -> Result<(), Failure>
         BenchCommand::E2e(args) => e2e::run(&args, global),
         BenchCommand::Queue(args) => queue::run(&args, global),
         BenchCommand::Cache(args) => cache::run(&args, global),
+        BenchCommand::Compaction(args) => compaction::run(&args, global),
         BenchCommand::Failover(args) => failover::run(&args, global),
         BenchCommand::Forward(args) => forward::run(&args, global),
         BenchCommand::Rebalance(args) => rebalance::run(&args, global),

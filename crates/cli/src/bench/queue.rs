@@ -265,7 +265,11 @@ pub(super) async fn fill(client: &Client, queue: &str, record: &Record, count: u
     publish(client, queue, std::iter::repeat_n(record.clone(), count as usize)).await
 }
 
-async fn publish(client: &Client, queue: &str, records: impl Iterator<Item = Record>) -> Result<(), Failure> {
+pub(super) async fn publish(
+    client: &Client,
+    queue: &str,
+    records: impl Iterator<Item = Record>,
+) -> Result<(), Failure> {
     let producer = client.producer(queue, ProducerConfig::default()).await?;
     let mut deliveries = VecDeque::new();
     for record in records {

@@ -265,11 +265,20 @@ impl Disk for RealDisk {
         rustix::fs::fadvise(&file, 0, whole, rustix::fs::Advice::DontNeed).map_err(|e| error("forget", path, &e.into()))
     }
 
+    /// A large file that is replaced is freed incrementally, as by [`Disk::remove`].
     fn rename(&self, from: &str, to: &str) -> DiskResult<()> {
+        let is_large = self.size(to).is_ok_and(|bytes| bytes > TRUNCATE_STEP_BYTES);
+        let replaced = if is_large { self.handle("rename", to, false).ok() } else { None };
         let result = fs::rename(self.locate("rename", from)?, self.locate("rename", to)?);
         self.handles.forget(from);
         self.handles.forget(to);
-        result.map_err(|e| error("rename", from, &e))
+        result.map_err(|e| error("rename", from, &e))?;
+        if let Some(file) = replaced {
+            // Otherwise a crash could bring the file back truncated.
+            self.sync_directory(lockgate_storage::disk::parent(to))?;
+            std::sync::Arc::into_inner(file).iter().for_each(truncate_incrementally);
+        }
+        Ok(())
     }
 
     /// Unlinks the file at once. Its blocks are freed incrementally if no other handle or hard link refers to it.

@@ -244,3 +244,16 @@ fn an_error_carries_errno_stage_and_file() {
     assert_eq!((error.stage, &*error.path, error.errno), ("open", "missing/file", DiskError::ENOENT));
     assert_eq!(error.to_string(), "open of missing/file failed: No such file or directory (errno 2)");
 }
+
+#[test]
+fn a_replaced_file_is_freed_incrementally() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(directory.path());
+    for name in ["old", "new"] {
+        disk.write(name, 3 * TRUNCATE_STEP_BYTES, &[bytes(name)]).unwrap();
+    }
+    let observer = File::open(directory.path().join("old")).unwrap();
+    disk.rename("new", "old").unwrap();
+    assert!(observer.metadata().unwrap().len() <= TRUNCATE_STEP_BYTES);
+    assert_eq!(disk.read("old", 3 * TRUNCATE_STEP_BYTES, 3).unwrap(), "new");
+}

@@ -53,6 +53,10 @@ impl Job for Pass {
             self.error = Some(error);
             self.cancel();
         }
+        // The shard drops the pass, and must not be the one to free its memory.
+        if matches!(self.phase, Phase::Ended(_)) {
+            self.rule.free_map();
+        }
     }
 }
 

@@ -3,14 +3,21 @@
 //! A slot has 96 bits of the key's fingerprint and a 32-bit relative offset. The map consists of small tables that grow
 //! separately, so growth never holds two copies of it.
 
+use std::ops::Range;
+
 use lockgate_wire::partitioner::fingerprint;
 
 const TABLE_SLOTS_MAX: usize = 1 << 16;
 const TABLE_SLOTS_MIN: usize = 16;
+/// From this size a table grows to its final size at once. All tables grow at about the same time and the allocator
+/// retains the outgrown ones, so doubling further could take twice the map's memory.
+const DOUBLING_SLOTS_MAX: usize = 1 << 11;
 
 pub(super) struct KeyMap {
     base: u64,
     tables: Vec<Table>,
+    /// The slots that a table needs if every offset has its own key.
+    final_slots: usize,
 }
 
 /// Open addressing with linear probing. An empty slot is 0.
@@ -21,10 +28,16 @@ struct Table {
 }
 
 impl KeyMap {
-    /// A map for offsets from `base` on.
-    pub(super) fn new(base: u64, max_bytes: usize) -> Self {
+    /// A map for the keys at these offsets.
+    pub(super) fn new(offsets: Range<u64>, max_bytes: usize) -> Self {
         let tables = (max_bytes / (TABLE_SLOTS_MAX * size_of::<u128>())).max(1);
-        Self { base, tables: vec![Table { slots: vec![0; TABLE_SLOTS_MIN], used: 0 }; tables] }
+        let keys = (offsets.end.saturating_sub(offsets.start) / tables as u64).min(TABLE_SLOTS_MAX as u64) as usize;
+        let final_slots = (keys + keys / 4).next_power_of_two().min(TABLE_SLOTS_MAX);
+        Self {
+            base: offsets.start,
+            final_slots,
+            tables: vec![Table { slots: vec![0; TABLE_SLOTS_MIN], used: 0 }; tables],
+        }
     }
 
     fn locate(&self, key: &[u8]) -> (usize, u128) {
@@ -44,7 +57,7 @@ impl KeyMap {
                 if table.slots.len() == TABLE_SLOTS_MAX {
                     return false;
                 }
-                table.grow();
+                table.grow(self.final_slots);
                 at = table.find(hash);
             }
             table.used += 1;
@@ -70,11 +83,30 @@ impl Table {
         at
     }
 
-    fn grow(&mut self) {
-        let larger = vec![0; self.slots.len() * 2];
+    fn grow(&mut self, final_slots: usize) {
+        let doubled = self.slots.len() * 2;
+        let larger = vec![0; if doubled > DOUBLING_SLOTS_MAX { doubled.max(final_slots) } else { doubled }];
         for slot in std::mem::replace(&mut self.slots, larger).into_iter().filter(|slot| *slot != 0) {
             let at = self.find(slot >> 32);
             self.slots[at] = slot;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn a_full_map_has_outgrown_little_memory() {
+        let (mut map, mut sizes) = (KeyMap::new(0..55_000, 1 << 20), BTreeSet::new());
+        for offset in 0..55_000_u64 {
+            assert!(map.insert(&offset.to_le_bytes(), offset));
+            sizes.insert(map.tables[0].slots.len());
+        }
+        assert!(sizes.iter().sum::<usize>() <= TABLE_SLOTS_MAX + TABLE_SLOTS_MAX / 8, "{sizes:?}");
+        assert!((0..55_000_u64).all(|offset| map.get(&offset.to_le_bytes()) == Some(offset)));
     }
 }

@@ -35,9 +35,16 @@ pub(super) struct Rule {
 
 impl Rule {
     pub(super) fn new(keep: Keep, dirty: Range<Offset>) -> Self {
-        let map = KeyMap::new(dirty.start.0, if let Keep::LastPerKey { map_bytes, .. } = keep { map_bytes } else { 0 });
+        let map = KeyMap::new(
+            dirty.start.0..dirty.end.0,
+            if let Keep::LastPerKey { map_bytes, .. } = keep { map_bytes } else { 0 },
+        );
         let progress = Progress { clean: dirty.end, ..Progress::default() };
         Self { keep, map, dirty: dirty.start, last: dirty.end.0.saturating_sub(1), progress, decoded_bytes: 0 }
+    }
+
+    pub(super) fn free_map(&mut self) {
+        self.map = KeyMap::new(0..0, 0);
     }
 
     /// Whether the keys of these offsets have to be mapped.
