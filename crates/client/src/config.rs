@@ -40,8 +40,8 @@ pub struct ClientConfig {
     /// 10 s longer, and a broker that returns a retriable error, such as `overloaded`, is retried for up to
     /// `call_timeout`. Default: 2 s.
     pub connect_timeout: Duration,
-    /// Maximum size of a received frame, 64 KiB to 64 MiB. A broker rejects a client whose maximum is below its own
-    /// `limits.frame_bytes`. Default: 64 MiB.
+    /// Maximum size of a received frame, 64 KiB to 64 MiB. A broker rejects a client whose maximum is below both 8 MiB
+    /// and its `limits.frame_bytes`. Default: 64 MiB.
     pub max_frame_bytes: u32,
     /// TLS configuration. Default: plain TCP.
     pub tls: Option<TlsConfig>,

@@ -236,6 +236,8 @@ ops! {
 
 /// A feature bit of Hello: the client follows no redirect, so the broker forwards every partition request.
 pub const ALWAYS_FORWARD: u64 = 1;
+/// The feature bit of a client whose subscriptions accept offset gaps and sparse batches.
+pub const ACCEPTS_GAPS: u64 = 2;
 
 /// Ties a message to its operation, so that a body can only be sent under the number it belongs to.
 pub trait Body: prost::Message + Default {

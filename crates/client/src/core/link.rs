@@ -101,7 +101,7 @@ impl Manners {
         let hello = proto::Hello {
             client_id: config.client_id.clone(),
             client_name: CLIENT_NAME.into(),
-            features: 0,
+            features: lockgate_wire::op::ACCEPTS_GAPS,
             max_frame_bytes: config.max_frame_bytes,
             heartbeat_ms: 0,
             resume: None,

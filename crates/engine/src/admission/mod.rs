@@ -167,7 +167,7 @@ impl Admission<'_> {
         }
         let requested = if max_bytes == 0 { DEFAULT_FETCH_BYTES } else { max_bytes };
         // Half a frame leaves space for the body.
-        Ok(requested.min(limits.max_frame_bytes / 2) as usize)
+        Ok(requested.min(limits.common_frame_bytes() / 2) as usize)
     }
 }
 

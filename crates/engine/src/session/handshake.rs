@@ -7,7 +7,7 @@ use lockgate_catalog::access::{Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES};
 use lockgate_wire::name::{check_client_id, shown};
-use lockgate_wire::op::ALWAYS_FORWARD;
+use lockgate_wire::op::{ACCEPTS_GAPS, ALWAYS_FORWARD};
 use lockgate_wire::proto::{self, HelloOutcome};
 use lockgate_wire::{Error, ErrorKind, ShardId};
 
@@ -46,6 +46,7 @@ impl Sessions {
         };
         session.client.id = shown(&hello.client_id);
         session.always_forwards = hello.features & ALWAYS_FORWARD != 0;
+        session.needs_dense_offsets = hello.features & ACCEPTS_GAPS == 0;
         let certified =
             session.client.certificate.as_ref().and_then(|names| Identity::of_certificate(&view.access, names));
         if let Some(identity) = certified.or_else(|| (!is_authentication_required(env, view)).then(Identity::anonymous))
@@ -141,8 +142,9 @@ impl Sessions {
             session_id,
             node_id,
             cluster_id: cluster.0.to_vec().into(),
-            features: if session.always_forwards { ALWAYS_FORWARD } else { 0 },
-            max_frame_bytes: limits.max_frame_bytes,
+            features: if session.always_forwards { ALWAYS_FORWARD } else { 0 }
+                | if session.needs_dense_offsets { 0 } else { ACCEPTS_GAPS },
+            max_frame_bytes: limits.max_frame_bytes.min(session.max_frame_bytes),
             heartbeat_ms: session.heartbeat_ms,
             server_version: node.version.clone(),
             outcome: outcome as i32,
@@ -249,10 +251,10 @@ fn check_hello(env: &Env, hello: &proto::Hello) -> Result<u32, Error> {
     check_client_id(&hello.client_id)?;
     check_client_id(&hello.client_name)?;
     let limits = &env.node.limits;
-    if hello.max_frame_bytes != 0 && hello.max_frame_bytes < limits.max_frame_bytes {
-        let (theirs, ours) = (hello.max_frame_bytes, limits.max_frame_bytes);
+    let (theirs, ours) = (hello.max_frame_bytes, limits.common_frame_bytes());
+    if theirs != 0 && theirs < ours {
         return invalid(format!(
-            "the client accepts frames of up to {theirs} bytes, but must accept this broker's maximum of {ours}"
+            "the client accepts frames of up to {theirs} bytes, but must accept at least {ours}; raise its max_frame_bytes"
         ));
     }
     let heartbeat_ms = if hello.heartbeat_ms == 0 { limits.heartbeat_ms } else { hello.heartbeat_ms };

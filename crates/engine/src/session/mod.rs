@@ -7,6 +7,7 @@ mod admit;
 mod audit;
 mod authentication;
 mod credit;
+mod dense;
 mod expiry;
 mod handshake;
 mod interests;
@@ -161,6 +162,7 @@ impl Sessions {
             let outcome = subscriptions::fit_fetch(outbox, origin, outcome, session.max_frame_bytes);
             match (&outcome, origin.timed, origin.subscription) {
                 (Ok(_), Some((ack, since)), _) => outbox.metrics.publish_acknowledged(ack, since, env.now.mono),
+                (Ok(Response::Subscribe(ok)), _, Some(id)) => session.subscriptions.started(id, ok.next_offset),
                 (Err(_), _, Some(subscription)) => drop(session.subscriptions.remove(subscription)),
                 _ => {}
             }

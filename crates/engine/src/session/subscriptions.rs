@@ -9,6 +9,7 @@ use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, PartitionId, SubscriptionId, TopicId};
 
 use super::credit::Credit;
+use super::dense::DenseReader;
 use super::state::Phase;
 use super::{Outgoing, Sessions};
 use crate::api::{Closed, Delivery, Origin, Outcome, Push, Response, SessionKey, Subscriptions};
@@ -26,6 +27,7 @@ pub(crate) struct SubscriptionTable {
     unsettled: Vec<SubscriptionId>,
     /// Subscriptions whose slot stays occupied until the session has less to send.
     held: VecDeque<SubscriptionId>,
+    dense: BTreeMap<SubscriptionId, DenseReader>,
 }
 
 impl SubscriptionTable {
@@ -60,8 +62,13 @@ impl SubscriptionTable {
         self.by_partition.insert((partition, is_work.then_some(subscription)), subscription);
     }
 
+    pub(super) fn started(&mut self, subscription: SubscriptionId, next: u64) {
+        self.dense.entry(subscription).and_modify(|reader| reader.next = next);
+    }
+
     /// Returns whether it existed.
     pub(crate) fn remove(&mut self, subscription: SubscriptionId) -> bool {
+        self.dense.remove(&subscription);
         self.held.retain(|held| *held != subscription);
         let Some(partition) = self.by_id.remove(&subscription) else { return false };
         self.by_partition.remove(&(partition, Some(subscription)));
@@ -89,8 +96,8 @@ pub(crate) enum Delivered {
     Held,
     /// The subscription's slot is free.
     Taken(PartitionId),
-    /// The subscription has ended, because the delivery is too large for the client.
-    TooLarge(PartitionId),
+    /// The subscription has ended, because the client cannot read all of the delivery.
+    Ended(PartitionId),
 }
 
 /// The unsent bytes above which a session gets no further deliveries. A forwarded session's larger window covers the
@@ -100,20 +107,39 @@ fn window(key: SessionKey, credit: &Credit) -> usize {
 }
 
 impl Sessions {
-    pub(crate) fn deliver(&mut self, key: SessionKey, delivery: Delivery) -> Delivered {
+    /// Follows a registered subscription's position, if its client needs dense offsets.
+    pub(crate) fn track_position(
+        &mut self,
+        key: SessionKey,
+        subscription: SubscriptionId,
+        next: u64,
+        has_filter: bool,
+    ) {
+        if let Some(session) = self.attached.get_mut(&key).filter(|session| session.needs_dense_offsets) {
+            session.subscriptions.dense.insert(subscription, DenseReader { next, has_filter });
+        }
+    }
+
+    pub(crate) fn deliver(&mut self, key: SessionKey, mut delivery: Delivery) -> Delivered {
         let subscription = delivery.subscription();
         let Some(session) = self.attached.get_mut(&key).filter(|session| session.phase != Phase::Closed) else {
             return Delivered::Held;
         };
         let Some(&partition) = session.subscriptions.by_id.get(&subscription) else { return Delivered::Held };
+        let adapted = session.subscriptions.dense.get_mut(&subscription).map(|reader| reader.adapt(&mut delivery));
         let bytes = frame_bytes(&delivery.body, delivery.payload_bytes());
         if bytes > session.max_frame_bytes as usize {
             session.subscriptions.unsettle(subscription);
             let error = too_large(bytes, session.max_frame_bytes, delivery.body.next_offset);
             self.end_subscription(key, Closed::new(subscription, CloseReason::Error, &error));
-            return Delivered::TooLarge(partition);
+            return Delivered::Ended(partition);
         }
         self.outbox.push_back((key, Outgoing::Push(Push::Deliver(delivery))));
+        if let Some(Err(error)) = adapted {
+            session.subscriptions.unsettle(subscription);
+            self.end_subscription(key, Closed::new(subscription, CloseReason::Error, &error));
+            return Delivered::Ended(partition);
+        }
         if session.credit.unsent_bytes + bytes < window(key, &session.credit) {
             return Delivered::Taken(partition);
         }

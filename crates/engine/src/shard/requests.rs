@@ -191,6 +191,10 @@ impl Shard {
         {
             self.unsubscribe_silently(origin.key(), partition, superseded);
         }
+        if let (Request::Subscribe(body), Some((id, _))) = (request, admitted.subscribes()) {
+            // The response sets the position.
+            self.sessions.track_position(origin.key(), id, 0, !body.filter.is_empty());
+        }
         match self.route(origin.key(), partition) {
             Ok(Destination::Replica) => self.serve(origin, partition, admitted),
             Ok(Destination::Gateway) => self.gateway.submit(&self.env, origin, partition, request.clone()),
@@ -296,6 +300,7 @@ impl Shard {
     fn resubscribe(&mut self, key: SessionKey, (resubscribe, entry): Continued<'_>) {
         let (session, partition, subscription) =
             (self.env.session(key), resubscribe.partition, resubscribe.subscription);
+        self.sessions.track_position(key, subscription, entry.next_offset, !entry.filter.is_empty());
         let shard = shard_of(partition, self.env.node.shards);
         match self.route(key, partition) {
             Ok(Destination::Replica) if entry.work.is_none() && shard == session.shard => {
@@ -397,7 +402,7 @@ impl Shard {
         match self.sessions.deliver(key, delivery) {
             Delivered::Held => {}
             Delivered::Taken(partition) => self.delivery_taken(key, partition, subscription),
-            Delivered::TooLarge(partition) => self.unsubscribe_silently(key, partition, subscription),
+            Delivered::Ended(partition) => self.unsubscribe_silently(key, partition, subscription),
         }
     }
 

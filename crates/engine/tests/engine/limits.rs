@@ -516,3 +516,18 @@ fn subscriptions_that_are_behind_share_their_memory_and_all_of_them_get_on() {
     assert_eq!(node.delivered(c).len(), PARTITIONS as usize * RECORDS);
     node.assert_idle();
 }
+
+#[test]
+fn a_raised_frame_limit_admits_a_client_with_the_default_one() {
+    let mut config = config(1);
+    let max_frame_bytes = std::mem::replace(&mut config.limits.max_frame_bytes, 32 << 20);
+    let mut node = Node::start(FaultyDisk::default(), config);
+    let c = node.connect_raw(0);
+    let hello: proto::HelloOk = node.ask(c, &proto::Hello { max_frame_bytes, ..Default::default() });
+    assert_eq!(hello.max_frame_bytes, max_frame_bytes);
+    let topic_id = node.create_topic(c, "orders", 1, &[]);
+    for _ in 0..10 {
+        node.publish(c, topic_id, 0, batch(&[&"x".repeat(900_000)])).unwrap();
+    }
+    let _: proto::FetchOk = node.ask(c, &proto::Fetch { topic_id, max_bytes: u32::MAX, ..Default::default() });
+}

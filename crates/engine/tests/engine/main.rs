@@ -15,6 +15,7 @@ mod external;
 mod failing_disks;
 mod forwarding;
 mod founding;
+mod gaps;
 mod groups;
 mod growth;
 mod idempotence;

@@ -159,6 +159,11 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// The frame size that every client accepts. Raising the broker's limit does not raise it.
+    pub(crate) fn common_frame_bytes(&self) -> u32 {
+        self.max_frame_bytes.min(frame::DEFAULT_MAX_FRAME_BYTES)
+    }
+
     /// What a listing or a topology may take of its answer: well within a frame and its body, whatever is named in it.
     pub(crate) fn listing_bytes(&self) -> usize {
         (self.max_frame_bytes as usize).min(frame::MAX_BODY_BYTES) / 2
