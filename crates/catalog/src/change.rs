@@ -162,6 +162,9 @@ pub struct PartitionChange {
     /// Always present in a decoded command.
     #[prost(oneof = "Step", tags = "4, 5, 6, 7, 8, 9")]
     pub step: Option<Step>,
+    /// With [`Step::Recover`], the survivor's. Requires [`RECOVERY_OFFSETS`](crate::features::RECOVERY_OFFSETS).
+    #[prost(uint64, optional, tag = "10")]
+    pub high_watermark: Option<u64>,
 }
 
 /// What happens to a partition.
@@ -253,7 +256,7 @@ impl PartitionChange {
     /// A step for the assignment as it is now.
     pub fn new(assignment: &Assignment, step: Step) -> Self {
         let PartitionId { topic, partition } = assignment.partition;
-        Self { topic: topic.0, partition, generation: assignment.generation.0, step: Some(step) }
+        Self { topic: topic.0, partition, generation: assignment.generation.0, step: Some(step), high_watermark: None }
     }
 
     /// The partition.

@@ -37,6 +37,8 @@ pub const CLOCK_OFFSETS: u64 = 1 << 13;
 pub const DURABLE_LEASES: u64 = 1 << 14;
 /// Compacted segments, their topic settings, and the messages that release tombstones.
 pub const COMPACTION: u64 = 1 << 15;
+/// The survivor's high watermark in a partition's recovery, and in the log entry that reports the possible loss.
+pub const RECOVERY_OFFSETS: u64 = 1 << 16;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -54,7 +56,8 @@ pub const SUPPORTED: u64 = FORWARDING
     | GIVE_UP
     | CLOCK_OFFSETS
     | DURABLE_LEASES
-    | COMPACTION;
+    | COMPACTION
+    | RECOVERY_OFFSETS;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -75,6 +78,7 @@ pub fn names(features: u64) -> String {
         (CLOCK_OFFSETS, "clock offsets"),
         (DURABLE_LEASES, "durable leases"),
         (COMPACTION, "compaction"),
+        (RECOVERY_OFFSETS, "recovery offsets"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -42,6 +42,9 @@ pub struct Recovery {
     /// If the partition was given up, its generation then. The survivor is a new, empty replica in that case.
     #[prost(uint64, optional, tag = "3")]
     pub given_up_in: Option<u64>,
+    /// The survivor's high watermark. Recovery also commits its later records, which a newer leader may have replaced.
+    #[prost(uint64, optional, tag = "4")]
+    pub high_watermark: Option<u64>,
 }
 
 impl Recovery {

@@ -41,6 +41,9 @@ impl Catalog {
             let Some((mut next, topic)) = self.take_step(&current, step, time).zip(self.view.topic(id.topic)) else {
                 continue;
             };
+            if let (Step::Recover(_), Some(recovery)) = (step, &mut next.recovery) {
+                recovery.high_watermark = change.high_watermark;
+            }
             next.generation = Generation(current.generation.0 + 1);
             let topic = topics.entry(id.topic).or_insert_with(|| TopicView { version, ..TopicView::clone(topic) });
             topic.partitions[id.partition as usize] = Arc::new(next);
@@ -84,7 +87,8 @@ impl Catalog {
     }
 
     fn continue_alone(&self, next: &mut Assignment, node: NodeId, replica: ReplicaId, given_up_in: Option<u64>) {
-        next.recovery = Some(Recovery { survivor: replica.0, fence: self.ids.replicas, given_up_in });
+        next.recovery =
+            Some(Recovery { survivor: replica.0, fence: self.ids.replicas, given_up_in, high_watermark: None });
         (next.replicas, next.preferred_leader) = (vec![ReplicaPlacement { node, replica }], node);
         (next.movement, next.joining) = (None, None);
     }

@@ -1,7 +1,7 @@
 //! Operators' requests about nodes and placement: each is checked against the newest view and becomes one change.
 
 use lockgate_catalog::change::{ClusterChange, IntentChange, PartitionChange, ReplicationChange, Step};
-use lockgate_catalog::features::GIVE_UP;
+use lockgate_catalog::features::{GIVE_UP, RECOVERY_OFFSETS};
 use lockgate_catalog::limits::{MAX_PARTITION_CHANGES, MAX_REPLICATION_FACTOR};
 use lockgate_catalog::node::NodeIntent;
 use lockgate_catalog::planner::{Observations, ineligibility};
@@ -88,18 +88,20 @@ pub(super) fn recover_partition(
             "{name} is not stalled: it has a leader, or enough running replicas to elect one"
         )));
     };
+    let chosen = survivors.iter().find(|survivor| survivor.node_id == request.node_id);
     let step = match (request.give_up, survivors.first()) {
         (true, None) => Step::GiveUp(empty_replica_node(view, seen, assignment, &name)?.0),
         (true, Some(proto::Survivor { node_id, .. })) => {
             return Err(invalid(format!("node {node_id} has an intact replica of {name}; recover it from there")));
         }
-        _ if survivors.iter().any(|survivor| survivor.node_id == request.node_id) => Step::Recover(request.node_id),
+        _ if chosen.is_some() => Step::Recover(request.node_id),
         _ => {
             let node = request.node_id;
             return Err(invalid(format!("node {node} has no intact replica of {name}; see `lockgate cluster status`")));
         }
     };
-    let change = PartitionChange::new(assignment, step);
+    let mut change = PartitionChange::new(assignment, step);
+    change.high_watermark = chosen.filter(|_| view.has_features(RECOVERY_OFFSETS)).map(|chosen| chosen.high_watermark);
     Ok((Some(ClusterChange::of_partitions([change])), proto::RecoverPartitionOk {}.into()))
 }
 

@@ -82,7 +82,7 @@ mod tests {
         replicas.applied(GROUP, (0, LogIndex(9)), [ReplicaId(6)].into_iter());
         assert!(replicas.check(&moved, NODE).is_err());
         let fenced =
-            Assignment { recovery: Some(Recovery { survivor: 6, fence: 6, given_up_in: None }), ..moved.clone() };
+            Assignment { recovery: Some(Recovery { survivor: 6, fence: 6, ..Recovery::default() }), ..moved.clone() };
         assert_eq!(replicas.check(&fenced, NODE), Ok(()));
         replicas.applied(GROUP, (0, LogIndex(11)), [ReplicaId(6)].into_iter());
         assert_eq!(replicas.check(&moved, NODE), Ok(()));

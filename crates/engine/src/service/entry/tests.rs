@@ -33,8 +33,8 @@ fn commands_come_back() {
         Change::CommitCursor(commit),
         Change::DeleteCursor(DeleteCursor { name: "d".into() }),
         Change::ExpireProducers(-1),
-        Change::Boot(Boot { id: u64::MAX, lost_ms: Some(0) }),
-        Change::Boot(Boot { id: 0, lost_ms: None }),
+        Change::Boot(Boot { id: u64::MAX, lost_ms: Some(0), lost_from: Some(0) }),
+        Change::Boot(Boot { id: 0, lost_ms: None, lost_from: None }),
     ] {
         let (context, data) = command(change.clone());
         assert_eq!(decode(context, data), Ok(Content::Command(change)));

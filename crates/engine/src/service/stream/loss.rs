@@ -76,13 +76,14 @@ impl LossMarker {
             return;
         }
         let lost_ms = (lost_power || is_repaired).then_some(cx.env.now.wall.0);
-        let (context, data) = entry::command(Change::Boot(Boot { id: boot, lost_ms }));
+        let lost_from = assignment.recovery.filter(|_| is_recovered).and_then(|recovery| recovery.high_watermark);
+        let (context, data) = entry::command(Change::Boot(Boot { id: boot, lost_ms, lost_from }));
         if cx.raft.host.propose(cx.replica.group, context, data).is_err() {
             return; // It is logged in the next term as leader, or the next recovery finds it again.
         }
         (self.found, self.logged_boot) = (left, Some(boot));
         if lost_ms.is_some() {
-            let (id, from) = (cx.replica.partition, cx.state.next_offset);
+            let (id, from) = (cx.replica.partition, lost_from.unwrap_or(u64::MAX).min(cx.state.next_offset.0));
             let why = if lost_power {
                 "the machine lost them before a sync"
             } else {

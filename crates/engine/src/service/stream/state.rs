@@ -84,6 +84,9 @@ pub(crate) struct Boot {
     /// Set if acknowledged records may be missing from here on: when that was found.
     #[prost(int64, optional, tag = "2")]
     pub(crate) lost_ms: Option<i64>,
+    /// Set if the loss may start before this entry.
+    #[prost(uint64, optional, tag = "3")]
+    pub(crate) lost_from: Option<u64>,
 }
 
 impl Machine for Stream {
@@ -107,9 +110,10 @@ impl Machine for Stream {
             }
             Change::Fence(version) => self.fence = Fence { version: *version, offset: end },
             Change::Purge(before) => self.purged = self.purged.max(Offset(*before)),
-            Change::Boot(Boot { id, lost_ms }) => {
+            Change::Boot(Boot { id, lost_ms, lost_from }) => {
+                let from = lost_from.map_or(end, Offset).min(end);
                 self.boot = *id;
-                self.loss = lost_ms.map(|ms| PossibleLoss { from: end, found: WallMs(ms), term }).or(self.loss);
+                self.loss = lost_ms.map(|ms| PossibleLoss { from, found: WallMs(ms), term }).or(self.loss);
             }
             Change::Clock(change) => self.clock_offsets.apply(end, *change),
             Change::Dedup(change) => self.dedup.apply(change, end, &mut self.producers),

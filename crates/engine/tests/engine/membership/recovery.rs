@@ -53,6 +53,29 @@ fn the_returning_majority_of_a_recovered_partition_is_fenced() {
 }
 
 #[test]
+fn the_reported_loss_includes_the_survivors_uncommitted_records() {
+    let mut cluster = Cluster::new(5, 1);
+    let topic = cluster.create(0, TOPIC, 3);
+    cluster.append(0, topic, "kept");
+    cluster.advance(2_000);
+    let partition = cluster.partition(0);
+    let survivor = partition.leader_node as usize - 1;
+    let others: Vec<_> = partition.replica_nodes.iter().map(|id| *id as usize - 1).filter(|n| *n != survivor).collect();
+    let connection = cluster.node(survivor).connect(0);
+    isolate(&mut cluster, survivor);
+    cluster.node(survivor).send(connection, &publish(topic, 0), batch(&["uncommitted"]));
+    cluster.advance(3_000);
+    cluster.append(others[0], topic, "lost");
+    others.into_iter().for_each(|node| cluster.kill(node));
+    cluster.heal();
+
+    recover_partition(&mut cluster, survivor);
+    cluster.append(survivor, topic, "new");
+    assert_eq!(cluster.values(survivor, topic), ["kept", "uncommitted", "new"]);
+    assert_eq!(cluster.partition(survivor).last_possible_loss.map(|loss| loss.from_offset), Some(1));
+}
+
+#[test]
 fn the_returning_majority_of_a_recovered_catalog_is_fenced() {
     let mut cluster = founders();
     let topic = cluster.create(0, TOPIC, 3);
