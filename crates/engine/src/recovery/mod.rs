@@ -292,17 +292,18 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
             partitions.push(recover_partition(disk, group, &mut read)?);
         }
     }
+    // A node that joined with a full disk may have replicas although it could never store its view.
+    let is_joiner = node.peers.as_ref().is_some_and(|peers| !peers.member.seeds.is_empty());
+    let has_followed = followed.is_some() || (is_joiner && read.synced.records > 0);
     if followed.is_some() && metadata.is_none() && lost_catalog.is_none() {
         remove_demoted(disk, &removed)?;
     }
     let mut leftover = directories(disk)?;
     // A follower's journal has no catalog, and nothing at all unless this shard has partitions.
-    let has_partitions = match followed {
-        Some(_) => {
-            read.synced.files == 0
-                && leftover.iter().any(|(id, has_data)| *has_data && shard_of(*id, node.shards) == shard)
-        }
-        None => !leftover.is_empty(),
+    let has_partitions = if has_followed {
+        read.synced.files == 0 && leftover.iter().any(|(id, has_data)| *has_data && shard_of(*id, node.shards) == shard)
+    } else {
+        !leftover.is_empty()
     };
     if shard == METADATA_SHARD
         && metadata.is_none()

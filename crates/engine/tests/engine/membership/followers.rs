@@ -67,6 +67,21 @@ fn a_follower_with_a_full_disk_keeps_following_and_never_restarts_with_an_older_
 }
 
 #[test]
+fn a_joiner_that_never_stored_its_view_reports_no_lost_catalog() {
+    let mut cluster = founders();
+    let follower = cluster.add_broker();
+    let topic = cluster.create(0, TOPIC, 4);
+    cluster.append(0, topic, "kept");
+    cluster.advance(3_000);
+    cluster.kill(follower);
+    lockgate_storage::disk::Disk::remove_directory(&cluster.down(follower).0, FOLLOWER_DIRECTORY).unwrap();
+    cluster.restart(follower);
+    cluster.until_current(follower);
+    let logs = &cluster.node(follower).logs;
+    assert!(!logs.iter().any(|line| line.contains("lost catalog data")), "{logs:?}");
+}
+
+#[test]
 fn a_follower_recovers_from_damage_to_any_file_of_its_store() {
     let mut cluster = founders();
     let follower = cluster.add_broker();
