@@ -33,8 +33,7 @@ fn run_through_faults(job_time: Duration, lease: &str, grace: Duration) {
         },
         &|members| {
             members.join([4], &private);
-            // Leadership usually follows at once, but a transfer that times out is repeated only after a minute.
-            members.until("the new node holds a replica", |_| members.replicas("q").concat().contains(&4));
+            members.until("the new node leads a partition", |_| leaders(members).contains(&4));
             members.settle();
         },
         &|members| {

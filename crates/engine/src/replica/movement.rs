@@ -7,7 +7,7 @@ use lockgate_consensus::Role;
 use lockgate_wire::{MonoTime, Offset, ReplicaId, proto};
 
 use super::{Phase, Replica};
-use crate::config::limits::{MOVE_STEP_MS, RECOVERY_TERMS, REGISTER_EVERY_MS, RETURN_LEAD_MS};
+use crate::config::limits::{MOVE_STEP_MS, RECOVERY_TERMS, REGISTER_EVERY_MS, RETRY_TRANSFER_MS, RETURN_LEAD_MS};
 use crate::runtime::{Env, Outbox, Raft};
 
 /// See the module.
@@ -20,6 +20,8 @@ pub(crate) struct Mover {
     complete_since: Option<MonoTime>,
     /// Until then the preferred leader is new, and takes over without the usual delay.
     hurries_until: MonoTime,
+    /// The term and the time of the last transfer to it.
+    last_transfer: Option<(u64, MonoTime)>,
 }
 
 impl Mover {
@@ -29,7 +31,7 @@ impl Mover {
             return;
         }
         if old.is_some_and(|old| old.preferred_leader != new.preferred_leader) {
-            self.hurries_until = now.plus_ms(RETURN_LEAD_MS);
+            (self.hurries_until, self.last_transfer) = (now.plus_ms(RETURN_LEAD_MS), None);
         }
         let has_work = new.movement.is_some() || new.recovery.is_some() || now < self.hurries_until;
         (self.next_step, self.next_report, self.complete_since) = (has_work.then_some(now), now, None);
@@ -107,10 +109,14 @@ impl Replica {
         }
         let preferred = assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != self.id);
         let hurries = preferred.filter(|_| now < self.mover.hurries_until);
-        if let Some(preferred) = hurries.filter(|preferred| self.can_lead(raft, *preferred))
+        // An unchanged term means that the last transfer timed out.
+        let term = raft.host.status(self.group).map_or(0, |status| status.term.0);
+        let may_transfer =
+            self.mover.last_transfer.is_none_or(|(last, at)| last == term && now.ms_since(at) >= RETRY_TRANSFER_MS);
+        if let Some(preferred) = hurries.filter(|preferred| may_transfer && self.can_lead(raft, *preferred))
             && raft.host.transfer_leadership(self.group, preferred).is_ok()
         {
-            self.mover.hurries_until = now;
+            self.mover.last_transfer = Some((term, now));
         }
         // Only a move's leader has steps to take, but any replica may become that.
         if is_recovering || assignment.movement.is_some() || (hurries.is_some() && self.is_serving()) {

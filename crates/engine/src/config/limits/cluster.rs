@@ -63,6 +63,8 @@ pub const GUEST_MS: u64 = 10_000;
 pub const REPLACE_GRACE_MS: u64 = 120_000;
 /// How often a leader checks whether a move can take its next step.
 pub const MOVE_STEP_MS: u64 = 100;
+/// The delay before a failed transfer to a new preferred leader is retried. Each attempt briefly blocks publishes.
+pub const RETRY_TRANSFER_MS: u64 = 5_000;
 /// Leaderless replicas that one shard reports in a heartbeat.
 pub const LEADERLESS_REPORTED: usize = 1_000;
 /// Items in each list of a cluster description.
