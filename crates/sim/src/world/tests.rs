@@ -2,7 +2,10 @@
 
 use super::{Outcome, World, run_to_end};
 use crate::reduction::Reduction;
-use crate::shrink::{RUNS_MAX, replay_as_printed, shrink};
+use crate::shrink::{replay_as_printed, shrink};
+
+/// Enough to remove parts of a run. Replaying it does not need the minimal one.
+const RUNS_MAX: u32 = 100;
 
 /// A run on a disk that acknowledges syncs without performing them.
 fn run_ignoring_syncs(seed: u64, reduction: &Reduction) -> Outcome {
