@@ -81,6 +81,11 @@ impl Compactor {
         self.pinned = (log.segments.synced_end().offset > start).then(|| pinned.unwrap_or((start, now)));
         self.pinned.filter(|(_, since)| now.ms_since(*since) >= PINNED_MS)?;
         self.next = now.plus_ms(PINNED_MS);
+        // Older clients' readers stop at a gap, so gaps appear only on request or where older brokers had a full queue.
+        let is_oversized = topic.config.max_bytes.is_some_and(|max| log.bytes_from(log.start()) > max);
+        if !is_oversized && topic.config.segment_ms.is_none() {
+            return None;
+        }
         let (open, next) = unsettled_offsets(topic, state);
         let (end, progress) =
             (log.segments.compaction_candidates(next, WallMs(i64::MAX)).end, log.segments.compaction_progress());

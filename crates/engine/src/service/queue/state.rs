@@ -137,7 +137,7 @@ pub(crate) struct Progress {
     pub(crate) dead_lettered: u64,
     #[prost(uint64, tag = "5")]
     pub(crate) dropped: u64,
-    /// The time that leaders have served the group. It stands still between them, and ignores their wall clocks.
+    /// The lease clock. It stops while the group has no leader, and is independent of wall clocks.
     #[prost(uint64, tag = "6")]
     pub(crate) lease_clock_ms: u64,
     /// No fencing number from here on has been used.

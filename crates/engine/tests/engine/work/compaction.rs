@@ -55,6 +55,21 @@ fn settled_messages_behind_a_delayed_one_use_neither_max_bytes_nor_the_disk() {
 }
 
 #[test]
+fn without_segment_ms_a_queue_gets_gaps_only_beyond_max_bytes() {
+    for (max_bytes, has_gaps) in [("2MiB", true), ("64MiB", false)] {
+        let mut q = Queue::standalone(&[("max_bytes", max_bytes), ("segment_bytes", "1MiB")]);
+        q.publish_records(&[with_header(record("later"), "lockgate-delay-ms", 150_000)]).unwrap();
+        let mut worker = q.worker(100);
+        for _ in 0..8 {
+            q.publish_numbers(100, 10_000);
+            q.drain(&mut worker);
+        }
+        q.advance(90_000);
+        assert_eq!(!stored(&mut q).starts_with(&[0, 1]), has_gaps, "{max_bytes}");
+    }
+}
+
+#[test]
 fn a_compacted_stream_keeps_the_last_values_and_rejects_keyless_records_and_workers() {
     let mut q = Queue::on(Brokers::new(Layout::Standalone), TopicKind::Stream, &COMPACT);
     q.alter(&[("retention_ms", "1s"), ("min_compaction_lag_ms", "60s")]).unwrap();
