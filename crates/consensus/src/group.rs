@@ -31,6 +31,7 @@ mod ready;
 mod snapshot;
 mod step;
 mod suppression;
+mod takeover;
 
 pub use eligibility::Eligibility;
 pub use followers::Follower;

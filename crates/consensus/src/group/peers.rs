@@ -42,6 +42,7 @@ pub(super) struct Peers {
     pub(super) restored: Option<Box<Restored>>,
     /// Messages that are ready to send.
     pub(super) outbox: Vec<Envelope>,
+    pub(super) takeover: Option<super::takeover::Takeover>,
     pub(super) leading: LeaderState,
 }
 

@@ -89,6 +89,7 @@ impl Group {
             return Ok(written);
         }
         self.request_transfer();
+        self.retry_takeover();
         self.write_configuration(journals)?;
         if !self.switch_or_hold(confirmed) {
             return Ok(written);

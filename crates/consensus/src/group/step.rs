@@ -111,7 +111,14 @@ impl Group {
             }
             // A genuine response arrives only after the request's state was durable.
             Message::Vote { .. } => return Ok(self.is_settled()),
-            Message::TakeOver => return Ok(*term == own && self.may_campaign() && self.accepts_transfer()),
+            Message::TakeOver if *term == own => {
+                let accepts = self.accepts_transfer();
+                if accepts {
+                    self.keep_takeover(*from);
+                }
+                return Ok(accepts && self.may_campaign());
+            }
+            Message::TakeOver => return Ok(false),
             Message::HeartbeatSeen { sent, has_room, would_lead, .. } if self.leads == Some(*term) => {
                 if *sent <= peers.now && self.node.raft.prs().get(from.0).is_some() {
                     peers.record_heartbeat_ack(*from, *sent);
@@ -207,7 +214,7 @@ impl Group {
     }
 
     /// Whether this replica may campaign.
-    fn may_campaign(&self) -> bool {
+    pub(super) fn may_campaign(&self) -> bool {
         self.is_settled() && self.node.raft.term < TERM_MAX.0
     }
 
@@ -227,6 +234,7 @@ impl Group {
         let may_campaign = !campaigns || (sending_leader.is_none() && !self.defers_campaign() && self.may_campaign());
         let Some(peers) = self.peers.as_mut().filter(|_| !self.is_retired) else { return false };
         (peers.ticks, peers.now) = (peers.ticks + 1, now);
+        let takes_over = peers.takeover.is_some();
         // Keepalives go out at the heartbeat rate.
         let is_time = peers.ticks.is_multiple_of(HEARTBEAT_TICKS as u64);
         let keepalive_to = if is_time { sending_leader.or_else(|| self.leader_awaiting_write()) } else { None };
@@ -241,7 +249,7 @@ impl Group {
         let raft = &self.node.raft;
         if !is_leader && raft.leader_id != raft::INVALID_ID && raft.election_elapsed < 2 * HEARTBEAT_TICKS {
             self.node.tick();
-            return keepalive_to.is_some();
+            return keepalive_to.is_some() || takes_over;
         }
         if is_leader && self.tick_between_heartbeats() {
             return false;

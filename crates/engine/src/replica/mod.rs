@@ -226,6 +226,7 @@ impl Replica {
         // The previous leader may have been changing the membership.
         (self.is_changing, self.held_up_since) = (true, None);
         self.phase = Phase::Serving(term);
+        self.mover.elected();
     }
 
     pub(crate) fn step_down(&mut self, raft: &Raft) {

@@ -20,8 +20,8 @@ pub(crate) struct Mover {
     complete_since: Option<MonoTime>,
     /// Until then the preferred leader is new, and takes over without the usual delay.
     hurries_until: MonoTime,
-    /// The term and the time of the last transfer to it.
-    last_transfer: Option<(u64, MonoTime)>,
+    /// The time of the last transfer to it.
+    last_transfer: Option<MonoTime>,
 }
 
 impl Mover {
@@ -35,6 +35,13 @@ impl Mover {
         }
         let has_work = new.movement.is_some() || new.recovery.is_some() || now < self.hurries_until;
         (self.next_step, self.next_report, self.complete_since) = (has_work.then_some(now), now, None);
+    }
+
+    /// After a failed transfer to a new preferred leader, a third replica may be elected. It has to try in turn.
+    pub(crate) fn elected(&mut self) {
+        if self.hurries_until > MonoTime(0) {
+            self.next_step = Some(MonoTime(0));
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<MonoTime> {
@@ -109,14 +116,11 @@ impl Replica {
         }
         let preferred = assignment.replica_on(assignment.preferred_leader).filter(|preferred| *preferred != self.id);
         let hurries = preferred.filter(|_| now < self.mover.hurries_until);
-        // An unchanged term means that the last transfer timed out.
-        let term = raft.host.status(self.group).map_or(0, |status| status.term.0);
-        let may_transfer =
-            self.mover.last_transfer.is_none_or(|(last, at)| last == term && now.ms_since(at) >= RETRY_TRANSFER_MS);
+        let may_transfer = self.mover.last_transfer.is_none_or(|at| now.ms_since(at) >= RETRY_TRANSFER_MS);
         if let Some(preferred) = hurries.filter(|preferred| may_transfer && self.can_lead(raft, *preferred))
             && raft.host.transfer_leadership(self.group, preferred).is_ok()
         {
-            self.mover.last_transfer = Some((term, now));
+            self.mover.last_transfer = Some(now);
         }
         // Only a move's leader has steps to take, but any replica may become that.
         if is_recovering || assignment.movement.is_some() || (hurries.is_some() && self.is_serving()) {
