@@ -113,6 +113,7 @@ async fn open_session(cx: &Cx, client_id: &str) -> Result<()> {
     let hello = proto::Hello {
         client_id,
         client_name: "kafka".into(),
+        features: lockgate_wire::op::ACCEPTS_GAPS,
         max_frame_bytes: HARD_MAX_FRAME_BYTES,
         ..Default::default()
     };

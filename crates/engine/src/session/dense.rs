@@ -7,18 +7,24 @@ use bytes::Bytes;
 use lockgate_wire::batch::{
     BatchError, BatchHeader, PREFIX_BYTES, Retained, delivery_prefix, dense_runs, retain, split,
 };
-use lockgate_wire::{Error, ErrorKind, Offset};
+use lockgate_wire::{Error, ErrorKind, Offset, proto};
 
 use crate::api::Delivery;
 
 /// The most batches that one delivery builds from sparse ones, each of which is compressed separately.
 const RUNS_MAX: usize = 256;
 
-/// A subscription of such a client.
+/// Room in a frame for its header and the message's other fields, and for each batch's append time.
+const FRAME_OVERHEAD_BYTES: usize = 128;
+const APPEND_TIME_BYTES: usize = 10;
+
+/// A subscription or a fetch of such a client.
 pub(super) struct DenseReader {
     /// The client's position.
     pub(super) next: u64,
-    pub(super) has_filter: bool,
+    /// The client takes its position from the response: it has a filter, or fetches.
+    pub(super) skips: bool,
+    pub(super) max_frame_bytes: u32,
 }
 
 impl DenseReader {
@@ -28,17 +34,39 @@ impl DenseReader {
             self.next = delivery.body.next_offset;
             return Ok(());
         }
-        let outcome = self.rewrite(delivery);
-        if self.has_filter && outcome.is_ok() {
+        let Delivery { body, payload } = delivery;
+        let outcome = self.rewrite(payload, &mut body.append_time_ms, body.high_watermark).and_then(|is_resized| {
+            // The partition has charged the original size, so only a new subscription agrees with the client on its
+            // credit.
+            let message = "compacted batches were converted for this client; subscribe again, or upgrade the client";
+            if is_resized { Err(Error::new(ErrorKind::Overloaded, message)) } else { Ok(()) }
+        });
+        if self.skips && outcome.is_ok() {
             self.next = delivery.body.next_offset;
         }
         delivery.body.next_offset = self.next;
         outcome
     }
 
-    fn rewrite(&mut self, Delivery { body, payload }: &mut Delivery) -> Result<(), Error> {
+    /// Reduces a fetch response to what the client can read.
+    pub(super) fn adapt_fetch(mut self, body: &mut proto::FetchOk, payload: &mut Vec<Bytes>) -> Result<(), Error> {
+        if body.has_gaps && self.rewrite(payload, &mut body.append_time_ms, body.high_watermark)? && !payload.is_empty()
+        {
+            body.next_offset = self.next;
+        }
+        Ok(())
+    }
+
+    /// Returns whether it changed a batch. The payload may then end early.
+    fn rewrite(
+        &mut self,
+        payload: &mut Vec<Bytes>,
+        append_times: &mut Vec<i64>,
+        high_watermark: u64,
+    ) -> Result<bool, Error> {
+        let mut frame_bytes = FRAME_OVERHEAD_BYTES;
         let damaged = |error: BatchError| Error::new(ErrorKind::LogDamaged, error.to_string());
-        let batches = split(std::mem::take(payload).concat().into()).zip(std::mem::take(&mut body.append_time_ms));
+        let batches = split(std::mem::take(payload).concat().into()).zip(std::mem::take(append_times));
         let (mut runs_left, mut is_resized) = (RUNS_MAX, false);
         for (batch, append_time) in batches {
             let batch = batch.map_err(damaged)?;
@@ -46,21 +74,24 @@ impl DenseReader {
             is_resized |= header.is_sparse();
             for (first, count, run) in self.runs(&header, batch, &mut runs_left).map_err(damaged)? {
                 let base = header.base_offset as u64 + u64::from(first);
-                if base > self.next && !self.has_filter {
-                    return Err(removed(self.next, base, body.high_watermark));
+                if base > self.next && !self.skips {
+                    return Err(removed(self.next, base, high_watermark));
+                }
+                // Runs compress worse than their batch.
+                frame_bytes += run.len() + APPEND_TIME_BYTES;
+                if is_resized && frame_bytes > self.max_frame_bytes as usize && !payload.is_empty() {
+                    return Ok(true);
                 }
                 let prefix = delivery_prefix(Offset(base), run.len(), header.leader_epoch);
                 payload.extend([Bytes::copy_from_slice(&prefix), run.slice(PREFIX_BYTES..)]);
-                body.append_time_ms.push(append_time);
+                append_times.push(append_time);
                 self.next = self.next.max(base + u64::from(count));
             }
             if runs_left == 0 {
                 break;
             }
         }
-        // The partition has charged the original size, so only a new subscription agrees with the client on its credit.
-        let message = "compacted batches were converted for this client; subscribe again, or upgrade the client";
-        if is_resized { Err(Error::new(ErrorKind::Overloaded, message)) } else { Ok(()) }
+        Ok(is_resized)
     }
 
     /// A batch's first runs from the position on, in the form of [`dense_runs`].

@@ -158,8 +158,8 @@ impl Sessions {
         // A gateway needs every request completed, including those that a client gets no response to.
         let is_acknowledged = key.is_forwarded() && origin.op == Op::Credit.number() && !origin.is_refresh;
         let outcome = outcome.or_else(|| is_acknowledged.then_some(Ok(Response::Credit)));
-        if let Some(outcome) = outcome {
-            let outcome = subscriptions::fit_fetch(outbox, origin, outcome, session.max_frame_bytes);
+        if let Some(outcome) = session.subscriptions.adapt_fetch(origin, outcome) {
+            let outcome = subscriptions::fit_response(outbox, origin, outcome, session.max_frame_bytes);
             match (&outcome, origin.timed, origin.subscription) {
                 (Ok(_), Some((ack, since)), _) => outbox.metrics.publish_acknowledged(ack, since, env.now.mono),
                 (Ok(Response::Subscribe(ok)), _, Some(id)) => session.subscriptions.started(id, ok.next_offset),

@@ -28,6 +28,8 @@ pub(crate) struct SubscriptionTable {
     /// Subscriptions whose slot stays occupied until the session has less to send.
     held: VecDeque<SubscriptionId>,
     dense: BTreeMap<SubscriptionId, DenseReader>,
+    /// By request id.
+    dense_fetches: BTreeMap<u64, DenseReader>,
 }
 
 impl SubscriptionTable {
@@ -64,6 +66,17 @@ impl SubscriptionTable {
 
     pub(super) fn started(&mut self, subscription: SubscriptionId, next: u64) {
         self.dense.entry(subscription).and_modify(|reader| reader.next = next);
+    }
+
+    /// Converts the response to a [tracked fetch](Sessions::track_fetch).
+    pub(super) fn adapt_fetch(&mut self, origin: Origin, mut outcome: Option<Outcome>) -> Option<Outcome> {
+        if let Some(reader) = self.dense_fetches.remove(&origin.request_id)
+            && let Some(Ok(Response::Fetch(body, payload))) = &mut outcome
+            && let Err(error) = reader.adapt_fetch(body, payload)
+        {
+            return Some(Err(error));
+        }
+        outcome
     }
 
     /// Returns whether it existed.
@@ -116,7 +129,16 @@ impl Sessions {
         has_filter: bool,
     ) {
         if let Some(session) = self.attached.get_mut(&key).filter(|session| session.needs_dense_offsets) {
-            session.subscriptions.dense.insert(subscription, DenseReader { next, has_filter });
+            let reader = DenseReader { next, skips: has_filter, max_frame_bytes: session.max_frame_bytes };
+            session.subscriptions.dense.insert(subscription, reader);
+        }
+    }
+
+    /// Remembers a fetch's offset until it completes, if its client needs dense offsets.
+    pub(crate) fn track_fetch(&mut self, origin: Origin, next: u64) {
+        if let Some(session) = self.attached.get_mut(&origin.key()).filter(|session| session.needs_dense_offsets) {
+            let reader = DenseReader { next, skips: true, max_frame_bytes: session.max_frame_bytes };
+            session.subscriptions.dense_fetches.insert(origin.request_id, reader);
         }
     }
 
@@ -252,15 +274,24 @@ fn too_large(bytes: usize, max: u32, next: u64) -> Error {
     error
 }
 
-/// Replaces a fetch response that is [too large](too_large) for the client with an error.
-pub(super) fn fit_fetch(outbox: &mut Outbox, origin: Origin, outcome: Outcome, max: u32) -> Outcome {
-    if let Ok(Response::Fetch(body, payload)) = &outcome {
-        let bytes = frame_bytes(body, payload.iter().map(|piece| piece.len()).sum());
-        if bytes > max as usize {
-            let error = too_large(bytes, max, body.next_offset);
-            outbox.count_refusal(origin, &error);
-            return Err(error);
-        }
+/// Replaces a fetch or lease response that is [too large](too_large) for the client with an error.
+pub(super) fn fit_response(outbox: &mut Outbox, origin: Origin, outcome: Outcome, max: u32) -> Outcome {
+    let payload_bytes = |payload: &[bytes::Bytes]| payload.iter().map(|piece| piece.len()).sum();
+    let (bytes, next) = match &outcome {
+        Ok(Response::Fetch(body, payload)) => (frame_bytes(body, payload_bytes(payload)), Some(body.next_offset)),
+        Ok(Response::Lease(body, payload)) => (frame_bytes(body, payload_bytes(payload)), None),
+        _ => return outcome,
+    };
+    if bytes <= max as usize {
+        return outcome;
     }
-    outcome
+    let error = next.map(|next| too_large(bytes, max, next)).unwrap_or_else(|| {
+        let message = format!(
+            "the leased messages need a frame of {bytes} bytes, but this client accepts {max}: raise its \
+             max_frame_bytes; they are delivered again when their leases expire"
+        );
+        Error::new(ErrorKind::FrameTooLarge, message).with_limit(max.into())
+    });
+    outbox.count_refusal(origin, &error);
+    Err(error)
 }

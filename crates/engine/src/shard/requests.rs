@@ -180,6 +180,7 @@ impl Shard {
             Request::Publish(body, _) => {
                 self.check_partitioning(origin.key(), partition.topic, body.partitioning_version)
             }
+            Request::Fetch(body) => self.sessions.track_fetch(origin, body.offset),
             // Version 0 accepts any.
             Request::Subscribe(body) if body.partitioning_version > 0 => {
                 self.check_partitioning(origin.key(), partition.topic, body.partitioning_version);

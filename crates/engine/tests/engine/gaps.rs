@@ -60,3 +60,39 @@ fn a_filtered_reader_gets_every_record_in_dense_batches() {
     }
     assert_eq!(offsets, (0..1200).step_by(2).chain([1199]).collect::<Vec<_>>());
 }
+
+#[test]
+fn fetches_return_every_record_in_dense_batches_that_fit_the_frame() {
+    let mut node = Node::new(2);
+    let c = node.connect(0);
+    let topic = node.create_topic(c, "table", 1, &[("cleanup", "compact"), ("segment_ms", "1s")]);
+    // The values compress only together.
+    let value: String =
+        (1..=500_u64).map(|at| format!("{:x}", at.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_pow(3))).collect();
+    let mut builder = BatchBuilder::new(Codec::Zstd);
+    for key in (1..=100).flat_map(|key: u32| [key, 0]) {
+        let (key, value) = (Some(key.to_string().into()), Some(value.clone().into()));
+        builder.push(&Record { key, value, headers: Vec::new(), timestamp_ms: 1 }).unwrap();
+    }
+    node.publish(c, topic, 0, builder.build(None)).unwrap();
+    node.advance(30_000);
+    let mut lowered = (*node.config).clone();
+    lowered.incarnation += 1;
+    lowered.limits.max_frame_bytes = 256 << 10;
+    let mut node = Node::start_at(node.disk, lowered, node.now);
+    let c = node.connect_raw(0);
+    let _: proto::HelloOk = node.ask(c, &proto::Hello { max_frame_bytes: 256 << 10, ..Default::default() });
+    let (mut offsets, mut offset) = (Vec::new(), 0);
+    for id in [901, 902] {
+        node.send_frame(
+            c,
+            lockgate_wire::OutFrame::request(id, &proto::Fetch { topic_id: topic, offset, ..Default::default() }),
+        );
+        node.run();
+        let frame = node.answer(c, id).unwrap().unwrap();
+        offset = frame.message::<proto::FetchOk>().unwrap().next_offset;
+        assert!(split(frame.payload.clone()).all(|one| !BatchHeader::parse(&one.unwrap()).unwrap().is_sparse()));
+        offsets.extend(records(frame.payload).into_iter().map(|(offset, _)| offset));
+    }
+    assert_eq!(offsets, (0..200).step_by(2).chain([199]).collect::<Vec<_>>());
+}

@@ -176,6 +176,7 @@ pub(super) fn serve_fetch(
         earliest_offset: log.start().0,
         high_watermark: log.end().0,
         append_time_ms: payload.append_times,
+        has_gaps: fetch.scan.has_gaps,
     };
     outbox.respond(fetch.origin, Response::Fetch(body, payload.pieces));
     Next::Drop
