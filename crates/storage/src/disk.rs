@@ -102,6 +102,8 @@ pub trait Disk {
     fn reread(&self, path: &str, offset: u64, len: usize) -> DiskResult<Bytes> {
         self.read(path, offset, len)
     }
+    /// Called often by a job that computes, so that its worker can yield the CPU to threads that serve clients.
+    fn yield_point(&self) {}
     /// Writes all pieces contiguously from `offset`, creating the file if needed. A gap between the end of the file and
     /// `offset` reads as zeros.
     fn write(&self, path: &str, offset: u64, pieces: &[Bytes]) -> DiskResult<()>;

@@ -75,7 +75,11 @@ const FORBIDDEN: &[(&str, &str)] = &[
 ];
 
 /// The only sources with `unsafe` in them. To add one here is a decision: what is in it must be provable without a look at others.
-const UNSAFE: &[&str] = &["crates/server/src/disk/write_back.rs", "crates/server/src/driver/uring/ring.rs"];
+const UNSAFE: &[&str] = &[
+    "crates/server/src/disk/cold_read.rs",
+    "crates/server/src/disk/write_back.rs",
+    "crates/server/src/driver/uring/ring.rs",
+];
 
 /// Longest source file.
 const FILE_LINES_MAX: usize = 600;

@@ -4,12 +4,14 @@
 //! or another thread could keep writing through a handle whose path now names a different file.
 
 pub(crate) mod aligned;
+mod cold_read;
 pub(crate) mod copy_on_write;
 mod direct;
 mod handles;
 mod lock;
 #[cfg(test)]
 mod tests;
+mod time_slice;
 mod write_back;
 
 use std::collections::BTreeSet;
@@ -23,6 +25,7 @@ use bytes::Bytes;
 use lockgate_storage::disk::{Disk, DiskError, DiskResult, Entry, write_zeros};
 use rustix::fs::{AtFlags, StatxFlags};
 
+use cold_read::ColdReads;
 pub(crate) use direct::MIN_BYTES as DIRECT_MIN_BYTES;
 use handles::Handles;
 pub(crate) use lock::DirectoryLock;
@@ -47,6 +50,7 @@ pub const DIRECT_DSYNC: i32 = libc::O_DIRECT | libc::O_DSYNC;
 pub struct RealDisk {
     root: PathBuf,
     handles: Handles,
+    cold_reads: ColdReads,
     /// Excludes other processes from the directory.
     _lock: Option<DirectoryLock>,
 }
@@ -54,7 +58,7 @@ pub struct RealDisk {
 impl RealDisk {
     /// A disk whose paths are relative to `root`.
     pub fn new(root: impl Into<PathBuf>) -> Self {
-        Self { root: root.into(), handles: Handles::new(false), _lock: None }
+        Self { root: root.into(), handles: Handles::new(false), cold_reads: ColdReads::default(), _lock: None }
     }
 
     /// A disk over a directory that this process has locked. The lock is held until the last thread drops the disk,
@@ -65,7 +69,7 @@ impl RealDisk {
 
     /// A disk that opens files read-only, so that they cannot be changed and need not be writable.
     pub fn read_only(root: impl Into<PathBuf>) -> Self {
-        Self { root: root.into(), handles: Handles::new(true), _lock: None }
+        Self { handles: Handles::new(true), ..Self::new(root) }
     }
 
     /// The maximum number of files kept open.
@@ -213,6 +217,9 @@ impl Disk for RealDisk {
 
     fn read(&self, path: &str, offset: u64, len: usize) -> DiskResult<Bytes> {
         let file = self.handle("read", path, false)?;
+        if let Some(bytes) = self.cold_reads.read(&file, &self.root.join(path), offset, len) {
+            return Ok(bytes);
+        }
         read_full_at(&file, offset, len).map(Bytes::from).map_err(|e| error("read", path, &e))
     }
 
@@ -223,6 +230,10 @@ impl Disk for RealDisk {
         let bytes = (offset - first).saturating_add(len as u64).next_multiple_of(PAGE_BYTES);
         let _ = rustix::fs::fadvise(&file, first, NonZeroU64::new(bytes), rustix::fs::Advice::DontNeed);
         read_full_at(&file, offset, len).map(Bytes::from).map_err(|e| error("read", path, &e))
+    }
+
+    fn yield_point(&self) {
+        time_slice::yield_if_over();
     }
 
     fn write(&self, path: &str, offset: u64, pieces: &[Bytes]) -> DiskResult<()> {

@@ -134,7 +134,7 @@ impl Pass {
                 _ => break,
             };
             match self.input.next(disk, &self.config.directory, segment)? {
-                Some(stored) => self.examine(stored),
+                Some(stored) => self.examine(disk, stored),
                 None => self.end_segment(disk)?,
             }
         }
@@ -144,20 +144,20 @@ impl Pass {
         Ok(())
     }
 
-    fn examine(&mut self, stored: StoredBatch) {
+    fn examine(&mut self, disk: &dyn Disk, stored: StoredBatch) {
         let bytes = stored.batch.len() as u64;
         match &mut self.phase {
             Phase::Rewriting(output) => {
-                let retained = self.rule.apply(&stored);
+                let retained = self.rule.apply(disk, &stored);
                 output.add(&self.config, stored, retained);
             }
             Phase::Probing(before) => {
-                if !stored.is_gap() && self.rule.apply(&stored) != Retained::All {
+                if !stored.is_gap() && self.rule.apply(disk, &stored) != Retained::All {
                     (self.rule.progress, self.input) = (*before, Input::default());
                     self.phase = Phase::Rewriting(Output::new(self.segments[self.at].base));
                 }
             }
-            _ => self.rule.map(&stored),
+            _ => self.rule.map(disk, &stored),
         }
         self.cost += bytes.max(std::mem::take(&mut self.rule.decoded_bytes));
     }

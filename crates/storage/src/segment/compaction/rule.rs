@@ -7,6 +7,7 @@ use lockgate_wire::batch::{MAX_DECOMPRESSED_BYTES, RecordRef, Retained, dense_ru
 
 use super::Progress;
 use super::key_map::KeyMap;
+use crate::disk::Disk;
 use crate::segment::StoredBatch;
 
 /// The records that are still needed.
@@ -33,6 +34,13 @@ pub(super) struct Rule {
     pub(super) decoded_bytes: u64,
 }
 
+/// A yield point reads the clock, which costs about as much as examining a record.
+fn pace(disk: &dyn Disk, record: &RecordRef<'_>) {
+    if record.index.is_multiple_of(32) {
+        disk.yield_point();
+    }
+}
+
 impl Rule {
     pub(super) fn new(keep: Keep, dirty: Range<Offset>) -> Self {
         let map = KeyMap::new(
@@ -53,7 +61,7 @@ impl Rule {
     }
 
     /// Maps a batch's keys. The pass ends where the map is full.
-    pub(super) fn map(&mut self, stored: &StoredBatch) {
+    pub(super) fn map(&mut self, disk: &dyn Disk, stored: &StoredBatch) {
         // Readers cannot decode a batch with a malformed record, so it supersedes nothing.
         if !self.maps(stored.base_offset..stored.end_offset())
             || find_record(&stored.batch, &mut { MAX_DECOMPRESSED_BYTES }, |_| None::<()>).is_err()
@@ -62,6 +70,7 @@ impl Rule {
         }
         let mut left = MAX_DECOMPRESSED_BYTES;
         let full_at = find_record(&stored.batch, &mut left, |record| {
+            pace(disk, record);
             let offset = stored.base_offset.plus(record.index.into());
             (offset >= self.dirty && !self.map.insert(record.key?, offset.0)).then_some(offset)
         });
@@ -69,7 +78,7 @@ impl Rule {
         self.progress.clean = full_at.ok().flatten().unwrap_or(self.progress.clean);
     }
 
-    pub(super) fn apply(&mut self, stored: &StoredBatch) -> Retained {
+    pub(super) fn apply(&mut self, disk: &dyn Disk, stored: &StoredBatch) -> Retained {
         let offsets = stored.base_offset.0..stored.end_offset().0;
         if stored.is_gap()
             || matches!(&self.keep, Keep::Offsets(has) if !offsets.contains(&self.last) && !has(offsets.clone()))
@@ -77,6 +86,7 @@ impl Rule {
             return Retained::None;
         }
         let retained = retain(&stored.batch, |record| {
+            pace(disk, record);
             let keeps = self.keeps(offsets.start + u64::from(record.index), record);
             self.progress.kept += u64::from(keeps);
             self.decoded_bytes +=
