@@ -2,7 +2,8 @@
 //!
 //! The leader sends its request once and forfeits its lease, so a dropped request blocks reads until another transfer
 //! succeeds. A replica cannot campaign while it has a write in flight or a configuration to apply, which is usual just
-//! after a membership change. It therefore keeps the request for as long as the leader waits.
+//! after a membership change. It therefore keeps the request for up to the time limit of a transfer. To the
+//! leader, that looks like a delay in the network.
 
 use lockgate_wire::ReplicaId;
 use raft::eraftpb::{Message, MessageType};

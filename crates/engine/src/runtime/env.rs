@@ -7,7 +7,7 @@ use lockgate_wire::{Now, ShardId};
 
 use crate::api::{SessionKey, SessionRef};
 use crate::config::NodeConfig;
-use crate::config::limits::{CATCH_UP_BYTES_MIN, CATCH_UP_READS, READ_AHEAD_BYTES};
+use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS};
 
 /// See the module.
 pub(crate) struct Env {
@@ -61,7 +61,7 @@ impl Env {
     pub(crate) fn catch_up_share(&self) -> usize {
         let readers = Arc::strong_count(&self.catching_up);
         let share = self.node.limits.catch_up_bytes_per_shard as usize / (CATCH_UP_READS * readers);
-        share.clamp(CATCH_UP_BYTES_MIN, READ_AHEAD_BYTES)
+        share.clamp(CATCH_UP_BYTES_MIN, CATCH_UP_BYTES_MAX)
     }
 
     pub(crate) fn session(&self, key: SessionKey) -> SessionRef {

@@ -67,7 +67,8 @@ impl DenseReader {
         let mut frame_bytes = FRAME_OVERHEAD_BYTES;
         let damaged = |error: BatchError| Error::new(ErrorKind::LogDamaged, error.to_string());
         let batches = split(std::mem::take(payload).concat().into()).zip(std::mem::take(append_times));
-        let (mut runs_left, mut is_resized) = (RUNS_MAX, false);
+        // A reader that cannot skip stops at the second run of a batch.
+        let (mut runs_left, mut is_resized) = (if self.skips { RUNS_MAX } else { 2 }, false);
         for (batch, append_time) in batches {
             let batch = batch.map_err(damaged)?;
             let header = BatchHeader::parse(&batch).map_err(damaged)?;

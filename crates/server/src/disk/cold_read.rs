@@ -45,7 +45,7 @@ impl ColdReads {
         is_cold.then(|| read_direct(location, offset, len)).flatten()
     }
 
-    /// Records the stripes that start in a range. Returns whether at least half of them are new.
+    /// Records the stripes that start in a range. Returns whether at least three quarters of them are new.
     fn is_first(&self, location: &Path, offset: u64, len: usize) -> bool {
         let stripes = offset.div_ceil(MIN_BYTES as u64)..offset.saturating_add(len as u64).div_ceil(MIN_BYTES as u64);
         let file = FxBuildHasher.hash_one(location);
@@ -53,7 +53,7 @@ impl ColdReads {
             let hash = file.wrapping_add(*stripe);
             self.0[hash as usize % STRIPES].swap(hash, Ordering::Relaxed) != hash
         };
-        2 * stripes.clone().filter(is_new).count() >= stripes.count()
+        4 * stripes.clone().filter(is_new).count() >= 3 * stripes.count()
     }
 }
 

@@ -229,6 +229,8 @@ pub const FILTER_AT_ONCE_BYTES: usize = 256 << 10;
 pub const READ_AHEAD_BYTES: usize = 1 << 20;
 /// The minimum read size of a subscription, however many there are.
 pub const CATCH_UP_BYTES_MIN: usize = 32 << 10;
+/// The maximum. The disk idles while a read is parsed and the next one is issued, so larger reads are faster.
+pub const CATCH_UP_BYTES_MAX: usize = 4 << 20;
 /// The most reads that a subscription holds: two in flight to its client, and two queued.
 pub const CATCH_UP_READS: usize = 4;
 /// Bytes that a scrub reads at once, unless a frame is larger.

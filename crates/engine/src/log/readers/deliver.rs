@@ -11,7 +11,7 @@ use super::payload::payload;
 use super::{Chunk, Copy, Fetch, Next, Subscription};
 use crate::api::output::Lane;
 use crate::api::{Closed, Delivery, ReaderId, Reply, Response};
-use crate::config::limits::FILTER_AT_ONCE_BYTES;
+use crate::config::limits::{FILTER_AT_ONCE_BYTES, READ_AHEAD_BYTES};
 use crate::log::Log;
 use crate::log::scan::{Found, Scan};
 use crate::runtime::{Env, FileOwner, Outbox};
@@ -53,7 +53,9 @@ pub(super) fn deliver(
         outbox.metrics.credit_waits += u64::from(reader.scan.next() < log.end());
         return Next::Keep;
     }
-    reader.scan.read_at_once(env.catch_up_share());
+    // The first read stays small, since the reader may want only a few records.
+    let usable = if reader.catches_up.is_some() { reader.window as usize / 2 } else { 0 };
+    reader.scan.read_at_once(env.catch_up_share().min(usable.max(READ_AHEAD_BYTES)));
     match reader.scan.poll_records(log) {
         Found::End => {
             (reader.has_caught_up, reader.catches_up) = (true, None);
