@@ -531,3 +531,22 @@ fn a_raised_frame_limit_admits_a_client_with_the_default_one() {
     }
     let _: proto::FetchOk = node.ask(c, &proto::Fetch { topic_id, max_bytes: u32::MAX, ..Default::default() });
 }
+
+#[test]
+fn a_lease_that_exceeds_the_frame_limit_is_an_error() {
+    let mut node = Node::new(1);
+    let c = node.connect(0);
+    let kind = proto::TopicKind::Queue as i32;
+    let created: proto::CreateTopicOk =
+        node.ask(c, &proto::CreateTopic { name: "jobs".into(), kind, partitions: 1, ..Default::default() });
+    node.publish(c, created.topic_id, 0, batch(&["x".repeat(300 << 10).as_str()])).unwrap();
+    let mut lowered = (*node.config).clone();
+    lowered.incarnation += 1;
+    lowered.limits.max_frame_bytes = 256 << 10;
+    let mut node = Node::start_at(node.disk, lowered, node.now);
+    let c = node.connect_raw(0);
+    let _: proto::HelloOk = node.ask(c, &proto::Hello { max_frame_bytes: 256 << 10, ..Default::default() });
+    let lease = proto::Lease { topic_id: created.topic_id, member: 1, ..Default::default() };
+    let error = node.try_ask::<_, proto::LeaseOk>(c, &lease).unwrap_err();
+    assert_eq!((error.kind, error.details.limit), (ErrorKind::FrameTooLarge, Some(256 << 10)));
+}

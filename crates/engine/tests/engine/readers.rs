@@ -391,16 +391,21 @@ fn cold_megabytes(node: &mut Node, c: ConnectionId) -> u64 {
 
 #[test]
 fn the_next_read_of_a_segment_is_under_way_while_a_connection_takes_what_the_last_one_brought() {
-    let mut node = cold_node(1);
-    let c = node.connect(0);
-    let topic = cold_megabytes(&mut node, c);
-    node.set_hold_written(true);
-    node.subscribe(c, 1, (topic, 0), At::Earliest(true), ALL).unwrap();
-    // A read and a delivery have three records each; two deliveries are what a connection is given to send.
-    assert_eq!((node.delivered(c).len(), node.metrics(0).cold_reads), (6, 3));
-    node.set_hold_written(false);
-    assert_eq!(node.delivered(c).len(), 6);
-    node.assert_idle();
+    // With the small budget every read has three records. With the large one, the second read has all the rest.
+    for (budget, reads) in [(8 << 20, 3), (64 << 20, 2)] {
+        let mut config = config(1);
+        (config.limits.tail_bytes_per_shard, config.limits.catch_up_bytes_per_shard) = (0, budget);
+        let mut node = Node::start(FaultyDisk::default(), config);
+        let c = node.connect(0);
+        let topic = cold_megabytes(&mut node, c);
+        node.set_hold_written(true);
+        node.subscribe(c, 1, (topic, 0), At::Earliest(true), ALL).unwrap();
+        // A delivery has three records, and a connection is given two deliveries to send.
+        assert_eq!((node.delivered(c).len(), node.metrics(0).cold_reads), (6, reads));
+        node.set_hold_written(false);
+        assert_eq!(node.delivered(c).len(), 6);
+        node.assert_idle();
+    }
 }
 
 #[test]
