@@ -307,24 +307,6 @@ fn who_has_not_written_everything_is_not_elected() {
 }
 
 #[test]
-fn a_transfer_target_campaigns_after_its_write_unless_the_leader_has_given_up() {
-    for (ticks, has_resumed, role) in
-        [(2, false, Role::Candidate), (6, false, Role::Follower), (2, true, Role::Follower)]
-    {
-        let mut replica = follower();
-        replica.hears(OTHER, 2, append(vec![entry(2, "c")]));
-        replica.hears(OTHER, 2, Message::TakeOver);
-        replica.ticks(ticks);
-        if has_resumed {
-            replica.hears(OTHER, 2, append(vec![entry(2, "c"), entry(2, "d")]));
-        }
-        replica.settle();
-        replica.ticks(1);
-        assert_eq!(replica.status().role, role, "after {ticks} ticks");
-    }
-}
-
-#[test]
 fn a_candidate_with_a_slow_disk_waits_for_answers_from_when_its_question_left() {
     let mut replica = Replica::new(&[REPLICA, OTHER, THIRD]);
     replica.ticks(40);

@@ -94,3 +94,21 @@ fn who_is_too_slow_to_take_over_is_not_asked_and_the_leader_keeps_its_lease() {
     assert_eq!(asked_to_take_over(&replica), Some(OTHER));
     assert!(!replica.host.has_lease(GROUP, replica.now));
 }
+
+#[test]
+fn a_transfer_target_campaigns_after_its_write_unless_the_leader_has_given_up() {
+    for (ticks, has_resumed, role) in
+        [(2, false, Role::Candidate), (6, false, Role::Follower), (2, true, Role::Follower)]
+    {
+        let mut replica = follower();
+        replica.hears(OTHER, 2, append(vec![entry(2, "c")]));
+        replica.hears(OTHER, 2, Message::TakeOver);
+        replica.ticks(ticks);
+        if has_resumed {
+            replica.hears(OTHER, 2, append(vec![entry(2, "c"), entry(2, "d")]));
+        }
+        replica.settle();
+        replica.ticks(1);
+        assert_eq!(replica.status().role, role, "after {ticks} ticks");
+    }
+}
