@@ -116,12 +116,14 @@ impl<'a, 'b> Round<'a, 'b> {
         if let Some(record) = record.filter(|_| group.config.max_bytes.is_some()) {
             group.usage.add(offset, batch.share_of(record));
         }
-        if group.backlog.dead.contains(offset) {
+        // A dead message has passed on its key, perhaps to a leased one. It counts as taken while it is being settled.
+        let is_taken = group.backlog.taken.contains(offset);
+        if group.backlog.dead.contains(offset) || (is_taken && self.ledger.failure(offset).is_dead()) {
             return Placed::Elsewhere;
         }
         let key = record.filter(|_| group.config.ordering == Ordering::Key).and_then(key_hash);
-        // It was indexed before the settings changed.
-        if group.backlog.taken.contains(offset) {
+        // Its lease is inherited, or it was indexed before the settings changed.
+        if is_taken {
             key.map(|key| group.backlog.claim_key(key, offset));
             return Placed::Elsewhere;
         }
