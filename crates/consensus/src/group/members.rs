@@ -179,6 +179,11 @@ impl Group {
         self.emit_events(events);
     }
 
+    /// Whether a restart would find the applied configuration, given that the journal is synced up to `synced`.
+    pub(crate) fn is_configuration_durable(&self, synced: Sequence) -> bool {
+        self.live.configured_at == LogIndex(0) || (Sequence(1)..=synced).contains(&self.live.configuration_mark)
+    }
+
     /// Journals the configuration as a record of its own, so that its entry can be reclaimed.
     pub(super) fn write_configuration(&mut self, journals: &mut impl Append) -> Result<(), AppendRefused> {
         let live = &mut self.live;

@@ -254,6 +254,12 @@ impl Host {
         self.groups.get(&group).map(Group::configuration)
     }
 
+    /// The group's applied configuration, once a restart would find it too.
+    pub fn durable_configuration(&self, group: GroupId) -> Option<&Configuration> {
+        let is_durable = |state: &&Group| state.is_configuration_durable(self.confirmed.synced);
+        self.groups.get(&group).filter(is_durable).map(Group::configuration)
+    }
+
     /// Whether a replica has no others, or is not open.
     pub fn is_sole(&self, group: GroupId) -> bool {
         self.groups.get(&group).is_none_or(|state| state.configuration().is_only(state.replica()))

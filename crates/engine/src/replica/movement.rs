@@ -81,9 +81,10 @@ impl Replica {
     }
 
     /// Reports a phase once a majority has responded to a heartbeat sent after it. That heartbeat carried the commit
-    /// index, so the majority uses the new configuration and no election needs the replica that is deleted next.
+    /// index, so the majority uses the new configuration and no election needs the replica that is deleted next. This
+    /// leader must also know the configuration after a restart, since it may be the only replica that stays.
     fn report_phase(&mut self, env: &Env, outbox: &mut Outbox, raft: &Raft, assignment: &Assignment) {
-        let (now, members) = (env.now.mono, raft.host.configuration(self.group).filter(|all| !all.is_joint()));
+        let (now, members) = (env.now.mono, raft.host.durable_configuration(self.group).filter(|all| !all.is_joint()));
         let is_complete = members.is_some_and(|members| match assignment.adding() {
             Some(new) => members.voters.contains(&new),
             None => members.members().all(|member| assignment.wanted().any(|placed| placed.replica == member)),
