@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 use std::time::Instant;
 
 use crate::support::says::assert_says;
-use crate::support::{Running, Scratch, bound, shown, wait_until};
+use crate::support::{Running, Scratch, bound, shown, wait_until, wait_until_full};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn error_of(output: &Output) -> String {
@@ -203,9 +203,9 @@ fn a_consumer_whose_output_nobody_reads_ends_when_it_is_told_three_times() {
     std::fs::write(scratch.file("input"), "a line that is long enough to fill a pipe\n".repeat(50_000)).unwrap();
     scratch.run(&broker, &["produce", "t", "--file", "input"]);
     let mut consumer = scratch.lockgate(&broker, &["consume", "t"]);
-    let mut consumer = Running(consumer.stdout(Stdio::piped()).spawn().unwrap());
-    let output = consumer.0.stdout.take().unwrap();
-    wait_until("the pipe is full", || rustix::io::ioctl_fionread(&output).unwrap() > 60_000);
+    let (_output, writer) = std::io::pipe().unwrap();
+    let mut consumer = Running(consumer.stdout(writer.try_clone().unwrap()).spawn().unwrap());
+    wait_until_full(writer);
     let pid = Pid::from_child(&consumer.0);
     wait_until("it ends", || {
         kill_process(pid, Signal::TERM).unwrap();
@@ -220,10 +220,10 @@ fn a_consumer_that_is_interrupted_before_the_end_does_not_end_as_if_that_was_all
     scratch.run(&broker, &["topic", "create", "t"]);
     std::fs::write(scratch.file("input"), "a line that is long enough to fill a pipe\n".repeat(200_000)).unwrap();
     scratch.run(&broker, &["produce", "t", "--file", "input"]);
-    let mut consumer = scratch.lockgate(&broker, &["consume", "t"]);
-    let mut consumer = consumer.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let output = consumer.stdout.take().unwrap();
-    wait_until("the pipe is full", || rustix::io::ioctl_fionread(&output).unwrap() > 60_000);
+    let command = scratch.lockgate(&broker, &["consume", "t"]);
+    let (output, writer) = std::io::pipe().unwrap();
+    let consumer = { command }.stdout(writer.try_clone().unwrap()).stderr(Stdio::piped()).spawn().unwrap();
+    wait_until_full(writer);
     kill_process(Pid::from_child(&consumer), Signal::INT).unwrap();
     let printed = BufReader::new(output).lines().count();
     let output = consumer.wait_with_output().unwrap();

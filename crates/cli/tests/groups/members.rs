@@ -2,11 +2,10 @@
 
 use std::fs::File;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::Signal;
 
 use super::{Fixture, all, array, assert_contains, shares, sorted};
-use crate::support::{Running, shown, wait_until};
+use crate::support::{Running, shown, wait_until, wait_until_full};
 
 #[test]
 fn members_share_the_partitions_and_clean_joins_and_leaves_repeat_no_record() {
@@ -73,9 +72,7 @@ fn a_member_with_blocked_output_loses_its_partitions_after_the_release_timeout_a
     let (mut reader, writer) = std::io::pipe().unwrap();
     let mut blocked = Running({ blocked }.stdout(writer.try_clone().unwrap()).spawn().unwrap());
     // A member that is not blocked yet would release one partition in time, and rightly keep the other.
-    wait_until("the pipe is full", move || {
-        poll(&mut [PollFd::new(&writer, PollFlags::OUT)], Some(&Timespec::default())).unwrap() == 0
-    });
+    wait_until_full(writer);
     let _other = fixture.member("other", "");
     fixture.wait_for_commits();
 

@@ -9,7 +9,7 @@ use rustix::fs::{CWD, FileType, Mode, OFlags, fcntl_setfl, mknodat};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Fixture, assert_contains};
-use crate::support::{Running, Scratch, wait_until};
+use crate::support::{Running, Scratch, wait_until, wait_until_full};
 
 const SIGNALS: [(Signal, &str); 2] = [(Signal::INT, "SIGINT"), (Signal::TERM, "SIGTERM")];
 
@@ -121,10 +121,11 @@ fn a_signal_ends_a_consumer_whose_output_is_blocked_without_committing_unprinted
     let fixture = Fixture::new(1);
     fixture.pipe("produce t", "x".repeat(500_000));
     for (signal, _) in SIGNALS {
-        let (reader, writer) = io::pipe().unwrap();
+        let (_reader, writer) = io::pipe().unwrap();
         let mut command = fixture.command("consume t --from cursor:c --follow");
-        let mut process = Running(command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap());
-        wait_until("the pipe is full", || rustix::io::ioctl_fionread(&reader).unwrap() > 60_000);
+        command.stdout(writer.try_clone().unwrap()).stderr(writer.try_clone().unwrap());
+        let mut process = Running(command.spawn().unwrap());
+        wait_until_full(writer);
         assert_eq!(interrupt(&mut process, signal).0, Some(1));
         assert!(fixture.json("cursor get t c --json")["partitions"][0]["offset"].is_null());
     }

@@ -14,13 +14,14 @@ pub(crate) mod traffic;
 pub(crate) mod workload;
 
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, PipeWriter, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use rustix::pty::{self, OpenptFlags};
 
@@ -66,6 +67,14 @@ pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
         assert!(begin.elapsed() < bound(60), "not within {:?}: {what}", bound(60));
         std::thread::sleep(Duration::from_millis(2));
     }
+}
+
+/// Waits until a write to the pipe would block, and closes this end. The byte count cannot show that: a pipe holds a
+/// number of pages, and each write can leave one partly used.
+pub(crate) fn wait_until_full(pipe: PipeWriter) {
+    wait_until("the pipe is full", move || {
+        poll(&mut [PollFd::new(&pipe, PollFlags::OUT)], Some(&Timespec::default())).unwrap() == 0
+    });
 }
 
 /// A directory of its own for one test, and an address of its own: loopback has many, and on one that nobody else uses
