@@ -18,6 +18,9 @@ pub(crate) const ONE_SHARD: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "1"), 
 /// Two, to move partitions between.
 pub(crate) const TWO_SHARDS: &[(&str, &str)] = &[("LOCKGATE_SHARDS_COUNT", "2"), JOURNAL_AHEAD];
 
+/// Smaller records are always written to the journal, and not directly to a segment.
+const JOURNALED_BYTES: usize = 60_000;
+
 /// What makes a node, of the records of each start.
 pub(crate) type Make = fn(&[&[&str]], End) -> Node;
 
@@ -95,6 +98,7 @@ impl Node {
             if number == 0 {
                 node.scratch.run(&broker, &[&["topic", "create", "t"], topic].concat());
             }
+            let flushed = node.segment_sizes();
             for record in *records {
                 node.produce(&broker, record);
                 node.wait_for_the_mark();
@@ -103,11 +107,32 @@ impl Node {
             if is_last && end == End::Killed {
                 node.wait_for_the_mark();
                 broker.kill();
+                if records.iter().all(|record| record.len() < JOURNALED_BYTES) {
+                    node.undo_flushes(&flushed);
+                }
             } else {
                 stop(broker);
             }
         }
         node
+    }
+
+    fn segment_sizes(&self) -> BTreeMap<PathBuf, u64> {
+        let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().map(|entry| entry.unwrap().path());
+        let files = entries(self.data().join("partitions")).flat_map(entries);
+        let logs = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+        logs.map(|path| (path.clone(), path.metadata().unwrap().len())).collect()
+    }
+
+    /// Restores the segments' earlier sizes. A timer flushes journaled records, so whether a kill comes first depends on
+    /// the machine's speed.
+    fn undo_flushes(&self, sizes: &BTreeMap<PathBuf, u64>) {
+        for path in self.segment_sizes().into_keys() {
+            match sizes.get(&path) {
+                Some(bytes) => fs::File::options().write(true).open(path).unwrap().set_len(*bytes).unwrap(),
+                None => fs::remove_file(path).unwrap(),
+            }
+        }
     }
 
     /// The same data under other settings.
