@@ -223,7 +223,9 @@ impl JournalFiles {
         let mode = DataWriteMode::of(data);
         let file = open(&self.disk, &data.path, mode.flags(), OpenOptions::new().create(true))?;
         let written = if mode == DataWriteMode::InParts {
-            parts.write(data.offset, &data.pieces, data.bytes, |part, offset| file.write_all_at(part, offset))
+            parts.write(&mut self.buffer, data.offset, &data.pieces, data.bytes, |part, offset| {
+                file.write_all_at(part, offset)
+            })
         } else {
             file.write_all_at(self.buffer.fill(&data.pieces, data.bytes), data.offset)
         };

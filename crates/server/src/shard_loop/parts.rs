@@ -1,19 +1,23 @@
 //! Pipelines large direct writes: while one part is written, the next is copied to an aligned buffer.
 //!
 //! Direct I/O needs aligned memory, and batches stay where they were received. Copying a whole write first would leave
-//! the device idle meanwhile.
+//! the device idle meanwhile. So would every hand-off between threads on a busy machine: the writer copies the first part
+//! itself, and later parts are large. The channels are the standard library's, which block at once. Crossbeam's first
+//! yield the CPU, and a thread that has yielded waits for the others' whole time slices.
 
 use std::io;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::cpus::Placement;
 use crate::disk::aligned::AlignedBuffer;
 
-/// How much is copied and written at a time.
+/// The size of the first part.
 pub(super) const PART_BYTES: usize = 1 << 20;
+/// The size of the others.
+const LATER_PART_BYTES: usize = 3 * PART_BYTES;
 /// One buffer is written while the other is filled.
 const BUFFERS: usize = 2;
 
@@ -23,17 +27,17 @@ type Part = (Vec<Bytes>, usize);
 /// A pipelined writer. Its copier thread exits when it is dropped.
 pub(super) struct PartsWriter {
     /// Sends the parts of one write. Set to `None` to stop the thread.
-    jobs: Option<Sender<Vec<Part>>>,
+    jobs: Option<SyncSender<Vec<Part>>>,
     filled: Receiver<AlignedBuffer>,
-    empty: Sender<AlignedBuffer>,
+    empty: SyncSender<AlignedBuffer>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl PartsWriter {
     pub(super) fn start(placement: &Placement, name: String) -> io::Result<Self> {
-        let (jobs, jobs_of_thread) = bounded::<Vec<Part>>(1);
-        let (fill, filled) = bounded(BUFFERS);
-        let (empty, to_fill) = bounded(BUFFERS);
+        let (jobs, jobs_of_thread) = sync_channel::<Vec<Part>>(1);
+        let (fill, filled) = sync_channel(BUFFERS);
+        let (empty, to_fill) = sync_channel(BUFFERS);
         for _ in 0..BUFFERS {
             empty.send(AlignedBuffer::default()).expect("the channel holds all buffers");
         }
@@ -49,23 +53,26 @@ impl PartsWriter {
     }
 
     /// Calls `write` with the aligned bytes and the offset of each part of the pieces, zero-padded to `len`. Nothing is
-    /// written after an error.
+    /// written after an error. The first part is copied into `own`.
     ///
     /// # Panics
     ///
     /// If the pieces are longer than `len`, or if the copier thread has panicked.
     pub(super) fn write(
         &self,
+        own: &mut AlignedBuffer,
         mut offset: u64,
         pieces: &[Bytes],
         len: usize,
         mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
     ) -> io::Result<()> {
         const GONE: &str = "the copier thread lives as long as its writer";
-        let parts = parts(pieces, len);
-        let mut result = Ok(());
+        let mut parts = parts(pieces, len);
+        let (first, first_len) = parts.remove(0);
         let count = parts.len();
         self.jobs.as_ref().and_then(|jobs| jobs.send(parts).ok()).expect(GONE);
+        let mut result = write(own.fill(&first, first_len), offset);
+        offset += first_len as u64;
         for _ in 0..count {
             let buffer = self.filled.recv().expect(GONE);
             result = result.and_then(|()| write(buffer.filled(), offset));
@@ -86,13 +93,13 @@ impl Drop for PartsWriter {
     }
 }
 
-/// Splits the pieces into parts of [`PART_BYTES`]; the last may be shorter.
+/// Splits the pieces into at least one part; the last may be short.
 fn parts(pieces: &[Bytes], len: usize) -> Vec<Part> {
     let mut rest = pieces.iter().cloned();
     let mut piece = Bytes::new();
     let mut parts = Vec::with_capacity(len.div_ceil(PART_BYTES));
-    for at in (0..len).step_by(PART_BYTES) {
-        let bytes = PART_BYTES.min(len - at);
+    for at in std::iter::once(0).chain((PART_BYTES..len).step_by(LATER_PART_BYTES)) {
+        let bytes = if at == 0 { PART_BYTES } else { LATER_PART_BYTES }.min(len - at);
         let (mut part, mut room) = (Vec::new(), bytes);
         while room > 0 {
             if piece.is_empty() {
@@ -118,7 +125,7 @@ mod tests {
 
     #[test]
     fn parts_are_the_pieces_in_order_wherever_they_are_cut() {
-        for lengths in [&[3 * PART_BYTES][..], &[1, PART_BYTES, 0, 5000, 2 * PART_BYTES - 7], &[PART_BYTES, PART_BYTES]]
+        for lengths in [&[5 * PART_BYTES][..], &[1, PART_BYTES, 0, 5000, 2 * PART_BYTES - 7], &[PART_BYTES, PART_BYTES]]
         {
             let piece =
                 |(n, len): (usize, &usize)| Bytes::from((0..*len).map(|i| (i * 31 + n) as u8).collect::<Vec<_>>());
@@ -128,12 +135,9 @@ mod tests {
             let parts = parts(&pieces, len);
             assert_eq!(parts.iter().map(|(_, bytes)| bytes).sum::<usize>(), len);
             let (last, others) = parts.split_last().unwrap();
-            assert!(
-                others
-                    .iter()
-                    .all(|(part, bytes)| *bytes == PART_BYTES && part.iter().map(Bytes::len).sum::<usize>() == *bytes)
-            );
-            assert!(last.1 <= PART_BYTES && last.1.is_multiple_of(ALIGNMENT));
+            assert!(others.iter().all(|(part, bytes)| bytes.is_multiple_of(PART_BYTES)
+                && part.iter().map(Bytes::len).sum::<usize>() == *bytes));
+            assert!(last.1 <= LATER_PART_BYTES && last.1.is_multiple_of(ALIGNMENT));
             assert!(parts.iter().flat_map(|(part, _)| part).flatten().eq(&whole));
         }
     }
@@ -141,16 +145,17 @@ mod tests {
     #[test]
     fn a_part_that_fails_is_the_last_and_the_next_write_is_whole() {
         let writer = PartsWriter::start(&Placement::here(), "copier".into()).unwrap();
-        let pieces = [Bytes::from(vec![7; 3 * PART_BYTES])];
+        let pieces = [Bytes::from(vec![7; 8 * PART_BYTES])];
+        let own = &mut AlignedBuffer::default();
         let mut offsets = Vec::new();
-        let failed = writer.write(4096, &pieces, 3 * PART_BYTES, |_, offset| {
+        let failed = writer.write(own, 4096, &pieces, 8 * PART_BYTES, |_, offset| {
             offsets.push(offset);
             if offsets.len() == 2 { Err(io::Error::other("the second part")) } else { Ok(()) }
         });
         assert_eq!(failed.unwrap_err().to_string(), "the second part");
         assert_eq!(offsets, [4096, 4096 + PART_BYTES as u64], "nothing is written after a failure");
         let mut written = Vec::new();
-        let whole = writer.write(0, &pieces, 3 * PART_BYTES, |part, _| {
+        let whole = writer.write(own, 0, &pieces, 8 * PART_BYTES, |part, _| {
             written.extend_from_slice(part);
             Ok(())
         });
