@@ -161,7 +161,8 @@ async fn read(shared: &Arc<Shared>, link: LinkId, mut stream: impl AsyncRead + U
             Err(error) => return not_a_frame(&buffer, &error),
         };
         if buffer.capacity() - buffer.len() < missing.max(READ_ROOM_BYTES) {
-            buffer.reserve(missing.max(READ_BYTES));
+            // The surplus takes the next frame's header, so that only a short prefix of each large frame is moved.
+            buffer.reserve((missing + READ_ROOM_BYTES).max(READ_BYTES));
         }
         match stream.read_buf(&mut buffer).await {
             // What is left is the alert of somebody who expected TLS.

@@ -156,8 +156,7 @@ impl Reader {
     /// As [`next`](Self::next).
     pub async fn next_batch(&mut self) -> Option<Result<Vec<Item>, ClientError>> {
         loop {
-            let mut records = Vec::with_capacity(self.unpacker.size_hint().1.unwrap_or(0));
-            records.extend(self.unpacker.by_ref().map(Item::Record));
+            let records = self.unpacker.drain(Item::Record);
             if !records.is_empty() {
                 return Some(Ok(records));
             }

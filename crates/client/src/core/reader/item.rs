@@ -111,6 +111,34 @@ impl Unpacker {
         self.chunk = Some(chunk);
         Ok(())
     }
+
+    /// Returns the rest of the chunk at once, which is faster than iterating.
+    pub fn drain<T>(&mut self, wrap: impl Fn(ReceivedRecord) -> T) -> Vec<T> {
+        let Some(chunk) = self.chunk.take() else { return Vec::new() };
+        let (mut items, mut last) = (Vec::with_capacity(self.records.len()), None);
+        for (offset, record) in std::mem::take(&mut self.records) {
+            if is_wanted(&chunk, offset, &record) {
+                last = Some(offset);
+                items.push(wrap(received(&chunk, offset, record)));
+            }
+        }
+        self.positions.extend(last.map(|offset| (chunk.partition, offset.plus(1))));
+        items
+    }
+}
+
+#[inline]
+fn is_wanted(chunk: &Chunk, offset: Offset, record: &Record) -> bool {
+    offset >= chunk.from
+        && chunk.until.is_none_or(|until| offset < until)
+        && chunk.filter.as_ref().is_none_or(|filter| filter.fits(record))
+}
+
+#[inline]
+fn received(chunk: &Chunk, offset: Offset, record: Record) -> ReceivedRecord {
+    let Record { key, value, headers, timestamp_ms } = record;
+    let Chunk { partition, append_time_ms, .. } = *chunk;
+    ReceivedRecord { partition, offset, timestamp_ms, append_time_ms, key, value, headers }
 }
 
 impl Iterator for Unpacker {
@@ -119,22 +147,12 @@ impl Iterator for Unpacker {
     #[inline]
     fn next(&mut self) -> Option<ReceivedRecord> {
         let chunk = self.chunk.as_ref()?;
-        let fits = |record: &Record| chunk.filter.as_ref().is_none_or(|filter| filter.fits(record));
-        let wanted = |offset: Offset| offset >= chunk.from && chunk.until.is_none_or(|until| offset < until);
-        let Some((offset, record)) = self.records.find(|(offset, record)| wanted(*offset) && fits(record)) else {
+        let Some((offset, record)) = self.records.find(|(offset, record)| is_wanted(chunk, *offset, record)) else {
             self.chunk = None;
             return None;
         };
         self.positions.insert(chunk.partition, offset.plus(1));
-        Some(ReceivedRecord {
-            partition: chunk.partition,
-            offset,
-            timestamp_ms: record.timestamp_ms,
-            append_time_ms: chunk.append_time_ms,
-            key: record.key,
-            value: record.value,
-            headers: record.headers,
-        })
+        Some(received(chunk, offset, record))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
