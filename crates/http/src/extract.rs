@@ -102,7 +102,7 @@ impl<T: DeserializeOwned, const MAX: usize, const ITEMS: usize> FromRequest<Api>
 struct IsRead(Arc<AtomicBool>);
 
 /// A connection cannot be reused if a body was left unread. Unless it is told, the client loses its next request.
-pub(crate) async fn close_after_unread_body(mut request: Request, next: Next) -> Response {
+pub async fn close_after_unread_body(mut request: Request, next: Next) -> Response {
     let is_read = IsRead(Arc::new(request.body().is_end_stream().into()));
     request.extensions_mut().insert(is_read.clone());
     let mut response = next.run(request).await;

@@ -36,6 +36,7 @@ use lockgate_catalog::ClusterView;
 use lockgate_wire::{ErrorKind, HostPort, NodeId, proto};
 use tokio::sync::{Semaphore, watch};
 
+pub use extract::close_after_unread_body;
 pub use lockgate_client::{LocalConnection, Transport};
 
 pub use crate::history::History;
@@ -123,17 +124,9 @@ impl Api {
         Self(Arc::new(Shared { node, settings, sessions: Pool::default(), provider_keys, body_bytes }))
     }
 
-    /// The routes of the API and the dashboard. Each authenticates its own requests.
+    /// The routes of the API and the dashboard. Each authenticates its own requests. The server must run them
+    /// inside [`close_after_unread_body`].
     pub fn router(&self) -> Router {
-        self.routes().layer(from_fn(extract::close_after_unread_body))
-    }
-
-    /// The routes that a client listener serves.
-    pub fn data_router(&self) -> Router {
-        self.routes().layer(from_fn(data_routes::enforce)).layer(from_fn(extract::close_after_unread_body))
-    }
-
-    fn routes(&self) -> Router {
         let (router, description) = routes::all().split_for_parts();
         router
             .merge(openapi::router(description))
@@ -141,6 +134,11 @@ impl Api {
             .method_not_allowed_fallback(async || ApiError::http(405, "this route does not support the method"))
             .fallback(async || ApiError::http(404, "no such route; /v1/openapi.json lists all"))
             .with_state(self.clone())
+    }
+
+    /// The routes of [`Api::router`] that a client listener serves.
+    pub fn data_router(&self) -> Router {
+        self.router().layer(from_fn(data_routes::enforce))
     }
 
     /// Closes idle sessions. Runs until it is dropped.

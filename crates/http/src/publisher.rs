@@ -60,9 +60,12 @@ pub(crate) async fn publish(
         let current = expanded.as_ref().unwrap_or(topic);
         let mut sends = Vec::new();
         for (partition, batches) in batches(current, items, batching)? {
-            sends.push(send(client, current, partition, batches, started));
+            sends.push(Box::pin(send(client, current, partition, batches, started)));
         }
-        let results: Vec<_> = stream::iter(sends).buffer_unordered(CONCURRENCY).collect().await;
+        let results = match sends.len() {
+            1 => vec![{ sends }.remove(0).await],
+            _ => stream::iter(sends).buffer_unordered(CONCURRENCY).collect().await,
+        };
         let errors = results.into_iter().filter_map(Result::err);
         match errors.max_by_key(|error| (error.outcome_unknown(), !is_stale(error))) {
             None => return Ok(()),

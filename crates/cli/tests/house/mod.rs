@@ -20,7 +20,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("resp", &["wire"]),
     ("server", &["engine", "storage", "http", "kafka", "resp"]),
     ("client", &["wire"]),
-    ("sim", &["engine", "client", "storage", "wire"]),
+    ("sim", &["engine", "client", "resp", "storage", "wire"]),
     ("fuzz", &["server"]),
     ("cli", &["server", "client", "storage"]),
 ];
@@ -76,6 +76,7 @@ const FORBIDDEN: &[(&str, &str)] = &[
 
 /// The only sources with `unsafe` in them. To add one here is a decision: what is in it must be provable without a look at others.
 const UNSAFE: &[&str] = &[
+    "crates/server/src/cpus/policy.rs",
     "crates/server/src/disk/cold_read.rs",
     "crates/server/src/disk/write_back.rs",
     "crates/server/src/driver/uring/ring.rs",

@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use lockgate_http::{Api, Peer};
+use lockgate_http::{Api, Peer, close_after_unread_body};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -63,12 +63,13 @@ impl ApiHandle {
         self.offload(self.api.data_router())
     }
 
+    /// This is a single layer, because each one costs every request several allocations.
     fn offload(&self, routes: Router) -> Router {
         let forward = async |State(handle): State<Self>, request: Request, next: Next| {
             if lockgate_http::is_lightweight(&request) {
-                return next.run(request).await;
+                return close_after_unread_body(request, next).await;
             }
-            handle.run(next.run(request)).await.unwrap_or_else(aborted)
+            handle.run(close_after_unread_body(request, next)).await.unwrap_or_else(aborted)
         };
         routes.layer(from_fn_with_state(self.clone(), forward))
     }

@@ -112,6 +112,7 @@ impl Admin {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
             .thread_name("http")
+            .on_thread_start(crate::cpus::policy::avoid_preempting)
             .enable_all()
             .build()?;
         let guard = runtime.enter();

@@ -4,6 +4,7 @@
 //! and resolved against the CPUs that this process may use ([`Topology`]).
 
 mod allocation;
+pub(crate) mod policy;
 mod topology;
 
 use std::fmt;
