@@ -1,6 +1,7 @@
 """Nodes, assignments, moves, connections, traffic and health."""
 
 import pytest
+from timeouts import bound
 
 from support.api import failure, topic_name, unique, values
 from support.broker import start_cluster
@@ -50,7 +51,11 @@ def test_a_node_is_described_without_the_addresses_of_a_private_one(cluster):
 def test_assignments_agree_with_the_topic_and_are_filtered(cluster):
     admin, (topic, _) = cluster[1].admin, cluster.topic_led_by(3)
     name, partitions = topic_name(topic), admin.items(f"{topic}/partitions")
-    expected = [{"topic": name, **{key: one[key] for key in ("partition", "leader", "replicas")}} for one in partitions]
+    expected = [
+        {"topic": name, "partition": one["partition"], "leader": one["replicas"][0], "replicas": one["replicas"]}
+        for one in partitions
+    ]
+    until(lambda: all([one["leader"]] == one["replicas"] for one in admin.items(f"{topic}/partitions")))
     until(lambda: admin.items("/v1/assignments", topic=name) == expected)
     on_node_2 = [one for one in expected if one["replicas"] == [2]]
     assert on_node_2
@@ -109,7 +114,7 @@ def test_a_move_is_listed_and_cancelled(cluster):
 
 
 def test_a_node_is_drained_resumed_found_dead_replaced_and_removed(tmp_path):
-    with start_cluster(tmp_path, [{}, {}, {}], cluster_node_timeout="1s") as cluster:
+    with start_cluster(tmp_path, [{}, {}, {}], cluster_node_timeout=f"{bound(3000):.0f}ms") as cluster:
         admin = cluster[1].admin
 
         def problems():

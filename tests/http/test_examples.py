@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from launcher import free_address
+from timeouts import bound
 
 from support.api import topic_name, unique, values
 from support.broker import Broker, background, environment
@@ -79,8 +80,8 @@ def test_a_worker_without_permission_exits_with_the_error(api, tmp_path, example
 
 
 def test_the_python_worker_extends_the_lease_of_a_slow_job(api, tmp_path):
-    queue = api.create_queue(lease_ms="1500ms", max_attempts="1")
-    command, options = invocation(api, "http_worker.py", queue, "sleep 2", tmp_path)
+    queue = api.create_queue(lease_ms=f"{bound(4000):.0f}", max_attempts="1")
+    command, options = invocation(api, "http_worker.py", queue, f"sleep {bound(5)}", tmp_path)
     api.publish(queue, "slow")
     with background(command, **options):
         until(lambda: api.items(f"{queue}/groups/default/messages") == [])

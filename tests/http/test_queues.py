@@ -3,6 +3,7 @@
 import threading
 
 import pytest
+from timeouts import bound
 
 from support.api import LONG_POLL_MS, failure, receipts, topic_name, unique, values
 from support.waiting import until
@@ -61,7 +62,7 @@ def test_a_receipt_is_stale_once_it_is_settled_or_has_expired(api):
 
 
 def test_an_extended_lease_outlasts_the_others(api):
-    queue = api.create_queue(lease_ms="2s", retry_backoff_ms="1ms")
+    queue = api.create_queue(lease_ms=f"{bound(5000):.0f}", retry_backoff_ms="1ms")
     api.publish(queue, "extended", "left")
     extended, _ = api.lease(queue, max_messages=2)
     assert api.post(f"{queue}/groups/default/extend", receipts=[extended["receipt"]], lease_ms=600_000)["stale"] == []
@@ -220,10 +221,12 @@ def test_a_work_group_is_configured_paused_purged_and_deleted(api):
 
     api.patch(group, set={"lease_ms": "1m", "max_attempts": ""}, paused=True)
     assert {"paused": True, "overridden": ["lease_ms"]}.items() <= api.get(group).items()
+    until(lambda: "the group is paused" in api.counts(queue, "audit")["waiting"])
     assert api.lease(queue, "audit") == []
     api.patch(group, paused=False)
     assert [one["lease_ms"] for one in api.lease(queue, "audit", wait_ms=LONG_POLL_MS)] == [60_000]
-    assert sorted(one["state"] for one in api.items(f"{group}/messages")) == ["leased", "ready"]
+    # A long poll returns the other partition's message after it has responded.
+    until(lambda: sorted(one["state"] for one in api.items(f"{group}/messages")) == ["leased", "ready"])
 
     assert api.post(f"{group}/purge") == {"discarded": 2}
     assert api.counts(queue)["ready"] == 2

@@ -2,6 +2,7 @@
 
 import jwt
 import pytest
+from timeouts import bound
 
 from support.api import LONG_POLL_MS, failure, topic_name, values
 from support.broker import Broker
@@ -82,7 +83,7 @@ def test_every_revocation_ends_running_readers_at_the_leader_and_through_a_gatew
     admin = cluster[1].admin
 
     def check(cause):
-        tenant = Tenant(admin, provider.issuer(), token_lifetime_ms=4000 if cause == "expired" else None)
+        tenant = Tenant(admin, provider.issuer(), token_lifetime_ms=int(bound(6000)) if cause == "expired" else None)
         topic, forwarded = cluster.topic_led_by(3, name=f"{tenant.name}/shop/orders")
         direct = next(one["partition"] for one in admin.items(f"{topic}/partitions") if one["replicas"] == [1])
         admin.publish(topic, *({"value": "before", "partition": at} for at in (direct, forwarded)))
@@ -98,7 +99,10 @@ def test_every_revocation_ends_running_readers_at_the_leader_and_through_a_gatew
             exits = [first.wait(PATIENCE), second.wait(PATIENCE)]
         return exits, client.status(f"{topic}/records")
 
-    outcomes = dict(zip(REVOCATIONS, concurrently(check, REVOCATIONS), strict=True))
+    causes = [cause for cause in REVOCATIONS if cause != "expired"]
+    outcomes = dict(zip(causes, concurrently(check, causes), strict=True))
+    # By itself, because its readers must start within the token's lifetime.
+    outcomes["expired"] = check("expired")
     assert outcomes == {
         cause: ([1, 1], 403 if cause in ("grants revoked", "role deleted") else 401) for cause in outcomes
     }

@@ -244,10 +244,13 @@ def test_a_renewed_token_keeps_its_connection(tmp_path, provider, layout):
             cluster.cli("tenant", "create", tenant)
             cluster.cli("role", "create", f"{tenant}/member", "--grant", f"manage:tenant:{tenant}")
         cluster.topic(4, "acme/default/orders")
-        long, short, foreign = (
-            provider.token(cluster.nodes[1], tenant, "member", token_lifetime_ms=ms)
-            for tenant, ms in [("acme", 600_000), ("acme", 5000), ("other", 600_000)]
+        long, foreign = (
+            provider.token(cluster.nodes[1], tenant, "member", token_lifetime_ms=600_000)
+            for tenant in ("acme", "other")
         )
+        # The setup and the first election must not use up the short lifetime.
+        cluster.cli("produce", "acme/default/orders", "--partition", 0, stdin="v\n")
+        short = provider.token(cluster.nodes[1], "acme", "member", token_lifetime_ms=5000)
 
         def has_expired():
             with Wire(cluster.address) as other:
