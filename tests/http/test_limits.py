@@ -110,7 +110,7 @@ def test_a_watch_waits_on_every_partition_of_the_widest_cache(wide: Broker, pool
 
 
 def test_a_lease_finds_the_only_message_of_the_widest_queue(wide: Broker) -> None:
-    queue = wide.admin.create_queue(partitions=MAX_PARTITIONS)
+    queue = wide.admin.create_queue(partitions=MAX_PARTITIONS, lease_ms="1h")
     for partition in range(0, MAX_PARTITIONS, 256):
         wide.admin.publish(queue, {"value": str(partition), "partition": partition})
         assert values(wide.admin.lease(queue)) == [str(partition)]

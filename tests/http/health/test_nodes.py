@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from support.broker import Broker, start_cluster
+from support.waiting import until
 
 from .conftest import Deploy
 from .faults import WRITES, Database, idle_connections, injected, wrong_clock
@@ -171,6 +172,6 @@ def test_partition_time_that_is_ahead_is_a_notice(deploy: Deploy) -> None:
     expect_http(broker, "warning", cause)
     expect_impaired(broker, cause)
     report = status(broker)
-    assert "\nlockgate_clock_skew_seconds 7" in broker.admin.send("GET", "/metrics").text
+    until(lambda: "\nlockgate_clock_skew_seconds 7" in broker.admin.send("GET", "/metrics").text)
     assert (report["health"], [one["severity"] for one in report["problems"]]) == ("healthy", ["notice"])
     expect_accepted(broker)
