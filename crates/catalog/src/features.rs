@@ -39,6 +39,10 @@ pub const DURABLE_LEASES: u64 = 1 << 14;
 pub const COMPACTION: u64 = 1 << 15;
 /// The survivor's high watermark in a partition's recovery, and in the log entry that reports the possible loss.
 pub const RECOVERY_OFFSETS: u64 = 1 << 16;
+/// Transactions and chained writes in caches, hash tags, and the mark on an expiry that comes from `ttl_ms`.
+pub const CACHE_TRANSACTIONS: u64 = 1 << 17;
+/// The message in which a cache's follower reports its memory limit.
+pub const CACHE_LIMITS: u64 = 1 << 18;
 
 /// Every feature that this build supports.
 pub const SUPPORTED: u64 = FORWARDING
@@ -57,7 +61,9 @@ pub const SUPPORTED: u64 = FORWARDING
     | CLOCK_OFFSETS
     | DURABLE_LEASES
     | COMPACTION
-    | RECOVERY_OFFSETS;
+    | RECOVERY_OFFSETS
+    | CACHE_TRANSACTIONS
+    | CACHE_LIMITS;
 
 /// The names of these features, for logs.
 pub fn names(features: u64) -> String {
@@ -79,6 +85,8 @@ pub fn names(features: u64) -> String {
         (DURABLE_LEASES, "durable leases"),
         (COMPACTION, "compaction"),
         (RECOVERY_OFFSETS, "recovery offsets"),
+        (CACHE_TRANSACTIONS, "cache transactions"),
+        (CACHE_LIMITS, "cache limits"),
     ]
     .into_iter()
     .filter(|(bit, _)| features & bit != 0);

@@ -318,14 +318,14 @@ fn nothing_goes_before_hello_and_hello_comes_once() {
 }
 
 #[test]
-fn connections_that_say_nothing_are_closed_with_the_reason() {
+fn silent_connections_are_closed() {
     let settings = [("LOCKGATE_SESSIONS_HELLO_TIMEOUT", "300ms"), ("LOCKGATE_SESSIONS_HEARTBEAT", "200ms")];
     let world = World::new(&settings);
-    let silent = Raw::connect(&world.broker.client);
+    let mut silent = Raw::connect(&world.broker.client);
     let mut half = Raw::connect(&world.broker.client);
     half.send(&announcing(100)[..10]);
     let dead = Raw::hello(&world.broker.client);
-    assert!(silent.closed_with().message.contains("Hello"));
+    assert!(silent.receive().is_none(), "its protocol is unknown, so it gets no frame");
     assert!(half.closed_with().message.contains("Hello"));
     assert!(dead.closed_with().message.contains("heartbeat"));
     wait_until("only the publisher's connection is left", || world.broker.metric("lockgate_connections") == 1.0);

@@ -1,11 +1,14 @@
 //! Redis commands: whatever the bytes are, a connection ends with its input, and its replies and operations do not
 //! depend on how the bytes were split. The engine is a stand-in that finds a cache and lets everything succeed.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use lockgate_resp::{Connection, Environment};
+use lockgate_resp::{Connection, Environment, Interpreter};
 use lockgate_wire::proto::{self, CacheOp, CacheResult};
+use lockgate_wire::transaction::{self, Keyspace};
 use lockgate_wire::typed::{Request, Response};
-use lockgate_wire::{MonoTime, Now, WallMs};
+use lockgate_wire::{Error, MonoTime, Now, WallMs};
 
 use crate::stand_in::empty_response;
 
@@ -19,7 +22,8 @@ pub(crate) fn run(bytes: &[u8]) {
 /// Returns the replies and the operations.
 fn serve(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<CacheOp>) {
     let now = Now { mono: MonoTime::default(), wall: WallMs(1_000) };
-    let mut connection = Connection::new(Environment { topic: "cache".into(), writer_id: 1 }, now);
+    let mut connection =
+        Connection::new(Environment { topic: "cache".into(), writer_id: 1, scripts: Default::default() }, now);
     let (mut pieces, mut replies, mut ops, mut has_ended) = (bytes.chunks(step), Vec::new(), Vec::new(), false);
     while connection.end().is_none() {
         connection.poll(now, MAX_COMMAND_BYTES);
@@ -48,6 +52,23 @@ fn serve(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<CacheOp>) {
     (replies, ops)
 }
 
+/// Every key has the value 1.
+struct Ones;
+
+impl Keyspace for Ones {
+    fn execute(&mut self, _: CacheOp) -> Result<CacheResult, Error> {
+        Ok(CacheResult { existed: true, value: "1".into(), ..Default::default() })
+    }
+
+    fn keys(&mut self, _: &[u8]) -> Result<Vec<Bytes>, Error> {
+        Ok(vec!["user:[1]".into()])
+    }
+
+    fn wall_ms(&self) -> i64 {
+        1_000
+    }
+}
+
 fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Response {
     match request {
         Request::Topology(_) => {
@@ -63,6 +84,22 @@ fn succeed(request: Request, ops: &mut Vec<CacheOp>) -> Response {
             ops.extend(executed);
             Response::from(proto::CacheOk { results })
         }
+        Request::CacheTransaction(body) => {
+            let run = |block| {
+                let outcome =
+                    transaction::Interpreter::run(&mut Interpreter::new(Duration::default), &body, block, &mut Ones);
+                assert!(outcome.iter().flatten().all(|reply| reply.ends_with(b"\r\n")));
+                // A script's reply can contain addresses, which differ between runs.
+                proto::BlockResult {
+                    replies: vec!["+OK\r\n".into(); outcome.map_or(0, |replies| replies.len())],
+                    error: None,
+                }
+            };
+            Response::from(proto::CacheTransactionOk {
+                results: body.blocks.iter().map(run).collect(),
+                watches: body.watches.clone(),
+            })
+        }
         Request::ScanCache(_) => {
             let keys = vec![proto::CacheKey { key: "user:[1]".into(), ..Default::default() }];
             Response::from(proto::ScanCacheOk { keys, ..Default::default() })
@@ -77,6 +114,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         "SET k v NX GET PX 100\nGETEX k EXAT 5\nMSET a 1 b 2\nMGET a b c d e\nDEL a b\nTTL k\nPING\n",
         "INCRBY n -5\nDECRBY n 9\nINCRBYFLOAT n 1e3\nPEXPIREAT n 7 XX GT\nPERSIST n\nSETEX k 1 \"a\\x41\"\n",
         "SCAN 0 MATCH u*[^a-c]\\[?] COUNT 5 TYPE string\nDBSIZE\nMULTI\nGET k\nEXEC\nAUTH lg_k_s\n",
+        "SELECT 1\nWATCH a\nMULTI\nRENAME a b\nMSETNX a 1\nKEYS u*\nEXEC\nFLUSHDB\nSCRIPT LOAD return\n",
+        "EVAL return{redis.call(unpack(ARGV))} 0 GET k\nEVAL return{string.gsub(unpack(ARGV))} 0 a(b) (%a-)%b() %1\n",
+        "EVAL return(cjson.encode(cjson.decode(ARGV[1]))) 0 [1e3,{\"a\\u00e9\":null}]\n",
     ];
     let array = |line: &str| {
         let words = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect::<Vec<_>>();

@@ -1,11 +1,11 @@
 //! The supported commands, and the translation of those on keys to cache operations.
 
 use bytes::Bytes;
-use lockgate_wire::cache::parse_integer;
+use lockgate_wire::cache::{parse_integer, stored_key};
 use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::proto::{CacheAction, CacheOp};
 
-use self::Handler::{Keys, Session};
+use self::Handler::{Atomic, Keys, Session};
 use crate::reply::{Failure, NOT_AN_INTEGER, Shape};
 
 pub(crate) const SYNTAX_ERROR: &str = "syntax error";
@@ -34,18 +34,33 @@ pub(crate) enum SessionCommand {
     Discard,
     Echo,
     Exec,
+    Flush,
     Hello,
     Info,
+    Keys,
     Multi,
     Ping,
     Quit,
     Scan,
+    Script,
     Select,
+    Time,
+    Unwatch,
+    Watch,
+}
+
+/// A command that needs a transaction, because its writes depend on several keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AtomicCommand {
+    Eval { by_digest: bool, is_read_only: bool },
+    MsetNx,
+    Rename { overwrites: bool },
 }
 
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
     Keys(fn(&mut Call<'_>) -> Translated),
+    Atomic(AtomicCommand),
     Session(SessionCommand),
 }
 
@@ -67,6 +82,14 @@ const fn write(name: &'static str, arity: i8, translate: fn(&mut Call<'_>) -> Tr
 
 const fn session(name: &'static str, arity: i8, command: SessionCommand) -> Command {
     Command { name, arity, flag: "fast", handler: Session(command) }
+}
+
+const fn atomic(name: &'static str, arity: i8, command: AtomicCommand) -> Command {
+    Command { name, arity, flag: "write", handler: Atomic(command) }
+}
+
+const fn eval(name: &'static str, by_digest: bool, is_read_only: bool) -> Command {
+    Command { name, arity: -3, flag: "noscript", handler: Atomic(AtomicCommand::Eval { by_digest, is_read_only }) }
 }
 
 /// The most frequent ones come first.
@@ -104,6 +127,13 @@ pub(crate) static COMMANDS: &[Command] = &[
     read("pexpiretime", 2, |call| call.each(CacheAction::Get, false, Shape::ExpireTime { unit_ms: MILLISECONDS })),
     read("strlen", 2, |call| call.each(CacheAction::Get, false, Shape::Length)),
     read("type", 2, |call| call.each(CacheAction::Get, false, Shape::Type)),
+    eval("evalsha", true, false),
+    eval("eval", false, false),
+    eval("evalsha_ro", true, true),
+    eval("eval_ro", false, true),
+    atomic("rename", 3, AtomicCommand::Rename { overwrites: true }),
+    atomic("renamenx", 3, AtomicCommand::Rename { overwrites: false }),
+    atomic("msetnx", -3, AtomicCommand::MsetNx),
     session("ping", -1, SessionCommand::Ping),
     session("echo", 2, SessionCommand::Echo),
     session("scan", -2, SessionCommand::Scan),
@@ -115,14 +145,53 @@ pub(crate) static COMMANDS: &[Command] = &[
     session("info", -1, SessionCommand::Info),
     session("command", -1, SessionCommand::Command),
     session("quit", -1, SessionCommand::Quit),
-];
-
-/// Not supported, but recognized so that no part of a transaction runs.
-static TRANSACTIONS: &[Command] = &[
+    session("keys", 2, SessionCommand::Keys),
+    Command { flag: "write", ..session("flushdb", -1, SessionCommand::Flush) },
+    Command { flag: "write", ..session("flushall", -1, SessionCommand::Flush) },
+    session("time", 1, SessionCommand::Time),
+    session("script", -2, SessionCommand::Script),
+    session("watch", -2, SessionCommand::Watch),
+    session("unwatch", 1, SessionCommand::Unwatch),
     session("multi", 1, SessionCommand::Multi),
     session("exec", 1, SessionCommand::Exec),
     session("discard", 1, SessionCommand::Discard),
 ];
+
+impl Command {
+    /// Appends the operations of a command on keys in this database. `None`: it is another kind of command.
+    pub(crate) fn translate(
+        &self,
+        words: &[Bytes],
+        database: u32,
+        wall_ms: i64,
+        ops: &mut Vec<CacheOp>,
+    ) -> Option<Translated> {
+        let (Keys(translate), first) = (self.handler, ops.len()) else { return None };
+        let shape = translate(&mut Call { name: self.name, arguments: &words[1..], wall_ms, ops });
+        if database != 0 {
+            ops[first..].iter_mut().for_each(|op| op.key = stored_key(database, op.key.clone()));
+        }
+        Some(shape)
+    }
+
+    /// Whether a partition's leader can run it, as part of a transaction.
+    pub(crate) fn runs_in_block(&self, words: &[Bytes]) -> bool {
+        use SessionCommand::{DbSize, Echo, Flush, Ping, Scan, Script, Time, Unwatch};
+        match self.handler {
+            Keys(_) | Atomic(_) => true,
+            Session(Script) => is(&words[1], "load") && words.len() == 3,
+            Session(command) => {
+                matches!(command, DbSize | Echo | Flush | SessionCommand::Keys | Ping | Scan | Time | Unwatch)
+            }
+        }
+    }
+}
+
+/// The keys and the other arguments of EVAL.
+pub(crate) fn script_arguments(words: &[Bytes]) -> Result<(&[Bytes], &[Bytes]), Failure> {
+    let count = usize::try_from(integer(&words[2])?).map_err(|_| "Number of keys can't be negative")?;
+    Ok(words[3..].split_at_checked(count).ok_or("Number of keys can't be greater than number of args")?)
+}
 
 pub(crate) fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
@@ -135,7 +204,7 @@ pub(crate) fn quoted(word: &[u8]) -> String {
 
 /// Looks up a command and checks the number of its arguments.
 pub(crate) fn find(words: &[Bytes]) -> Result<&'static Command, Failure> {
-    let Some(command) = COMMANDS.iter().chain(TRANSACTIONS).find(|command| is(&words[0], command.name)) else {
+    let Some(command) = COMMANDS.iter().find(|command| is(&words[0], command.name)) else {
         let name = quoted(&words[0]);
         return Err(format!("unknown command '{name}': Lockgate supports strings with expiry; see COMMAND LIST").into());
     };
@@ -159,11 +228,7 @@ enum Time {
     At(u64),
 }
 
-impl<'a> Call<'a> {
-    pub(crate) fn new(command: &Command, words: &'a [Bytes], wall_ms: i64, ops: &'a mut Vec<CacheOp>) -> Self {
-        Self { name: command.name, arguments: &words[1..], wall_ms, ops }
-    }
-
+impl Call<'_> {
     fn one(&mut self, op: CacheOp, shape: Shape) -> Translated {
         self.ops.push(op);
         Ok(shape)

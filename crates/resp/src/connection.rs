@@ -17,6 +17,8 @@ use crate::session::Session;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// How long a client may leave a reply unread, or a command unfinished.
 const STALL_TIMEOUT_MS: u64 = 60_000;
+/// The same once both directions are full, where a client that writes before it reads would wait in vain.
+const DEADLOCK_TIMEOUT_MS: u64 = 5_000;
 
 /// Why a connection has to be closed, after its replies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,9 +45,12 @@ impl Connection {
         Self { session: Box::pin(Session::new(io.clone(), environment).run()), io, end: None, active_at: now.mono }
     }
 
-    /// Whether it takes more bytes.
+    /// Whether it takes more bytes. While replies are unread it takes many, so that the client can finish its pipeline.
     pub fn may_read(&self) -> bool {
-        self.end.is_none() && self.io.with(|io| io.is_starved || io.parser.buffered_bytes() < READ_AHEAD_BYTES)
+        let has_space = |io: &mut Io| {
+            io.is_starved || io.parser.buffered_bytes() < READ_AHEAD_BYTES || (!io.may_reply() && !io.is_jammed())
+        };
+        self.end.is_none() && self.io.with(has_space)
     }
 
     /// Bytes have arrived.
@@ -84,7 +89,12 @@ impl Connection {
             return;
         }
         if self.timeout().is_some_and(|at| at <= now.mono) {
-            self.end = Some(End::Failed("it left a reply unread or a command unfinished for a minute".into()));
+            self.end = Some(End::Failed(self.io.with(|io| match io.is_jammed() {
+                true => {
+                    format!("its pipeline exceeds {} bytes in both directions; send shorter ones", io.max_backlog())
+                }
+                false => "it left a reply unread or a command unfinished for a minute".into(),
+            })));
             return;
         }
         if self.timeout().is_none() {
@@ -122,11 +132,45 @@ impl Connection {
 
     fn timeout(&self) -> Option<MonoTime> {
         let is_owed = self.io.with(|io| io.unsent_bytes > 0 || (io.is_starved && io.parser.has_begun()));
-        (is_owed && self.end.is_none()).then(|| self.active_at.plus_ms(STALL_TIMEOUT_MS))
+        let timeout_ms = if self.io.with(|io| io.is_jammed()) { DEADLOCK_TIMEOUT_MS } else { STALL_TIMEOUT_MS };
+        (is_owed && self.end.is_none()).then(|| self.active_at.plus_ms(timeout_ms))
     }
 
     /// When it has to be polled without another event.
     pub fn deadline(&self) -> Option<MonoTime> {
         self.io.with(|io| io.wake_at).filter(|_| self.end.is_none()).into_iter().chain(self.timeout()).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_wire::{WallMs, proto};
+
+    use super::*;
+
+    #[test]
+    fn a_client_that_reads_nothing_can_send_a_deep_pipeline_and_is_closed_beyond_it() {
+        const LIMIT: u32 = 128 << 10;
+        let now = Now { mono: MonoTime::default(), wall: WallMs(0) };
+        let environment = Environment { topic: "cache".into(), writer_id: 1, scripts: Default::default() };
+        let mut connection = Connection::new(environment, now);
+        let (command, mut sent) = (Bytes::from(format!("ECHO {}\r\n", "x".repeat(10_000))), 0);
+        connection.poll(now, LIMIT);
+        while connection.may_read() {
+            while let Some((id, request)) = connection.next_request() {
+                let response = match request {
+                    Request::Hello(_) => proto::HelloOk::default().into(),
+                    _ => proto::WhoAmIOk::default().into(),
+                };
+                connection.responded(id, Ok(response));
+            }
+            connection.received(command.clone(), now.mono);
+            connection.poll(now, LIMIT);
+            connection.next_response();
+            sent += command.len();
+        }
+        assert_eq!(sent / LIMIT as usize, 16);
+        connection.poll(Now { mono: now.mono.plus_ms(DEADLOCK_TIMEOUT_MS), ..now }, LIMIT);
+        assert!(matches!(connection.end(), Some(End::Failed(why)) if why.contains("pipeline")));
     }
 }

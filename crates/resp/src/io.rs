@@ -19,7 +19,7 @@ use crate::reply::Replies;
 const RETRY_FOR_MS: u64 = 10_000;
 const MAX_PAUSE_MS: u64 = 100;
 /// Unread replies, as a multiple of the command limit, at which commands wait: 64 MiB by default. Many clients send a
-/// whole pipeline before they read.
+/// whole pipeline before they read, so as many bytes of commands are then buffered.
 const UNSENT_FACTOR: usize = 8;
 
 /// What the client has sent next.
@@ -68,7 +68,16 @@ impl Io {
     }
 
     pub(crate) fn may_reply(&self) -> bool {
-        self.unsent_bytes + self.replies.bytes.len() < UNSENT_FACTOR * self.limit
+        self.unsent_bytes + self.replies.bytes.len() < self.max_backlog()
+    }
+
+    pub(crate) fn max_backlog(&self) -> usize {
+        UNSENT_FACTOR * self.limit
+    }
+
+    /// Whether both the unread replies and the commands behind them are at their limit.
+    pub(crate) fn is_jammed(&self) -> bool {
+        !self.may_reply() && self.parser.buffered_bytes() >= self.max_backlog()
     }
 
     /// During a shutdown no further command starts, so a client can send it again elsewhere.
@@ -144,12 +153,53 @@ impl Shared {
         poll_fn(|_| self.with(&mut step).map_or(Poll::Pending, Poll::Ready)).await
     }
 
+    /// Sends a request once, while no other is awaited.
+    pub(crate) async fn attempt<A: Body>(&self, request: impl Into<Request>) -> Result<A, Error> {
+        let id = self.with(|io| io.send(request));
+        body(self.until(|io| io.responses.drain(..).find(|(request_id, _)| *request_id == id)).await.1)
+    }
+
+    /// Sends requests together and once. Returns the successful responses that arrive by the deadline.
+    pub(crate) async fn gather<A: Body>(&self, requests: Vec<impl Into<Request>>, deadline: MonoTime) -> Vec<A> {
+        let (earlier, mut missing, mut bodies) = (self.with(|io| io.last_request_id), requests.len(), Vec::new());
+        requests.into_iter().for_each(|request| _ = self.with(|io| io.send(request)));
+        let collect = |io: &mut Io| {
+            for (_, outcome) in io.responses.drain(..).filter(|(id, _)| *id > earlier) {
+                missing -= 1;
+                bodies.extend(body::<A>(outcome).ok());
+            }
+            (missing == 0 || io.has_reached(deadline)).then(|| io.requests.clear())
+        };
+        self.until(collect).await;
+        bodies
+    }
+
+    /// Makes a call with a writer. `request` gets the writer's `resent_after_ms`.
+    pub(crate) async fn write<A: Body, R: Into<Request>>(
+        &self,
+        request: impl Fn(Option<u32>) -> R,
+    ) -> Result<A, Error> {
+        let (mut retries, first_sent, mut may_be_applied) = (Retries::default(), self.with(|io| io.now.mono), false);
+        loop {
+            let resent_after_ms = may_be_applied.then(|| self.with(|io| io.now.mono.ms_since(first_sent) as u32));
+            let error = match self.attempt(request(resent_after_ms)).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            may_be_applied |= error.advice() == Advice::Unknown;
+            match self.with(|io| retries.next(io, &error)) {
+                Some(at) => self.until(|io| io.has_reached(at).then_some(())).await,
+                None if may_be_applied => return Err(Error::new(ErrorKind::OutcomeUnknown, error.message)),
+                None => return Err(error),
+            }
+        }
+    }
+
     /// Makes a native call that is safe to repeat, while no other is in flight.
     pub(crate) async fn call<A: Body>(&self, request: impl Into<Request> + Clone) -> Result<A, Error> {
         let mut retries = Retries::default();
         loop {
-            self.with(|io| io.send(request.clone()));
-            let outcome = body(self.until(|io| io.responses.pop()).await.1);
+            let outcome = self.attempt(request.clone()).await;
             match outcome.as_ref().err().and_then(|error| self.with(|io| retries.next(io, error))) {
                 Some(at) => self.until(|io| io.has_reached(at).then_some(())).await,
                 None => return outcome,

@@ -1,8 +1,8 @@
 //! Finding the cache topic, and the commands about all of its keys.
 
 use bytes::Bytes;
-use lockgate_wire::cache::MAX_SCAN_KEYS;
-use lockgate_wire::proto::{self, ScanCache, ScanCacheOk, TopicKind};
+use lockgate_wire::cache::{MAX_OPS, MAX_SCAN_KEYS, RESPONSE_BYTES, partition_of, split_database, stored_key};
+use lockgate_wire::proto::{self, CacheAction, CacheOk, CacheOp, CacheWriter, ScanCache, ScanCacheOk, TopicKind};
 use lockgate_wire::{Error, ErrorKind};
 
 use crate::commands::{SYNTAX_ERROR, integer, is};
@@ -10,13 +10,71 @@ use crate::glob;
 use crate::io::Shared;
 use crate::reply::Failure;
 
-/// Steps of pattern matching per SCAN, a few milliseconds' worth.
+/// Steps of pattern matching per page of keys, a few milliseconds' worth.
 const MATCH_STEPS: usize = 8 << 20;
+/// The limits of a reply to KEYS.
+const MAX_LISTED_KEYS: usize = 100_000;
+const MAX_LISTED_BYTES: usize = 16 << 20;
+/// The pause between the pages of a whole listing, in which the shard does its other work.
+const PAGE_PAUSE_MS: u64 = 1;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Topic {
     pub(crate) id: u64,
     pub(crate) partitions: u32,
+    pub(crate) hash_tags: bool,
+    pub(crate) splits_transactions: bool,
+}
+
+impl Topic {
+    pub(crate) fn partition_of(&self, stored_key: &[u8]) -> u32 {
+        partition_of(stored_key, self.partitions, self.hash_tags)
+    }
+}
+
+/// The keys that a command is about.
+pub(crate) struct Selection {
+    /// `None`: all databases.
+    database: Option<u32>,
+    pattern: Bytes,
+}
+
+impl Selection {
+    pub(crate) fn matching(database: u32, pattern: Bytes) -> Self {
+        Self { database: Some(database), pattern }
+    }
+
+    /// Parses FLUSHDB or FLUSHALL.
+    pub(crate) fn flushed(database: u32, words: &[Bytes]) -> Result<Self, Failure> {
+        if words.len() > 2 || words.get(1).is_some_and(|mode| !is(mode, "sync") && !is(mode, "async")) {
+            return Err(SYNTAX_ERROR.into());
+        }
+        Ok(Self { database: is(&words[0], "flushdb").then_some(database), pattern: "*".into() })
+    }
+
+    /// What all of its stored keys start with.
+    pub(crate) fn prefix(&self) -> Bytes {
+        stored_key(self.database.unwrap_or(0), self.pattern.slice(..glob::prefix_length(&self.pattern)))
+    }
+
+    pub(crate) fn filter(&self, stored_keys: impl IntoIterator<Item = Bytes>) -> Result<Vec<Bytes>, Failure> {
+        const TOO_COSTLY: &str = "the pattern is too costly to match; simplify it, or use SCAN with a lower COUNT";
+        let (mut selected, mut budget) = (Vec::new(), MATCH_STEPS);
+        for stored in stored_keys {
+            let (database, key) = split_database(&stored);
+            if self.database.is_none_or(|own| own == database)
+                && glob::matches(&self.pattern, key, &mut budget).ok_or(TOO_COSTLY)?
+            {
+                selected.push(stored);
+            }
+        }
+        Ok(selected)
+    }
+}
+
+/// The names that clients know stored keys by.
+pub(crate) fn names(stored_keys: &[Bytes]) -> Vec<&[u8]> {
+    stored_keys.iter().map(|stored| split_database(stored).1).collect()
 }
 
 /// Looks up a cache by its full name.
@@ -31,7 +89,8 @@ pub(crate) async fn find(io: &Shared, name: &str) -> Result<Topic, Error> {
         }
         Some(error) => Err(error),
         None if topic.kind() == TopicKind::Cache && !topic.partitions.is_empty() => {
-            Ok(Topic { id: topic.topic_id, partitions: topic.partitions.len() as u32 })
+            let proto::TopicTopology { topic_id: id, hash_tags, splits_transactions, .. } = topic;
+            Ok(Topic { id, partitions: topic.partitions.len() as u32, hash_tags, splits_transactions })
         }
         None => {
             let message =
@@ -41,54 +100,130 @@ pub(crate) async fn find(io: &Shared, name: &str) -> Result<Topic, Error> {
     }
 }
 
-pub(crate) async fn dbsize(io: &Shared, topic: Topic) -> Result<(), Failure> {
+pub(crate) async fn dbsize(io: &Shared, topic: Topic, database: u32) -> Result<(), Failure> {
     let mut keys = 0_u64;
     for partition in 0..topic.partitions {
         let totals: ScanCacheOk = io.call(ScanCache { topic_id: topic.id, partition, ..ScanCache::default() }).await?;
-        keys = keys.saturating_add(totals.total_keys);
+        let of_database = |usage: proto::CacheUsage| usage.databases.get(database as usize).map_or(0, |one| one.keys);
+        keys = keys.saturating_add(totals.usage.map_or(totals.total_keys, of_database));
     }
     io.reply(|replies| replies.integer(keys.cast_signed()));
     Ok(())
 }
 
-/// A cursor is a partition and a position in it, and stays below 2^53 for JavaScript clients.
-pub(crate) async fn scan(io: &Shared, topic: Topic, arguments: &[Bytes]) -> Result<(), Failure> {
-    let cursor: u64 =
-        std::str::from_utf8(&arguments[0]).ok().and_then(|text| text.parse().ok()).ok_or("invalid cursor")?;
-    let (mut pattern, mut limit, mut wants_strings) = (Bytes::from_static(b"*"), 10, true);
-    for option in arguments[1..].chunks(2) {
-        match option {
-            [name, value] if is(name, "match") => pattern = value.clone(),
-            [name, value] if is(name, "type") => wants_strings = is(value, "string"),
-            [name, value] if is(name, "count") && integer(value)? > 0 => limit = integer(value)?,
-            _ => return Err(SYNTAX_ERROR.into()),
-        }
+/// A listing in progress.
+pub(crate) struct Scan {
+    pub(crate) selection: Selection,
+    pub(crate) wants_strings: bool,
+    partition: u32,
+    position: u32,
+    limit: u32,
+}
+
+impl Scan {
+    fn whole(selection: Selection) -> Self {
+        Self { selection, wants_strings: true, partition: 0, position: 0, limit: MAX_SCAN_KEYS }
     }
-    let (mut limit, prefix) = (limit.min(MAX_SCAN_KEYS.into()) as u32, pattern.slice(..glob::prefix_length(&pattern)));
-    let (mut partition, mut position) = ((cursor >> 32) as u32, cursor as u32);
-    let (mut keys, mut budget, mut bytes) = (Vec::new(), MATCH_STEPS, 0);
-    while wants_strings && partition < topic.partitions && limit > 0 && bytes < lockgate_wire::cache::RESPONSE_BYTES {
-        let request = ScanCache { topic_id: topic.id, partition, cursor: position, limit, prefix: prefix.clone() };
-        let page: ScanCacheOk = io.call(request).await?;
-        limit = limit.saturating_sub(page.keys.len() as u32);
-        for proto::CacheKey { key, .. } in page.keys {
-            bytes += key.len();
-            let is_match = glob::matches(&pattern, &key, &mut budget);
-            keys.extend(
-                is_match.ok_or("the pattern is too costly to match; simplify it, or lower COUNT")?.then_some(key),
-            );
+
+    /// A cursor is a partition and a position in it, and stays below 2^53 for JavaScript clients.
+    pub(crate) fn parse(database: u32, arguments: &[Bytes]) -> Result<Self, Failure> {
+        let cursor: u64 =
+            std::str::from_utf8(&arguments[0]).ok().and_then(|text| text.parse().ok()).ok_or("invalid cursor")?;
+        let (mut pattern, mut limit, mut wants_strings) = (Bytes::from_static(b"*"), 10, true);
+        for option in arguments[1..].chunks(2) {
+            match option {
+                [name, value] if is(name, "match") => pattern = value.clone(),
+                [name, value] if is(name, "type") => wants_strings = is(value, "string"),
+                [name, value] if is(name, "count") && integer(value)? > 0 => limit = integer(value)?,
+                _ => return Err(SYNTAX_ERROR.into()),
+            }
         }
-        (partition, position) = page.next.map_or((partition + 1, 0), |next| (partition, next));
-        if page.next.is_some() {
-            break;
-        }
+        let (selection, limit) = (Selection::matching(database, pattern), limit.min(MAX_SCAN_KEYS.into()) as u32);
+        Ok(Self { selection, wants_strings, partition: (cursor >> 32) as u32, position: cursor as u32, limit })
     }
-    let is_done = !wants_strings || partition >= topic.partitions;
+
+    fn has_more(&self, topic: Topic) -> bool {
+        self.wants_strings && self.partition < topic.partitions
+    }
+
+    /// The next keys of the current partition that have the selection's prefix.
+    async fn page(&mut self, io: &Shared, topic: Topic) -> Result<Vec<Bytes>, Failure> {
+        let (partition, cursor, limit, prefix) = (self.partition, self.position, self.limit, self.selection.prefix());
+        let page: ScanCacheOk = io.call(ScanCache { topic_id: topic.id, partition, cursor, limit, prefix }).await?;
+        (self.partition, self.position) = page.next.map_or((partition + 1, 0), |next| (partition, next));
+        Ok(page.keys.into_iter().map(|listed| listed.key).collect())
+    }
+
+    async fn selected_page(&mut self, io: &Shared, topic: Topic) -> Result<Vec<Bytes>, Failure> {
+        if self.position > 0 {
+            let at = io.with(|io| io.now.mono.plus_ms(PAGE_PAUSE_MS));
+            io.until(|io| io.has_reached(at).then_some(())).await;
+        }
+        let page = self.page(io, topic).await?;
+        self.selection.filter(page)
+    }
+}
+
+pub(crate) async fn scan(io: &Shared, topic: Topic, mut scan: Scan) -> Result<(), Failure> {
+    let (mut keys, mut bytes) = (Vec::new(), 0);
+    while scan.has_more(topic) && scan.limit > 0 && bytes < RESPONSE_BYTES {
+        let page = scan.page(io, topic).await?;
+        scan.limit = if scan.position > 0 { 0 } else { scan.limit.saturating_sub(page.len() as u32) };
+        bytes += page.iter().map(Bytes::len).sum::<usize>();
+        keys.extend(page);
+    }
+    let keys = scan.selection.filter(keys)?;
+    let cursor = if scan.has_more(topic) { u64::from(scan.partition) << 32 | u64::from(scan.position) } else { 0 };
     io.reply(|replies| {
         replies.array(2);
-        replies.bulk(if is_done { 0 } else { u64::from(partition) << 32 | u64::from(position) }.to_string());
-        replies.array(keys.len());
-        keys.iter().for_each(|key| replies.bulk(key));
+        replies.bulk(cursor.to_string());
+        replies.strings(&names(&keys));
     });
+    Ok(())
+}
+
+pub(crate) async fn keys(io: &Shared, topic: Topic, selection: Selection) -> Result<(), Failure> {
+    let (mut scan, mut keys, mut bytes) = (Scan::whole(selection), Vec::new(), 0);
+    while scan.has_more(topic) {
+        for key in scan.selected_page(io, topic).await? {
+            bytes += key.len();
+            // A slice would keep its whole page in memory.
+            keys.push(Bytes::copy_from_slice(&key));
+        }
+        if keys.len() > MAX_LISTED_KEYS || bytes > MAX_LISTED_BYTES {
+            return Err(
+                format!("the reply exceeds {MAX_LISTED_KEYS} keys or {MAX_LISTED_BYTES} bytes; use SCAN").into()
+            );
+        }
+    }
+    io.reply(|replies| replies.strings(&names(&keys)));
+    Ok(())
+}
+
+/// Deletes page by page, so that a large cache stalls no replica. Keys that are written meanwhile may remain.
+pub(crate) async fn flush(
+    io: &Shared,
+    topic: Topic,
+    selection: Selection,
+    writer: &mut CacheWriter,
+) -> Result<(), Failure> {
+    let mut scan = Scan::whole(selection);
+    while scan.has_more(topic) {
+        let partition = scan.partition;
+        for keys in scan.selected_page(io, topic).await?.chunks(MAX_OPS) {
+            writer.sequence += 1;
+            let request = |resent_after_ms| {
+                let ops = keys.iter().map(|key| CacheOp::new(CacheAction::Delete, key.clone())).collect();
+                proto::Cache {
+                    topic_id: topic.id,
+                    partition,
+                    ops,
+                    writer: Some(CacheWriter { resent_after_ms, ..*writer }),
+                }
+            };
+            let _: CacheOk = io.write(request).await?;
+        }
+    }
+    io.reply(|replies| replies.status("OK"));
     Ok(())
 }

@@ -3,21 +3,29 @@
 //! Like the Kafka frontend, it does no I/O and reads no clock. The shard that owns the socket drives a [`Connection`],
 //! whose native requests enter the engine like any client's. The session is an `async` function only to express its
 //! steps: there is no runtime, and the connection polls it.
+//!
+//! Transactions and scripts are sent to their partition's leader, whose shard runs them with an [`Interpreter`].
 
 mod commands;
 mod connection;
 mod glob;
+mod info;
+mod interpreter;
 mod io;
 mod keyspace;
 mod parser;
 mod reply;
+mod scripts;
 mod session;
+mod transaction;
 mod wave;
 
 use std::sync::Arc;
 
 pub use crate::connection::{Connection, End};
+pub use crate::interpreter::Interpreter;
 pub use crate::parser::is_resp;
+pub use crate::scripts::Scripts;
 
 /// What a connection knows of its surroundings.
 pub struct Environment {
@@ -25,4 +33,6 @@ pub struct Environment {
     pub topic: Arc<str>,
     /// Random, and unique to this connection. Partitions recognize its resent writes by it.
     pub writer_id: u64,
+    /// Shared by the broker's connections.
+    pub scripts: Arc<Scripts>,
 }

@@ -132,6 +132,15 @@ impl Parser {
     }
 }
 
+/// The commands of a transaction's block.
+pub(crate) fn commands_of(block: Bytes) -> impl Iterator<Item = Result<Vec<Bytes>, String>> {
+    let mut parser = Parser { buffer: block.into(), ..Parser::default() };
+    std::iter::from_fn(move || match parser.next(usize::MAX) {
+        Ok(None) if parser.has_begun() => Some(Err("the last command is incomplete".into())),
+        next => next.transpose(),
+    })
+}
+
 /// A web page or a tricked server can send an HTTP request whose body holds commands.
 fn is_http(line: &[u8]) -> bool {
     let starts_with =

@@ -29,6 +29,7 @@ impl From<Error> for Failure {
             (ErrorKind::Unauthenticated, _) => {
                 "NOAUTH Authentication required. Send AUTH with an API key, or with a user and a password.".into()
             }
+            (ErrorKind::CacheFull, _) => format!("OOM {message}"),
             (ErrorKind::Forbidden, _) => format!("NOPERM {message}"),
             (_, Advice::Retry | Advice::Redirect) => format!("TRYAGAIN {message}"),
             (_, Advice::Unknown) => format!("ERR outcome unknown: {message}"),
@@ -74,7 +75,7 @@ impl Replies {
         write!(self.bytes, "{kind}{number}\r\n").expect("the buffer grows");
     }
 
-    fn line(&mut self, kind: u8, text: &[u8]) {
+    pub(crate) fn line(&mut self, kind: u8, text: &[u8]) {
         self.bytes.put_u8(kind);
         self.bytes.put_slice(text);
         self.bytes.put_slice(b"\r\n");
@@ -103,6 +104,24 @@ impl Replies {
 
     pub(crate) fn null(&mut self) {
         self.bytes.put_slice(if self.is_resp3 { b"_\r\n" } else { b"$-1\r\n" });
+    }
+
+    pub(crate) fn null_array(&mut self) {
+        self.bytes.put_slice(if self.is_resp3 { b"_\r\n" } else { b"*-1\r\n" });
+    }
+
+    /// An array of strings, which is also the form of a command.
+    pub(crate) fn strings(&mut self, strings: &[impl AsRef<[u8]>]) {
+        self.array(strings.len());
+        strings.iter().for_each(|string| self.bulk(string));
+    }
+
+    pub(crate) fn time(&mut self, wall_ms: i64) {
+        self.strings(&[wall_ms / 1000, wall_ms % 1000 * 1000].map(|part| part.to_string()));
+    }
+
+    pub(crate) fn set(&mut self, length: usize) {
+        self.header(if self.is_resp3 { '~' } else { '*' }, length as i64);
     }
 
     pub(crate) fn array(&mut self, length: usize) {
@@ -154,7 +173,9 @@ fn failure_of(shape: Shape, status: CacheStatus) -> Option<Failure> {
         (CacheStatus::NotANumber, _) => NOT_AN_INTEGER.into(),
         (CacheStatus::Overflow, _) => "increment or decrement would overflow".into(),
         (CacheStatus::Full, _) => Failure(
-            "OOM the cache partition is at its max_bytes; delete keys, raise it, or set eviction=evict_lru".into(),
+            "OOM the cache partition is at its max_bytes or a broker's cache.max_memory_bytes; delete keys, raise the \
+             limit, or set eviction=evict_lru"
+                .into(),
         ),
     })
 }

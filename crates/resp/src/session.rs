@@ -1,27 +1,29 @@
 //! A connection's command loop, its login, and the commands about the connection itself.
 
 use bytes::Bytes;
+use lockgate_wire::cache::DATABASES;
 use lockgate_wire::frame::HARD_MAX_FRAME_BYTES;
 use lockgate_wire::name::{DEFAULT_PART, check_tenant_name};
-use lockgate_wire::op::ALWAYS_FORWARD;
+use lockgate_wire::op::{ALWAYS_FORWARD, SWITCHES_PRINCIPAL};
 use lockgate_wire::proto::auth::Credential;
 use lockgate_wire::proto::{self, CacheWriter};
+use lockgate_wire::transaction::MAX_BLOCKS;
 use lockgate_wire::{Error, ErrorKind};
 
 use crate::commands::{
-    self, COMMANDS, Call, Command, Handler, SYNTAX_ERROR, SessionCommand, integer, is, quoted, wrong_arity,
+    self, COMMANDS, Command, Handler, SYNTAX_ERROR, SessionCommand, integer, is, quoted, wrong_arity,
 };
+use crate::info::{REDIS_VERSION, info};
 use crate::io::{Input, Io, Shared};
-use crate::keyspace::{self, Topic};
+use crate::keyspace::{self, Scan, Selection, Topic};
 use crate::reply::{Failure, Replies};
-use crate::wave::{Progress, Wave};
+use crate::transaction::{Queue, Runner, Target, Watches};
+use crate::wave::{Progress, Wave, is_divided};
 use crate::{End, Environment};
 
-/// The Redis version whose behavior the supported commands have. Clients choose features by it.
-const REDIS_VERSION: &str = "7.0.0";
 const MAX_NAME_BYTES: usize = 1024;
-const NO_TRANSACTIONS: &str =
-    "transactions are not supported; send a plain pipeline instead (in redis-py: pipeline(transaction=False))";
+/// Pipelined scripts are taken together until their arguments have this size.
+const PIPELINED_BYTES: usize = 256 << 10;
 
 type Outcome = Result<(), Failure>;
 
@@ -35,8 +37,10 @@ pub(crate) struct Session {
     topic_name: Option<String>,
     topic: Option<Topic>,
     writer: CacheWriter,
-    /// MULTI was rejected, and so is everything up to EXEC or DISCARD.
-    is_in_transaction: bool,
+    database: u32,
+    /// Set between MULTI and EXEC or DISCARD.
+    queue: Option<Queue>,
+    watches: Watches,
 }
 
 impl Session {
@@ -50,7 +54,9 @@ impl Session {
             namespace: DEFAULT_PART.into(),
             topic_name: None,
             topic: None,
-            is_in_transaction: false,
+            database: 0,
+            queue: None,
+            watches: Watches::default(),
         }
     }
 
@@ -59,7 +65,7 @@ impl Session {
             client_id: "redis".into(),
             client_name: "resp".into(),
             max_frame_bytes: HARD_MAX_FRAME_BYTES,
-            features: ALWAYS_FORWARD,
+            features: ALWAYS_FORWARD | SWITCHES_PRINCIPAL,
             ..Default::default()
         };
         match self.io.call(hello).await {
@@ -86,25 +92,55 @@ impl Session {
     }
 
     async fn execute(&mut self, words: &[Bytes], lookahead: &mut Option<Input>) -> Outcome {
-        use SessionCommand::{Auth, Discard, Exec, Hello, Quit};
-        let command = commands::find(words)?;
-        if self.is_in_transaction && !matches!(command.handler, Handler::Session(Exec | Discard | Quit)) {
-            return Err(format!("not executed, because it follows MULTI; send DISCARD: {NO_TRANSACTIONS}").into());
+        use SessionCommand::{Auth, Discard, Exec, Hello, Multi, Quit, Watch};
+        let found = commands::find(words);
+        let is_immediate =
+            |command: &&Command| matches!(command.handler, Handler::Session(Discard | Exec | Multi | Quit | Watch));
+        if let Some(queue) = self.queue.as_mut().filter(|_| !found.as_ref().is_ok_and(is_immediate)) {
+            let queued = found.and_then(|command| match command.runs_in_block(words) {
+                true => queue.push(words),
+                false => {
+                    Err(format!("'{}' is not allowed in a transaction; send it before MULTI", command.name).into())
+                }
+            });
+            queue.has_failed |= queued.is_err();
+            return queued.map(|()| self.io.reply(|replies| replies.status("QUEUED")));
         }
+        let command = found?;
         if self.topic_name.is_none() && !matches!(command.handler, Handler::Session(Auth | Hello | Quit)) {
             self.identify().await?;
         }
-        match command.handler {
-            Handler::Session(command) => self.session_command(command, &words[1..]).await,
-            Handler::Keys(_) => {
-                let mut wave = Wave::default();
-                *lookahead = self.io.with(|io| fill(&mut wave, io, (command, words)));
-                if !self.run_wave(wave).await {
-                    *lookahead = Some(Input::End);
-                }
-                Ok(())
+        let is_complete = match command.handler {
+            Handler::Session(command) => return self.session_command(command, words).await,
+            Handler::Atomic(_) => {
+                let (mut runner, mut commands) = (self.runner().await?, vec![words.to_vec()]);
+                *lookahead = runner.io.with(|io| take_atomic(&mut commands, io));
+                runner.run_each(commands).await
             }
+            Handler::Keys(_) => {
+                let (mut wave, wall_ms) = (Wave::default(), self.io.with(|io| io.now.wall.0));
+                command
+                    .translate(words, self.database, wall_ms, &mut wave.ops)
+                    .into_iter()
+                    .for_each(|reply| wave.push(reply));
+                if is_divided(&wave.ops) && self.runner().await?.run_large(words).await? {
+                    return Ok(());
+                }
+                *lookahead = self.io.with(|io| fill(&mut wave, io, self.database));
+                self.run_wave(wave).await
+            }
+        };
+        if !is_complete {
+            *lookahead = Some(Input::End);
         }
+        Ok(())
+    }
+
+    /// Looks the topic up again, since its settings matter.
+    async fn runner(&mut self) -> Result<Runner<'_>, Failure> {
+        let topic = self.find_topic().await?;
+        let target = Target { topic, database: self.database, scripts: &self.environment.scripts };
+        Ok(Runner { io: &self.io, target, writer: &mut self.writer })
     }
 
     /// Returns whether every command has its reply.
@@ -142,40 +178,101 @@ impl Session {
         Ok(())
     }
 
-    async fn session_command(&mut self, command: SessionCommand, arguments: &[Bytes]) -> Outcome {
-        let io = self.io.clone();
+    async fn session_command(&mut self, command: SessionCommand, words: &[Bytes]) -> Outcome {
+        let (io, database, arguments) = (self.io.clone(), self.database, &words[1..]);
         match (command, arguments) {
             (SessionCommand::Ping, []) => io.reply(|replies| replies.status("PONG")),
             (SessionCommand::Ping | SessionCommand::Echo, [text]) => io.reply(|replies| replies.bulk(text)),
             (SessionCommand::Ping | SessionCommand::Echo, _) => return Err(wrong_arity("ping")),
-            (SessionCommand::Scan, _) => keyspace::scan(&io, self.find_topic().await?, arguments).await?,
-            (SessionCommand::DbSize, _) => keyspace::dbsize(&io, self.find_topic().await?).await?,
+            (SessionCommand::Time, _) => io.with(|io| io.replies.time(io.now.wall.0)),
+            (SessionCommand::Scan, _) => {
+                keyspace::scan(&io, self.find_topic().await?, Scan::parse(database, arguments)?).await?
+            }
+            (SessionCommand::Keys, _) => {
+                let selection = Selection::matching(database, arguments[0].clone());
+                keyspace::keys(&io, self.find_topic().await?, selection).await?;
+            }
+            (SessionCommand::Flush, _) => {
+                let selection = Selection::flushed(database, words)?;
+                keyspace::flush(&io, self.find_topic().await?, selection, &mut self.writer).await?;
+            }
+            (SessionCommand::DbSize, _) => keyspace::dbsize(&io, self.find_topic().await?, database).await?,
             (SessionCommand::Hello, _) => self.hello(arguments).await?,
             (SessionCommand::Client, _) => self.client(arguments)?,
-            (SessionCommand::Info, _) => io.reply(|replies| replies.bulk(self.info())),
+            (SessionCommand::Script, _) => self.script(words).await?,
+            (SessionCommand::Info, _) => {
+                let text = info(&io, &self.hello, self.topic_name.as_deref().unwrap_or_default(), arguments).await;
+                io.reply(|replies| replies.bulk(text));
+            }
             (SessionCommand::Command, _) => io.with(|io| describe_commands(&mut io.replies, arguments))?,
-            (SessionCommand::Multi, _) => {
-                self.is_in_transaction = true;
-                return Err(NO_TRANSACTIONS.into());
+            (SessionCommand::Exec, _) => {
+                let (queue, watches) =
+                    (self.queue.take().ok_or("EXEC without MULTI")?, std::mem::take(&mut self.watches));
+                if queue.has_failed {
+                    return Err(Failure("EXECABORT Transaction discarded because of previous errors.".into()));
+                }
+                self.runner().await?.exec(queue, watches).await?;
             }
-            (SessionCommand::Exec, _) if std::mem::take(&mut self.is_in_transaction) => {
-                return Err(Failure(format!("EXECABORT nothing was executed: {NO_TRANSACTIONS}")));
+            (SessionCommand::Multi, _) if self.queue.is_some() => return Err("MULTI calls can not be nested".into()),
+            (SessionCommand::Multi, _) => self.confirm().queue = Some(Queue::default()),
+            (SessionCommand::Watch, _) if self.queue.is_some() => {
+                return Err("WATCH inside MULTI is not allowed".into());
             }
-            (SessionCommand::Exec, _) => return Err("EXEC without MULTI".into()),
-            (SessionCommand::Discard, _) if !std::mem::take(&mut self.is_in_transaction) => {
-                return Err("DISCARD without MULTI".into());
-            }
-            (SessionCommand::Select, [index]) if integer(index)? != 0 => {
-                return Err("DB index is out of range: there is only database 0; use namespaces instead".into());
+            (SessionCommand::Watch, _) => self.watch(arguments).await?,
+            (SessionCommand::Discard, _) if self.queue.take().is_none() => return Err("DISCARD without MULTI".into()),
+            (SessionCommand::Discard | SessionCommand::Unwatch, _) => self.confirm().watches = Watches::default(),
+            (SessionCommand::Select, _) => {
+                let index = u32::try_from(integer(&arguments[0])?).ok().filter(|index| *index < DATABASES);
+                let index = index.ok_or("DB index is out of range")?;
+                self.confirm().database = index;
             }
             (SessionCommand::Auth, [secret] | [_, secret]) => {
                 self.authenticate(if arguments.len() == 2 { &arguments[0] } else { b"default" }, secret).await?;
-                io.reply(|replies| replies.status("OK"));
+                self.confirm();
             }
             (SessionCommand::Auth, _) => return Err(SYNTAX_ERROR.into()),
-            (SessionCommand::Discard | SessionCommand::Select | SessionCommand::Quit, _) => {
-                io.reply(|replies| replies.status("OK"));
+            (SessionCommand::Quit, _) => _ = self.confirm(),
+        }
+        Ok(())
+    }
+
+    /// Replies with OK.
+    fn confirm(&mut self) -> &mut Self {
+        self.io.reply(|replies| replies.status("OK"));
+        self
+    }
+
+    async fn watch(&mut self, keys: &[Bytes]) -> Outcome {
+        let mut watches = std::mem::take(&mut self.watches);
+        self.watches.has_failed = true;
+        self.runner().await?.watch(&mut watches, keys).await?;
+        self.confirm().watches = watches;
+        Ok(())
+    }
+
+    async fn script(&mut self, words: &[Bytes]) -> Outcome {
+        let mut runner = self.runner().await?;
+        let Target { topic, scripts, .. } = runner.target;
+        match (&words[1].to_ascii_lowercase()[..], &words[2..]) {
+            // A leader compiles it, within its bounds.
+            (b"load", [_]) => _ = runner.run_each(vec![words.to_vec()]).await,
+            (b"exists", digests @ [_, ..]) => {
+                runner.fetch_scripts(digests).await;
+                runner.io.reply(|replies| {
+                    replies.array(digests.len());
+                    digests.iter().for_each(|digest| replies.integer(scripts.get(topic.id, digest).is_some().into()));
+                });
             }
+            (b"flush", modes @ ([] | [_])) if modes.iter().all(|mode| is(mode, "sync") || is(mode, "async")) => {
+                scripts.flush(topic.id);
+                runner.run_each(vec![words[..2].to_vec()]).await;
+            }
+            (b"flush", _) => return Err("SCRIPT FLUSH only support SYNC|ASYNC option".into()),
+            (b"kill", []) => return Err(Failure("NOTBUSY No scripts in execution right now.".into())),
+            (name @ (b"load" | b"exists" | b"kill"), _) => {
+                return Err(wrong_arity(&format!("script|{}", quoted(name))));
+            }
+            _ => return Err(unknown_subcommand(&words[1..], "SCRIPT LOAD, EXISTS, FLUSH and KILL")),
         }
         Ok(())
     }
@@ -256,31 +353,35 @@ impl Session {
         }
         Ok(())
     }
-
-    /// What clients check before they consider a server ready.
-    fn info(&self) -> String {
-        let proto::HelloOk { server_version, node_id, .. } = &self.hello;
-        format!(
-            "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nlockgate_version:{server_version}\r\n\
-             lockgate_node_id:{node_id}\r\n\r\n# Persistence\r\nloading:0\r\n\r\n# Replication\r\nrole:master\r\n\r\n\
-             # Cluster\r\ncluster_enabled:0\r\n"
-        )
-    }
 }
 
-/// Adds a command on keys, and those that have arrived behind it. Returns the first input that is something else.
-fn fill(wave: &mut Wave, io: &mut Io, (command, words): (&Command, &[Bytes])) -> Option<Input> {
-    let wall_ms = io.now.wall.0;
-    let add = |wave: &mut Wave, command: &Command, words: &[Bytes]| {
-        let Handler::Keys(translate) = command.handler else { return false };
-        let reply = translate(&mut Call::new(command, words, wall_ms, &mut wave.ops));
-        wave.push(reply);
-        true
-    };
-    add(wave, command, words);
+/// Adds the commands on keys that have already arrived. Returns the first input that is something else.
+fn fill(wave: &mut Wave, io: &mut Io, database: u32) -> Option<Input> {
     while wave.has_room() {
+        let (input, first) = (io.next_input()?, wave.ops.len());
+        if let Input::Command(words) = &input
+            && let Ok(command) = commands::find(words)
+            && let Some(reply) = command.translate(words, database, io.now.wall.0, &mut wave.ops)
+            && !is_divided(&wave.ops[first..])
+        {
+            wave.push(reply);
+        } else {
+            wave.ops.truncate(first);
+            return Some(input);
+        }
+    }
+    None
+}
+
+/// Like [`fill`], for commands that are each a transaction.
+fn take_atomic(taken: &mut Vec<Vec<Bytes>>, io: &mut Io) -> Option<Input> {
+    let (is_atomic, mut bytes) = (|command: &Command| matches!(command.handler, Handler::Atomic(_)), 0);
+    while taken.len() < MAX_BLOCKS && bytes < PIPELINED_BYTES {
         match io.next_input()? {
-            Input::Command(words) if commands::find(&words).is_ok_and(|command| add(wave, command, &words)) => {}
+            Input::Command(words) if commands::find(&words).is_ok_and(is_atomic) => {
+                bytes += words.iter().map(|word| size_of::<Bytes>() + word.len()).sum::<usize>();
+                taken.push(words);
+            }
             other => return Some(other),
         }
     }
@@ -337,9 +438,10 @@ fn describe(replies: &mut Replies, command: &Command) {
     replies.array(1);
     replies.status(command.flag);
     let keys = match (command.handler, command.name) {
-        (Handler::Session(_), _) => [0, 0, 0],
-        (_, "mget" | "del" | "unlink" | "exists") => [1, -1, 1],
-        (_, "mset") => [1, -1, 2],
+        (_, "mget" | "del" | "unlink" | "exists" | "watch") => [1, -1, 1],
+        (_, "mset" | "msetnx") => [1, -1, 2],
+        (_, "rename" | "renamenx") => [1, 2, 1],
+        (Handler::Session(_) | Handler::Atomic(_), _) => [0, 0, 0],
         _ => [1, 1, 1],
     };
     keys.into_iter().for_each(|number| replies.integer(number));

@@ -8,8 +8,7 @@ use std::ops::Range;
 
 use lockgate_wire::cache::MAX_OPS;
 use lockgate_wire::error::Advice;
-use lockgate_wire::partitioner::partition_of_key;
-use lockgate_wire::proto::{self, CacheOk, CacheOp, CacheResult, CacheWriter};
+use lockgate_wire::proto::{self, CacheAction, CacheOk, CacheOp, CacheResult, CacheWriter};
 use lockgate_wire::{Error, ErrorKind, MonoTime};
 
 use crate::io::{Io, Retries, body};
@@ -21,6 +20,11 @@ const REQUEST_BYTES: usize = 1 << 20;
 /// Values that may wait for the replies of earlier commands.
 const MAX_HELD_BYTES: usize = 16 << 20;
 const MAX_REPLY_BYTES: usize = 64 << 20;
+
+/// Whether a command's operations may need several requests to one partition.
+pub(crate) fn is_divided(ops: &[CacheOp]) -> bool {
+    ops.len() > MAX_OPS || (ops.len() > 1 && ops.iter().map(CacheOp::item_bytes).sum::<usize>() > REQUEST_BYTES)
+}
 
 struct Command {
     ops: Range<usize>,
@@ -109,7 +113,7 @@ impl Wave {
         for at in unrouted {
             match &topic {
                 Ok(topic) => {
-                    let partition = partition_of_key(&self.ops[at].key, topic.partitions);
+                    let partition = topic.partition_of(&self.ops[at].key);
                     self.lanes.entry(partition).or_default().queue.push_back(at);
                 }
                 Err(failure) => self.complete(at, Err(failure)),
@@ -145,7 +149,7 @@ impl Wave {
                 && let State::Due(at) = attempt.state
                 && io.has_reached(at)
             {
-                let ops: Vec<_> = lane.queue.range(..attempt.ops).map(|at| self.ops[*at].clone()).collect();
+                let ops: Vec<_> = (0..attempt.ops).map(|position| self.op_at(&lane.queue, position)).collect();
                 let resent_after_ms = attempt.may_be_applied.then(|| io.now.mono.ms_since(attempt.first_sent) as u32);
                 let writer = CacheWriter { id: writer.id, sequence: attempt.sequence, resent_after_ms };
                 let writer = ops.iter().any(CacheOp::is_write).then_some(writer);
@@ -157,6 +161,13 @@ impl Wave {
             return Some(Progress::NeedsTopic);
         }
         (self.replied == self.commands.len()).then_some(Progress::Done)
+    }
+
+    /// The puts of one command are chained, so that a full partition takes all of them or none.
+    fn op_at(&self, queue: &VecDeque<usize>, position: usize) -> CacheOp {
+        let (op, owner) = (&self.ops[queue[position]], self.owners[queue[position]]);
+        let continues = queue.get(position + 1).is_some_and(|next| self.owners[*next] == owner);
+        CacheOp { with_next: continues && op.action() == CacheAction::Put, ..op.clone() }
     }
 
     /// How many operations the next request has. A command is divided only if it is too large by itself.

@@ -1,12 +1,25 @@
 //! The node's monotonic and wall clocks, read together, and the machine's boot id.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::cell::Cell;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lockgate_wire::{MonoTime, Now, WallMs};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 /// The initial monotonic time. It is positive so that "a minute ago" is representable right after startup.
 const START: Duration = Duration::from_secs(3600);
+
+/// The CPU time of this thread. Reading it is a system call, so it is extrapolated for up to half a millisecond.
+pub(crate) fn thread_cpu_time() -> Duration {
+    thread_local!(static LAST: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) });
+    let now = Instant::now();
+    if let Some((at, time)) = LAST.get().filter(|(at, _)| now - *at < Duration::from_micros(500)) {
+        return time + (now - at);
+    }
+    let time = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    LAST.set(Some((now, time)));
+    time
+}
 
 /// Reads both clocks. Copies share the same origin.
 #[derive(Clone, Copy, Debug)]

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
+use crate::partitioner::partition_of_key;
 use crate::proto::{CacheAction, CacheOp};
 
 /// The longest key.
@@ -17,6 +18,33 @@ pub const MAX_REQUEST_BYTES: usize = MAX_ITEM_BYTES + (64 << 10);
 pub const RESPONSE_BYTES: usize = 1 << 20;
 /// The largest limit of a scan.
 pub const MAX_SCAN_KEYS: u32 = 1000;
+/// The number of Redis databases in a cache.
+pub const DATABASES: u32 = 16;
+
+/// The partition of a cache key. With `hash_tags`, any text between its first `{` and the next `}` stands for the key,
+/// and a database's prefix is ignored.
+pub fn partition_of(key: &[u8], partitions: u32, hash_tags: bool) -> u32 {
+    let key = if hash_tags { split_database(key).1 } else { key };
+    let tag = || {
+        let rest = &key[key.iter().position(|byte| *byte == b'{')? + 1..];
+        Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]).filter(|tag| !tag.is_empty())
+    };
+    if partitions == 1 { 0 } else { partition_of_key(hash_tags.then(tag).flatten().unwrap_or(key), partitions) }
+}
+
+/// The key under which a Redis database stores `key`. Database 0 has no prefix.
+pub fn stored_key(database: u32, key: Bytes) -> Bytes {
+    if database == 0 { key } else { [format!("__db{database}__:").as_bytes(), &key].concat().into() }
+}
+
+/// The inverse of [`stored_key`].
+pub fn split_database(stored: &[u8]) -> (u32, &[u8]) {
+    match stored.strip_prefix(b"__db") {
+        Some([digit @ b'1'..=b'9', b'_', b'_', b':', key @ ..]) => (u32::from(digit - b'0'), key),
+        Some([b'1', digit @ b'0'..=b'5', b'_', b'_', b':', key @ ..]) => (10 + u32::from(digit - b'0'), key),
+        _ => (0, stored),
+    }
+}
 
 impl CacheOp {
     /// An unconditional operation that returns no value.
@@ -32,6 +60,11 @@ impl CacheOp {
     /// Whether its result says anything about the stored value.
     pub fn is_read(&self) -> bool {
         self.return_value || matches!(self.action(), CacheAction::Get | CacheAction::Incr | CacheAction::IncrDecimal)
+    }
+
+    /// Whether it is more than a read or a deletion, and so needs disk space.
+    pub fn stores_data(&self) -> bool {
+        !matches!(self.action(), CacheAction::Get | CacheAction::Delete)
     }
 
     /// The size of its key and value.
@@ -59,6 +92,22 @@ mod tests {
 
     use super::*;
     use crate::proto::Cache;
+
+    #[test]
+    fn the_first_hash_tag_selects_the_partition_unless_it_is_empty() {
+        for (key, hashed) in [("a{b}{c}", "b"), ("{{a}}", "{a"), ("{}{a}", "{}{a}"), ("}a{", "}a{"), ("__db1__:a", "a")]
+        {
+            assert_eq!(partition_of(key.as_bytes(), 1000, true), partition_of_key(hashed.as_bytes(), 1000));
+            assert_eq!(partition_of(key.as_bytes(), 1000, false), partition_of_key(key.as_bytes(), 1000));
+        }
+    }
+
+    #[test]
+    fn a_stored_key_names_its_database() {
+        for database in 0..DATABASES {
+            assert_eq!(split_database(&stored_key(database, "__db16__:".into())), (database, &b"__db16__:"[..]));
+        }
+    }
 
     #[test]
     fn only_canonical_integers_are_parsed() {

@@ -19,6 +19,7 @@ pub mod queue;
 pub mod replication;
 mod secret;
 pub mod text;
+pub mod transaction;
 pub mod typed;
 pub mod value;
 

@@ -31,7 +31,10 @@ macro_rules! ops {
             }
             /// The largest body of a request. Only a cache request has values in its body.
             pub fn max_request_body_bytes(self) -> usize {
-                if self == Op::Cache { crate::cache::MAX_REQUEST_BYTES } else { crate::frame::MAX_REQUEST_BODY_BYTES }
+                match self {
+                    Op::Cache | Op::CacheTransaction => crate::cache::MAX_REQUEST_BYTES,
+                    _ => crate::frame::MAX_REQUEST_BODY_BYTES,
+                }
             }
         }
     };
@@ -126,6 +129,8 @@ ops! {
     ScanCache = 97,
     /// Waits for changes in a cache partition.
     WatchCache = 98,
+    /// Runs Redis transactions and scripts in a cache partition.
+    CacheTransaction = 99,
     /// Creates a topic.
     CreateTopic = 128,
     /// Deletes a topic and its data.
@@ -228,6 +233,8 @@ ops! {
     WatchCatalog = 237,
     /// Reports how far a replica has compacted its log.
     Compacted = 238,
+    /// Reports the size that a cache replica has memory for.
+    CacheLimit = 239,
     /// Returns a node's copy of the catalog.
     ExportCatalog = 270,
     /// Continues the catalog from an export, or restores one into a new cluster.
@@ -238,6 +245,8 @@ ops! {
 pub const ALWAYS_FORWARD: u64 = 1;
 /// The feature bit of a client whose subscriptions accept offset gaps and sparse batches.
 pub const ACCEPTS_GAPS: u64 = 2;
+/// The feature bit of a frontend within the broker whose clients may authenticate again, as any principal.
+pub const SWITCHES_PRINCIPAL: u64 = 4;
 
 /// Ties a message to its operation, so that a body can only be sent under the number it belongs to.
 pub trait Body: prost::Message + Default {
@@ -284,6 +293,7 @@ bodies! {
     Fenced: Fenced;
     Lagging: Lagging;
     Compacted: Compacted;
+    CacheLimit: CacheLimit;
     CopyLog: CopyLog;
     Forward: Forward;
     ForwardedSession: ForwardedSession;

@@ -69,6 +69,10 @@ impl Catalog {
         }
         let config = settings::alter(topic.kind, &topic.config, set, &TopicLimits::WIDEST)?;
         check_dead_letter(&name, &config)?;
+        if config.hash_tags != topic.config.hash_tags {
+            let message = "hash_tags is fixed at creation, because a change would move keys; create a new cache";
+            return Err(Error::new(ErrorKind::InvalidSetting, message));
+        }
         let version = self.applied.0;
         let altered = TopicView { config, version, ..TopicView::clone(topic) };
         self.view.put_topic(altered);

@@ -63,6 +63,10 @@ pub struct TopicConfig {
     pub ttl_ms: Option<u64>,
     /// What a full cache does.
     pub eviction: Eviction,
+    /// Whether a cache key's hash tag selects its partition.
+    pub hash_tags: bool,
+    /// The policy for a transaction whose keys span partitions.
+    pub multi_partition: MultiPartition,
     /// The settings that the topic gives itself; the others follow the defaults.
     pub(super) own: BTreeSet<&'static str>,
 }
@@ -110,6 +114,8 @@ impl TopicConfig {
         overflow: Overflow::Reject,
         ttl_ms: None,
         eviction: Eviction::Reject,
+        hash_tags: false,
+        multi_partition: MultiPartition::Reject,
         own: BTreeSet::new(),
     };
 }
@@ -194,5 +200,15 @@ choice! {
         Compact = "compact",
         /// Both.
         CompactDelete = "compact,delete",
+    }
+}
+
+choice! {
+    /// The policy for a transaction whose keys span partitions.
+    MultiPartition {
+        /// It fails.
+        Reject = "reject",
+        /// It runs as one transaction per partition.
+        Split = "split",
     }
 }

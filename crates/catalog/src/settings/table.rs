@@ -1,10 +1,10 @@
 //! The one table of topic settings. Reading, checking, defaults, `topic describe` and the documentation come from it.
 
-use super::config::{Cleanup, Eviction, Ordering, Overflow, Timestamps, TopicConfig};
+use super::config::{Cleanup, Eviction, MultiPartition, Ordering, Overflow, Timestamps, TopicConfig};
 use super::field::{At, Field};
 use super::value::Unit;
 use crate::TopicKind::{self, Cache, Queue, Stream};
-use crate::features::{COMPACTION, DURABLE_LEASES};
+use crate::features::{CACHE_TRANSACTIONS, COMPACTION, DURABLE_LEASES};
 use crate::limits::BATCH_HEADROOM_BYTES;
 
 /// A setting of a topic.
@@ -306,4 +306,20 @@ pub static SETTINGS: &[Setting] = &[
         choice!(Eviction, eviction),
         "policy for a full partition: reject new writes or evict the least recently used keys",
     ),
+    setting(
+        "hash_tags",
+        CACHES,
+        "false",
+        Field::Flag(at!(hash_tags)),
+        "keys with the same {tag} share a partition; fixed at creation, where it is set to true unless given",
+    )
+    .since(CACHE_TRANSACTIONS),
+    setting(
+        "multi_partition",
+        CACHES,
+        "reject",
+        choice!(MultiPartition, multi_partition),
+        "policy for a MULTI block whose keys span partitions: reject it or run it partition by partition",
+    )
+    .since(CACHE_TRANSACTIONS),
 ];

@@ -179,7 +179,7 @@ fn a_kind_has_its_own_settings_and_no_others() {
     let names = |kind| settings_of(kind).map(|setting| setting.name).collect::<Vec<_>>();
     assert_eq!(
         names(TopicKind::Cache),
-        ["fsync", "max_batch_bytes", "max_bytes", "ttl_ms", "eviction"],
+        ["fsync", "max_batch_bytes", "max_bytes", "ttl_ms", "eviction", "hash_tags", "multi_partition"],
         "what a cache cannot honour it does not offer"
     );
     for kind in KINDS {

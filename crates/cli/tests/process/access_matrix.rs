@@ -103,6 +103,7 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
     let offsets = vec![p::GroupOffset { topic_id: stream_id, partition, ..Default::default() }];
     let key = (0..=u8::MAX).map(|byte| vec![byte]).find(|key| partition_of_key(key, 2) == partition).unwrap();
     let ops = |action, return_value| vec![p::CacheOp { return_value, ..p::CacheOp::new(action, key.clone().into()) }];
+    let writer = Some(p::CacheWriter::default());
     let mut outcomes = Vec::new();
     macro_rules! send {
         ($($need:ident: $request:ident -> $response:ident { $($fields:tt)* };)+) => {$(
@@ -157,6 +158,9 @@ async fn try_everything(client: &Client, target: &Target) -> Vec<Outcome> {
         Publish: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Put, false), };
         ReadAndWrite: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Delete, true), };
         ReadAndWrite: Cache -> CacheOk { topic_id: cache_id, partition, ops: ops(p::CacheAction::Incr, false), };
+        Subscribe: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, write_only: true, };
+        Publish: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, writer, write_only: true, };
+        ReadAndWrite: CacheTransaction -> CacheTransactionOk { topic_id: cache_id, partition, writer, };
         ManageTopic: Discard -> DiscardOk { topic_id, partition, all: true, };
         ManageTopic: Purge -> PurgeOk { topic_id, partition, before: Some(0), };
         ManageTopic: ChangeWorkGroup -> ChangeWorkGroupOk { topic: topic(), paused: Some(false), };

@@ -6,6 +6,7 @@ mod access;
 mod access_matrix;
 mod admin_access;
 mod blocked;
+mod cache_transactions;
 mod caches;
 mod compaction;
 mod copy_on_write;

@@ -23,7 +23,10 @@ fn a_setting_that_is_changed_holds_at_once_survives_a_restart_and_can_be_taken_b
     let changed = ("200ms".to_owned(), "catalog".to_owned());
     for start in 0..2 {
         assert_eq!(setting(&scratch, &broker, name), changed);
-        let error = Raw::connect(&broker.client).closed_with();
+        assert!(Raw::connect(&broker.client).receive().is_none());
+        let mut unfinished = Raw::connect(&broker.client);
+        unfinished.send(&[0]);
+        let error = unfinished.closed_with();
         assert!(error.message.contains("no Hello within 200 ms"), "start {start}: {error}");
         if start == 0 {
             broker.kill();

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lockgate_wire::cache::{MAX_OPS, RESPONSE_BYTES, parse_integer};
+use lockgate_wire::cache::{MAX_OPS, RESPONSE_BYTES, parse_integer, partition_of};
 use lockgate_wire::name::shown;
-use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::proto::{self, CacheAction, CacheOp, CacheResult, CacheStatus};
 use lockgate_wire::{Error, ErrorKind};
@@ -84,6 +83,7 @@ pub struct CacheStats {
 pub struct Cache {
     pub(super) client: Client,
     topic: Topic,
+    hash_tags: bool,
 }
 
 impl Client {
@@ -92,7 +92,8 @@ impl Client {
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
     pub async fn cache(&self, topic: &str) -> Result<Cache, ClientError> {
-        Ok(Cache { client: self.clone(), topic: self.topology(topic).await? })
+        let (topic, hash_tags) = self.topology_and_hash_tags(topic).await?;
+        Ok(Cache { client: self.clone(), topic, hash_tags })
     }
 }
 
@@ -133,7 +134,7 @@ impl Cache {
     ) -> Result<Vec<Option<CacheEntry>>, ClientError> {
         let (mut entries, mut by_partition) = (Vec::new(), BTreeMap::<u32, Vec<(usize, CacheOp)>>::new());
         for key in keys {
-            let partition = partition_of_key(key.as_ref(), self.topic.partitions);
+            let partition = partition_of(key.as_ref(), self.topic.partitions, self.hash_tags);
             by_partition.entry(partition).or_default().push((entries.len(), get_op(key.as_ref())));
             entries.push(None);
         }
@@ -270,7 +271,7 @@ impl Cache {
     }
 
     async fn one(&self, op: CacheOp) -> Result<CacheResult, ClientError> {
-        let (key, partition) = (op.key.clone(), partition_of_key(&op.key, self.topic.partitions));
+        let (key, partition) = (op.key.clone(), partition_of(&op.key, self.topic.partitions, self.hash_tags));
         let result = self.execute(partition, vec![op]).await?.swap_remove(0);
         let (kind, problem) = match result.status() {
             CacheStatus::Ok | CacheStatus::NotFound => return Ok(result),
@@ -282,7 +283,10 @@ impl Cache {
             CacheStatus::Overflow => (ErrorKind::InvalidRequest, "would exceed the range of a 64-bit integer".into()),
             CacheStatus::Full => (
                 ErrorKind::CacheFull,
-                format!("does not fit partition {partition}; delete keys, raise max_bytes, or set eviction=evict_lru"),
+                format!(
+                    "does not fit partition {partition}; delete keys, raise max_bytes or the brokers' \
+                     cache.max_memory_bytes, or set eviction=evict_lru"
+                ),
             ),
         };
         let mut error = Error::new(kind, format!("key `{}` {problem}", shown(&String::from_utf8_lossy(&key))));

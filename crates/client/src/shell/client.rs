@@ -228,6 +228,10 @@ impl Client {
     /// # Errors
     /// [`ClientError::NotFound`], [`ClientError::Unavailable`].
     pub async fn topology(&self, topic: &str) -> Result<Topic, ClientError> {
+        Ok(self.topology_and_hash_tags(topic).await?.0)
+    }
+
+    pub(super) async fn topology_and_hash_tags(&self, topic: &str) -> Result<(Topic, bool), ClientError> {
         // Should another cluster answer in the end, this topic is refused, and asked for again.
         let cluster = self.cluster();
         let asked = proto::Topology { topics: vec![topic.to_owned()] };
@@ -238,7 +242,8 @@ impl Client {
         if let Some(error) = topic.error {
             return Err(ClientError::from_terminal(lockgate_wire::Error::from_proto(error)));
         }
-        Ok(Topic { cluster, ..Topic::from_proto(topic) })
+        let hash_tags = topic.hash_tags;
+        Ok((Topic { cluster, ..Topic::from_proto(topic) }, hash_tags))
     }
 
     pub(super) fn cluster(&self) -> Bytes {

@@ -12,7 +12,7 @@ use lockgate_catalog::work_group::WorkGroupChange;
 use lockgate_consensus::Base;
 use lockgate_wire::batch::BatchHeader;
 use lockgate_wire::filter::Filter;
-use lockgate_wire::proto::{self, Ack, CacheAction};
+use lockgate_wire::proto::{self, Ack};
 use lockgate_wire::{LogIndex, NodeId, Offset, PartitionId, ProducerId, ReplicaId, SubscriptionId, WallMs};
 
 use super::groups::{GroupRequest, WorkRequest};
@@ -169,11 +169,14 @@ impl PartitionRequest {
             Self::Service(ServiceRequest::Cache(request)) => match request {
                 CacheRequest::Execute(ops, _) => {
                     // Reads and deletes may use the journal's reserve.
-                    let stores_data =
-                        ops.iter().any(|op| !matches!(op.action(), CacheAction::Get | CacheAction::Delete));
+                    let stores_data = ops.iter().any(proto::CacheOp::stores_data);
                     let bytes = if ops.iter().any(|op| op.return_value) { KEYS_RESPONSE_BYTES } else { 0 };
                     Needs { stores_data, ..new_work(ServingAndReadable, bytes) }
                 }
+                CacheRequest::Transact(request) => Needs {
+                    stores_data: request.writer.is_some() && !request.stores_nothing,
+                    ..new_work(ServingAndReadable, KEYS_RESPONSE_BYTES)
+                },
                 CacheRequest::Scan(scan) if scan.limit > 0 => new_work(ServingAndReadable, KEYS_RESPONSE_BYTES),
                 CacheRequest::Scan(_) => new_work(ServingAndReadable, 0),
                 CacheRequest::Watch(_) => new_work(ServingAndReadable, WATCH_RESPONSE_BYTES),
@@ -195,6 +198,7 @@ impl PartitionRequest {
 #[derive(Debug)]
 pub(crate) enum CacheRequest {
     Execute(Vec<proto::CacheOp>, Option<proto::CacheWriter>),
+    Transact(Box<proto::CacheTransaction>),
     Scan(proto::ScanCache),
     Watch(proto::WatchCache),
 }
@@ -283,7 +287,9 @@ impl ControllerRequest {
     /// The cluster feature that it needs, if admission has not checked it.
     pub(crate) fn needed_feature(&self) -> Option<u64> {
         match self {
-            Self::CreateTopic(topic) if topic.kind() == proto::TopicKind::Cache => Some(CACHES),
+            Self::CreateTopic(topic) if topic.kind() == proto::TopicKind::Cache => {
+                Some(CACHES | needed_features(&topic.settings))
+            }
             Self::CreateTopic(proto::CreateTopic { settings: set, .. }) | Self::AlterTopic { set, .. }
                 if needed_features(set) != 0 =>
             {

@@ -106,7 +106,8 @@ impl Properties {
             Request::DeleteGroup(_) | Request::DeleteOffsets(_) => audited_if(true, PARTITION_WRITE),
 
             Request::Cache(body) if body.ops.iter().any(proto::CacheOp::is_write) => PARTITION_WRITE,
-            Request::Cache(_) | Request::ScanCache(_) => PARTITION_READ,
+            Request::CacheTransaction(body) if body.writer.is_some() => PARTITION_WRITE,
+            Request::Cache(_) | Request::CacheTransaction(_) | Request::ScanCache(_) => PARTITION_READ,
             Request::WatchCache(body) => poll(body.max_wait_ms, PARTITION_READ),
         }
     }

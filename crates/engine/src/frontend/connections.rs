@@ -10,8 +10,7 @@ use crate::api::metrics::ShardMetrics;
 use crate::api::output::{Level, Output};
 use crate::api::{Departure, SessionKey};
 use crate::config::limits::{
-    AWAY_MS, BACKPRESSURE_REPORTED_AFTER_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, Limits, REPEAT_WARNING_MS,
-    SWEEP_EVERY_MS,
+    AWAY_MS, BACKPRESSURE_REPORTED_AFTER_MS, FRAME_STALL_MS, HEARTBEATS_MISSED, REPEAT_WARNING_MS, SWEEP_EVERY_MS,
 };
 use crate::runtime::{Env, Outbox};
 use crate::session::{Bound, Client, Listener, Phase, Session, Sessions};
@@ -27,7 +26,18 @@ pub(crate) struct Connections {
     rejections: Rejections,
 }
 
+/// How long a connection may stay unused by default. Connection pools of every protocol open theirs in advance.
+const UNUSED_MS: u64 = 600_000;
+
+fn unused_timeout_ms(env: &Env) -> u64 {
+    const NAME: &str = "sessions.hello_timeout";
+    let is_set = env.own.origins.contains_key(NAME) || env.view.settings.values.contains_key(NAME);
+    if is_set { env.node.limits.hello_timeout_ms } else { UNUSED_MS }
+}
+
 struct Connection {
+    /// `None`: it has sent nothing, so its protocol is unknown.
+    first_received: Option<MonoTime>,
     last_received: MonoTime,
     last_sent: MonoTime,
     /// When the kernel last accepted bytes, or none were waiting.
@@ -40,6 +50,7 @@ struct Connection {
 /// Why the broker gives up a connection.
 #[derive(Clone, Copy)]
 enum Timeout {
+    Unused,
     Authentication,
     Heartbeat,
     /// The client does not read.
@@ -50,15 +61,20 @@ enum Timeout {
 
 impl Connection {
     /// Silence does not count while the connection is paused.
-    fn timeout(&mut self, session: &Session, now: MonoTime, limits: &Limits) -> Option<Timeout> {
+    fn timeout(&mut self, session: &Session, env: &Env) -> Option<Timeout> {
+        let (now, limits) = (env.now.mono, &env.node.limits);
         if session.phase == Phase::Closed {
             return None;
         }
         if self.is_paused {
             self.last_received = now;
         }
+        let Some(first_received) = self.first_received else {
+            return (now.ms_since(self.last_received) >= unused_timeout_ms(env)).then_some(Timeout::Unused);
+        };
         let dead_after = u64::from(session.heartbeat_ms) * HEARTBEATS_MISSED;
-        let unauthenticated_ms = session.identity.unauthenticated_since().map_or(0, |since| now.ms_since(since));
+        let unauthenticated_ms =
+            session.identity.unauthenticated_since().map_or(0, |since| now.ms_since(since.max(first_received)));
         if unauthenticated_ms >= limits.hello_timeout_ms && !session.is_authenticating {
             Some(Timeout::Authentication)
         } else if session.credit.unsent_bytes > 0 && now.ms_since(self.last_written) >= limits.send_stall_ms {
@@ -96,8 +112,14 @@ impl Connections {
     ) {
         let now = env.now.mono;
         outbox.metrics.connections_opened += 1;
-        let connection =
-            Connection { last_received: now, last_sent: now, last_written: now, is_paused: false, blocked_since: None };
+        let connection = Connection {
+            first_received: None,
+            last_received: now,
+            last_sent: now,
+            last_written: now,
+            is_paused: false,
+            blocked_since: None,
+        };
         self.open.insert(id, connection);
         sessions.attach(SessionKey::direct(id), Session::new(env, address, listener));
         let max = env.node.limits.connections_per_shard;
@@ -137,6 +159,7 @@ impl Connections {
     pub(crate) fn received(&mut self, id: ConnectionId, now: MonoTime) {
         if let Some(connection) = self.open.get_mut(&id) {
             connection.last_received = now;
+            connection.first_received.get_or_insert(now);
         }
     }
 
@@ -209,7 +232,7 @@ impl Connections {
             if was_suspended {
                 (connection.last_received, connection.last_written) = (now, now);
             }
-            match connection.timeout(session, now, &env.node.limits) {
+            match connection.timeout(session, env) {
                 Some(timeout) => expired.push((key, timeout)),
                 None if connection.needs_heartbeat(session, now) => {
                     connection.send(env, outbox, *id, session, OutFrame::push(&proto::Ping {}));
@@ -231,7 +254,7 @@ impl Connections {
     /// Closes a connection that has timed out, before it is read again.
     pub(crate) fn check_timeouts(&mut self, env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey) {
         let Some((connection, session)) = self.open.get_mut(&key.connection()).zip(sessions.get(key)) else { return };
-        if let Some(timeout) = connection.timeout(session, env.now.mono, &env.node.limits) {
+        if let Some(timeout) = connection.timeout(session, env) {
             time_out(env, outbox, sessions, key, timeout);
         }
     }
@@ -285,9 +308,14 @@ impl Connections {
 }
 
 fn time_out(env: &Env, outbox: &mut Outbox, sessions: &mut Sessions, key: SessionKey, timeout: Timeout) {
-    let Some(session) = sessions.get(key) else { return };
+    let Some(session) = sessions.get_mut(key) else { return };
     let limits = &env.node.limits;
     let (counter, message) = match timeout {
+        Timeout::Unused => {
+            // A typed session ends without a native frame, which another protocol's client would misread.
+            session.is_typed = true;
+            (&mut outbox.metrics.connections_no_hello, format!("nothing received within {} ms", unused_timeout_ms(env)))
+        }
         Timeout::Authentication => {
             let what = if session.phase == Phase::Handshake { "Hello" } else { "authentication" };
             (&mut outbox.metrics.connections_no_hello, format!("no {what} within {} ms", limits.hello_timeout_ms))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use lockgate_catalog::access::Action;
+use lockgate_catalog::settings::MultiPartition;
 use lockgate_catalog::view::{Assignment, ClusterView, Growth, TopicView};
 use lockgate_wire::group::GROUPS_TOPIC;
 use lockgate_wire::name::TopicName;
@@ -102,6 +103,8 @@ impl Router {
             partitions: topic.open_partitions().iter().map(partition).collect(),
             growths: topic.growths.iter().filter(|growth| !growth.fences.is_empty()).map(growth).collect(),
             max_batch_records: topic.max_batch_records(),
+            hash_tags: topic.config.hash_tags,
+            splits_transactions: topic.config.multi_partition == MultiPartition::Split,
         }
     }
 

@@ -1,10 +1,12 @@
 //! What a shard knows about its node, its cluster and the time. Only the shard changes it, between calls to components.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::{Now, ShardId};
 
+use super::executor::Executor;
 use crate::api::{SessionKey, SessionRef};
 use crate::config::NodeConfig;
 use crate::config::limits::{CATCH_UP_BYTES_MAX, CATCH_UP_BYTES_MIN, CATCH_UP_READS};
@@ -33,6 +35,8 @@ pub(crate) struct Env {
     pub(crate) caching: Arc<()>,
     /// Cloned by the one partition that is being compacted.
     pub(crate) compacting: Arc<()>,
+    /// Borrowed by the one partition that is running transactions.
+    pub(crate) executor: RefCell<Executor>,
 }
 
 impl Env {
@@ -49,6 +53,7 @@ impl Env {
             catching_up: Arc::default(),
             caching: Arc::default(),
             compacting: Arc::default(),
+            executor: RefCell::default(),
         }
     }
 

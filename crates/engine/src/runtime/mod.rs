@@ -5,6 +5,7 @@
 
 mod background;
 mod env;
+pub(crate) mod executor;
 mod leader_rpc;
 mod outbox;
 mod raft;

@@ -147,7 +147,8 @@ impl Authenticator {
                 return None;
             }
             (Purpose::Login(login), SecretResult::Token(claims)) => {
-                let held = sessions.get(origin.key()).and_then(|session| session.identity.principal()?.token());
+                let bound = sessions.get(origin.key()).filter(|session| !session.switches_principal);
+                let held = bound.and_then(|session| session.identity.principal()?.token());
                 let claims = claims.filter(|new| {
                     held.is_none_or(|old| {
                         (&old.tenant, &old.provider, &old.subject) == (&new.tenant, &new.provider, &new.subject)
@@ -202,7 +203,8 @@ impl Authenticator {
             && session.subscriptions.is_unused()
             && auth.credential.as_ref().is_some_and(is_token)
             && session.identity.principal().is_some_and(|held| held.token().is_some());
-        if let Some(principal) = session.identity.principal().filter(|_| !may_switch && !may_renew) {
+        let may_repeat = may_switch || may_renew || (session.switches_principal && session.subscriptions.is_unused());
+        if let Some(principal) = session.identity.principal().filter(|_| !may_repeat) {
             let message = format!("this connection is already authenticated as {principal}; open another one");
             return Err(Error::new(ErrorKind::InvalidRequest, message));
         }

@@ -7,7 +7,7 @@ use lockgate_catalog::access::{Principal, PrincipalKind};
 use lockgate_catalog::view::ClusterView;
 use lockgate_wire::frame::{DEFAULT_MAX_FRAME_BYTES, HARD_MAX_FRAME_BYTES};
 use lockgate_wire::name::{check_client_id, shown};
-use lockgate_wire::op::{ACCEPTS_GAPS, ALWAYS_FORWARD};
+use lockgate_wire::op::{ACCEPTS_GAPS, ALWAYS_FORWARD, SWITCHES_PRINCIPAL};
 use lockgate_wire::proto::{self, HelloOutcome};
 use lockgate_wire::{Error, ErrorKind, ShardId};
 
@@ -46,6 +46,7 @@ impl Sessions {
         };
         session.client.id = shown(&hello.client_id);
         session.always_forwards = hello.features & ALWAYS_FORWARD != 0;
+        session.switches_principal = session.is_typed && hello.features & SWITCHES_PRINCIPAL != 0;
         session.needs_dense_offsets = hello.features & ACCEPTS_GAPS == 0;
         let certified =
             session.client.certificate.as_ref().and_then(|names| Identity::of_certificate(&view.access, names));

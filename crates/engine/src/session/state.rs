@@ -62,6 +62,8 @@ pub(crate) struct Session {
     pub(crate) is_typed: bool,
     /// The client follows no redirect.
     pub(crate) always_forwards: bool,
+    /// The client may authenticate again, as any principal.
+    pub(crate) switches_principal: bool,
     /// The client reads neither offset gaps nor sparse batches.
     pub(crate) needs_dense_offsets: bool,
     pub(crate) heartbeat_ms: u32,
@@ -93,6 +95,7 @@ impl Session {
             is_authenticating: false,
             is_typed: false,
             always_forwards: false,
+            switches_principal: false,
             needs_dense_offsets: false,
             heartbeat_ms: env.node.limits.heartbeat_ms,
             max_frame_bytes: env.node.limits.max_frame_bytes,

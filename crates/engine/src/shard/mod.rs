@@ -15,6 +15,7 @@ use std::sync::Arc;
 use lockgate_catalog::view::ClusterView;
 use lockgate_consensus::{GroupStatus, Host};
 use lockgate_storage::journal::{JournalKind, JournalWriter, Journals};
+use lockgate_wire::transaction::Interpreter;
 use lockgate_wire::{ConnectionId, Error, ErrorKind, GroupId, MonoTime, Now, ReplicaId, ShardId, Term};
 
 use self::shutdown::{Action, Parts, Shutdown};
@@ -121,6 +122,12 @@ impl Shard {
         shard
     }
 
+    /// Enables transactions and scripts in caches.
+    pub fn with_interpreter(mut self, interpreter: impl Interpreter + 'static) -> Self {
+        self.env.executor.get_mut().interpreter = Some(Box::new(interpreter));
+        self
+    }
+
     /// Handles one input. Its immediate effects are in `out`; the rest comes with [`Shard::finish_round`].
     pub fn handle(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {
         self.env.now = now;
@@ -159,6 +166,7 @@ impl Shard {
                 self.frame(SessionKey::direct(connection), frame);
             }
             Input::TypedConnection { connection } => {
+                connections.received(connection, env.now.mono);
                 sessions
                     .get_mut(SessionKey::direct(connection))
                     .into_iter()

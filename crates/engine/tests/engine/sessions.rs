@@ -65,9 +65,21 @@ fn what_a_client_calls_itself_is_no_line_of_the_log() {
 }
 
 #[test]
-fn who_says_no_hello_is_closed_in_time() {
+fn an_unused_connection_is_closed_after_ten_minutes() {
     let mut node = Node::new(1);
     let c = node.connect_raw(0);
+    node.advance(599_000);
+    assert!(!is_closed(&node, c));
+    node.advance(2_000);
+    assert!(is_closed(&node, c));
+}
+
+#[test]
+fn the_hello_timeout_starts_with_the_first_bytes() {
+    let mut node = Node::new(1);
+    let c = node.connect_raw(0);
+    node.advance(12_000);
+    node.input(0, lockgate_engine::Input::BytesReceived { connection: c });
     node.advance(9_800);
     assert!(!is_closed(&node, c));
     node.advance(400);

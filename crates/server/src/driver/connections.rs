@@ -303,7 +303,9 @@ impl<S: Socket> Connections<S> {
             self.submit_io(id, &mut submit);
         }
         // Skipped clients have sent data. If they timed out as silent, they would reconnect and add to the backlog.
-        let waiting = self.readable.clients.iter().take(unread).filter(|id| self.connections.contains_key(*id));
+        let is_in_use =
+            |id: &&ConnectionId| self.connections.get(*id).is_some_and(|connection| !connection.is_unused());
+        let waiting = self.readable.clients.iter().take(unread).filter(is_in_use);
         waiting.for_each(|id| handler.progressed(*id));
         self.check_stalls(now, handler);
         for id in std::mem::take(&mut self.ended) {

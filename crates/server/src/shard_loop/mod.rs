@@ -150,7 +150,8 @@ pub(crate) fn run<D: Driver>(setup: ShardSetup<D>) -> Result<(), ShardError> {
     let has_peers = setup.node.peers.is_some();
     let running_token = Some(setup.status.running_token.clone());
     let peers = Peers::new(setup.id, &setup.node, setup.dialler);
-    let shard = Shard::start(setup.node.clone(), setup.id, recovered, setup.seed, now, &mut out);
+    let shard = Shard::start(setup.node.clone(), setup.id, recovered, setup.seed, now, &mut out)
+        .with_interpreter(translators::interpreter());
     let shard_loop = ShardLoop {
         id: setup.id,
         shard,

@@ -9,12 +9,13 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use lockgate_engine::{Input, Output, Shard};
-use lockgate_resp::End;
+use lockgate_resp::{End, Interpreter, Scripts};
 use lockgate_wire::frame::FrameError;
 use lockgate_wire::{ConnectionId, HostPort, MonoTime, Now};
 use rustc_hash::FxHashMap;
 
 use super::translator::Translator;
+use crate::clock::thread_cpu_time;
 use crate::config::Protocol;
 use crate::driver::Driver;
 use crate::net::Listener;
@@ -22,6 +23,13 @@ use crate::random::random;
 use crate::status::NodeStatus;
 
 static DECOY_SEED: LazyLock<Result<[u8; 32], i32>> = LazyLock::new(random);
+/// Shared by all shards, because a client may load a script on one connection and call it on another.
+static SCRIPTS: LazyLock<Arc<Scripts>> = LazyLock::new(Arc::default);
+
+/// What runs Redis transactions in the partitions that a shard leads.
+pub(super) fn interpreter() -> Interpreter {
+    Interpreter::new(thread_cpu_time).with_scripts(SCRIPTS.clone())
+}
 
 /// The state kept for a connection until its protocol is detected.
 pub(super) struct Candidate {
@@ -124,7 +132,7 @@ impl Translators {
         if protocol == Protocol::Resp {
             let (topic, writer_id) = (listener.resp_topic.clone(), u64::from_le_bytes(random().ok()?));
             return Some(Box::new(lockgate_resp::Connection::new(
-                lockgate_resp::Environment { topic, writer_id },
+                lockgate_resp::Environment { topic, writer_id, scripts: SCRIPTS.clone() },
                 now,
             )));
         }

@@ -286,7 +286,8 @@ impl Cluster {
         let mut started = Vec::new();
         for (shard, recovered) in recovered.into_iter().enumerate() {
             let (id, config, mut outputs) = (ShardId(shard as u16), machine.config.clone(), Vec::new());
-            let shard = Shard::start(config, id, recovered, self.rng.draw(), now, &mut outputs);
+            let shard = Shard::start(config, id, recovered, self.rng.draw(), now, &mut outputs)
+                .with_interpreter(crate::oracle::interpreter());
             machine.shards.push(Slot::new(shard));
             started.push(outputs);
         }

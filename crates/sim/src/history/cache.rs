@@ -47,3 +47,17 @@ pub enum CacheEvent {
         version: u64,
     },
 }
+
+/// A transaction that adds 1 to one key and takes 1 from another. A client has one in flight.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TransferEvent {
+    /// It was first sent.
+    Invoked,
+    /// It has its response.
+    Returned {
+        /// The first key's new value.
+        credit: i64,
+        /// The second key's.
+        debit: i64,
+    },
+}

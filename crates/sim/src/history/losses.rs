@@ -69,6 +69,7 @@ impl Losses {
             | Observation::Work(_)
             | Observation::Group(_)
             | Observation::Cache(_)
+            | Observation::Transfer(_)
             | Observation::Table(_) => false,
             _ => true,
         };

@@ -13,7 +13,7 @@ use lockgate_wire::{GroupId, LogIndex, NodeId, PartitionId, ReplicaId, ShardId, 
 
 use crate::time::Time;
 
-pub use cache::{CacheCall, CacheEvent};
+pub use cache::{CacheCall, CacheEvent, TransferEvent};
 pub use facts::{Facts, TopicFacts};
 pub use groups::{
     Action, ClassicEvent, DeadLetter, GroupEvent, Instance, Job, Lease, MAX_ATTEMPTS, MessageNo, WorkEvent, WorkGroup,
@@ -276,6 +276,8 @@ pub enum Observation {
     Classic(ClassicEvent),
     /// An event of the cache.
     Cache(CacheEvent),
+    /// An event of a transaction in the cache.
+    Transfer(TransferEvent),
     /// An event of the compacted stream.
     Table(TableEvent),
     /// An event of the queue and its work groups.

@@ -55,6 +55,7 @@ mod testing_catalog;
 mod testing_groups;
 pub mod the_cluster_converges;
 mod topic_operations_persist;
+mod transactions_are_atomic;
 mod unexpired_leases_can_be_settled;
 mod work_follows_key_order;
 
@@ -157,6 +158,7 @@ fn all() -> Vec<Box<dyn Invariant>> {
         Box::<generations_fence_commits::GenerationsFenceCommits>::default(),
         Box::<expired_keys_never_return::ExpiredKeysNeverReturn>::default(),
         Box::<caches_are_linearizable::CachesAreLinearizable>::default(),
+        Box::<transactions_are_atomic::TransactionsAreAtomic>::default(),
         Box::<revoked_keys_never_return::RevokedKeysNeverReturn>::default(),
         Box::<settings_change_one_at_a_time::SettingsChangeOneAtATime>::default(),
         Box::<one_vote_per_term::OneVotePerTerm>::default(),

@@ -10,6 +10,7 @@ use lockgate_wire::{Error, ErrorKind, Frame};
 use super::client::{Client, Io, Phase};
 use super::groups::body;
 use super::topic_creator::is_transient;
+use super::transactions::Teller;
 use super::{Actor, Role};
 use crate::history::{CacheCall, CacheEvent, ClientNo, Observation};
 use crate::rng::Rng;
@@ -21,12 +22,18 @@ pub(super) const CACHE_PARTITIONS: u32 = 2;
 const STREAM: u64 = 0x0063_6163_6865;
 const TOPIC: &str = "cache";
 const KEYS: usize = 4;
+const USERS: ClientNo = 4;
+const TELLERS: ClientNo = 2;
 
 /// The oracles of the workload, numbered from `first`. Empty for two thirds of the seeds.
 pub fn cache_oracles(seed: u64, first: ClientNo, now: Time) -> Vec<Box<dyn Actor>> {
     let mut rng = Rng::new(seed ^ STREAM);
-    let count = if rng.per_mille(333) { 4 } else { 0 };
-    let client = |number| Box::new(Client::new(number, Box::<User>::default(), rng.fork(), now).self_contained()) as _;
+    let count = if rng.per_mille(333) { USERS + TELLERS } else { 0 };
+    let client = |number| {
+        let role: Box<dyn Role> =
+            if number < first + USERS { Box::<User>::default() } else { Box::new(Teller::new(CACHE_PARTITIONS)) };
+        Box::new(Client::new(number, role, rng.fork(), now).self_contained()) as _
+    };
     (first..first + count).map(client).collect()
 }
 

@@ -27,6 +27,7 @@ mod subscriber;
 mod table;
 mod topic_creator;
 mod topics;
+mod transactions;
 
 pub use board::{Board, TopicInfo};
 pub use cache::{CACHE_WORKLOAD, cache_oracles};
@@ -36,6 +37,7 @@ pub use payload::read_batches;
 pub use table::{TABLE_WORKLOAD, table_oracle};
 pub use topic_creator::{TopicPlan, full_name};
 pub use topics::transient_topics;
+pub(crate) use transactions::interpreter;
 
 use crate::history::{ClientNo, Observation};
 use crate::rng::Rng;

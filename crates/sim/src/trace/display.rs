@@ -102,7 +102,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         ChangeIdentityProvider ChangeIdentityProviderOk, ListIdentityProviders ListIdentityProvidersOk,
         RotateSigningKey RotateSigningKeyOk, InspectNode InspectNodeOk,
         AdoptProducer AdoptProducerOk, ClassicGroup ClassicGroupOk, DeleteOffsets DeleteOffsetsOk,
-        Cache CacheOk, ScanCache ScanCacheOk, WatchCache WatchCacheOk,
+        Cache CacheOk, ScanCache ScanCacheOk, WatchCache WatchCacheOk, CacheTransaction CacheTransactionOk,
         ListNodes ListNodesOk, ListReplicas ListReplicasOk, ReplaceNode ReplaceNodeOk,
         WhoAmI WhoAmIOk, ChangeTenant ChangeTenantOk, ChangeNamespace ChangeNamespaceOk,
         ListTenants ListTenantsOk, ChangeRole ChangeRoleOk, ListRoles ListRolesOk,
@@ -117,7 +117,7 @@ fn message(frame: &lockgate_wire::Frame) -> String {
         AskController AskControllerOk, Led, DescribePartition DescribePartitionOk, Fenced, Lagging, CopyLog CopyLogOk,
         Forward, ForwardedSession ForwardedSessionOk,
         Lease LeaseOk, Settle SettleOk, Extend ExtendOk, DescribeWork DescribeWorkOk, ListMessages ListMessagesOk,
-        Redrive RedriveOk, Compacted,
+        Redrive RedriveOk, Compacted, CacheLimit,
         Discard DiscardOk, ChangeWorkGroup ChangeWorkGroupOk, ListWorkGroups ListWorkGroupsOk, OpenGroups OpenGroupsOk,
         GroupHeartbeat GroupHeartbeatOk, LeaveGroup LeaveGroupOk, CommitOffsets CommitOffsetsOk,
         DescribeGroup DescribeGroupOk, ListGroups ListGroupsOk, DeleteGroup DeleteGroupOk, AskLeader AskLeaderOk

@@ -248,7 +248,8 @@ impl World {
         for (number, recovered) in recovered.into_iter().enumerate() {
             let mut outputs = Vec::new();
             let config = self.node.config.clone();
-            let shard = Shard::start(config, ShardId(number as u16), recovered, self.rng.draw(), now, &mut outputs);
+            let shard = Shard::start(config, ShardId(number as u16), recovered, self.rng.draw(), now, &mut outputs)
+                .with_interpreter(crate::oracle::interpreter());
             self.node.shards.push(Slot::new(shard));
             started.push(outputs);
         }

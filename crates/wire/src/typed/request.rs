@@ -95,7 +95,8 @@ requests! {
     Redrive @ leader,
     DescribeWork @ leader, ListMessages @ leader, Discard @ leader, GroupHeartbeat @ leader, LeaveGroup @ leader,
     CommitOffsets @ leader, DescribeGroup @ leader, ListGroups @ leader, DeleteGroup @ leader, AdoptProducer @ leader,
-    ClassicGroup @ leader, DeleteOffsets @ leader, Cache @ leader, ScanCache @ leader, WatchCache @ leader;
+    ClassicGroup @ leader, DeleteOffsets @ leader, Cache @ leader, ScanCache @ leader, WatchCache @ leader,
+    CacheTransaction @ leader;
 
     Publish @ leader, ImportCatalog
 }

@@ -86,6 +86,7 @@ responses! {
     ChangeIdentityProvider(ChangeIdentityProviderOk), ListIdentityProviders(ListIdentityProvidersOk),
     RotateSigningKey(RotateSigningKeyOk), InspectNode(InspectNodeOk), AdoptProducer(AdoptProducerOk),
     ClassicGroup(ClassicGroupOk), DeleteOffsets(DeleteOffsetsOk), Cache(CacheOk), ScanCache(ScanCacheOk),
+    CacheTransaction(CacheTransactionOk),
     WatchCache(WatchCacheOk);
 
     Publish(PublishOk), Fetch(FetchOk), Lease(LeaseOk), CopyLog(CopyLogOk), ExportCatalog(ExportCatalogOk)

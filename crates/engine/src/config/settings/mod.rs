@@ -68,6 +68,13 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         set: |node, value| node.limits.routing.force_gateway = value == PlainValue::Word("on"),
     },
     number!(
+        "cache.max_memory_bytes",
+        Plain::Bytes { min: 0, max: 64 << 40, multiple_of: 1 },
+        "0B",
+        limits.cache_memory.max_bytes: u64,
+        "Maximum size of all cache replicas on a broker; at the limit, keys are evicted or writes are rejected. 0 means a third of its memory beyond 128MiB, and at most two thirds apply."
+    ),
+    number!(
         "cluster.controllers",
         count(7),
         "5",
@@ -261,7 +268,8 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         duration(100, 300_000),
         "10s",
         limits.hello_timeout_ms: u64,
-        "Time allowed for a new connection to send Hello before it is closed."
+        "Time from a connection's first bytes until it must have sent Hello and its credentials. If set, it also \
+         replaces the 10 minutes for which a connection may send nothing."
     ),
     number!(
         "sessions.send_stall_timeout",

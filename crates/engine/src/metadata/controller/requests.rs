@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lockgate_catalog::Command;
 use lockgate_catalog::change::ClusterChange;
-use lockgate_catalog::features::MEMBERSHIP;
+use lockgate_catalog::features::{CACHE_TRANSACTIONS, MEMBERSHIP};
 use lockgate_catalog::plan::{self, NewTopic};
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::group::GROUPS_TOPIC;
@@ -58,7 +58,12 @@ impl Controller {
             }
             ControllerRequest::CreateTopic(topic) => {
                 let kind = topic.kind();
-                let proto::CreateTopic { name, partitions, replication_factor, settings, .. } = topic;
+                let proto::CreateTopic { name, partitions, replication_factor, mut settings, .. } = topic;
+                // The setting's default stays off for the caches that predate it.
+                let is_unset = settings.get("hash_tags").is_none_or(String::is_empty);
+                if kind == proto::TopicKind::Cache && is_unset && env.has_features(CACHE_TRANSACTIONS) {
+                    settings.insert("hash_tags".into(), "true".into());
+                }
                 plan::create_topic(
                     &view,
                     &limits,

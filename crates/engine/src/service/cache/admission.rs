@@ -2,13 +2,15 @@
 
 use lockgate_catalog::TopicKind;
 use lockgate_catalog::access::Action;
+use lockgate_catalog::features::CACHE_TRANSACTIONS;
 use lockgate_catalog::view::TopicView;
-use lockgate_wire::cache::{MAX_ITEM_BYTES, MAX_KEY_BYTES, MAX_OPS, MAX_SCAN_KEYS};
+use lockgate_wire::cache::{DATABASES, MAX_ITEM_BYTES, MAX_KEY_BYTES, MAX_OPS, MAX_SCAN_KEYS, partition_of};
 use lockgate_wire::partitioner::partition_of_key;
 use lockgate_wire::proto::{self, CacheAction, CacheOp};
+use lockgate_wire::transaction::{MAX_BLOCKS, MAX_WATCHES};
 use lockgate_wire::{Error, ErrorKind, PartitionId};
 
-use crate::admission::{Admission, Admitted, at_most, find_partition, invalid};
+use crate::admission::{Admission, Admitted, at_most, check_feature, find_partition, invalid};
 use crate::api::{CacheRequest, PartitionRequest, ServiceRequest};
 
 type Result<T = Admitted<'static>> = std::result::Result<T, Error>;
@@ -37,12 +39,57 @@ pub(crate) fn execute(admission: &mut Admission<'_>, body: &proto::Cache) -> Res
         return Err(invalid("a cache request needs at least one operation"));
     }
     at_most("operations in one request", body.ops.len() as u64, MAX_OPS as u64)?;
-    body.ops.iter().try_for_each(|op| check(op, topic, body.partition))?;
-    let request = CacheRequest::Execute(body.ops.clone(), body.writer.filter(|_| is_write));
+    body.ops.iter().try_for_each(|op| check(op, topic))?;
+    let (number, ops) = route(body, topic)?;
+    let request = CacheRequest::Execute(ops.to_vec(), body.writer.filter(|_| is_write));
+    let partition = PartitionId { partition: number, ..partition };
     Ok(Admitted::Partition(partition, PartitionRequest::Service(ServiceRequest::Cache(request))))
 }
 
-fn check(op: &CacheOp, topic: &TopicView, partition: u32) -> Result<()> {
+pub(super) fn owner(key: &[u8], topic: &TopicView) -> u32 {
+    partition_of(key, topic.partitions.len() as u32, topic.config.hash_tags)
+}
+
+fn misplaced(own: u32, partition: u32) -> Error {
+    invalid(format!("a key belongs to partition {own}, but was sent to partition {partition}"))
+}
+
+/// A client that predates hash tags hashes whole keys. Its request goes to the partition of its first key, and reads
+/// end before the first key of another partition. The client sends the rest again, as after a full response.
+fn route<'a>(body: &'a proto::Cache, topic: &TopicView) -> Result<(u32, &'a [CacheOp])> {
+    let Some(other) = body.ops.iter().map(|op| owner(&op.key, topic)).find(|own| *own != body.partition) else {
+        return Ok((body.partition, &body.ops));
+    };
+    let ignores_tags = |op: &CacheOp| partition_of_key(&op.key, topic.partitions.len() as u32) == body.partition;
+    let first = owner(&body.ops[0].key, topic);
+    let count = body.ops.iter().take_while(|op| owner(&op.key, topic) == first).count();
+    if body.ops.iter().all(ignores_tags) && (count == body.ops.len() || !body.ops.iter().any(CacheOp::is_write)) {
+        return Ok((first, &body.ops[..count]));
+    }
+    Err(misplaced(other, body.partition))
+}
+
+/// The request declares whether it reads and writes, and the leader holds its blocks to that.
+pub(crate) fn transact(admission: &mut Admission<'_>, body: &proto::CacheTransaction) -> Result {
+    let (target, is_write) = ((body.topic_id, body.partition), body.writer.is_some());
+    let (topic, partition) = locate(admission, target, if is_write { Action::Publish } else { Action::Subscribe })?;
+    if !body.write_only || !body.watches.is_empty() {
+        locate(admission, target, Action::Subscribe)?;
+    }
+    check_feature(admission, CACHE_TRANSACTIONS)?;
+    at_most("blocks in one request", body.blocks.len() as u64, MAX_BLOCKS as u64)?;
+    at_most("watched keys", body.watches.len() as u64, MAX_WATCHES as u64)?;
+    if body.database >= DATABASES {
+        return Err(invalid(format!("there is no database {}; expected 0 to {}", body.database, DATABASES - 1)));
+    }
+    if let Some(own) = body.watches.iter().map(|watch| owner(&watch.key, topic)).find(|own| *own != body.partition) {
+        return Err(misplaced(own, body.partition));
+    }
+    let request = CacheRequest::Transact(Box::new(body.clone()));
+    Ok(Admitted::Partition(partition, PartitionRequest::Service(ServiceRequest::Cache(request))))
+}
+
+pub(super) fn check(op: &CacheOp, topic: &TopicView) -> Result<()> {
     if CacheAction::try_from(op.action).is_err() {
         return Err(invalid(format!("unknown cache action {}; expected 0 to 5", op.action)));
     }
@@ -50,15 +97,12 @@ fn check(op: &CacheOp, topic: &TopicView, partition: u32) -> Result<()> {
     let (bytes, max) = (op.item_bytes() as u64, topic.config.max_batch_bytes.min(MAX_ITEM_BYTES as u64));
     if bytes > max && !op.value.is_empty() {
         let message = format!(
-            "the key and value have {bytes} bytes, at most {max} are allowed; raise the topic's max_batch_bytes (up to \
-             4MiB), or store less"
+            "the key and value have {bytes} bytes, at most {max} are allowed; store less, or raise the topic's \
+             max_batch_bytes, with journal.max_write_bytes above twice that (the hard limit is {MAX_ITEM_BYTES})"
         );
         return Err(Error::new(ErrorKind::BatchTooLarge, message).with_limit(max));
     }
-    match partition_of_key(&op.key, topic.partitions.len() as u32) {
-        own if own == partition => Ok(()),
-        own => Err(invalid(format!("a key belongs to partition {own}, but was sent to partition {partition}"))),
-    }
+    Ok(())
 }
 
 pub(crate) fn scan(admission: &mut Admission<'_>, body: &proto::ScanCache) -> Result {

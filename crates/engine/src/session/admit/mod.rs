@@ -133,6 +133,7 @@ pub(crate) fn admit<'r>(admission: &mut Admission<'_>, request: &'r Request) -> 
         Request::DeleteOffsets(body) => group::delete_offsets(admission, body)?,
         Request::ClassicGroup(body) => group::classic(admission, body)?,
         Request::Cache(body) => cache::execute(admission, body)?,
+        Request::CacheTransaction(body) => cache::transact(admission, body)?,
         Request::ScanCache(body) => cache::scan(admission, body)?,
         Request::WatchCache(body) => cache::watch(admission, body)?,
         Request::WhoAmI(_) => Admitted::Query(Query::OwnIdentity),

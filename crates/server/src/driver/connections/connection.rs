@@ -87,6 +87,15 @@ impl<S: Socket> Connection<S> {
         })
     }
 
+    /// Whether a TLS client has sent nothing beyond its handshake, and so may speak any protocol.
+    pub(super) fn is_unused(&self) -> bool {
+        self.is_detecting
+            && !self.listener.is_peer
+            && self.listener.tls.is_some()
+            && self.transport.web.is_none()
+            && self.incoming.first_bytes().is_empty()
+    }
+
     /// Detects the transport and protocol, and then returns the first frame once it is complete.
     pub(super) fn detect(&mut self, limit: u32) -> Result<Option<Received>, Refused> {
         let preface = Preface::of(self.incoming.first_bytes());

@@ -30,7 +30,10 @@ impl<S: Socket> Connections<S> {
         let was_paused = self.connections.get(&id).is_some_and(|connection| connection.paused);
         let (mut bytes, mut frames) = (0, 0);
         let again = self.take_frames(id, handler, &mut bytes, &mut frames);
-        if bytes > 0 && frames == 0 && self.connections.get(&id).is_some_and(|c| c.state == State::Open) {
+        if bytes > 0
+            && frames == 0
+            && self.connections.get(&id).is_some_and(|c| c.state == State::Open && !c.is_unused())
+        {
             handler.progressed(id);
         }
         self.track_progress(id, now, bytes > 0 || was_paused);

@@ -293,6 +293,9 @@ fn what_is_no_frame_or_too_large_is_answered_with_the_reason(world: &World) {
 
 fn silence_before_hello_has_an_end(world: &World) {
     let mut silent = world.connect();
+    if matches!(world.transport, Transport::Tcp | Transport::Tls) {
+        return assert!(silent.receive().is_none(), "its protocol is unknown, so it gets no frame");
+    }
     if world.transport == Transport::Quic {
         // A QUIC stream exists only once its first byte is sent.
         silent.wire.send(&[15]).unwrap();

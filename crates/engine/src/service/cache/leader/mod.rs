@@ -1,23 +1,27 @@
 //! What a cache partition's leader adds to the [replicated state](super::state): it serves reads under its
 //! lease, groups a round's writes into one entry, proposes expiry and eviction, and notifies watchers.
 
+mod block;
 mod removals;
 mod scan;
+mod transactions;
 mod wall_time;
 mod watch;
 
 use std::collections::VecDeque;
 
+use lockgate_catalog::features::CACHE_TRANSACTIONS;
 use lockgate_catalog::settings::Eviction;
-use lockgate_wire::proto::{CacheOp, CloseReason};
+use lockgate_wire::proto::{CacheOp, CacheUsage, CloseReason, ScanCacheOk};
 use lockgate_wire::{Error, ErrorKind, LogIndex, MonoTime};
 use prost::Message;
 
 use self::removals::Sweeper;
+use self::transactions::Transactions;
 use self::wall_time::{to_partition_time, to_wall_time};
 use self::watch::Watchers;
 use super::state::{Batch, CacheChange};
-use crate::api::metrics::{ShardMetrics, TopicMetrics};
+use crate::api::metrics::{CacheMetrics, ShardMetrics, TopicMetrics};
 use crate::api::{CacheRequest, Origin, ServiceRequest};
 use crate::config::limits::SHARED_ENTRY_BYTES;
 use crate::runtime::Outbox;
@@ -30,6 +34,8 @@ const SWEEP_EVERY_MS: u64 = 100;
 const SWEEP_AT_LEAST_EVERY_MS: u64 = 60_000;
 /// Writes wait for eviction while the partition exceeds its limit by more than this fraction.
 const OVERSHOOT_PART: u64 = 8;
+/// How soon transactions that could not run are tried again.
+const TURN_AGAIN_MS: u64 = 1;
 
 /// An entry in flight, with the origins of its batches.
 struct Proposed {
@@ -51,6 +57,11 @@ pub(crate) struct CacheLeader {
     due: Option<MonoTime>,
     is_stopping: bool,
     watchers: Watchers,
+    transactions: Transactions,
+    /// When waiting transactions next ask for the shard's time.
+    next_turn: MonoTime,
+    /// The counters of this partition under this leader.
+    counts: CacheMetrics,
 }
 
 impl CacheLeader {
@@ -76,15 +87,40 @@ impl CacheLeader {
         }
     }
 
+    /// Whether transactions wait for the entries in flight. Nothing else is proposed meanwhile, or they would starve.
+    fn is_draining(&self) -> bool {
+        let has_entries = !self.proposed.is_empty() || self.removing.is_some() || self.transactions.are_in_flight();
+        has_entries && self.transactions.are_waiting()
+    }
+
+    fn propose_transactions(&mut self, cx: &mut Leader<'_>, shared_bytes: usize) {
+        let is_held = cx.holds_proposals() || (is_far_over(cx) && !self.is_stopping);
+        if !is_held && cx.env.executor.borrow_mut().take_turn(cx.id, cx.now()) {
+            let counts = self.transactions.propose(cx, entry(cx), shared_bytes);
+            self.count(cx.outbox, &counts);
+        }
+        self.next_turn = if self.transactions.are_waiting() { cx.now().plus_ms(TURN_AGAIN_MS) } else { cx.now() };
+    }
+
+    fn count(&mut self, outbox: &mut Outbox, counts: &CacheMetrics) {
+        self.counts.add(counts);
+        outbox.metrics.cache.add(counts);
+    }
+
+    fn usage(&self, cx: &Leader<'_>) -> CacheUsage {
+        let CacheMetrics { hits, misses, expired, evicted, .. } = self.counts;
+        let databases = cx.state.cache.table.databases().to_vec();
+        CacheUsage { databases, max_bytes: max_bytes(cx), evicts: evicts(cx), hits, misses, expired, evicted }
+    }
+
     /// Whether requests wait for eviction, or for the partition to change its journal.
     fn is_held(&self, cx: &Leader<'_>) -> bool {
-        let is_far_over = self.removing.is_some() && excess_bytes(cx) > max_bytes(cx) / OVERSHOOT_PART;
-        is_far_over || cx.holds_proposals()
+        (self.removing.is_some() && is_far_over(cx)) || cx.holds_proposals()
     }
 }
 
 fn max_bytes(cx: &Leader<'_>) -> u64 {
-    cx.topic.config.max_bytes.unwrap_or(DEFAULT_CACHE_BYTES)
+    cx.topic.config.max_bytes.unwrap_or(DEFAULT_CACHE_BYTES).min(cx.memory_limit)
 }
 
 /// A node whose view may be stale rejects writes instead, since the limit may have been raised.
@@ -97,10 +133,22 @@ fn excess_bytes(cx: &Leader<'_>) -> u64 {
     if evicts(cx) { cx.state.cache.table.bytes().saturating_sub(max_bytes(cx)) } else { 0 }
 }
 
+fn is_far_over(cx: &Leader<'_>) -> bool {
+    excess_bytes(cx) > max_bytes(cx) / OVERSHOOT_PART
+}
+
 /// An empty entry with the current time and settings.
 fn entry(cx: &Leader<'_>) -> CacheChange {
     let (evicts, default_ttl_ms) = (evicts(cx), cx.topic.config.ttl_ms);
-    CacheChange { time_ms: cx.time, max_bytes: max_bytes(cx), evicts, default_ttl_ms, ..CacheChange::default() }
+    let marks_default_ttl = default_ttl_ms.is_some() && cx.env.has_features(CACHE_TRANSACTIONS);
+    CacheChange {
+        time_ms: cx.time,
+        marks_default_ttl,
+        max_bytes: max_bytes(cx),
+        evicts,
+        default_ttl_ms,
+        ..CacheChange::default()
+    }
 }
 
 /// What a cache partition without `max_bytes` holds.
@@ -113,16 +161,22 @@ impl Service for CacheLeader {
             CacheRequest::Execute(mut ops, writer) => {
                 let offset_ms = cx.clock_offset_ms();
                 to_partition_time(&mut ops, offset_ms);
+                if !cx.env.has_features(CACHE_TRANSACTIONS) {
+                    ops.iter_mut().for_each(|op| op.with_next = false);
+                }
                 let batch = Batch { ops, writer };
                 let is_write = batch.ops.iter().any(CacheOp::is_write);
                 if !is_write && let Some(response) = cx.state.cache.read(&batch.ops, cx.time) {
                     cx.outbox.metrics.cache.count(&batch.ops, &response);
+                    self.counts.count(&batch.ops, &response);
                     return cx.outbox.respond(origin, to_wall_time(response, offset_ms));
                 }
                 self.waiting.push_back((origin, batch));
             }
+            CacheRequest::Transact(request) => self.transactions.add(cx, origin, request),
             CacheRequest::Scan(request) => {
-                cx.outbox.respond(origin, scan::scan(&cx.state.cache.table, &request, cx.time))
+                let usage = (request.limit == 0).then(|| self.usage(cx));
+                cx.outbox.respond(origin, ScanCacheOk { usage, ..scan::scan(&cx.state.cache.table, &request, cx.time) })
             }
             CacheRequest::Watch(request) => self.watchers.add(cx, origin, request),
         }
@@ -132,6 +186,12 @@ impl Service for CacheLeader {
         // Half a write of the journal leaves room for everything that goes with an entry.
         let shared_bytes = SHARED_ENTRY_BYTES.min(cx.max_entry_bytes()) - 1024;
         self.due = None;
+        if self.is_draining() {
+            return;
+        }
+        if self.transactions.are_waiting() {
+            self.propose_transactions(cx, shared_bytes);
+        }
         if self.removing.is_none() && !self.is_stopping {
             self.propose_removals(cx, shared_bytes);
         }
@@ -160,7 +220,8 @@ impl Service for CacheLeader {
                 Err(error) => cx.outbox.reject(origin, &error),
             }
         }
-        cx.outbox.metrics.cache.add(&effects.counts);
+        self.transactions.applied(cx.outbox, index, effects.is_stale);
+        self.count(cx.outbox, &effects.counts);
         self.watchers.record(cx, effects.events.unwrap_or_default());
         self.removing.take_if(|removing| *removing <= index);
         // The entry may have brought an earlier expiry.
@@ -177,19 +238,24 @@ impl Service for CacheLeader {
         }
         self.watchers.run(cx);
         // Requests can arrive after the round's proposals.
-        if !self.waiting.is_empty() && !self.is_held(cx) {
+        if !self.waiting.is_empty() && !self.is_held(cx) && !self.is_draining() {
             self.due = Some(cx.now());
         }
     }
 
     fn deadline(&self, _now: MonoTime) -> Option<MonoTime> {
+        if self.is_draining() {
+            return self.watchers.deadline();
+        }
+        let turn = self.transactions.are_waiting().then_some(self.next_turn);
         let may_sweep = self.removing.is_none() && !self.is_stopping;
         let sweep = self.sweeper.next_expiry.map(|at| at.max(self.next_sweep)).filter(|_| may_sweep);
-        [self.due, sweep, self.watchers.deadline()].into_iter().flatten().min()
+        [self.due, sweep, turn, self.watchers.deadline()].into_iter().flatten().min()
     }
 
     fn has_requests(&self) -> bool {
-        !self.waiting.is_empty() || !self.proposed.is_empty()
+        let has_transactions = self.transactions.are_waiting() || self.transactions.are_in_flight();
+        has_transactions || !self.waiting.is_empty() || !self.proposed.is_empty()
     }
 
     fn stop_waiting(&mut self, outbox: &mut Outbox, matches: &dyn Fn(&Origin) -> bool) {
@@ -199,6 +265,7 @@ impl Service for CacheLeader {
     fn step_down(self: Box<Self>, outbox: &mut Outbox, _: CloseReason, error: &Error) {
         let message = "the partition's leader stopped before the write was committed; it may or may not be applied";
         let unknown = Error::new(ErrorKind::OutcomeUnknown, message);
+        self.transactions.step_down(outbox, &unknown, error);
         self.proposed
             .into_iter()
             .flat_map(|proposed| proposed.origins)

@@ -1,7 +1,7 @@
 //! Clients send and receive expiry times by the wall clock, and the cache keeps them in partition time.
 
 use lockgate_wire::proto::cache_op::Expiry;
-use lockgate_wire::proto::{CacheOk, CacheOp};
+use lockgate_wire::proto::{CacheOk, CacheOp, CacheResult};
 
 pub(super) fn to_partition_time(ops: &mut [CacheOp], offset_ms: i64) {
     for op in ops {
@@ -12,8 +12,10 @@ pub(super) fn to_partition_time(ops: &mut [CacheOp], offset_ms: i64) {
 }
 
 pub(super) fn to_wall_time(mut response: CacheOk, offset_ms: i64) -> CacheOk {
-    for time in response.results.iter_mut().filter_map(|result| result.expires_ms.as_mut()) {
-        *time = time.saturating_sub(offset_ms);
-    }
+    response.results.iter_mut().for_each(|result| result_to_wall_time(result, offset_ms));
     response
+}
+
+pub(super) fn result_to_wall_time(result: &mut CacheResult, offset_ms: i64) {
+    result.expires_ms = result.expires_ms.map(|time| time.saturating_sub(offset_ms));
 }

@@ -2,24 +2,38 @@
 //! entry is applied, against the time and the settings that the entry carries.
 
 mod decimal;
+mod draft;
+mod rules;
 mod stored;
 mod table;
 mod writers;
 
+use std::collections::VecDeque;
+
 use bytes::{Bytes, BytesMut};
 use lockgate_wire::Error;
-use lockgate_wire::cache::{RESPONSE_BYTES, parse_integer};
-use lockgate_wire::proto::cache_op::Expiry;
-use lockgate_wire::proto::{CacheAction, CacheEventKind, CacheOk, CacheOp, CacheResult, CacheStatus, CacheWriter};
+use lockgate_wire::cache::RESPONSE_BYTES;
+use lockgate_wire::partitioner::murmur2;
+use lockgate_wire::proto::{
+    CacheAction, CacheEventKind, CacheOk, CacheOp, CacheResult, CacheStatus, CacheWriter, WatchedKey,
+};
 
+pub(crate) use self::draft::{Draft, Write};
+use self::rules::{Rules, Verdict};
 pub(crate) use self::stored::CacheItem;
 use self::table::ITEM_OVERHEAD_BYTES;
 pub(crate) use self::table::{Item, NEVER, Table};
 use self::writers::Writers;
+pub(crate) use self::writers::remembered;
 use crate::api::metrics::CacheMetrics;
 use crate::service::machine::{Applying, Items, Machine};
 
-/// A log entry: the leader's removals, then the requests of one round.
+/// How many removals are remembered for WATCH.
+const RECENT_REMOVALS: usize = 512;
+/// More than the length of any sum.
+const MAX_NUMBER_BYTES: u64 = 64;
+
+/// A log entry: the leader's removals, the requests of one round, or the effects of its transactions.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct CacheChange {
     #[prost(int64, tag = "1")]
@@ -35,6 +49,33 @@ pub(crate) struct CacheChange {
     pub(crate) removals: Vec<Removal>,
     #[prost(message, repeated, tag = "6")]
     pub(crate) batches: Vec<Batch>,
+    /// Keys remember that their expiry is the default. This and the rest need the feature "cache transactions".
+    #[prost(bool, tag = "7")]
+    pub(crate) marks_default_ttl: bool,
+    #[prost(message, repeated, tag = "8")]
+    pub(crate) commits: Vec<Commit>,
+    /// The version of the state that the transactions ran on.
+    #[prost(uint64, optional, tag = "9")]
+    pub(crate) base_version: Option<u64>,
+}
+
+impl CacheChange {
+    pub(crate) fn rules(&self, time: i64) -> Rules {
+        let Self { max_bytes, evicts, default_ttl_ms, marks_default_ttl, .. } = *self;
+        Rules { time, max_bytes, evicts, default_ttl_ms, marks_default_ttl }
+    }
+}
+
+/// The effects of one transaction request.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Commit {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) writes: Vec<Write>,
+    #[prost(message, required, tag = "2")]
+    pub(crate) writer: CacheWriter,
+    /// See [`remembered`].
+    #[prost(bytes = "vec", tag = "3")]
+    pub(crate) response: Vec<u8>,
 }
 
 /// Expires or evicts a key, unless it has changed since.
@@ -69,6 +110,8 @@ pub(crate) struct Effects {
     /// `None`: nobody watches.
     pub(crate) events: Option<Vec<Event>>,
     pub(crate) counts: CacheMetrics,
+    /// The transactions ran on another state, and were not applied.
+    pub(crate) is_stale: bool,
 }
 
 #[derive(Default)]
@@ -76,7 +119,9 @@ pub(crate) struct Cache {
     pub(crate) table: Table,
     /// Counts the changes of all keys. A key's version is the number of its last change.
     pub(crate) version: u64,
-    writers: Writers,
+    pub(crate) writers: Writers,
+    /// The hashes and last versions of recently removed keys. Only the leader reads it, so replicas may differ.
+    removed: VecDeque<(u32, u64)>,
     /// While a snapshot is restored: the start of an item that continues in the next chunk.
     unrestored: BytesMut,
 }
@@ -85,35 +130,35 @@ impl Cache {
     /// Executes reads without the log. `None`: a key has expired, and that has to be replicated before it is reported.
     pub(crate) fn read(&self, ops: &[CacheOp], time: i64) -> Option<CacheOk> {
         let mut has_expired = false;
-        let response = execute(ops, |op| {
+        let response = execute(ops, |_, op| {
             let item = self.table.get(&op.key);
             has_expired |= item.is_some_and(|item| item.expires <= time);
-            self.get(op, item, time)
+            rules::read(&self.table, op, item, time)
         });
         (!has_expired).then_some(response)
     }
 
-    fn get(&self, op: &CacheOp, item: Option<&Item>, time: i64) -> CacheResult {
-        let Some(item) = item else {
-            return CacheResult { status: CacheStatus::NotFound as i32, ..Default::default() };
+    pub(crate) fn start_watch(&self, key: Bytes, time: i64) -> WatchedKey {
+        let existed = self.table.get(&key).is_some_and(|item| item.expires > time);
+        WatchedKey { key, position: self.version, existed }
+    }
+
+    /// A missing key that was created and removed again counts as changed only while its removal is remembered.
+    pub(crate) fn has_changed(&self, watch: &WatchedKey, time: i64) -> bool {
+        let Some(item) = self.table.get(&watch.key) else {
+            let own = murmur2(&watch.key);
+            return watch.existed
+                || self.removed.iter().any(|&(hash, version)| hash == own && version > watch.position);
         };
-        if op.return_value {
-            self.table.mark_used(item);
-        }
-        CacheResult {
-            value_bytes: item.value().len() as u32,
-            ttl_ms: item.ttl_ms(time),
-            expires_ms: (item.expires != NEVER).then_some(item.expires),
-            ..unchanged(op, Some(item))
-        }
+        item.version() > watch.position || (item.expires > time) != watch.existed
     }
 }
 
 /// Executes operations until their values fill a response.
-fn execute(ops: &[CacheOp], mut one: impl FnMut(&CacheOp) -> CacheResult) -> CacheOk {
+fn execute(ops: &[CacheOp], mut one: impl FnMut(usize, &CacheOp) -> CacheResult) -> CacheOk {
     let (mut results, mut bytes) = (Vec::with_capacity(ops.len()), 0);
     for op in ops {
-        let result = one(op);
+        let result = one(results.len(), op);
         bytes += result.value.len();
         results.push(result);
         if bytes >= RESPONSE_BYTES {
@@ -123,118 +168,96 @@ fn execute(ops: &[CacheOp], mut one: impl FnMut(&CacheOp) -> CacheResult) -> Cac
     CacheOk { results }
 }
 
-fn unchanged(op: &CacheOp, item: Option<&Item>) -> CacheResult {
-    CacheResult {
-        existed: item.is_some(),
-        version: item.map_or(0, |item| item.version()),
-        value: item.filter(|_| op.return_value).map(Item::shared_value).unwrap_or_default(),
-        ..CacheResult::default()
-    }
-}
-
 /// The application of one entry.
 struct Step<'a> {
     cache: &'a mut Cache,
-    change: &'a CacheChange,
-    time: i64,
+    rules: Rules,
     effects: &'a mut Effects,
 }
 
 impl Step<'_> {
     fn removal(&mut self, Removal { key, version }: &Removal) {
         if let Some(item) = self.cache.table.get(key).filter(|item| item.version() == *version) {
-            self.remove(key, if item.expires <= self.time { CacheEventKind::Expire } else { CacheEventKind::Evict });
+            self.remove(
+                key,
+                if item.expires <= self.rules.time { CacheEventKind::Expire } else { CacheEventKind::Evict },
+            );
         }
     }
 
     fn batch(&mut self, Batch { ops, writer }: &Batch) -> Result<CacheOk, Error> {
-        if let Some(outcome) = writer.as_ref().and_then(|writer| self.cache.writers.earlier_outcome(writer, self.time))
+        if let Some(outcome) =
+            writer.as_ref().and_then(|writer| self.cache.writers.earlier_outcome(writer, self.rules.time))
         {
             return outcome;
         }
-        let response = execute(ops, |op| self.op(op));
+        let mut is_full = false;
+        let response = execute(ops, |at, op| {
+            if at == 0 || !ops[at - 1].with_next {
+                is_full = op.with_next && !self.chain_fits(&ops[at..]);
+            }
+            if is_full { CacheResult { status: CacheStatus::Full as i32, ..Default::default() } } else { self.op(op) }
+        });
         self.effects.counts.count(ops, &response);
-        writer.iter().for_each(|writer| self.cache.writers.remember(writer, self.time, &response));
+        writer.iter().for_each(|writer| self.cache.writers.remember(writer, self.rules.time, remembered(&response)));
         Ok(response)
+    }
+
+    /// Whether there is capacity for the whole chain that `ops` start with.
+    fn chain_fits(&self, ops: &[CacheOp]) -> bool {
+        let chain = ops.split_inclusive(|op| !op.with_next).next().unwrap_or_default();
+        let most = chain.iter().map(|op| op.item_bytes() as u64 + ITEM_OVERHEAD_BYTES + MAX_NUMBER_BYTES).sum();
+        let mut draft = Draft::new(&self.cache.table, self.rules);
+        self.rules.fits(self.cache.table.bytes(), most)
+            || chain.iter().all(|op| draft.execute(op).status() != CacheStatus::Full)
     }
 
     fn op(&mut self, op: &CacheOp) -> CacheResult {
         let mut item = self.cache.table.get(&op.key);
-        if item.is_some_and(|item| item.expires <= self.time) {
+        if item.is_some_and(|item| item.expires <= self.rules.time) {
             self.remove(&op.key, CacheEventKind::Expire);
             item = None;
         }
         if !op.is_write() {
-            return self.cache.get(op, item, self.time);
+            return rules::read(&self.cache.table, op, item, self.rules.time);
         }
-        let mut result = unchanged(op, item);
-        match self.decide(op, item) {
-            Err(status) => result.set_status(status),
-            Ok(Some(item)) if item.expires > self.time => {
-                let kind = if op.action() == CacheAction::Touch { CacheEventKind::Touch } else { CacheEventKind::Put };
-                if matches!(op.action(), CacheAction::Incr | CacheAction::IncrDecimal) {
-                    result.value = item.shared_value();
-                }
-                (self.cache.version, result.version) = (item.version(), item.version());
-                self.effects.events.iter_mut().for_each(|events| events.push(Event { kind, item: item.clone() }));
-                self.cache.table.put(item);
-            }
-            Ok(_) => {
-                self.remove(&op.key, CacheEventKind::Delete);
-                result.version = 0;
-            }
+        let (result, verdict) = self.rules.write(op, item, self.cache.version + 1, self.cache.table.bytes());
+        match verdict {
+            Verdict::Keep => {}
+            Verdict::Store(item) if op.action() == CacheAction::Touch => self.store(item, CacheEventKind::Touch),
+            Verdict::Store(item) => self.store(item, CacheEventKind::Put),
+            Verdict::Remove => self.remove(&op.key, CacheEventKind::Delete),
         }
         result
     }
 
-    /// What a write replaces its key's item with.
-    fn decide(&self, op: &CacheOp, item: Option<&Item>) -> Result<Option<Item>, CacheStatus> {
-        let current = item.map_or(NEVER, |item| item.expires);
-        let (version, expires) = (self.cache.version + 1, self.expiry(op, item));
-        let holds = op.if_exists.is_none_or(|exists| exists == item.is_some())
-            && op.if_version.is_none_or(|version| item.is_some_and(|item| item.version() == version))
-            && op.if_expires.is_none_or(|has_expiry| has_expiry == (current != NEVER))
-            && (!op.if_later || expires > current)
-            && (!op.if_earlier || expires < current);
-        if !holds {
-            return Err(CacheStatus::ConditionFailed);
-        }
-        let stored = item.map_or(&b"0"[..], Item::value);
-        let sum = match op.action() {
-            CacheAction::Get | CacheAction::Delete => return item.map(|_| None).ok_or(CacheStatus::NotFound),
-            CacheAction::Touch => return Ok(Some(item.ok_or(CacheStatus::NotFound)?.touched(version, expires))),
-            CacheAction::Put => None,
-            CacheAction::Incr => Some(add([stored, &op.value].map(parse_integer), i64::checked_add)?.to_string()),
-            CacheAction::IncrDecimal => {
-                Some(decimal::format(add([stored, &op.value].map(decimal::parse), i128::checked_add)?))
+    fn commit(&mut self, Commit { writes, writer, response }: &Commit) {
+        for Write { key, value, expires, has_default_ttl, removes } in writes {
+            let (version, expires) = (self.cache.version + 1, expires.unwrap_or(NEVER));
+            if *removes {
+                self.remove(key, CacheEventKind::Delete);
+            } else if let Some(value) = value {
+                self.store(Item::new(key, value, version, expires).marked(*has_default_ttl), CacheEventKind::Put);
+            } else if let Some(item) = self.cache.table.get(key) {
+                self.store(item.touched(version, expires).marked(*has_default_ttl), CacheEventKind::Touch);
             }
-        };
-        let value = sum.as_ref().map_or(&op.value[..], String::as_bytes);
-        let (old, new) = (item.map_or(0, Item::size), (op.key.len() + value.len()) as u64 + ITEM_OVERHEAD_BYTES);
-        let others = if self.change.evicts { 0 } else { self.cache.table.bytes() - old };
-        if new > old && others + new > self.change.max_bytes {
-            return Err(CacheStatus::Full);
         }
-        Ok(Some(Item::new(&op.key, value, version, expires)))
+        self.effects.counts.writes += writes.len() as u64;
+        self.cache.writers.remember(writer, self.rules.time, response.clone());
     }
 
-    fn expiry(&self, op: &CacheOp, item: Option<&Item>) -> i64 {
-        let after = |ttl_ms| self.time.saturating_add_unsigned(ttl_ms).min(NEVER - 1);
-        let is_increment = matches!(op.action(), CacheAction::Incr | CacheAction::IncrDecimal);
-        match (op.expiry, item) {
-            (_, Some(item)) if is_increment => item.expires,
-            (Some(Expiry::KeepTtl(_)), Some(item)) => item.expires,
-            (Some(Expiry::TtlMs(ttl_ms)), _) => after(ttl_ms),
-            (Some(Expiry::ExpiresMs(time)), _) => time.min(NEVER - 1),
-            (Some(Expiry::Persist(_)), _) => NEVER,
-            (None | Some(Expiry::KeepTtl(_)), _) => self.change.default_ttl_ms.map_or(NEVER, after),
-        }
+    fn store(&mut self, item: Item, kind: CacheEventKind) {
+        self.cache.version = item.version();
+        self.effects.events.iter_mut().for_each(|events| events.push(Event { kind, item: item.clone() }));
+        self.cache.table.put(item);
     }
 
     fn remove(&mut self, key: &[u8], kind: CacheEventKind) {
-        if self.cache.table.remove(key).is_none() {
-            return;
+        let Some(item) = self.cache.table.remove(key) else { return };
+        if self.cache.removed.len() == RECENT_REMOVALS {
+            self.cache.removed.pop_front();
         }
+        self.cache.removed.push_back((item.hash, item.version()));
         self.cache.version += 1;
         self.effects.counts.expired += u64::from(kind == CacheEventKind::Expire);
         self.effects.counts.evicted += u64::from(kind == CacheEventKind::Evict);
@@ -244,11 +267,6 @@ impl Step<'_> {
     }
 }
 
-fn add<T>(numbers: [Option<T>; 2], checked_add: fn(T, T) -> Option<T>) -> Result<T, CacheStatus> {
-    let [Some(one), Some(other)] = numbers else { return Err(CacheStatus::NotANumber) };
-    checked_add(one, other).ok_or(CacheStatus::Overflow)
-}
-
 impl Machine for Cache {
     type Change = CacheChange;
     type Effects = Effects;
@@ -256,7 +274,11 @@ impl Machine for Cache {
 
     fn apply(&mut self, change: &CacheChange, at: Applying) -> Effects {
         let mut effects = Effects { events: at.wants_events.then(Vec::new), ..Effects::default() };
-        let mut step = Step { cache: self, change, time: at.time.0.max(0), effects: &mut effects };
+        if change.base_version.is_some_and(|version| version != self.version) {
+            return Effects { is_stale: true, ..effects };
+        }
+        let mut step = Step { cache: self, rules: change.rules(at.time.0.max(0)), effects: &mut effects };
+        change.commits.iter().for_each(|commit| step.commit(commit));
         change.removals.iter().for_each(|removal| step.removal(removal));
         for batch in &change.batches {
             let outcome = step.batch(batch);

@@ -33,6 +33,18 @@ pub(crate) struct CacheItem {
 impl Cache {
     /// The state as it is now. A partition that is no cache has no item.
     pub(super) fn items(&self) -> impl Iterator<Item = CacheItem> + use<> {
+        self.items_with(|item, stream| {
+            stream.extend_from_slice(item.key());
+            stream.extend_from_slice(item.value());
+        })
+    }
+
+    /// Items of the same sizes, for which no key or value is read.
+    pub(crate) fn blank_items(&self) -> impl Iterator<Item = CacheItem> + use<> {
+        self.items_with(|item, stream| stream.resize(stream.len() + item.key().len() + item.value().len(), 0))
+    }
+
+    fn items_with(&self, encode_data: fn(&Item, &mut BytesMut)) -> impl Iterator<Item = CacheItem> + use<> {
         let head = CacheItem { version: self.version, forgotten_ms: self.writers.forgotten_ms, ..CacheItem::default() };
         let writes = self.writers.frozen().map(|write| CacheItem { write: Some(write), ..CacheItem::default() });
         let (mut pages, mut at, mut stream) = (self.table.pages().to_vec().into_iter().peekable(), 0, BytesMut::new());
@@ -40,7 +52,8 @@ impl Cache {
             while stream.len() < PIECE_BYTES
                 && let Some(page) = pages.peek()
             {
-                encode(&page.items[at], &mut stream);
+                encode_header(&page.items[at], &mut stream);
+                encode_data(&page.items[at], &mut stream);
                 at = (at + 1) % page.items.len();
                 pages.next_if(|_| at == 0);
             }
@@ -78,11 +91,9 @@ impl Cache {
     }
 }
 
-fn encode(item: &Item, stream: &mut BytesMut) {
+fn encode_header(item: &Item, stream: &mut BytesMut) {
     let expires = if item.expires == NEVER { 0 } else { item.expires.cast_unsigned() };
-    for number in [item.key().len() as u64, item.value().len() as u64, item.version(), expires] {
+    for number in [item.key().len() as u64, item.value().len() as u64, item.marked_version(), expires] {
         encode_varint(number, stream);
     }
-    stream.extend_from_slice(item.key());
-    stream.extend_from_slice(item.value());
 }

@@ -10,13 +10,17 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use lockgate_wire::cache::split_database;
 use lockgate_wire::partitioner::murmur2;
+use lockgate_wire::proto::CacheDatabase;
 
 /// The expiry of an item that has none.
 pub(crate) const NEVER: i64 = i64::MAX;
 /// What an item counts against `max_bytes` beyond its key and value. Replicas must agree on it.
 pub(crate) const ITEM_OVERHEAD_BYTES: u64 = 80;
-/// Leaves 49 bits for versions: 17 years of a million changes per second in one partition.
+/// Set in the version that an item is created with if its expiry comes from the topic's `ttl_ms`.
+const DEFAULT_TTL_MARK: u64 = 1 << 48;
+/// Leaves 48 bits for versions: nearly 9 years of a million changes per second in one partition.
 const LENGTH_BITS: u32 = 15;
 const _: () = assert!(lockgate_wire::cache::MAX_KEY_BYTES < 1 << LENGTH_BITS);
 /// The most items in a page.
@@ -63,7 +67,22 @@ impl Item {
         Self { version_and_length: version << LENGTH_BITS | self.key_bytes() as u64, expires, ..self.clone() }
     }
 
+    /// Records whether a new item's expiry comes from the topic's `ttl_ms`.
+    pub(crate) fn marked(mut self, has_default_ttl: bool) -> Self {
+        self.version_and_length |= if has_default_ttl { DEFAULT_TTL_MARK << LENGTH_BITS } else { 0 };
+        self
+    }
+
+    pub(crate) fn has_default_ttl(&self) -> bool {
+        self.marked_version() & DEFAULT_TTL_MARK != 0
+    }
+
     pub(crate) fn version(&self) -> u64 {
+        self.marked_version() & !DEFAULT_TTL_MARK
+    }
+
+    /// The version as a snapshot stores it.
+    pub(crate) fn marked_version(&self) -> u64 {
         self.version_and_length >> LENGTH_BITS
     }
 
@@ -145,8 +164,19 @@ fn earliest(items: &[Item]) -> i64 {
     items.iter().map(|item| item.expires).min().unwrap_or(NEVER)
 }
 
+fn count(databases: &mut Vec<CacheDatabase>, item: &Item, change: i64) {
+    let number = split_database(item.key()).0 as usize;
+    if number >= databases.len() {
+        databases.resize(number + 1, CacheDatabase::default());
+    }
+    let CacheDatabase { keys, expiring_keys } = &mut databases[number];
+    *keys = keys.wrapping_add_signed(change);
+    *expiring_keys = expiring_keys.wrapping_add_signed(if item.expires == NEVER { 0 } else { change });
+}
+
 #[derive(Default)]
 pub(crate) struct Table {
+    databases: Vec<CacheDatabase>,
     pages: Vec<Page>,
     len: u64,
     bytes: u64,
@@ -161,6 +191,11 @@ impl Table {
     /// The sum of the items' sizes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The numbers of keys, by Redis database.
+    pub(crate) fn databases(&self) -> &[CacheDatabase] {
+        &self.databases
     }
 
     pub(crate) fn pages(&self) -> &[Page] {
@@ -215,6 +250,7 @@ impl Table {
     }
 
     fn insert(&mut self, item: Item) {
+        count(&mut self.databases, &item, 1);
         let (number, position) = self.locate(item.hash, item.key());
         (self.len, self.bytes) = (self.len + u64::from(position.is_err()), self.bytes + item.size());
         let Some(page) = self.pages.get_mut(number) else { return self.pages.push(Page::new(vec![item])) };
@@ -231,6 +267,7 @@ impl Table {
             }
         };
         self.bytes -= replaced.as_ref().map_or(0, Item::size);
+        replaced.iter().for_each(|item| count(&mut self.databases, item, -1));
         if items.len() < PAGE_ITEMS {
             return page.changed(replaced.as_ref());
         }
@@ -246,6 +283,7 @@ impl Table {
         let (at, page) = (at.ok()?, &mut self.pages[number]);
         let items = Arc::make_mut(&mut page.items);
         let item = items.remove(at);
+        count(&mut self.databases, &item, -1);
         (self.len, self.bytes) = (self.len - 1, self.bytes - item.size());
         if items.is_empty() {
             self.pages.remove(number);

@@ -1,4 +1,5 @@
 use lockgate_storage::checkpoint::MAX_CHUNK_BYTES;
+use lockgate_wire::proto::cache_op::Expiry;
 use lockgate_wire::{ErrorKind, Term};
 
 use crate::service::{Change, State};
@@ -84,4 +85,26 @@ fn a_full_cache_rejects_only_growth_and_a_full_response_ends_the_request() {
     assert_eq!(statuses, [CacheStatus::Ok, CacheStatus::Ok, CacheStatus::Full, CacheStatus::Ok]);
     let deletes = vec![op(CacheAction::Delete, "a", ""), op(CacheAction::Delete, "b", "")];
     assert_eq!((apply(&mut state, 1, None, deletes).unwrap().results.len(), state.cache.table.len()), (1, 1));
+}
+
+#[test]
+fn a_chain_that_does_not_fit_changes_nothing() {
+    let mut state = State::default();
+    let put = |key, with_next| CacheOp { with_next, ..op(CacheAction::Put, key, vec![0; 3 << 20]) };
+    let ops = vec![put("a", true), put("b", true), put("c", false), put("d", true), put("e", false)];
+    let results = apply(&mut state, 1, None, ops).unwrap().results;
+    let stored: Vec<_> = results.iter().map(|result| result.status() == CacheStatus::Ok).collect();
+    assert_eq!((stored, state.cache.table.len()), (vec![false, false, false, true, true], 2));
+}
+
+#[test]
+fn a_default_ttl_yields_to_the_first_explicit_one_also_after_a_snapshot() {
+    let mut state = State::default();
+    let batches = vec![Batch { ops: vec![op(CacheAction::Incr, "n", "1"); 2], writer: None }];
+    let settings = CacheChange { max_bytes: 1 << 20, default_ttl_ms: Some(1_000), ..Default::default() };
+    state.apply(Term(1), &Change::Cache(CacheChange { batches, marks_default_ttl: true, ..settings }), false);
+    let expire = CacheOp { if_expires: Some(false), expiry: Some(Expiry::TtlMs(5)), ..op(CacheAction::Touch, "n", "") };
+    let results = apply(&mut restored(&state), 1, None, vec![expire; 2]).unwrap().results;
+    let outcomes: Vec<_> = results.iter().map(|result| (result.status(), result.version)).collect();
+    assert_eq!(outcomes, [(CacheStatus::Ok, 3), (CacheStatus::ConditionFailed, 3)]);
 }

@@ -1,7 +1,7 @@
 //! Each writer's last request and its results, so that a request resent after a failover is applied once.
 
 use bytes::Bytes;
-use lockgate_wire::proto::{CacheOk, CacheWriter};
+use lockgate_wire::proto::CacheWriter;
 use lockgate_wire::{Error, ErrorKind};
 use prost::Message;
 
@@ -23,13 +23,18 @@ pub(crate) struct LastWrite {
     sequence: u64,
     #[prost(int64, tag = "3")]
     time_ms: i64,
-    /// An encoded [`CacheOk`]; empty if it was too large.
+    /// See [`remembered`].
     #[prost(bytes = "vec", tag = "4")]
     response: Vec<u8>,
 }
 
+/// The encoded response; empty if it is too large to keep.
+pub(crate) fn remembered(response: &impl Message) -> Vec<u8> {
+    if response.encoded_len() <= MAX_RESULT_BYTES { response.encode_to_vec() } else { Vec::new() }
+}
+
 #[derive(Default)]
-pub(super) struct Writers {
+pub(crate) struct Writers {
     by_id: PagedMap<u64, LastWrite>,
     bytes: usize,
     /// Writes up to this time may have been forgotten.
@@ -38,7 +43,11 @@ pub(super) struct Writers {
 
 impl Writers {
     /// The outcome of a request that must not be executed, since it was or may have been before.
-    pub(super) fn earlier_outcome(&self, writer: &CacheWriter, time: i64) -> Option<Result<CacheOk, Error>> {
+    pub(crate) fn earlier_outcome<R: Message + Default>(
+        &self,
+        writer: &CacheWriter,
+        time: i64,
+    ) -> Option<Result<R, Error>> {
         let forgotten = || {
             let message = "the write was resent, and the result of its first attempt is no longer known; read the key";
             Error::new(ErrorKind::ResultForgotten, message)
@@ -46,7 +55,7 @@ impl Writers {
         match self.by_id.get(&writer.id) {
             Some(last) if last.sequence < writer.sequence => None,
             Some(last) if last.sequence == writer.sequence && !last.response.is_empty() => {
-                Some(CacheOk::decode(Bytes::copy_from_slice(&last.response)).map_err(|_| forgotten()))
+                Some(R::decode(Bytes::copy_from_slice(&last.response)).map_err(|_| forgotten()))
             }
             Some(_) => Some(Err(forgotten())),
             None => {
@@ -56,8 +65,7 @@ impl Writers {
         }
     }
 
-    pub(super) fn remember(&mut self, writer: &CacheWriter, time_ms: i64, response: &CacheOk) {
-        let response = if response.encoded_len() <= MAX_RESULT_BYTES { response.encode_to_vec() } else { Vec::new() };
+    pub(super) fn remember(&mut self, writer: &CacheWriter, time_ms: i64, response: Vec<u8>) {
         self.insert(LastWrite { writer: writer.id, sequence: writer.sequence, time_ms, response });
         if self.by_id.len() > MAX_WRITERS || self.bytes > MAX_BYTES {
             self.forget_older_half();

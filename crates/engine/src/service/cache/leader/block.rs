@@ -1,0 +1,103 @@
+//! One block's access to the keys. Its operations are known only as it runs, so they are admitted here.
+
+use bytes::Bytes;
+use lockgate_wire::cache::MAX_ITEM_BYTES;
+use lockgate_wire::proto::{CacheOp, CacheResult, CacheStatus, CacheTransaction};
+use lockgate_wire::transaction::{Keyspace, MAX_BLOCK_OPS};
+use lockgate_wire::{Error, ErrorKind};
+
+use super::wall_time::{result_to_wall_time, to_partition_time};
+use crate::admission::invalid;
+use crate::api::metrics::CacheMetrics;
+use crate::service::cache::admission::{check, owner};
+use crate::service::cache::state::Draft;
+use crate::service::leader::Leader;
+
+/// The largest cache whose keys a block may list.
+const MAX_LISTED_KEYS: u64 = 100_000;
+/// Bounds the memory of the keys and values that a block writes or lists.
+const MAX_BYTES: usize = 2 * MAX_ITEM_BYTES;
+
+pub(super) struct Block<'a, 'b> {
+    pub(super) cx: &'a Leader<'b>,
+    pub(super) request: &'a CacheTransaction,
+    pub(super) draft: &'a mut Draft<'b>,
+    pub(super) counts: &'a mut CacheMetrics,
+    pub(super) ops: usize,
+    pub(super) bytes: usize,
+}
+
+fn too_large(limit: usize, what: &str) -> Error {
+    let message = format!("the transaction exceeds the limit of {limit} {what}, and had no effect; split it");
+    Error::new(ErrorKind::RequestTooLarge, message).with_limit(limit as u64)
+}
+
+fn charge(total: &mut usize, bytes: usize) -> Result<(), Error> {
+    *total += bytes;
+    if *total > MAX_BYTES { Err(too_large(MAX_BYTES, "bytes of keys and values")) } else { Ok(()) }
+}
+
+fn undeclared() -> Error {
+    Error::new(
+        ErrorKind::Forbidden,
+        "the block does more than its request's writer, write_only and stores_nothing allow",
+    )
+}
+
+impl Block<'_, '_> {
+    fn admit(&mut self, op: &CacheOp) -> Result<(), Error> {
+        let CacheTransaction { writer, write_only, stores_nothing, partition, .. } = *self.request;
+        if (op.is_write() && writer.is_none()) || (op.is_read() && write_only) || (op.stores_data() && stores_nothing) {
+            return Err(undeclared());
+        }
+        check(op, self.cx.topic)?;
+        let own = owner(&op.key, self.cx.topic);
+        if own != partition {
+            return Err(invalid(format!(
+                "a script in partition {partition} used a key of partition {own}, and had no effect; pass its keys in \
+                 KEYS with a common hash tag, or use a cache with one partition"
+            )));
+        }
+        self.ops += 1;
+        if self.ops > MAX_BLOCK_OPS {
+            return Err(too_large(MAX_BLOCK_OPS, "operations on keys"));
+        }
+        charge(&mut self.bytes, op.item_bytes())
+    }
+}
+
+impl Keyspace for Block<'_, '_> {
+    fn execute(&mut self, mut op: CacheOp) -> Result<CacheResult, Error> {
+        self.admit(&op)?;
+        to_partition_time(std::slice::from_mut(&mut op), self.cx.clock_offset_ms());
+        let mut result = self.draft.execute(&op);
+        result_to_wall_time(&mut result, self.cx.clock_offset_ms());
+        self.counts.hits += u64::from(!op.is_write() && result.existed);
+        self.counts.misses += u64::from(!op.is_write() && !result.existed);
+        if result.status() == CacheStatus::Full {
+            self.counts.rejected += 1;
+            let message = "the cache partition is at its max_bytes or a broker's cache.max_memory_bytes, and the \
+                           transaction had no effect; delete keys, raise the limit, or set eviction=evict_lru";
+            return Err(Error::new(ErrorKind::CacheFull, message));
+        }
+        Ok(result)
+    }
+
+    fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>, Error> {
+        if self.request.write_only {
+            return Err(undeclared());
+        }
+        if self.cx.topic.partitions.len() > 1 || self.cx.state.cache.table.len() > MAX_LISTED_KEYS {
+            return Err(invalid(format!(
+                "a transaction or script can list keys only in a cache with one partition and at most \
+                 {MAX_LISTED_KEYS} keys; send the command by itself"
+            )));
+        }
+        let copy = |key: &[u8]| charge(&mut self.bytes, key.len()).map(|()| Bytes::copy_from_slice(key));
+        self.draft.keys().filter(|key| key.starts_with(prefix)).map(copy).collect()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.cx.time - self.cx.clock_offset_ms()
+    }
+}

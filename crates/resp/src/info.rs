@@ -1,0 +1,108 @@
+//! The INFO command.
+
+use std::fmt::Write;
+
+use bytes::Bytes;
+use lockgate_wire::cache::DATABASES;
+use lockgate_wire::proto::{self, CacheUsage, ScanCache, ScanCacheOk};
+
+use crate::commands::is;
+use crate::io::Shared;
+
+/// The Redis version whose behavior the supported commands have. Clients choose features by it.
+pub(crate) const REDIS_VERSION: &str = "7.0.0";
+/// Clients send INFO when they connect, so a partition without a leader must not hold it up.
+const WAIT_MS: u64 = 2_000;
+
+pub(crate) async fn info(io: &Shared, hello: &proto::HelloOk, topic_name: &str, sections: &[Bytes]) -> String {
+    let is_named = |name| sections.iter().any(|section| is(section, name));
+    let is_wanted = |name| sections.is_empty() || [name, "all", "default", "everything"].into_iter().any(is_named);
+    let needs_totals = ["memory", "stats", "keyspace"].into_iter().any(is_wanted);
+    let totals = if needs_totals { Totals::gather(io, topic_name).await } else { Totals::default() };
+    let proto::HelloOk { server_version, node_id, .. } = hello;
+    let server = format!(
+        "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nlockgate_version:{server_version}\r\n\
+         lockgate_node_id:{node_id}\r\n"
+    );
+    let all = [
+        ("Server", server),
+        ("Memory", totals.memory()),
+        ("Persistence", "loading:0\r\n".into()),
+        ("Stats", totals.stats()),
+        ("Replication", "role:master\r\n".into()),
+        ("Cluster", "cluster_enabled:0\r\n".into()),
+        ("Keyspace", totals.keyspace()),
+    ];
+    let wanted = all.into_iter().filter(|(name, _)| is_wanted(name));
+    wanted.map(|(name, fields)| format!("# {name}\r\n{fields}")).collect::<Vec<_>>().join("\r\n")
+}
+
+#[derive(Default)]
+struct Totals {
+    bytes: u64,
+    usages: Vec<CacheUsage>,
+    /// The partitions that did not respond.
+    missing: usize,
+}
+
+impl Totals {
+    async fn gather(io: &Shared, topic_name: &str) -> Self {
+        let deadline = io.with(|io| io.now.mono.plus_ms(WAIT_MS));
+        let found = io.gather::<proto::TopologyOk>(vec![proto::Topology { topics: vec![topic_name.into()] }], deadline);
+        let topic = found.await.into_iter().flat_map(|response| response.topics).next().unwrap_or_default();
+        let request = |partition| ScanCache { topic_id: topic.topic_id, partition, ..ScanCache::default() };
+        let responses: Vec<ScanCacheOk> =
+            io.gather((0..topic.partitions.len() as u32).map(request).collect(), deadline).await;
+        Self {
+            bytes: responses.iter().map(|response| response.total_bytes).sum(),
+            missing: topic.partitions.len() - responses.len(),
+            usages: responses.into_iter().filter_map(|response| response.usage).collect(),
+        }
+    }
+
+    fn sum(&self, field: impl Fn(&CacheUsage) -> u64) -> u64 {
+        self.usages.iter().map(field).fold(0, u64::saturating_add)
+    }
+
+    fn memory(&self) -> String {
+        let (used, max) = (self.bytes, self.sum(|usage| usage.max_bytes));
+        let policy = if self.usages.iter().any(|usage| usage.evicts) { "allkeys-lru" } else { "noeviction" };
+        format!(
+            "used_memory:{used}\r\nused_memory_human:{}\r\nmaxmemory:{max}\r\nmaxmemory_human:{}\r\n\
+             maxmemory_policy:{policy}\r\n",
+            with_unit(used),
+            with_unit(max)
+        )
+    }
+
+    fn stats(&self) -> String {
+        format!(
+            "expired_keys:{}\r\nevicted_keys:{}\r\nkeyspace_hits:{}\r\nkeyspace_misses:{}\r\n\
+             lockgate_missing_partitions:{}\r\n",
+            self.sum(|usage| usage.expired),
+            self.sum(|usage| usage.evicted),
+            self.sum(|usage| usage.hits),
+            self.sum(|usage| usage.misses),
+            self.missing
+        )
+    }
+
+    fn keyspace(&self) -> String {
+        let mut text = String::new();
+        for number in 0..DATABASES as usize {
+            let of = |usage: &CacheUsage| usage.databases.get(number).copied().unwrap_or_default();
+            let (keys, expires) = (self.sum(|usage| of(usage).keys), self.sum(|usage| of(usage).expiring_keys));
+            if keys > 0 {
+                write!(text, "db{number}:keys={keys},expires={expires},avg_ttl=0\r\n").expect("the string grows");
+            }
+        }
+        text
+    }
+}
+
+fn with_unit(bytes: u64) -> String {
+    match [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')].into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << shift) as f64),
+        None => format!("{bytes}B"),
+    }
+}

@@ -1,0 +1,96 @@
+//! The bounds that the scripts of one block share.
+//!
+//! Steps bound ordinary loops on any machine. CPU time bounds the rest, since one instruction can compare or copy
+//! megabytes. Neither depends on the machine's load.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use lockgate_wire::{Error, ErrorKind};
+
+use super::execution::Stop;
+
+/// Lua instructions, and comparable work in library functions.
+const MAX_STEPS: usize = 1_000_000;
+const MAX_TIME: Duration = Duration::from_millis(50);
+pub(super) const MAX_MEMORY_BYTES: usize = 8 << 20;
+
+pub(super) struct Meter {
+    cpu_time: fn() -> Duration,
+    started: Cell<Duration>,
+    steps: Cell<usize>,
+    /// Once set, every further step fails, so a script cannot catch it and continue.
+    aborted: RefCell<Option<Error>>,
+}
+
+fn exceeded(limit: String) -> Error {
+    let message = format!("the script exceeded its limit of {limit}, and had no effect; do less in one call");
+    Error::new(ErrorKind::RequestTooLarge, message)
+}
+
+pub(super) fn out_of_memory() -> Error {
+    exceeded(format!("{MAX_MEMORY_BYTES} bytes of memory"))
+}
+
+/// The error beneath the callbacks that it has passed through.
+pub(super) fn cause(error: &mlua::Error) -> &mlua::Error {
+    if let mlua::Error::CallbackError { cause: inner, .. } = error { cause(inner) } else { error }
+}
+
+pub(super) fn message(error: &mlua::Error) -> String {
+    match cause(error) {
+        mlua::Error::RuntimeError(message) | mlua::Error::SyntaxError { message, .. } => message.clone(),
+        other => other.to_string(),
+    }
+}
+
+impl From<mlua::Error> for Stop {
+    fn from(error: mlua::Error) -> Self {
+        Self::Abort(match cause(&error) {
+            mlua::Error::MemoryError(_) => out_of_memory(),
+            other => Error::new(ErrorKind::InvalidRequest, format!("the script had no effect: {}", message(other))),
+        })
+    }
+}
+
+impl Meter {
+    pub(super) fn new(cpu_time: fn() -> Duration) -> Self {
+        Self { cpu_time, started: Cell::default(), steps: Cell::default(), aborted: RefCell::default() }
+    }
+
+    pub(super) fn restart(&self) {
+        self.started.set((self.cpu_time)());
+        self.steps.set(0);
+        self.aborted.take();
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        (self.cpu_time)().saturating_sub(self.started.get())
+    }
+
+    pub(super) fn charge(&self, steps: usize) -> mlua::Result<()> {
+        self.steps.set(self.steps.get().saturating_add(steps));
+        if self.steps.get() > MAX_STEPS {
+            Err(self.abort(exceeded(format!("{MAX_STEPS} steps"))))
+        } else if self.elapsed() > MAX_TIME {
+            Err(self.abort(exceeded(format!("{} ms of CPU time", MAX_TIME.as_millis()))))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Bounds a buffer that Lua's allocator does not see.
+    pub(super) fn check_size(&self, bytes: usize) -> mlua::Result<()> {
+        if bytes > MAX_MEMORY_BYTES / 2 { Err(self.abort(out_of_memory())) } else { Ok(()) }
+    }
+
+    /// Ends the block. Returns the error that unwinds the script.
+    pub(super) fn abort(&self, error: Error) -> mlua::Error {
+        self.steps.set(usize::MAX);
+        mlua::Error::runtime(&self.aborted.borrow_mut().get_or_insert(error).message)
+    }
+
+    pub(super) fn verdict(&self) -> Result<(), Error> {
+        self.aborted.borrow().clone().map_or(Ok(()), Err)
+    }
+}

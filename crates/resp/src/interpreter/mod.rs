@@ -1,0 +1,166 @@
+//! Runs the blocks of transactions on a partition's leader: Redis commands, and Lua scripts that call them.
+
+mod convert;
+mod execution;
+mod json;
+mod library;
+mod meter;
+mod pattern;
+mod sandbox;
+mod strings;
+#[cfg(test)]
+mod tests;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lockgate_wire::proto::CacheTransaction;
+use lockgate_wire::transaction::{self, Keyspace};
+use lockgate_wire::{Error, ErrorKind};
+
+use self::execution::{Execution, Stop, check_reply_size};
+use self::meter::Meter;
+pub(crate) use self::sandbox::COMPILE_ERROR;
+use self::sandbox::Sandbox;
+use crate::commands::{self, AtomicCommand, Handler, SessionCommand, is, script_arguments};
+use crate::parser::commands_of;
+use crate::reply::{Failure, Replies};
+use crate::scripts::Scripts;
+
+/// The caches whose Lua states a shard keeps.
+const MAX_SANDBOXES: usize = 8;
+/// Other limits bound most blocks far below this. It ends those that list the keys again and again.
+const MAX_BLOCK_TIME: Duration = Duration::from_millis(200);
+
+/// One shard's interpreter.
+pub struct Interpreter {
+    meter: Rc<Meter>,
+    scripts: Arc<Scripts>,
+    /// By topic id, the most recently used last. Caches share no Lua state.
+    sandboxes: Vec<(u64, Sandbox)>,
+    last_cost: Duration,
+}
+
+impl Interpreter {
+    /// `cpu_time` reads the thread's CPU time, and is called every few instructions. With a constant, only the limits on
+    /// steps and memory apply.
+    pub fn new(cpu_time: fn() -> Duration) -> Self {
+        Self {
+            meter: Rc::new(Meter::new(cpu_time)),
+            scripts: Arc::default(),
+            sandboxes: Vec::new(),
+            last_cost: Duration::ZERO,
+        }
+    }
+
+    /// Shares the script cache of the broker's connections.
+    pub fn with_scripts(self, scripts: Arc<Scripts>) -> Self {
+        Self { scripts, ..self }
+    }
+
+    fn block(
+        &mut self,
+        request: &CacheTransaction,
+        block: &Bytes,
+        keys: &mut dyn Keyspace,
+    ) -> Result<Vec<Bytes>, Error> {
+        let mut execution = Execution { keys, database: request.database };
+        let (mut replies, mut lengths) = (Replies { is_resp3: request.resp3, ..Replies::default() }, Vec::new());
+        for words in commands_of(block.clone()) {
+            let words =
+                words.map_err(|why| Error::new(ErrorKind::InvalidRequest, format!("malformed block: {why}")))?;
+            if self.meter.elapsed() > MAX_BLOCK_TIME {
+                let ms = MAX_BLOCK_TIME.as_millis();
+                let message = format!("the transaction exceeded {ms} ms of CPU time, and had no effect; split it");
+                return Err(Error::new(ErrorKind::RequestTooLarge, message));
+            }
+            let start = replies.bytes.len();
+            match self.command(request.topic_id, &mut execution, &words, &mut replies) {
+                Ok(()) => {}
+                Err(Stop::Abort(error)) => return Err(error),
+                Err(Stop::Fail(failure)) => {
+                    replies.bytes.truncate(start);
+                    replies.error(&failure);
+                }
+            }
+            check_reply_size(replies.bytes.len())?;
+            lengths.push(replies.bytes.len() - start);
+        }
+        let mut bytes = replies.bytes.freeze();
+        Ok(lengths.into_iter().map(|length| bytes.split_to(length)).collect())
+    }
+
+    fn command(
+        &mut self,
+        topic_id: u64,
+        execution: &mut Execution<'_>,
+        words: &[Bytes],
+        replies: &mut Replies,
+    ) -> Result<(), Stop> {
+        let command = commands::find(words)?;
+        match command.handler {
+            Handler::Atomic(AtomicCommand::Eval { by_digest, is_read_only }) => {
+                let arguments = script_arguments(words)?;
+                // The client's broker has replaced every digest that it knows.
+                if by_digest {
+                    return Err(Failure("NOSCRIPT No matching script. Please use EVAL.".into()).into());
+                }
+                self.with_sandbox(topic_id, |sandbox| {
+                    sandbox.eval(&words[1], arguments, is_read_only, execution, replies)
+                })
+            }
+            Handler::Session(SessionCommand::Script) => self.script(topic_id, &words[1..], replies),
+            _ => execution.run(command, words, replies),
+        }
+    }
+
+    fn script(&mut self, topic_id: u64, arguments: &[Bytes], replies: &mut Replies) -> Result<(), Stop> {
+        match arguments {
+            [word, source] if is(word, "load") => {
+                self.with_sandbox(topic_id, |sandbox| sandbox.load(source, replies))?;
+                self.scripts.insert(topic_id, source);
+            }
+            [word, digest] if is(word, "show") => match self.scripts.get(topic_id, digest) {
+                Some(source) => replies.bulk(source),
+                None => replies.null(),
+            },
+            [word] if is(word, "flush") => {
+                self.scripts.flush(topic_id);
+                replies.status("OK");
+            }
+            _ => return Err(Stop::Fail(commands::SYNTAX_ERROR.into())),
+        }
+        Ok(())
+    }
+
+    fn with_sandbox(&mut self, topic_id: u64, act: impl FnOnce(&mut Sandbox) -> Result<(), Stop>) -> Result<(), Stop> {
+        let mut sandbox = match self.sandboxes.iter().position(|(id, _)| *id == topic_id) {
+            Some(at) => self.sandboxes.remove(at).1,
+            None => Sandbox::new(&self.meter)?,
+        };
+        // mlua panics if it cannot allocate a reference at the memory limit. The state and the block are then discarded.
+        let outcome = catch_unwind(AssertUnwindSafe(|| act(&mut sandbox))).map_err(|_| meter::out_of_memory())?;
+        self.meter.verdict()?;
+        if sandbox.is_reusable() {
+            self.sandboxes.push((topic_id, sandbox));
+            self.sandboxes.drain(..self.sandboxes.len().saturating_sub(MAX_SANDBOXES));
+        }
+        outcome
+    }
+}
+
+impl transaction::Interpreter for Interpreter {
+    fn run(&mut self, request: &CacheTransaction, block: &Bytes, keys: &mut dyn Keyspace) -> Result<Vec<Bytes>, Error> {
+        self.meter.restart();
+        let outcome = self.block(request, block, keys);
+        self.last_cost = self.meter.elapsed();
+        outcome
+    }
+
+    fn last_cost_us(&self) -> u64 {
+        self.last_cost.as_micros() as u64
+    }
+}

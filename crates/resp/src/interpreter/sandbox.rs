@@ -1,0 +1,169 @@
+//! One cache's Lua state. Scripts reach no file, process, loader or bytecode, and can leave nothing behind in it.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use mlua::chunk::ChunkMode;
+use mlua::debug::HookTriggers;
+use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
+
+use super::execution::{Execution, Stop};
+use super::meter::{MAX_MEMORY_BYTES, Meter, cause, message, out_of_memory};
+use super::{convert, json, library, strings};
+use crate::commands::{self, COMMANDS, is, quoted};
+use crate::reply::{Failure, Replies};
+use crate::scripts::{MAX_SOURCE_BYTES, digest};
+
+/// How the error for an invalid script starts.
+pub(crate) const COMPILE_ERROR: &str = "Error compiling script";
+const CHUNK_NAME: &str = "@user_script";
+/// Few, because one instruction can take milliseconds.
+const INSTRUCTIONS_PER_CHECK: u32 = 4;
+/// A state that has grown beyond this is replaced, so that every script has about the same memory.
+const REUSED_BYTES: usize = 1 << 20;
+
+pub(super) struct Sandbox {
+    meter: Rc<Meter>,
+    environment: Table,
+    run: Function,
+    compiled: BTreeMap<Vec<u8>, Function>,
+    source_bytes: usize,
+    /// The script's line at its uncaught error.
+    error_line: Rc<Cell<Option<usize>>>,
+    lua: Lua,
+}
+
+impl Sandbox {
+    pub(super) fn new(meter: &Rc<Meter>) -> mlua::Result<Self> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let (host, error_line) = (lua.create_table()?, Rc::new(Cell::new(None)));
+        library::install(&lua, &host, meter)?;
+        strings::install(&lua, &host, meter)?;
+        json::install(&lua, &host, meter)?;
+        host.set("caught", library::metered(&lua, meter, caught)?)?;
+        let line = error_line.clone();
+        let locate = move |lua: &Lua, raised: Value| {
+            line.set(current_line(lua));
+            Ok(raised)
+        };
+        host.set("locate", lua.create_function(locate)?)?;
+        let (environment, run) = lua.load(include_str!("prelude.lua")).set_name("=library").call(host)?;
+        lua.set_memory_limit(MAX_MEMORY_BYTES)?;
+        let (hooked, triggers) = (meter.clone(), HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK));
+        lua.set_global_hook(triggers, move |_, _| {
+            hooked.charge(INSTRUCTIONS_PER_CHECK as usize).map(|()| VmState::Continue)
+        })?;
+        Ok(Self { meter: meter.clone(), environment, run, compiled: BTreeMap::new(), source_bytes: 0, error_line, lua })
+    }
+
+    pub(super) fn is_reusable(&self) -> bool {
+        /// Each takes one of the limited slots that refer to Lua values.
+        const MAX_COMPILED: usize = 256;
+        self.lua.used_memory() + self.source_bytes <= REUSED_BYTES && self.compiled.len() < MAX_COMPILED
+    }
+
+    fn compile(&mut self, source: &[u8]) -> Result<Function, Stop> {
+        if let Some(function) = self.compiled.get(source) {
+            return Ok(function.clone());
+        }
+        if source.len() > MAX_SOURCE_BYTES {
+            let bytes = source.len();
+            return Err(Stop::Fail(
+                format!("a script of {bytes} bytes exceeds the limit of {MAX_SOURCE_BYTES}; pass data in ARGV").into(),
+            ));
+        }
+        // Lua 5.1's parser does not anchor the chunk's name, which a collection could free.
+        self.lua.gc_stop();
+        let chunk = self.lua.load(source).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
+        let compiled = chunk.set_environment(self.environment.clone()).into_function();
+        self.lua.gc_restart();
+        self.meter.charge(0)?;
+        let function =
+            compiled.map_err(|error| Failure::from(format!("{COMPILE_ERROR} (new function): {}", message(&error))))?;
+        self.source_bytes += source.len();
+        self.compiled.insert(source.to_vec(), function.clone());
+        Ok(function)
+    }
+
+    pub(super) fn load(&mut self, source: &[u8], replies: &mut Replies) -> Result<(), Stop> {
+        self.compile(source).map(|_| replies.bulk(digest(source)))
+    }
+
+    pub(super) fn eval(
+        &mut self,
+        source: &[u8],
+        (keys, arguments): (&[Bytes], &[Bytes]),
+        is_read_only: bool,
+        execution: &mut Execution<'_>,
+        replies: &mut Replies,
+    ) -> Result<(), Stop> {
+        let (script, lua, meter) = (self.compile(source)?, &self.lua, &*self.meter);
+        let (keys, arguments) = (convert::list(lua, meter, keys)?, convert::list(lua, meter, arguments)?);
+        library::stir(lua, execution.keys.wall_ms());
+        let (has_succeeded, result): (bool, Value) = lua.scope(|scope| {
+            let command = scope.create_function_mut(|lua, arguments: MultiValue| {
+                let mut reply = Replies::default();
+                match call(meter, execution, is_read_only, arguments, &mut reply) {
+                    Ok(()) => {}
+                    Err(Stop::Fail(failure)) => reply.error(&failure),
+                    Err(Stop::Abort(error)) => return Err(meter.abort(error)),
+                }
+                Ok((convert::to_lua(lua, meter, &mut &reply.bytes[..])?, reply.bytes.starts_with(b"-")))
+            })?;
+            self.run.call((script, keys, arguments, command))
+        })?;
+        if has_succeeded {
+            return convert::to_reply(meter, &result, replies, 0);
+        }
+        let text = match result {
+            Value::Table(table) => lua.coerce_string(table.raw_get("err")?)?.map(|text| text.to_string_lossy()),
+            other => lua.coerce_string(other)?.map(|text| format!("ERR {}", text.display())),
+        };
+        let (text, line) = (text.unwrap_or_else(|| "ERR unknown error".into()), self.error_line.take().unwrap_or(1));
+        Err(Failure(format!("{text} script: {}, on {CHUNK_NAME}:{line}.", digest(source))).into())
+    }
+}
+
+/// `redis.call`.
+fn call(
+    meter: &Meter,
+    execution: &mut Execution<'_>,
+    is_read_only: bool,
+    arguments: MultiValue,
+    reply: &mut Replies,
+) -> Result<(), Stop> {
+    let words = convert::to_words(meter, arguments)?;
+    let name =
+        words.first().ok_or_else(|| Failure::from("Please specify at least one argument for this redis lib call"))?;
+    let command = commands::find(&words).map_err(|_| match COMMANDS.iter().any(|command| is(name, command.name)) {
+        true => Failure::from("Wrong number of args calling Redis command from script"),
+        false => format!("Unknown Redis command called from script: '{}'; see COMMAND LIST", quoted(name)).into(),
+    })?;
+    if is_read_only && command.flag == "write" {
+        return Err(Stop::Fail("Write commands are not allowed from read-only scripts.".into()));
+    }
+    execution.run(command, &words, reply)
+}
+
+/// What a script sees of an error. Exceeding a bound is raised again.
+fn caught(lua: &Lua, meter: &Meter, raised: Value) -> mlua::Result<Value> {
+    meter.charge(1)?;
+    match &raised {
+        Value::String(text) if *text == "not enough memory" => Err(meter.abort(out_of_memory())),
+        Value::Error(error) if matches!(cause(error), mlua::Error::MemoryError(_)) => Err(meter.abort(out_of_memory())),
+        Value::Error(error) => lua.create_string(message(error)).map(Value::String),
+        _ => Ok(raised),
+    }
+}
+
+fn current_line(lua: &Lua) -> Option<usize> {
+    /// The library's functions nest less deeply.
+    const LEVELS: usize = 8;
+    (1..LEVELS).find_map(|level| {
+        lua.inspect_stack(level, |frame| {
+            frame.current_line().filter(|_| frame.source().source.as_deref() == Some(CHUNK_NAME))
+        })?
+    })
+}

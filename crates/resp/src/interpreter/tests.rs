@@ -1,0 +1,146 @@
+use std::cell::Cell;
+
+use lockgate_wire::proto::{CacheOp, CacheResult};
+use lockgate_wire::transaction::Interpreter as _;
+
+use super::*;
+
+/// Every key holds its own name, and there is no space for the key `full`.
+struct Mirror;
+
+impl Keyspace for Mirror {
+    fn execute(&mut self, op: CacheOp) -> Result<CacheResult, Error> {
+        if op.key == "full" {
+            return Err(Error::new(ErrorKind::CacheFull, "full"));
+        }
+        Ok(CacheResult { existed: op.key != "missing", value: op.key, ..CacheResult::default() })
+    }
+
+    fn keys(&mut self, _: &[u8]) -> Result<Vec<Bytes>, Error> {
+        Ok(vec!["a".into(), "__db1__:b".into()])
+    }
+
+    fn wall_ms(&self) -> i64 {
+        1_500
+    }
+}
+
+fn untimed() -> Interpreter {
+    Interpreter::new(|| Duration::ZERO)
+}
+
+fn eval(interpreter: &mut Interpreter, script: &str) -> Result<String, String> {
+    let mut block = Replies::default();
+    block.strings(&["EVAL", script, "1", "key", "argument"]);
+    let outcome = interpreter.run(&CacheTransaction::default(), &block.bytes.freeze(), &mut Mirror);
+    let replies = outcome.map_err(|error| error.message)?;
+    Ok(String::from_utf8_lossy(&replies[0]).trim_end().replace("\r\n", " "))
+}
+
+#[test]
+fn values_are_converted_as_in_redis() {
+    let mut interpreter = untimed();
+    for (expression, reply) in [
+        ("{KEYS[1], ARGV[1], 3.9, true, false, nil, 1}", "*5 $3 key $8 argument :3 :1 $-1"),
+        (
+            "redis.call('mget', 0.1, 1e15, 1e17, 'missing')",
+            "*4 $19 0.10000000000000001 $16 1000000000000000 $5 1e+17 $-1",
+        ),
+        ("{redis.call('time'), redis.call('keys', '*'), redis.call('ping')}", "*3 *2 $1 1 $6 500000 *1 $1 a +PONG"),
+        ("redis.pcall('multi')", "-ERR This Redis command is not allowed from script"),
+        ("{pcall(redis.call, 'set', 'a', 'b', 'c')}", "*2 $-1 $16 ERR syntax error"),
+        ("redis.status_reply('a\\r\\n:1')", "+a  :1"),
+        (
+            r#"cjson.encode(cjson.decode('[1.5, {"a": null}, "\\ud83d\\ude00/", []]'))"#,
+            r#"$28 [1.5,{"a":null},"😀\/",{}]"#,
+        ),
+        ("{(pcall(cjson.decode, '[1,]')), bit.band(-1, 6, 3), bit.tohex(255, -2)}", "*3 $-1 :2 $2 FF"),
+    ] {
+        assert_eq!(eval(&mut interpreter, &format!("return {expression}")).unwrap(), reply);
+    }
+    let error = eval(&mut interpreter, "\nredis.call('set', 'a', 'b', 'c')").unwrap();
+    assert!(error.starts_with("-ERR syntax error script: ") && error.ends_with("@user_script:2."), "{error}");
+}
+
+#[test]
+fn no_script_outlasts_its_bounds_or_catches_them() {
+    let mut interpreter = untimed();
+    for (body, bound) in [
+        ("while true do end", "steps"),
+        ("string.find(('a'):rep(50), ('a*'):rep(20) .. 'b')", "steps"),
+        ("table.insert({}, -2^31, 1)", "steps"),
+        ("local s = 'x' while true do s = s .. s end", "memory"),
+        ("local s = ('x'):rep(2^40)", "memory"),
+        ("string.gsub('a', 'a', function(s) while true do s = s .. s end end)", "memory"),
+        ("local t = {('x'):rep(9999)} for i = 1, 50 do t = {t, t} end cjson.encode(t)", "memory"),
+        ("redis.pcall('set', 'full', 1)", "full"),
+    ] {
+        let guarded = format!("pcall(function() {body} end)");
+        let handled = format!("xpcall(function() {body} end, function() while true do end end)");
+        for script in [body, &guarded, &handled] {
+            let outcome = eval(&mut interpreter, script);
+            assert!(outcome.as_ref().is_err_and(|error| error.contains(bound)), "{script}: {outcome:?}");
+        }
+    }
+    assert!(eval(&mut interpreter, "local t = {} t[1] = t return t").unwrap_err().contains("nests"));
+    assert_eq!(eval(&mut interpreter, "return #(''):rep(2^40)").unwrap(), ":0");
+}
+
+#[test]
+fn slow_instructions_are_bounded_by_cpu_time() {
+    thread_local!(static READINGS: Cell<u64> = const { Cell::new(0) });
+    let mut interpreter = Interpreter::new(|| Duration::from_millis(READINGS.replace(READINGS.get() + 1)));
+    assert!(eval(&mut interpreter, "for i = 1, 1000 do end").unwrap_err().contains("CPU time"));
+}
+
+#[test]
+fn a_script_can_neither_leave_nor_change_its_environment() {
+    let mut interpreter = untimed();
+    let names = ["os", "io", "debug", "require", "dofile", "load", "loadstring", "getfenv", "newproxy", "coroutine"];
+    let changes = [
+        "x = 1",
+        "redis.call = nil",
+        "rawset(_G, 'x', 1)",
+        "table.insert(math, 1)",
+        "setmetatable(_G, nil)",
+        "getmetatable('').__index = nil",
+        "string.dump(pcall)",
+        "unpack({}, -2^31, 2^31 - 1)",
+        "local function f() string.gsub('a', 'a', f) end f()",
+        "\x1bLua",
+    ];
+    for script in names.map(|name| format!("return {name}")).iter().map(String::as_str).chain(changes) {
+        assert!(eval(&mut interpreter, script).unwrap().starts_with("-ERR"), "{script}");
+    }
+}
+
+#[test]
+fn a_command_with_too_many_arguments_is_an_error() {
+    for count in (7_950..8_010).step_by(3) {
+        let script = format!("local t = {{}} for i = 1, {count} do t[i] = 'k' end return redis.call('del', unpack(t))");
+        let reply = eval(&mut untimed(), &script).unwrap();
+        assert!(reply == format!(":{count}") || reply.starts_with("-ERR"), "{reply}");
+    }
+}
+
+#[test]
+fn patterns_match_as_in_lua() {
+    const PIECES: [&str; 16] = [
+        "", "a", ".-", "%a+", "b?", "[^a%d]*", "([a-b]*)", "()", "(.)%1", "%b()", "%f[%w]", "$", "^", "[]a-]", "%S",
+        "((a)b?)",
+    ];
+    let (reference, mut interpreter) = (mlua::Lua::new(), untimed());
+    for pattern in PIECES.iter().flat_map(|first| PIECES.map(|second| format!("{first}{second}"))) {
+        let script = format!(
+            "local out = {{}}
+             local function note(...) for i = 1, select('#', ...) do out[#out + 1] = tostring((select(i, ...))) end end
+             for _, p in ipairs({{'{pattern}', '{pattern}b'}}) do for _, s in ipairs({{'', 'aabb', 'b1 (a(b))-ab]'}}) do
+               note(s:find(p)) note(s:match(p, -3)) note(s:find(p, 2, true)) note(s:gsub(p, '<%0%1%%>'))
+               note(s:gsub(p, {{a = 1}}, 2)) note(s:gsub(p, note)) for a, b in s:gmatch(p) do note(a, b) end
+             end end
+             return table.concat(out, '|')"
+        );
+        let expected: String = reference.load(&script).eval().unwrap();
+        assert_eq!(eval(&mut interpreter, &script).unwrap(), format!("${} {expected}", expected.len()), "{pattern}");
+    }
+}

@@ -1,0 +1,308 @@
+//! A connection's side of transactions: it queues MULTI blocks, keeps the watches, and sends blocks to their leaders.
+
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use lockgate_wire::cache::stored_key;
+use lockgate_wire::error::Advice;
+use lockgate_wire::proto::{BlockResult, CacheTransaction, CacheTransactionOk, CacheWriter, WatchedKey};
+use lockgate_wire::transaction::{MAX_BLOCK_OPS, MAX_WATCHES};
+use lockgate_wire::{Error, ErrorKind};
+
+pub(crate) use self::plan::Target;
+use self::plan::{MAX_BLOCK_BYTES, Needs, Plan, Statement, spans_partitions, too_large};
+use crate::commands::is;
+use crate::interpreter::COMPILE_ERROR;
+use crate::io::Shared;
+use crate::parser::commands_of;
+use crate::reply::{Failure, Replies};
+use crate::scripts::DIGEST_BYTES;
+
+/// The total length of a connection's watched keys.
+const MAX_WATCHED_BYTES: usize = 1 << 20;
+/// The commands in a request with several blocks.
+const SHARED_REQUEST_BYTES: usize = 256 << 10;
+/// A split block runs in no further partition once its replies have this size.
+const MAX_SPLIT_REPLY_BYTES: usize = 64 << 20;
+
+/// The most scripts that are fetched for one command, and how long that may take.
+const MAX_FETCHED_SCRIPTS: usize = 64;
+const FETCH_WAIT_MS: u64 = 5_000;
+
+/// The commands since MULTI.
+#[derive(Default)]
+pub(crate) struct Queue {
+    commands: Replies,
+    count: usize,
+    /// A command was rejected, so EXEC runs none.
+    pub(crate) has_failed: bool,
+}
+
+impl Queue {
+    pub(crate) fn push(&mut self, words: &[Bytes]) -> Result<(), Failure> {
+        if self.has_failed {
+            return Ok(());
+        }
+        self.commands.strings(words);
+        self.count += 1;
+        if self.count > MAX_BLOCK_OPS {
+            return Err(format!("the transaction exceeds the limit of {MAX_BLOCK_OPS} commands; split it").into());
+        }
+        if self.commands.bytes.len() > MAX_BLOCK_BYTES { Err(too_large()) } else { Ok(()) }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Watches {
+    /// With the id of its topic, which AUTH or a deletion can change.
+    keys: BTreeMap<Bytes, (u64, WatchedKey)>,
+    /// A WATCH failed, so EXEC cannot know that its keys are unchanged.
+    pub(crate) has_failed: bool,
+}
+
+pub(crate) struct Runner<'a> {
+    pub(crate) io: &'a Shared,
+    pub(crate) target: Target<'a>,
+    pub(crate) writer: &'a mut CacheWriter,
+}
+
+fn encoded(write: impl FnOnce(&mut Replies)) -> Bytes {
+    let mut replies = Replies::default();
+    write(&mut replies);
+    replies.bytes.freeze()
+}
+
+fn digests(commands: &[Vec<Bytes>]) -> impl Iterator<Item = &Bytes> {
+    commands.iter().filter(|words| is(&words[0], "evalsha") || is(&words[0], "evalsha_ro")).map(|words| &words[1])
+}
+
+fn malformed() -> Error {
+    Error::new(ErrorKind::Internal, "the response has the wrong number of results")
+}
+
+fn replies_of(BlockResult { replies, error }: BlockResult, count: usize) -> Result<Vec<Bytes>, Error> {
+    match error {
+        Some(error) => Err(Error::from_proto(error)),
+        None if replies.len() == count => Ok(replies),
+        None => Err(malformed()),
+    }
+}
+
+impl Runner<'_> {
+    /// Returns at least one result.
+    async fn send(
+        &mut self,
+        partition: u32,
+        needs: Needs,
+        blocks: Vec<Bytes>,
+        watches: Vec<WatchedKey>,
+    ) -> Result<Vec<BlockResult>, Error> {
+        let count = blocks.len();
+        let request = CacheTransaction {
+            topic_id: self.target.topic.id,
+            partition,
+            blocks,
+            watches,
+            writer: None,
+            database: self.target.database,
+            resp3: self.io.with(|io| io.replies.is_resp3),
+            write_only: needs.writes && !needs.reads,
+            stores_nothing: !needs.stores,
+        };
+        let response: CacheTransactionOk = if needs.writes {
+            self.writer.sequence += 1;
+            let writer = |resent_after_ms| Some(CacheWriter { resent_after_ms, ..*self.writer });
+            self.io.write(|after_ms| CacheTransaction { writer: writer(after_ms), ..request.clone() }).await?
+        } else {
+            self.io.call(request).await?
+        };
+        Some(response.results).filter(|results| (1..=count).contains(&results.len())).ok_or_else(malformed)
+    }
+
+    /// Whether a shutdown kept a request from running. The connection then closes without a reply, and the client can
+    /// send it elsewhere.
+    fn is_abandoned(&self, error: &Error) -> bool {
+        matches!(error.advice(), Advice::Retry | Advice::Redirect) && self.io.with(|io| io.is_going_away)
+    }
+
+    fn forget_if_invalid(&self, statement: &Statement, reply: &[u8]) {
+        if reply.strip_prefix(b"-ERR ").is_some_and(|message| message.starts_with(COMPILE_ERROR.as_bytes())) {
+            statement.source().into_iter().for_each(|source| self.target.scripts.remove(self.target.topic.id, source));
+        }
+    }
+
+    /// Fetches the scripts that this broker lacks from the leader of partition 0. If that fails, they stay unknown.
+    pub(crate) async fn fetch_scripts(&self, digests: impl IntoIterator<Item = &Bytes>) {
+        let Target { topic, scripts, .. } = self.target;
+        let is_missing = |digest: &&Bytes| digest.len() == DIGEST_BYTES && scripts.get(topic.id, digest).is_none();
+        let missing: BTreeSet<_> = digests.into_iter().filter(is_missing).collect();
+        if missing.is_empty() {
+            return;
+        }
+        let fetched = missing.into_iter().take(MAX_FETCHED_SCRIPTS);
+        let block = encoded(|block| fetched.for_each(|digest| block.strings(&[&b"script"[..], b"show", digest])));
+        let request = CacheTransaction { topic_id: topic.id, blocks: vec![block], ..Default::default() };
+        let deadline = self.io.with(|io| io.now.mono.plus_ms(FETCH_WAIT_MS));
+        let responses: Vec<CacheTransactionOk> = self.io.gather(vec![request], deadline).await;
+        for reply in responses.into_iter().flat_map(|response| response.results).flat_map(|result| result.replies) {
+            let source = reply.splitn(2, |byte| *byte == b'\n').nth(1).and_then(|rest| rest.strip_suffix(b"\r\n"));
+            source.into_iter().for_each(|source| scripts.insert(topic.id, source));
+        }
+    }
+
+    pub(crate) async fn watch(&self, watches: &mut Watches, keys: &[Bytes]) -> Result<(), Failure> {
+        let Target { topic, database, .. } = self.target;
+        let stored = keys.iter().map(|key| stored_key(database, key.clone()));
+        let new: Vec<_> = stored.filter(|key| !watches.keys.contains_key(key)).collect();
+        let bytes: usize = watches.keys.keys().chain(&new).map(Bytes::len).sum();
+        if watches.keys.len() + new.len() > MAX_WATCHES || bytes > MAX_WATCHED_BYTES {
+            let limit = format!("{MAX_WATCHES} keys or {MAX_WATCHED_BYTES} bytes");
+            return Err(format!("the watched keys exceed the limit of {limit}; send UNWATCH, and watch fewer").into());
+        }
+        let mut by_partition = BTreeMap::<u32, Vec<_>>::new();
+        for key in new {
+            by_partition.entry(topic.partition_of(&key)).or_default().push(WatchedKey { key, ..Default::default() });
+        }
+        for (partition, keys) in by_partition {
+            let request = CacheTransaction { topic_id: topic.id, partition, watches: keys, ..Default::default() };
+            for watch in self.io.call::<CacheTransactionOk>(request).await?.watches {
+                // A slice would keep its whole buffer in memory.
+                let key = Bytes::copy_from_slice(&watch.key);
+                watches.keys.insert(key.clone(), (topic.id, WatchedKey { key, ..watch }));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn exec(&mut self, queue: Queue, watches: Watches) -> Result<(), Failure> {
+        let target = self.target;
+        if watches.has_failed || watches.keys.values().any(|(topic_id, _)| *topic_id != target.topic.id) {
+            self.io.reply(Replies::null_array);
+            return Ok(());
+        }
+        let commands = commands_of(queue.commands.bytes.freeze()).collect::<Result<Vec<_>, _>>()?;
+        self.fetch_scripts(digests(&commands)).await;
+        let statements = commands.into_iter().map(|words| Statement::new(words, target));
+        let statements = statements.collect::<Result<Vec<_>, _>>()?;
+        let plan =
+            Plan::new(&statements, watches.keys.keys().map(|key| target.topic.partition_of(key)).collect(), target)?;
+        let mut watches: Vec<_> = watches.keys.into_values().map(|(_, watch)| watch).collect();
+        let (mut pieces, mut bytes) = (vec![Bytes::new(); plan.pieces], 0);
+        for (number, (partition, part)) in plan.parts.into_iter().enumerate() {
+            let results = if bytes < MAX_SPLIT_REPLY_BYTES {
+                self.send(partition, part.needs, vec![part.commands.bytes.freeze()], std::mem::take(&mut watches)).await
+            } else {
+                let message =
+                    format!("not executed: the replies exceed {MAX_SPLIT_REPLY_BYTES} bytes; split the block");
+                Err(Error::new(ErrorKind::RequestTooLarge, message))
+            };
+            let replies = match results.and_then(|mut results| replies_of(results.swap_remove(0), part.pieces.len())) {
+                Ok(replies) => replies,
+                // Other partitions have run their shares, so only this one's commands fail.
+                Err(error) if number > 0 => vec![encoded(|replies| replies.error(&error.into())); part.pieces.len()],
+                Err(error) if error.kind == ErrorKind::VersionMismatch => {
+                    self.io.reply(Replies::null_array);
+                    return Ok(());
+                }
+                Err(error) if self.is_abandoned(&error) => return Ok(()),
+                Err(error) => return Err(error.into()),
+            };
+            bytes += replies.iter().map(Bytes::len).sum::<usize>();
+            part.pieces.into_iter().zip(replies).for_each(|(at, reply)| pieces[at] = reply);
+        }
+        self.io.reply(|replies| replies.array(statements.len()));
+        let mut rest = &pieces[..];
+        for (statement, (merge, count)) in statements.iter().zip(plan.merges) {
+            self.forget_if_invalid(statement, &rest[0]);
+            self.io.reply(|replies| merge.write(&rest[..count], replies));
+            rest = &rest[count..];
+        }
+        Ok(())
+    }
+
+    /// Runs commands that are each a transaction, in order. Neighbors in one partition share a request. Returns whether
+    /// every command has its reply.
+    pub(crate) async fn run_each(&mut self, commands: Vec<Vec<Bytes>>) -> bool {
+        self.fetch_scripts(digests(&commands)).await;
+        let mut queue: VecDeque<_> = commands.into_iter().map(|words| self.single(words)).collect();
+        while let Some(first) = queue.front() {
+            self.io.until(|io| io.may_reply().then_some(())).await;
+            let &Single { partition, statement: Statement { needs, .. }, .. } = match first {
+                Ok(first) => first,
+                Err(failure) => {
+                    self.io.reply(|replies| replies.error(failure));
+                    queue.pop_front();
+                    continue;
+                }
+            };
+            let (mut blocks, mut bytes) = (Vec::new(), 0);
+            for one in queue.iter().map_while(|one| one.as_ref().ok()) {
+                bytes += one.block.len();
+                if (one.partition, one.statement.needs) != (partition, needs)
+                    || (bytes > SHARED_REQUEST_BYTES && !blocks.is_empty())
+                {
+                    break;
+                }
+                blocks.push(one.block.clone());
+            }
+            let count = blocks.len();
+            let outcomes = match self.send(partition, needs, blocks, Vec::new()).await {
+                Ok(results) => results.into_iter().map(|result| replies_of(result, 1)).collect(),
+                Err(error) if self.is_abandoned(&error) => return false,
+                Err(error) => vec![Err(error); count],
+            };
+            for (one, outcome) in queue.drain(..outcomes.len()).flatten().zip(outcomes) {
+                match outcome {
+                    Ok(reply) => {
+                        self.forget_if_invalid(&one.statement, &reply[0]);
+                        self.io.reply(|replies| replies.bytes.extend_from_slice(&reply[0]));
+                    }
+                    Err(error) => self.io.reply(|replies| replies.error(&error.into())),
+                }
+            }
+        }
+        true
+    }
+
+    /// Runs a command on keys that is too large for one request of a wave. Returns false if it has to run in parts after
+    /// all, which an MSET within one partition never does once the cluster has transactions.
+    pub(crate) async fn run_large(&mut self, words: &[Bytes]) -> Result<bool, Failure> {
+        let statement = Statement::new(words.to_vec(), self.target)?;
+        let (1, Some(&partition)) = (statement.partitions.len(), statement.partitions.first()) else {
+            return Ok(false);
+        };
+        let (block, is_mset) = (encoded(|block| block.strings(words)), is(&words[0], "mset"));
+        if block.len() > MAX_BLOCK_BYTES || (!is_mset && words.len() - 1 > MAX_BLOCK_OPS) {
+            return if is_mset { Err(too_large()) } else { Ok(false) };
+        }
+        let results = self.send(partition, statement.needs, vec![block], Vec::new()).await;
+        match results.and_then(|mut results| replies_of(results.swap_remove(0), 1)) {
+            Ok(reply) => self.io.reply(|replies| replies.bytes.extend_from_slice(&reply[0])),
+            Err(error) if error.kind == ErrorKind::NotSupported => return Ok(false),
+            Err(error) if error.kind == ErrorKind::RequestTooLarge && !is_mset => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(true)
+    }
+
+    fn single(&self, words: Vec<Bytes>) -> Result<Single, Failure> {
+        let statement = Statement::new(words, self.target)?;
+        if statement.partitions.len() > 1 {
+            return Err(spans_partitions(self.target.topic, statement.partitions.len(), false));
+        }
+        let block = encoded(|block| block.strings(&statement.words));
+        if block.len() > MAX_BLOCK_BYTES {
+            return Err(too_large());
+        }
+        Ok(Single { partition: statement.partitions.first().copied().unwrap_or(0), statement, block })
+    }
+}
+
+/// A command that is a block by itself.
+struct Single {
+    partition: u32,
+    statement: Statement,
+    block: Bytes,
+}

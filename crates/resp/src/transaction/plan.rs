@@ -1,0 +1,188 @@
+//! Assigns the commands of a block to partitions, and determines the permissions that they need.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use lockgate_wire::cache::{MAX_ITEM_BYTES, parse_integer, stored_key};
+use lockgate_wire::proto::CacheOp;
+
+use crate::commands::{self, AtomicCommand, Handler, SessionCommand, is, script_arguments};
+use crate::keyspace::Topic;
+use crate::reply::{Failure, Replies};
+use crate::scripts::Scripts;
+
+/// The most bytes of commands in a block, with the sources of its scripts.
+pub(super) const MAX_BLOCK_BYTES: usize = MAX_ITEM_BYTES;
+
+pub(super) fn too_large() -> Failure {
+    format!("the transaction exceeds the limit of {MAX_BLOCK_BYTES} bytes of commands; split it").into()
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct Needs {
+    pub(super) reads: bool,
+    pub(super) writes: bool,
+    pub(super) stores: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub(crate) topic: Topic,
+    pub(crate) database: u32,
+    pub(crate) scripts: &'a Scripts,
+}
+
+/// A command as its leader gets it.
+pub(super) struct Statement {
+    pub(super) words: Vec<Bytes>,
+    pub(super) needs: Needs,
+    pub(super) partitions: BTreeSet<u32>,
+}
+
+impl Statement {
+    /// Also adds its script to the script cache, or takes it from there. The leader reports invalid arguments.
+    pub(super) fn new(mut words: Vec<Bytes>, Target { topic, database, scripts }: Target<'_>) -> Result<Self, Failure> {
+        let (command, mut ops) = (commands::find(&words)?, Vec::new());
+        let needs = |reads, writes, stores| Needs { reads, writes, stores };
+        let partition = |key: &Bytes| topic.partition_of(&stored_key(database, key.clone()));
+        let (needs, partitions) = match command.handler {
+            Handler::Keys(_) => {
+                command.translate(&words, database, 0, &mut ops);
+                let [reads, writes, stores] =
+                    [CacheOp::is_read, CacheOp::is_write, CacheOp::stores_data].map(|is| ops.iter().any(is));
+                (needs(reads, writes, stores), ops.iter().map(|op| topic.partition_of(&op.key)).collect())
+            }
+            Handler::Atomic(AtomicCommand::Eval { by_digest, is_read_only }) => {
+                if by_digest && let Some(source) = scripts.get(topic.id, &words[1]) {
+                    (words[0], words[1]) = (if is_read_only { "eval_ro" } else { "eval" }.into(), source);
+                }
+                let keys = script_arguments(&words).map(|(keys, _)| keys);
+                if !by_digest && keys.is_ok() {
+                    scripts.insert(topic.id, &words[1]);
+                }
+                (needs(true, !is_read_only, !is_read_only), keys.unwrap_or_default().iter().map(partition).collect())
+            }
+            Handler::Atomic(command) => {
+                let step = if command == AtomicCommand::MsetNx { 2 } else { 1 };
+                (needs(true, true, true), words[1..].iter().step_by(step).map(partition).collect())
+            }
+            Handler::Session(command) => {
+                use SessionCommand::{DbSize, Flush, Keys, Scan, Script};
+                if let (Script, [_, _, source]) = (command, &words[..]) {
+                    scripts.insert(topic.id, source);
+                }
+                (needs(matches!(command, DbSize | Flush | Keys | Scan), command == Flush, false), BTreeSet::new())
+            }
+        };
+        Ok(Self { words, needs, partitions })
+    }
+
+    /// The script that it has added to the script cache, if it is a command that can fail to compile.
+    pub(super) fn source(&self) -> Option<&Bytes> {
+        self.words.get(if is(&self.words[0], "script") { 2 } else { 1 })
+    }
+
+    /// One command per key, if their replies can be merged.
+    fn per_key(&self) -> Option<(Merge, Vec<Vec<Bytes>>)> {
+        let (name, merge, width) = match &self.words[0].to_ascii_lowercase()[..] {
+            b"mget" => ("get", Merge::Array, 1),
+            b"mset" => ("set", Merge::First, 2),
+            b"del" | b"unlink" => ("del", Merge::Sum, 1),
+            b"exists" => ("exists", Merge::Sum, 1),
+            _ => return None,
+        };
+        Some((merge, self.words[1..].chunks(width).map(|arguments| [&[name.into()], arguments].concat()).collect()))
+    }
+}
+
+pub(super) fn spans_partitions(topic: Topic, partitions: usize, may_split: bool) -> Failure {
+    let tags = if topic.hash_tags { "" } else { " in a new cache with hash_tags=true" };
+    let split = if may_split { "set multi_partition=split to run it partition by partition, " } else { "" };
+    Failure(format!(
+        "CROSSSLOT the keys span {partitions} partitions, and atomicity ends at the partition; give them a common hash \
+         tag such as {{user1}}{tags}, {split}or use a cache with one partition"
+    ))
+}
+
+/// How the replies to the pieces of a command become one.
+#[derive(Clone, Copy)]
+pub(super) enum Merge {
+    First,
+    Sum,
+    Array,
+}
+
+impl Merge {
+    pub(super) fn write(self, pieces: &[Bytes], replies: &mut Replies) {
+        let number = |piece: &Bytes| parse_integer(piece.get(1..)?.trim_ascii_end());
+        match (self, pieces.iter().find(|piece| piece.starts_with(b"-"))) {
+            (_, Some(error)) => replies.bytes.extend_from_slice(error),
+            (Self::First, _) => replies.bytes.extend_from_slice(&pieces[0]),
+            (Self::Sum, _) => replies.integer(pieces.iter().filter_map(number).sum()),
+            (Self::Array, _) => {
+                replies.array(pieces.len());
+                pieces.iter().for_each(|piece| replies.bytes.extend_from_slice(piece));
+            }
+        }
+    }
+}
+
+/// One partition's share of a block.
+#[derive(Default)]
+pub(super) struct Part {
+    pub(super) commands: Replies,
+    pub(super) needs: Needs,
+    /// The positions of its commands among all pieces.
+    pub(super) pieces: Vec<usize>,
+}
+
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) parts: BTreeMap<u32, Part>,
+    /// Per command, with its number of pieces.
+    pub(super) merges: Vec<(Merge, usize)>,
+    pub(super) pieces: usize,
+    bytes: usize,
+}
+
+impl Plan {
+    /// `partitions` are those of the watched keys.
+    pub(super) fn new(
+        statements: &[Statement],
+        mut partitions: BTreeSet<u32>,
+        target: Target<'_>,
+    ) -> Result<Self, Failure> {
+        let is_divisible = |statement: &Statement| statement.partitions.len() < 2 || statement.per_key().is_some();
+        let may_split = partitions.is_empty() && statements.iter().all(is_divisible);
+        partitions.extend(statements.iter().flat_map(|statement| &statement.partitions));
+        if partitions.len() > 1 && !(may_split && target.topic.splits_transactions) {
+            return Err(spans_partitions(target.topic, partitions.len(), may_split));
+        }
+        let first = partitions.first().copied().unwrap_or(0);
+        let mut plan = Self { parts: [(first, Part::default())].into(), ..Self::default() };
+        for statement in statements {
+            if statement.partitions.len() > 1
+                && let Some((merge, pieces)) = statement.per_key()
+            {
+                plan.merges.push((merge, pieces.len()));
+                pieces.into_iter().try_for_each(|words| plan.add(&Statement::new(words, target)?, first))?;
+            } else {
+                plan.merges.push((Merge::First, 1));
+                plan.add(statement, first)?;
+            }
+        }
+        Ok(plan)
+    }
+
+    fn add(&mut self, Statement { words, needs, partitions }: &Statement, default: u32) -> Result<(), Failure> {
+        let part = self.parts.entry(partitions.first().copied().unwrap_or(default)).or_default();
+        let before = part.commands.bytes.len();
+        part.commands.strings(words);
+        part.pieces.push(self.pieces);
+        part.needs.reads |= needs.reads;
+        part.needs.writes |= needs.writes;
+        part.needs.stores |= needs.stores;
+        (self.pieces, self.bytes) = (self.pieces + 1, self.bytes + part.commands.bytes.len() - before);
+        if self.bytes > MAX_BLOCK_BYTES { Err(too_large()) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,34 @@
+//! The interface between a cache partition's leader and the interpreter of its transactions.
+
+use bytes::Bytes;
+
+use crate::Error;
+use crate::proto::{CacheOp, CacheResult, CacheTransaction};
+
+/// The most blocks in a request.
+pub const MAX_BLOCKS: usize = 64;
+/// The most watched keys in a request.
+pub const MAX_WATCHES: usize = 1024;
+/// The most operations on keys in a block.
+pub const MAX_BLOCK_OPS: usize = 32_768;
+
+/// A partition's keys, as one block sees them. Any error must end the block.
+pub trait Keyspace {
+    /// Executes an operation. Others see its effect only if the block succeeds.
+    fn execute(&mut self, op: CacheOp) -> Result<CacheResult, Error>;
+
+    /// All keys of the cache that have this prefix.
+    fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>, Error>;
+
+    /// The Unix time, which does not advance during a block.
+    fn wall_ms(&self) -> i64;
+}
+
+/// Runs Redis commands and scripts. Only their effects are replicated, so it need not be deterministic.
+pub trait Interpreter {
+    /// Runs one of the request's blocks within a bounded time, and returns a reply per command.
+    fn run(&mut self, request: &CacheTransaction, block: &Bytes, keys: &mut dyn Keyspace) -> Result<Vec<Bytes>, Error>;
+
+    /// The CPU time that the last block took, in microseconds.
+    fn last_cost_us(&self) -> u64;
+}
