@@ -2,6 +2,7 @@
 
 Both servers sync every write before its reply. They take turns, and a result is the median of the rounds' ratios.
 Memory overhead is the growth of a new server's resident set per key, less the bytes of the key and the value.
+`--runaways` instead measures how soon a script that exceeds a bound gets its error.
 """
 
 import argparse
@@ -22,11 +23,14 @@ from timeouts import bound
 
 from harness.caches import Cache, default_cache
 from harness.reference import redis_server
+from harness.resp import code
+from harness.runaways import RUNAWAYS
 from support import brokers
 
 # Lockgate's throughput as a multiple of Redis's.
 TARGETS = {"SET": 1.5, "GET": 0.8}
 MAX_OVERHEAD_BYTES = 100
+MAX_RUNAWAY_MS = 100
 DEPTHS = (1, 16)
 KEYSPACE = 100_000
 # The format of redis-benchmark's random keys.
@@ -94,6 +98,28 @@ def overhead(server: Server, keys: int, size: int) -> float:
     return (server.resident_bytes() - before) / keys - len(KEY % 0) - size
 
 
+def time_runaways(options: argparse.Namespace) -> int:
+    slowest = dict.fromkeys(RUNAWAYS, 0.0)
+    with (
+        start_servers(options.shards, options.partitions) as servers,
+        servers["lockgate"].cache.connect() as connection,
+    ):
+        for name, script in [*RUNAWAYS.items()] * options.rounds:
+            # The broker pauses transactions for as long as the last one ran.
+            connection.call("EVAL", "return 1", 1, "k")
+            start = time.monotonic()
+            if code(reply := connection.call("EVAL", script, 1, "k")) != "ERR":
+                raise RuntimeError(f"the script {name} returned {reply!r:.200} instead of an error")
+            slowest[name] = max(slowest[name], (time.monotonic() - start) * 1000)
+    if options.json:
+        print(json.dumps({"rounds": options.rounds, "runaway_ms": slowest}))
+    else:
+        print(f"Time until the error: the slowest of {options.rounds} rounds, target {MAX_RUNAWAY_MS} ms")
+        for name, milliseconds in slowest.items():
+            print(f"{name:<18}{milliseconds:6.1f} ms")
+    return int(max(slowest.values()) > MAX_RUNAWAY_MS)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--size", type=int, default=64, help="bytes per value")
@@ -102,11 +128,14 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys for the memory measurement")
     parser.add_argument("--shards", type=int, default=1, help="Lockgate's shards; Redis runs commands on one thread")
     parser.add_argument("--partitions", type=int, default=1, help="partitions of the cache")
+    parser.add_argument("--runaways", action="store_true", help="time the errors of runaway scripts instead")
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
     options = parser.parse_args()
     for name, value in vars(options).items():
-        if name != "json" and value <= 0:
+        if not isinstance(value, bool) and value <= 0:
             parser.error(f"--{name} is {value}; it must be positive")
+    if options.runaways:
+        return time_runaways(options)
 
     with start_servers(options.shards, options.partitions) as servers:
         # Every GET is a hit.

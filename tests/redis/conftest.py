@@ -10,12 +10,14 @@ from support import brokers
 
 def pytest_addoption(parser):
     parser.addoption("--full", action="store_true", help="run every layout and fault instead of the short pass")
+    parser.addoption("--apps", action="store_true", help="also test the libraries that are pinned in apps/")
 
 
 def pytest_collection_modifyitems(config, items):
-    if not config.getoption("--full"):
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("full")])
-        items[:] = [item for item in items if not item.get_closest_marker("full")]
+    for marker in ("full", "apps"):
+        if not config.getoption(marker):
+            config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker(marker)])
+            items[:] = [item for item in items if not item.get_closest_marker(marker)]
 
 
 @contextlib.contextmanager

@@ -48,8 +48,7 @@ def test_redis_py(cluster, options):
         assert pipeline.ttl(text).execute() == [42, 42.1, b"two", -1]
         with pytest.raises(redis.ResponseError, match="not an integer"):
             client.incr(text)
-        with pytest.raises(redis.ResponseError, match=r"pipeline\(transaction=False\)"):
-            client.pipeline().set(missing, 1).incr(missing).execute()
+        assert client.pipeline().incr(missing).getdel(missing).execute() == [1, b"1"]
         assert set(client.scan_iter(f"{prefix}:*", 100)) == {text, binary, counter}
         assert client.delete(text, binary, counter, missing) == 3
 

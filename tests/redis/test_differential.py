@@ -1,4 +1,4 @@
-"""Lockgate and Redis reply alike to the same random commands."""
+"""Lockgate and Redis reply alike to the same random commands, transactions and scripts."""
 
 import os
 import random
@@ -7,7 +7,7 @@ import time
 import pytest
 
 from harness.caches import create_cache
-from harness.commands import INVALID_TIMES, KEYS, LENGTH, MAX, PATTERNS, Generator
+from harness.commands import INVALID_TIMES, KEYS, LENGTH, MAX, PATTERNS, SCRIPTS, Generator
 from harness.reference import redis_server
 from harness.resp import Error, encode, to_bytes
 
@@ -27,8 +27,6 @@ def is_known_difference(command, ours, theirs):
     if not isinstance(ours, Error):
         return False
     match command[0].upper():
-        case b"SELECT":
-            return theirs == Error("ERR DB index is out of range") and ours.text.startswith(f"{theirs.text}: ")
         case b"INCRBYFLOAT" if command[-1] in (b"inf", b"-inf"):
             return isinstance(theirs, Error) and ours.text == "ERR value is not a valid float"
         case b"GETEX" if command[-1] in map(to_bytes, [*INVALID_TIMES, MAX]):
@@ -66,13 +64,24 @@ class Episode:
                 command, ours[0], theirs[0]
             ):
                 keys = set(command[1:]) & set(KEYS)
-                related = [f"  {one!s:.200} -> {reply!r:.100}" for one, reply in self.history if keys & set(one[1:])]
+                related = [
+                    f"  {one!s:.200} -> {reply!r:.100}"
+                    for one, reply in self.history
+                    if not keys or keys & set(one[1:])
+                ]
                 lines = [f"seed {self.seed}: {command!s:.300}", f"Lockgate: {ours!s:.300}", f"Redis: {theirs!s:.300}"]
                 pytest.fail("\n".join([*lines, "Redis's last replies for these keys:", *related[-8:]]), pytrace=False)
 
     def run(self, depths):
+        self.compare([[b"SCRIPT", b"LOAD", script] for script in SCRIPTS])
         while len(self.history) < LENGTH:
-            self.compare([self.generator.command() for _ in range(self.random.choice(depths))])
+            self.compare([command for _ in range(self.random.choice(depths)) for command in self.generator.step()])
+        for database in (b"1", b"0"):
+            self.compare([[b"SELECT", database]])
+            self.compare_contents()
+            self.compare([[b"FLUSHDB"], [b"DBSIZE"]])
+
+    def compare_contents(self):
         # Reading every key also removes the expired ones, which DBSIZE may count until then.
         self.compare([[name, key] for key in KEYS for name in (b"GET", b"PEXPIRETIME")])
         self.compare([[b"DBSIZE"]])
@@ -80,7 +89,7 @@ class Episode:
             options = ["MATCH", pattern, "COUNT", self.random.choice([1, 10, 1000])]
             options += self.random.choice([[], [], ["TYPE", "string"], ["TYPE", "hash"]])
             assert set(self.ours.scan(*options)) == set(self.theirs.scan(*options)), (self.seed, options)
-        self.compare([[b"DEL", *KEYS]])
+            assert sorted(self.ours.call("KEYS", pattern)) == sorted(self.theirs.call("KEYS", pattern)), self.seed
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
@@ -93,7 +102,7 @@ def test_replies_equal_those_of_redis(request, tmp_path, cluster, partitions, de
     is_full = request.config.getoption("--full")
     seed = os.environ.get("LOCKGATE_FUZZ_SEED") or (random.randrange(10**9) if is_full else 1)
     episodes = (2 if depths == [1] else 5) * (10 if is_full else 1)
-    cache = create_cache(cluster, partitions)
+    cache = create_cache(cluster, partitions, multi_partition="split")
     with redis_server(tmp_path) as (reference, _):
         for episode in range(episodes):
             # An episode starts in this protocol version, and its HELLO commands switch between the two.

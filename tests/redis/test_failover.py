@@ -1,4 +1,4 @@
-"""Brokers are killed while all three clients increment shared counters."""
+"""Brokers are killed while all three clients increment shared counters, with commands and with scripts."""
 
 import contextlib
 import threading
@@ -16,6 +16,9 @@ full = pytest.mark.full
 PARTITIONS = 4
 # Enough for every partition to have some.
 COUNTERS = [f"counter-{number}" for number in range(24)]
+# Without spaces and quotes, for redis-cli.
+INCREMENT = "return(redis.call([[incr]],KEYS[1]))"
+COMMANDS = [("INCR", key) if at % 6 else ("EVAL", INCREMENT, 1, key) for at, key in enumerate(COUNTERS)]
 MAX_ROUNDS = 20_000
 
 
@@ -31,7 +34,7 @@ class Load:
             if self.done.is_set():
                 return
             try:
-                replies = client.run([("INCR", key) for key in COUNTERS])
+                replies = client.run(COMMANDS)
             except ClientError as error:
                 self.errors.append((client, str(error)))
                 self.done.wait(0.05)

@@ -74,6 +74,7 @@ def test_the_topic_can_allow_larger_values(single):
 def test_a_reply_over_the_limit_is_an_error(resp):
     resp.store({"large": bytes(MIB - 16)})
     assert code(resp.call("MGET", *["large"] * 70)) == "ERR"
+    assert resp.call("MGET", "large", "large") == [bytes(MIB - 16)] * 2
     assert resp.call("STRLEN", "large") == MIB - 16
 
 
@@ -87,6 +88,35 @@ def test_a_client_that_does_not_read_holds_bounded_memory(tmp_path):
             assert [other.call("INCR", "counter") for _ in range(100)] == list(range(1, 101))
             assert all(slow.read() == value for _ in range(600))
             assert broker.peak_memory() - before < 300 * MIB
+
+
+def test_a_client_may_send_a_deep_pipeline_before_it_reads(resp):
+    """The replies exceed their 64 MiB while more commands are unsent than the sockets hold."""
+    key, value, count = b"k" * 8 * KIB, bytes(32 * KIB), 6000
+    resp.store({key: value})
+    resp.send(encode("GET", key) * count)
+    assert all(resp.read() == value for _ in range(count))
+
+
+@pytest.mark.full
+def test_a_pipeline_beyond_both_buffers_is_closed_instead_of_deadlocked(single, resp):
+    with pytest.raises(ConnectionError):
+        resp.send(encode("ECHO", bytes(MIB)) * 250)
+    until(lambda: "send shorter ones" in single.nodes[1].log())
+
+
+@pytest.mark.full
+def test_a_client_may_stay_silent_for_longer_than_a_handshake_may_take(single):
+    with Connection(single.address) as silent, Connection(single.address) as native:
+        native.send(b"\0")
+        with contextlib.suppress(ConnectionError):
+            native.file.read()
+        assert silent.call("PING") == "PONG"
+
+
+def test_a_silent_connection_is_closed_without_a_native_frame(tmp_path):
+    with brokers.single(tmp_path, sessions_hello_timeout="200ms") as cluster, Connection(cluster.address) as silent:
+        assert silent.file.read() == b""
 
 
 def test_a_half_closed_connection_gets_all_replies(resp):
@@ -117,17 +147,10 @@ def test_inline_commands(single):
         assert [connection.read() for _ in range(4)] == ["PONG", "OK", b"two words!", b"a b"]
 
 
-@pytest.mark.parametrize("name", ["HSET", "LPUSH", "EVAL", "SUBSCRIBE", "FLUSHALL", "KEYS", "x\r\n+OK"])
+@pytest.mark.parametrize("name", ["HSET", "LPUSH", "FCALL", "SUBSCRIBE", "x\r\n+OK"])
 def test_an_unsupported_command_is_one_error(resp, name):
     error, pong = resp.pipeline([(name, "a", "b"), ("PING",)])
     assert (error.text.startswith("ERR unknown command '"), pong) == (True, "PONG")
-
-
-@pytest.mark.parametrize("end", ["EXEC", "DISCARD"])
-def test_no_part_of_a_transaction_runs(resp, end):
-    *errors, ended, value = resp.pipeline([("MULTI",), ("SET", "k", 1), ("INCR", "k"), (end,), ("GET", "k")])
-    assert all(map(code, errors))
-    assert (code(ended), value) == ("EXECABORT" if end == "EXEC" else None, None)
 
 
 def test_float_increments_are_exact_decimals(resp):
@@ -139,7 +162,6 @@ def test_float_increments_are_exact_decimals(resp):
 def test_the_errors_that_differ_from_those_of_redis(resp):
     assert resp.call("GETEX", "missing", "EX", 0).text == "ERR invalid expire time in 'getex' command"
     assert resp.call("INCRBYFLOAT", "k", "inf").text == "ERR value is not a valid float"
-    assert "namespaces" in resp.call("SELECT", 1).text
 
 
 def test_a_missing_cache_names_the_command_that_creates_it(tmp_path):

@@ -17,10 +17,13 @@ from support.waiting import PATIENCE, concurrently, unique, until
 full = pytest.mark.full
 PASSWORD = "correct horse: battery"
 READS = [(name, "k") for name in ("GET", "MGET", "EXISTS", "STRLEN", "TYPE", "TTL", "PEXPIRETIME")] + [("SCAN", 0)]
+GET_SCRIPT = "return redis.call('get', KEYS[1])"
+READS += [("KEYS", "*"), ("WATCH", "k"), ("EVAL_RO", GET_SCRIPT, 1, "k"), ("SCRIPT", "LOAD", GET_SCRIPT)]
 WRITES = [("SET", "k", 1), ("MSET", "k", 1), ("SETEX", "k", 3600, 1), ("SETNX", "k", 1), ("EXPIRE", "k", 3600)]
 WRITES += [("PERSIST", "k"), ("DEL", "k"), ("UNLINK", "k")]
 READING_WRITES = [("INCR", "k"), ("DECRBY", "k", 0), ("INCRBYFLOAT", "k", 0), ("GETEX", "k", "PERSIST")]
 READING_WRITES += [("GETSET", "k", 1), ("SET", "k", 1, "GET"), ("GETDEL", "k")]
+READING_WRITES += [("MSETNX", "k", 1), ("RENAME", "k", "{k}2"), ("EVAL", GET_SCRIPT, 1, "k"), ("FLUSHDB",)]
 
 
 @pytest.fixture(scope="session")
@@ -56,6 +59,11 @@ def tenant(secured):
 def with_key(cluster, name, *grants):
     key = cluster.cli("key", "create", name, *(f"--grant={grant}" for grant in grants)).strip()
     return Cache(cluster.address, password=key)
+
+
+def with_credentials(request, tmp_path, layout):
+    """Creating a key would make the shared `proxied` cluster require credentials."""
+    return brokers.proxied(tmp_path) if layout == "proxied" else contextlib.nullcontext(request.getfixturevalue(layout))
 
 
 def loses_access(connection):
@@ -137,14 +145,46 @@ def test_clients_report_missing_and_wrong_credentials(secured):
     concurrently(check, [(kind, login) for kind in CLIENTS for login in ({}, {"user": "ann", "password": "wrong"})])
 
 
-def test_a_second_login_is_rejected_and_changes_nothing(secured, tenant):
-    owner = with_key(secured, f"{tenant}/owner", f"manage:tenant:{tenant}")
-    reader = with_key(secured, f"{tenant}/reader", f"subscribe:topic:{tenant}/default/cache")
-    secured.cli("cache", "put", f"{tenant}/default/cache", "k", "default")
-    with reader.connect() as connection:
-        for login in [("AUTH", "default:shop", owner.password), ("HELLO", 3, "AUTH", "default", owner.password)]:
-            error, value, deleted = connection.pipeline([login, ("GET", "k"), ("DEL", "k")])
-            assert ("already authenticated" in error.text, value, code(deleted)) == (True, b"default", "NOPERM")
+@pytest.mark.parametrize("layout", ["secured", pytest.param("proxied", marks=full)])
+def test_a_second_login_replaces_the_first_unless_it_fails(request, tmp_path, layout):
+    with with_credentials(request, tmp_path, layout) as cluster:
+        tenant, keys = create_tenant(cluster), list("abcdefgh")
+        owner = with_key(cluster, f"{tenant}/owner", f"manage:tenant:{tenant}").password
+        reader = with_key(cluster, f"{tenant}/reader", f"subscribe:topic:{tenant}/default/cache").password
+        with Connection(cluster.address) as connection:
+            until(lambda: connection.call("AUTH", reader) == "OK")
+            assert connection.pipeline([("AUTH", owner)] * 2) == ["OK"] * 2
+            connection.store(dict.fromkeys(keys, "v"))
+            assert connection.pipeline([("AUTH", "default:shop", owner), ("EXISTS", *keys)]) == ["OK", 0]
+            assert connection.call("HELLO", 3, "AUTH", "default", reader)[b"proto"] == 3
+            assert code(connection.call("AUTH", "default:shop", owner + "0")) == "WRONGPASS"
+            assert {code(connection.call("DEL", key)) for key in keys} == {"NOPERM"}
+            assert connection.call("EXISTS", *keys) == len(keys)
+
+
+def test_transactions_and_scripts_do_no_more_than_the_grants_allow(secured, tenant):
+    topic, delete = f"{tenant}/default/cache", "return redis.pcall('getdel', KEYS[1])"
+    reader, writer = (with_key(secured, f"{tenant}/{one}", f"{one}:topic:{topic}") for one in ("subscribe", "publish"))
+    with reader.connect() as reading, writer.connect() as writing:
+        assert writing.transaction(("SET", "k", "secret")) == ["OK"]
+        digest = reading.call("SCRIPT", "LOAD", delete)
+        for connection in (reading, writing):
+            assert code(connection.transaction(("GET", "k"), ("DEL", "k"))) == "NOPERM"
+            assert code(connection.call("EVALSHA", digest, 1, "k")) == "NOPERM"
+        assert code(writing.transaction(("DEL", "k"), ("EVAL_RO", GET_SCRIPT, 1, "k"))) == "NOPERM"
+        for name, *arguments in [*WRITES, *READING_WRITES]:
+            assert code(reading.call("EVAL_RO", "return redis.pcall(unpack(ARGV))", 1, "k", name, *arguments)), name
+        assert reading.transaction(("GET", "k")) == [b"secret"]
+
+
+def test_a_revocation_applies_to_a_queued_transaction(secured, tenant):
+    name, topic = f"{tenant}/app", f"{tenant}/default/cache"
+    with with_key(secured, name, f"publish:topic:{topic}", f"subscribe:topic:{topic}").connect() as connection:
+        assert connection.pipeline([("MULTI",), ("SET", "k", "v")]) == ["OK", "QUEUED"]
+        secured.cli("key", "revoke", name, f"publish:topic:{topic}")
+        assert (code(connection.call("EXEC")), connection.call("GET", "k")) == ("NOPERM", None)
+        secured.cli("key", "grant", name, f"publish:topic:{topic}")
+        assert connection.transaction(("SET", "k", "v")) == ["OK"]
 
 
 def test_a_namespace_in_the_login_reaches_no_other_tenant(secured, tenant):
@@ -165,10 +205,9 @@ def test_a_namespace_in_the_login_reaches_no_other_tenant(secured, tenant):
 def test_grants_decide_which_commands_run(request, tmp_path, layout):
     cases = {(): [], ("manage",): [], ("subscribe",): READS, ("publish",): WRITES}
     cases[("publish", "subscribe")] = everything = READS + WRITES + READING_WRITES
-    # Creating a key would make the shared cluster require credentials.
-    own = brokers.proxied(tmp_path) if layout == "proxied" else contextlib.nullcontext(request.getfixturevalue(layout))
-    with own as cluster:
+    with with_credentials(request, tmp_path, layout) as cluster:
         tenant = create_tenant(cluster)
+        cluster.cli("cache", "put", f"{tenant}/default/cache", "to-flush", "v")
         for actions, allowed in cases.items():
             grants = (f"{action}:topic:{tenant}/default/cache" for action in actions)
             cache = with_key(cluster, f"{tenant}/{unique('key')}", *grants)

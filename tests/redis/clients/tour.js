@@ -29,7 +29,7 @@ assert.deepEqual(
 );
 assert.match(results[1][0].message, /not an integer/);
 
-await assert.rejects(redis.multi().set(missing, "1").exec(), /EXECABORT/);
+assert.deepEqual((await redis.multi().incr(missing).getdel(missing).exec()).flat(), [null, 1, null, "1"]);
 await assert.rejects(redis.hset(missing, "field", "1"), /unknown command/);
 
 const found = (await redis.scanStream({ match: `${prefix}*`, count: 100 }).toArray()).flat();

@@ -1,6 +1,7 @@
 """Cache topics, and the address and credentials with which a Redis client reaches one."""
 
 from dataclasses import dataclass, replace
+from urllib.parse import quote
 
 from support.waiting import unique, until
 
@@ -23,6 +24,10 @@ class Cache:
     @property
     def port(self):
         return int(self.address.split(":")[1])
+
+    def url(self, database=0):
+        login = f"{quote(self.user or '', safe='')}:{quote(self.password, safe='')}@" if self.password else ""
+        return f"redis://{login}{self.address}/{database}"
 
     def through(self, broker):
         return replace(self, address=broker.address)
@@ -66,3 +71,7 @@ def create_cache(cluster, partitions=1, **settings):
     create_topic(cluster, topic, partitions, **settings)
     cache = Cache(cluster.address.split(",")[0], topic, f"default:{namespace}", cluster.nodes[1].key)
     return wait_served(cluster, cache)
+
+
+def alter(cluster, cache, **settings):
+    cluster.cli("topic", "alter", cache.topic, *(f"--set={key}={value}" for key, value in settings.items()))

@@ -4,6 +4,8 @@ A key expires either at once or not for hours. No two relative expiry times of a
 other or of an absolute one, so `GT` and `LT` have the same outcome whenever they run.
 """
 
+import hashlib
+
 from .resp import to_bytes
 
 LENGTH = 400
@@ -12,6 +14,9 @@ MAX, MIN = 2**63 - 1, -(2**63)
 # INCRBYFLOAT is used only on these. They hold small binary fractions, which both servers add without rounding.
 FLOAT_KEYS = [b"float:1", b"float:2", b"float:3"]
 KEYS = [b"a", b"b", b"A", b"ab", b"user:1", b"user:22", b"", b"\x00\xff\r\n", b"a b", b"[a]*", b"k" * 300, *FLOAT_KEYS]
+# They share a partition.
+TAGGED_KEYS = [b"{tag}:1", b"x{tag}", b"tag"]
+KEYS += TAGGED_KEYS
 PATTERNS = ["*", "?", "user:*", "*:[12]", "[^a]*", "[a-b]*", r"\[a\]\*", "*b", "a?b", "??*", "float:[3-1]", "*k*k*"]
 NOT_INTEGERS = ["", "x", "1.5", " 1", "1 ", "+1", "007", "-0", "1e3", "-"]
 TEXTS = ["text", "grüße", b"\x00\xfe\r\n$-1\r\n", "v" * 5000]
@@ -20,6 +25,13 @@ LARGE = [MAX, MAX - 1, MIN, MIN + 1, MAX + 1, MIN - 1, 2**53 + 1]
 INVALID_TIMES = [0, -1, -5000, "soon", "1.5", "", MAX + 1]
 FLOATS = ["0.5", "-0.25", "1.125", "3", "-3", "1.5e2", "25E-2", ".5", "2.", "+1.50", "0", "-0.0"]
 NOT_FLOATS = ["", "x", " 1", "1 ", "1.2.3", "1e", ".", "nan", "inf", "-inf"]
+# Each runs the command in ARGV.
+SCRIPTS = [
+    b"return redis.call(unpack(ARGV))",
+    b"return redis.pcall(unpack(ARGV))",
+    b"local reply = redis.pcall(unpack(ARGV)) return {type(reply), reply, redis.call('get', KEYS[1])}",
+    b"redis.call('setnx', KEYS[1], 5) redis.call(unpack(ARGV)) return redis.call('incr', KEYS[1])",
+]
 
 
 class Generator:
@@ -34,13 +46,14 @@ class Generator:
     def chance(self, probability):
         return self.random.random() < probability
 
-    def keys(self):
-        return self.random.choices(KEYS, k=self.random.randint(1, 5))
+    def keys(self, pool):
+        return self.random.choices(pool, k=self.random.randint(1, 5))
 
     def integer(self, key):
         if self.chance(0.1):
             return self.pick(NOT_INTEGERS)
-        return self.pick(LARGE if key not in FLOAT_KEYS and self.chance(0.25) else SMALL)
+        # Scripts use the tagged keys, and Redis's conversion of 2^63 from Lua depends on the CPU.
+        return self.pick(LARGE if key not in FLOAT_KEYS + TAGGED_KEYS and self.chance(0.25) else SMALL)
 
     def value(self, key):
         return self.pick(TEXTS + FLOATS[:3]) if self.chance(0.3) else self.integer(key)
@@ -67,7 +80,8 @@ class Generator:
                 arguments.append(self.time(name))
         return arguments
 
-    def arguments(self, name, key):
+    def arguments(self, name, pool):
+        key = self.pick(pool)
         match name:
             case "SET":
                 return [key, self.value(key), *self.options("NX", "XX", "GET", "KEEPTTL", "EX", "PX", "EXAT", "PXAT")]
@@ -78,9 +92,12 @@ class Generator:
             case "GETEX":
                 return [key, *self.options("PERSIST", "EX", "PX", "EXAT", "PXAT")]
             case "MGET" | "EXISTS" | "DEL" | "UNLINK":
-                return self.keys()
-            case "MSET":
-                return [argument for key in self.keys() for argument in (key, self.value(key))]
+                return self.keys(pool)
+            case "MSET" | "MSETNX":
+                keys = self.keys(pool if name == "MSET" else TAGGED_KEYS)
+                return [argument for key in keys for argument in (key, self.value(key))]
+            case "RENAME" | "RENAMENX":
+                return self.random.choices(TAGGED_KEYS, k=2)
             case "INCRBY" | "DECRBY":
                 return [key, self.integer(key)]
             case "INCRBYFLOAT":
@@ -91,7 +108,7 @@ class Generator:
             case "PING" | "ECHO":
                 return [self.pick(TEXTS)]
             case "SELECT":
-                return [self.pick([0, 0, 1, -1, "x"])]
+                return [self.pick([0, 0, 1, -1, 16, "x"])]
             case "CLIENT":
                 return self.pick([["GETNAME"], ["SETNAME", self.pick(["app", "", "two words"])]])
             case "HELLO":
@@ -101,20 +118,49 @@ class Generator:
                 return self.pick([["x"], [0, "COUNT", 0], [0, "COUNT", "x"], [0, "SORTED", 1], [0, "COUNT", -1]])
         return [key]
 
-    def command(self):
-        name = self.pick(NAMES)
-        arguments = self.arguments(name, self.pick(KEYS))
+    def command(self, names, pool):
+        name = self.pick(names)
+        arguments = self.arguments(name, pool)
         if self.chance(0.03):
             arguments.pop()
         elif self.chance(0.03):
-            arguments.append("extra")
+            arguments.append("{tag}extra")
         return [to_bytes(one) for one in (name.lower() if self.chance(0.2) else name, *arguments)]
 
+    def script(self):
+        name, source = self.pick([b"EVAL", b"EVAL", b"EVALSHA", b"EVAL_RO"]), self.pick(SCRIPTS)
+        script = hashlib.sha1(source).hexdigest().encode() if name == b"EVALSHA" else source
+        return [name, script, b"3", *TAGGED_KEYS, *self.command(NESTED_NAMES, TAGGED_KEYS)]
 
-NAMES = [
+    def transaction(self):
+        commands, pool = [], self.pick([KEYS, TAGGED_KEYS])
+        if pool is TAGGED_KEYS:
+            # The key exists, because Redis counts storing an already expired value as a change of a missing key.
+            key = self.pick(pool)
+            commands += [[b"SET", key, b"1"], [b"WATCH", key], self.command(NESTED_NAMES, pool)]
+            commands += [[b"UNWATCH"]] * self.chance(0.1)
+        commands.append([b"MULTI"])
+        for _ in range(self.random.randint(0, 6)):
+            commands.append(self.script() if self.chance(0.15) else self.command(NESTED_NAMES, pool))
+        return [*commands, [b"DISCARD" if self.chance(0.1) else b"EXEC"]]
+
+    def step(self):
+        """One command, or those of a transaction."""
+        if self.chance(0.08):
+            return self.transaction()
+        return [self.script() if self.chance(0.15) else self.command(NAMES, KEYS)]
+
+
+# For transactions and scripts, whose replies are compared exactly.
+NESTED_NAMES = [
     *["SET"] * 8,
-    *["GET", "GETEX", "INCRBYFLOAT", "PEXPIRETIME"] * 2,
+    *["GET"] * 2,
     *["SETEX", "PSETEX", "SETNX", "GETSET", "GETDEL", "MGET", "MSET", "DEL", "UNLINK", "EXISTS", "STRLEN", "TYPE"],
     *["INCR", "DECR", "INCRBY", "DECRBY", "EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "PERSIST"],
-    *["TTL", "PTTL", "EXPIRETIME", "PING", "ECHO", "SELECT", "CLIENT", "HELLO", "SCAN"],
+    *["RENAME", "RENAMENX", "MSETNX", "PING", "ECHO"],
+]
+NAMES = [
+    *NESTED_NAMES,
+    *["GETEX", "INCRBYFLOAT", "PEXPIRETIME"] * 2,
+    *["TTL", "PTTL", "EXPIRETIME", "SELECT", "CLIENT", "HELLO", "SCAN"],
 ]

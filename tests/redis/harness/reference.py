@@ -15,7 +15,7 @@ def redis_server(directory, *options):
     """Yields the server's address as a `Cache`, and its process."""
     directory.mkdir(exist_ok=True)
     cache, log = Cache(free_address()), directory / "log"
-    command = ["redis-server", "--bind", cache.host, "--port", str(cache.port), "--save", "", "--databases", "1"]
+    command = ["redis-server", "--bind", cache.host, "--port", str(cache.port), "--save", ""]
     with log.open("w") as file:
         # Debian's redis-server is a link to redis-check-rdb, which acts according to the name that it is called by.
         process = subprocess.Popen(

@@ -16,6 +16,11 @@ def code(reply):
     return reply.text.split()[0] if isinstance(reply, Error) else None
 
 
+def pairs(keys, value):
+    """The arguments of MSET."""
+    return [part for key in keys for part in (key, value)]
+
+
 def to_bytes(argument):
     return argument if isinstance(argument, bytes) else str(argument).encode()
 
@@ -81,6 +86,12 @@ class Connection:
         encoded = [encode(*command) for command in commands]
         self.send(b"".join(encoded))
         return [self.read() for _ in encoded]
+
+    def transaction(self, *commands):
+        """The reply to EXEC."""
+        *queued, reply = self.pipeline([("MULTI",), *commands, ("EXEC",)])
+        assert queued == ["OK", *["QUEUED"] * len(commands)]
+        return reply
 
     def store(self, entries, *options):
         replies = self.pipeline(("SET", key, value, *options) for key, value in entries.items())

@@ -1,0 +1,43 @@
+"""Libraries get the same results through a gateway as from Redis. docs/clients/redis.md has the table."""
+
+import pytest
+
+from apps.scenarios import SCENARIOS
+from harness.caches import create_cache
+from harness.reference import redis_server
+from support.waiting import until
+
+apps = pytest.mark.apps
+SHORT_PASS = {"dogpile", "limits_fixed_window", "limits_sliding_window", "redis_py_lock", "redis_py_pipeline"}
+# They send transactions on unrelated keys.
+NEED_SPLIT = {"django", "django_redis", "dogpile", "redis_py_pipeline", "keyv", "node_redis"}
+
+
+def compare(name, cache, database, directory):
+    with redis_server(directory) as (reference, _):
+        expected = list(SCENARIOS[name](reference.url(database)))
+    assert expected
+    assert list(SCENARIOS[name](cache.url(database))) == expected
+
+
+@pytest.mark.parametrize("name", [pytest.param(name, marks=() if name in SHORT_PASS else apps) for name in SCENARIOS])
+def test_a_library_works_with_a_default_cache(proxied, tmp_path, name):
+    def led_by_a_private_broker():
+        cache = create_cache(proxied)
+        return proxied.partitions(cache.topic)[0]["leader"] in (3, 4) and cache
+
+    compare(name, until(led_by_a_private_broker), 1, tmp_path)
+
+
+@apps
+@pytest.mark.parametrize("name", [name for name in SCENARIOS if name != "limits_reset"])
+def test_a_library_works_with_several_partitions(proxied, tmp_path, name):
+    cache = create_cache(proxied, 4, multi_partition="split" if name in NEED_SPLIT else "reject")
+    compare(name, cache, 0, tmp_path)
+
+
+@apps
+@pytest.mark.parametrize("name", [*sorted(NEED_SPLIT), "limits_reset"])
+def test_a_call_that_cannot_be_atomic_fails_with_its_remedy(cache, name):
+    with pytest.raises(Exception, match="multi_partition=split" if name in NEED_SPLIT else "one partition"):
+        list(SCENARIOS[name](cache.url()))
