@@ -1,12 +1,14 @@
 """Every benchmark group."""
 
-from harness.groups import bandwidth, cluster, http, interfaces, peers, streams
+from harness.groups import bandwidth, cache_memory, cluster, http, interfaces, peers, streams
 from harness.groups.peers import SWEEP
 
 __all__ = ["GROUPS", "SWEEP", "TARGETS"]
 
 ALL = {
-    group.name: group for module in (peers, streams, bandwidth, cluster, http, interfaces) for group in module.GROUPS
+    group.name: group
+    for module in (peers, streams, bandwidth, cluster, http, interfaces, cache_memory)
+    for group in module.GROUPS
 }
 # The groups of the page, in the order of its table. The others are internal budgets.
 PUBLISHED = (

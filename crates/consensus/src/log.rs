@@ -14,7 +14,7 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use crate::record::{self, HardState, SNAPSHOT_INDEX, SNAPSHOT_TERM};
 use crate::{Configuration, ConsensusError, Entry, EntryKind};
 
-/// The most bytes of applied entries that a replica retains for lagging followers.
+/// The most bytes of applied entries that a replica retains for lagging followers, unless its state is large.
 pub const RETAINED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The same limit for all replicas of a host together: a node that is down for an hour lags in thousands of groups.
 pub(crate) const HOST_RETAINED_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -39,6 +39,8 @@ pub(crate) struct Log {
     /// Entries after this index are retained beyond the usual limit, for a snapshot transfer.
     retained_after: u64,
     kept_bytes_max: usize,
+    /// The usual limit.
+    lag_bytes_max: usize,
     /// A follower that needed compacted entries; 0 if none.
     lagging: Cell<u64>,
     /// The snapshot offered to such a follower.
@@ -63,6 +65,7 @@ impl Log {
             external_until: 0,
             retained_after: u64::MAX,
             kept_bytes_max: KEPT_BYTES_MAX,
+            lag_bytes_max: RETAINED_BYTES_MAX,
             lagging: Cell::new(0),
             offered: None,
         }
@@ -147,7 +150,7 @@ impl Log {
         self.retained_bytes += self.entries.range(from..until).map(weight).sum::<usize>();
         while let Some(entry) = self.entries.pop_front_if(|entry| {
             let is_kept = entry.index > self.retained_after && self.retained_bytes <= self.kept_bytes_max;
-            let is_needed = is_kept || entry.index > everywhere.0 && self.retained_bytes <= RETAINED_BYTES_MAX;
+            let is_needed = entry.index > everywhere.0 && (is_kept || self.retained_bytes <= self.lag_bytes_max);
             entry.index <= self.applied && !is_needed
         }) {
             self.retained_bytes -= weight(&entry);
@@ -182,6 +185,11 @@ impl Log {
     /// Raises the limit for [`Self::retain_after`] until that retention ends.
     pub(crate) fn keep_up_to(&mut self, bytes: usize) {
         self.kept_bytes_max = self.kept_bytes_max.max(bytes);
+    }
+
+    /// Sets the limit for lagging followers, within fixed bounds.
+    pub(crate) fn tolerate_lag(&mut self, bytes: usize) {
+        self.lag_bytes_max = bytes.clamp(RETAINED_BYTES_MAX, KEPT_BYTES_MAX);
     }
 
     /// Replaces the whole log with a snapshot.

@@ -195,6 +195,8 @@ struct Replica {
     live: LiveRecords,
     /// Whether the synced journal, which holds the bootstrap, has any record of this replica.
     in_synced: bool,
+    /// See [`Recovery::discard_data`].
+    discards_data: bool,
     removed: bool,
 }
 
@@ -225,7 +227,10 @@ impl Recovery {
                 state.live.bootstrap = sequence;
             }
             RecordKind::Entry | RecordKind::ExternalEntry => {
-                let written = record::decode_entry_of(kind, body).map_err(bad)?;
+                let mut written = record::decode_entry_of(kind, body).map_err(bad)?;
+                if state.discards_data {
+                    discard_data(&mut written.entry);
+                }
                 state.live.read(journal, written.entry.index, sequence);
                 state.entry(group, journal, written)?;
             }
@@ -290,6 +295,20 @@ impl Recovery {
         state.keep_from = index;
         state.forgotten = dropped.last_key_value().map_or(state.forgotten, |(_, (_, last))| last.written_in);
         dropped.into_values().for_each(|(_, written)| state.forget(written));
+    }
+
+    /// The replica's last entry so far, unless it was dropped.
+    pub fn last_entry(&self, group: GroupId, replica: ReplicaId) -> Option<&Entry> {
+        self.replicas.get(&(group, replica))?.entries.last_key_value().map(|(_, (_, written))| &written.entry)
+    }
+
+    /// Frees the data of the replica's entries, now and later. Its records stay live, but the recovered group may only
+    /// be [held](crate::Host::hold).
+    pub fn discard_data(&mut self, group: GroupId, replica: ReplicaId) {
+        if let Some(state) = self.replicas.get_mut(&(group, replica)) {
+            state.discards_data = true;
+            state.entries.values_mut().for_each(|(_, written)| discard_data(&mut written.entry));
+        }
     }
 
     /// Removes and returns the suspect groups and the replicas that are marked as having lost data, in any state. The
@@ -452,7 +471,7 @@ impl Replica {
         let commit = commit.max(checkpointed).min(last);
         live.applied(if configuration.is_only(replica) { last } else { commit });
         for (index, (journal, written)) in written {
-            if index > base.index {
+            if index > base.index && !self.discards_data {
                 live.keep(journal, written);
             }
         }
@@ -471,6 +490,12 @@ impl Replica {
             accepted_in: self.accepted_in,
             live,
         }))
+    }
+}
+
+fn discard_data(entry: &mut Entry) {
+    if entry.kind == EntryKind::Normal {
+        (entry.context, entry.data) = Default::default();
     }
 }
 

@@ -30,6 +30,7 @@ pub use api::output::{About, EventKind, FileToken, Lane, Level, Output, PeerLink
 pub use api::secrets::{Password, SecretJob, SecretResult, SecretToken};
 pub use config::credential::{NodeCredential, PeerSecret};
 pub use config::limits::{ClusterLimits, Limits, RoutingLimits};
+pub use config::memory_budget::MemoryBudget;
 pub use config::placement::shard_of;
 pub use config::resume_key::ResumeKey;
 pub use config::{

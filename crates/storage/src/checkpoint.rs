@@ -15,11 +15,13 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use lockgate_wire::{GroupId, LogIndex, Offset, ReplicaId, Term};
 
+pub use self::writer::{Progress, Writer};
 use crate::disk::{Disk, DiskResult, FileOp, Path};
 use crate::field::{get_u32, get_u64};
 
 #[cfg(test)]
 mod tests;
+mod writer;
 
 /// The largest chunk, which is the unit of encoding between other work.
 pub const MAX_CHUNK_BYTES: usize = 64 * 1024;
@@ -33,6 +35,8 @@ const CHUNK_HEADER_BYTES: usize = 8;
 const END_MAGIC: [u8; 4] = *b"LGE\x01";
 const END_BYTES: usize = 12;
 const NAME_PREFIX: &str = "state.";
+/// How much of a file is read at once.
+const READ_BYTES: usize = 2 << 20;
 
 /// The replica and log position that a checkpoint belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,9 +55,9 @@ pub struct CheckpointHeader {
 
 /// The result of [`load_newest`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Loaded {
-    /// The newest valid checkpoint, with its chunks.
-    pub checkpoint: Option<(CheckpointHeader, Vec<Bytes>)>,
+pub struct Loaded<S = Vec<Bytes>> {
+    /// The newest valid checkpoint, with its content.
+    pub checkpoint: Option<(CheckpointHeader, S)>,
     /// Newer, invalid checkpoints: file name and defect. They are left in place.
     pub rejected: Vec<(String, String)>,
     /// The indices of the checkpoint and of older files, ascending: the input to [`obsolete`].
@@ -70,25 +74,41 @@ pub fn path(directory: &str, index: LogIndex) -> Path {
 /// # Panics
 /// If a chunk is larger than [`MAX_CHUNK_BYTES`] or there are more than `u32::MAX`.
 pub fn encode(header: &CheckpointHeader, chunks: &[Bytes]) -> Vec<Bytes> {
-    Encoder::new(header, chunks.to_vec()).advance(usize::MAX).expect("all chunks are within the budget")
+    let mut size = Size::default();
+    chunks.iter().for_each(|chunk| size.add(chunk.len()));
+    let mut encoder = Encoder::new(header, size);
+    chunks.iter().for_each(|chunk| encoder.add(chunk.clone()));
+    encoder.end();
+    encoder.pieces
 }
 
-/// Does the work of [`encode`] in steps, since checksumming a large state takes long.
-pub struct Encoder {
-    chunks: std::vec::IntoIter<Bytes>,
-    count: u32,
+/// The size of a checkpoint's content.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Size {
+    chunks: u32,
+    bytes: u64,
+}
+
+impl Size {
+    fn add(&mut self, length: usize) {
+        assert!(length <= MAX_CHUNK_BYTES, "a chunk of {length} bytes, the limit is {MAX_CHUNK_BYTES}");
+        self.chunks = self.chunks.checked_add(1).expect("a checkpoint has at most u32::MAX chunks");
+        self.bytes += length as u64;
+    }
+}
+
+/// Frames chunks as the pieces of a file.
+struct Encoder {
+    added: Size,
     crc: u32,
     fixed: BytesMut,
     pieces: Vec<Bytes>,
 }
 
 impl Encoder {
-    /// Starts with the header. Panics as [`encode`] does.
-    pub fn new(header: &CheckpointHeader, chunks: Vec<Bytes>) -> Self {
-        let count = u32::try_from(chunks.len()).expect("a checkpoint has at most u32::MAX chunks");
-        let content: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-        let mut fixed = BytesMut::with_capacity(HEADER_BYTES + chunks.len() * CHUNK_HEADER_BYTES + END_BYTES);
-        let mut pieces = Vec::with_capacity(2 * chunks.len() + 2);
+    /// Starts with the header.
+    fn new(header: &CheckpointHeader, size: Size) -> Self {
+        let mut fixed = BytesMut::with_capacity(HEADER_BYTES + size.chunks as usize * CHUNK_HEADER_BYTES + END_BYTES);
         fixed.put_slice(&MAGIC);
         fixed.put_u8(VERSION);
         fixed.put_u64_le(header.group.0);
@@ -96,72 +116,69 @@ impl Encoder {
         fixed.put_u64_le(header.index.0);
         fixed.put_u64_le(header.term.0);
         fixed.put_u64_le(header.next_offset.0);
-        fixed.put_u32_le(count);
-        fixed.put_u64_le(content);
+        fixed.put_u32_le(size.chunks);
+        fixed.put_u64_le(size.bytes);
         let crc = crc32c::crc32c(&fixed);
         fixed.put_u32_le(crc);
-        pieces.push(fixed.split().freeze());
-        Self { chunks: chunks.into_iter(), count, crc, fixed, pieces }
+        Self { added: Size::default(), crc, pieces: vec![fixed.split().freeze()], fixed }
     }
 
-    /// Adds chunks until they have `bytes`. Returns the file's pieces with the last chunk, and is then spent.
-    pub fn advance(&mut self, mut bytes: usize) -> Option<Vec<Bytes>> {
-        let Self { chunks, count, crc, fixed, pieces } = self;
-        while bytes > 0
-            && let Some(chunk) = chunks.next()
-        {
-            assert!(chunk.len() <= MAX_CHUNK_BYTES, "a chunk of {} bytes, the limit is {MAX_CHUNK_BYTES}", chunk.len());
-            bytes = bytes.saturating_sub(chunk.len());
-            fixed.put_u32_le(chunk.len() as u32);
-            *crc = crc32c::crc32c_append(crc32c::crc32c_append(*crc, fixed), &chunk);
-            fixed.put_u32_le(*crc);
-            pieces.extend([fixed.split().freeze(), chunk]);
-        }
-        if chunks.len() > 0 {
-            return None;
-        }
-        fixed.put_slice(&END_MAGIC);
-        fixed.put_u32_le(*count);
-        let crc = crc32c::crc32c_append(*crc, fixed);
-        fixed.put_u32_le(crc);
-        pieces.push(fixed.split().freeze());
-        Some(std::mem::take(pieces))
+    fn add(&mut self, chunk: Bytes) {
+        self.added.add(chunk.len());
+        self.fixed.put_u32_le(chunk.len() as u32);
+        self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, &self.fixed), &chunk);
+        self.fixed.put_u32_le(self.crc);
+        self.pieces.extend([self.fixed.split().freeze(), chunk]);
+    }
+
+    fn end(&mut self) {
+        self.fixed.put_slice(&END_MAGIC);
+        self.fixed.put_u32_le(self.added.chunks);
+        let crc = crc32c::crc32c_append(self.crc, &self.fixed);
+        self.fixed.put_u32_le(crc);
+        self.pieces.push(self.fixed.split().freeze());
     }
 }
 
 /// Decodes a checkpoint; its chunks are slices of `bytes`. The error is a human-readable reason.
-pub fn decode(mut bytes: Bytes) -> Result<(CheckpointHeader, Vec<Bytes>), String> {
-    let (header, count, content, mut crc) = decode_header(&take(&mut bytes, HEADER_BYTES, "its header")?)?;
-    // Every chunk takes bytes, so the input's size bounds the allocation.
-    if (count as usize).saturating_mul(CHUNK_HEADER_BYTES) > bytes.len() {
-        return Err(format!("it is truncated: {count} chunks do not fit into {} bytes", bytes.len()));
+pub fn decode(bytes: Bytes) -> Result<(CheckpointHeader, Vec<Bytes>), String> {
+    fold(Input { file: None, offset: 0, size: bytes.len() as u64, buffer: bytes }, |_| Vec::new(), Vec::push)
+}
+
+/// Passes on each chunk once its checksum is verified.
+fn fold<S>(
+    mut input: Input<'_>,
+    start: impl FnOnce(&CheckpointHeader) -> S,
+    mut add: impl FnMut(&mut S, Bytes),
+) -> Result<(CheckpointHeader, S), String> {
+    let (header, count, content, mut crc) = decode_header(&input.take(HEADER_BYTES, "its header")?)?;
+    if u64::from(count) * CHUNK_HEADER_BYTES as u64 > input.left() {
+        return Err(format!("it is truncated: {count} chunks do not fit into {} bytes", input.left()));
     }
-    let mut chunks = Vec::with_capacity(count as usize);
+    let (mut state, mut total) = (start(&header), 0);
     for number in 0..count {
-        let head = take(&mut bytes, CHUNK_HEADER_BYTES, "a chunk")?;
+        let head = input.take(CHUNK_HEADER_BYTES, "a chunk")?;
         let len = get_u32(&head, 0) as usize;
         if len > MAX_CHUNK_BYTES {
             return Err(format!("chunk {number} states {len} bytes, the limit is {MAX_CHUNK_BYTES}"));
         }
-        let chunk = take(&mut bytes, len, "a chunk")?;
+        let chunk = input.take(len, "a chunk")?;
         crc = crc32c::crc32c_append(crc32c::crc32c_append(crc, &head[..4]), &chunk);
         if get_u32(&head, 4) != crc {
             return Err(format!("the checksum of chunk {number} of {count} does not match"));
         }
-        chunks.push(chunk);
+        total += len as u64;
+        add(&mut state, chunk);
     }
-    let end = take(&mut bytes, END_BYTES, "its end record")?;
+    let end = input.take(END_BYTES, "its end record")?;
     if end[..4] != END_MAGIC || get_u32(&end, 4) != count || get_u32(&end, 8) != crc32c::crc32c_append(crc, &end[..8]) {
         return Err("its end record does not match".to_owned());
     }
-    let total: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-    if total != content || !bytes.is_empty() {
-        return Err(format!(
-            "it has {total} bytes of content and {} trailing bytes, expected {content} and 0",
-            bytes.len()
-        ));
+    let trailing = input.left();
+    if total != content || trailing > 0 {
+        return Err(format!("it has {total} bytes of content and {trailing} trailing bytes, expected {content} and 0"));
     }
-    Ok((header, chunks))
+    Ok((header, state))
 }
 
 /// The header, the number of chunks, the bytes of their content, the header's checksum.
@@ -186,17 +203,59 @@ fn decode_header(bytes: &Bytes) -> Result<(CheckpointHeader, u32, u64, u32), Str
     Ok((header, get_u32(bytes, 48), get_u64(bytes, 52), crc))
 }
 
-fn take(bytes: &mut Bytes, len: usize, what: &str) -> Result<Bytes, String> {
-    if bytes.len() < len {
-        return Err(format!("it is truncated: {what} needs {len} bytes, {} remain", bytes.len()));
+/// A checkpoint's bytes, in memory or in a file.
+struct Input<'a> {
+    file: Option<(&'a dyn Disk, Path)>,
+    size: u64,
+    /// Where the buffer starts.
+    offset: u64,
+    buffer: Bytes,
+}
+
+impl Input<'_> {
+    fn left(&self) -> u64 {
+        self.size - self.offset
     }
-    Ok(bytes.split_to(len))
+
+    fn take(&mut self, len: usize, what: &str) -> Result<Bytes, String> {
+        if let Some((disk, path)) = self.file.as_ref().filter(|_| self.buffer.len() < len) {
+            let bytes = self.left().min(READ_BYTES as u64) as usize;
+            self.buffer = disk.read(path, self.offset, bytes).map_err(|error| error.to_string())?;
+        }
+        if self.buffer.len() < len {
+            return Err(format!("it is truncated: {what} needs {len} bytes, {} remain", self.buffer.len()));
+        }
+        self.offset += len as u64;
+        Ok(self.buffer.split_to(len))
+    }
+}
+
+/// The header of a directory's newest checkpoint file, whose content may be invalid.
+pub fn peek_newest(disk: &dyn Disk, directory: &str) -> Option<CheckpointHeader> {
+    let index = disk.list(directory).ok()?.iter().filter_map(|entry| index_of(&entry.name)).max()?;
+    let bytes = disk.read(&path(directory, index), 0, HEADER_BYTES).ok().filter(|bytes| bytes.len() == HEADER_BYTES)?;
+    decode_header(&bytes).ok().map(|(header, ..)| header)
 }
 
 /// Loads the newest valid checkpoint of a directory, and removes the leftovers of interrupted writes. A missing
 /// directory holds none.
 pub fn load_newest(disk: &dyn Disk, directory: &str) -> DiskResult<Loaded> {
-    let mut loaded = Loaded::default();
+    fold_newest(disk, directory, |_| Vec::new(), Vec::push)
+}
+
+/// Like [`load_newest`], without keeping the content.
+pub fn verify_newest(disk: &dyn Disk, directory: &str) -> DiskResult<Loaded<()>> {
+    fold_newest(disk, directory, |_| (), |(), _| ())
+}
+
+/// Like [`load_newest`], but adds each chunk to a state as it is read. The state of an invalid file is dropped.
+pub fn fold_newest<S>(
+    disk: &dyn Disk,
+    directory: &str,
+    mut start: impl FnMut(&CheckpointHeader) -> S,
+    mut add: impl FnMut(&mut S, Bytes),
+) -> DiskResult<Loaded<S>> {
+    let mut loaded = Loaded { checkpoint: None, rejected: Vec::new(), indices: Vec::new() };
     let entries = match disk.list(directory) {
         Err(error) if error.is_missing() => return Ok(loaded),
         entries => entries?,
@@ -215,10 +274,11 @@ pub fn load_newest(disk: &dyn Disk, directory: &str) -> DiskResult<Loaded> {
     }
     files.sort();
     while let Some((index, entry)) = files.last() {
-        let bytes = disk.read(&path(directory, *index), 0, usize::try_from(entry.bytes).unwrap_or(usize::MAX));
-        let checkpoint = bytes.map_err(|error| error.to_string()).and_then(decode).and_then(|(header, chunks)| {
+        let file = Some((disk, path(directory, *index)));
+        let input = Input { file, size: entry.bytes, offset: 0, buffer: Bytes::new() };
+        let checkpoint = fold(input, &mut start, &mut add).and_then(|(header, state)| {
             let named = header.index == *index;
-            named.then_some((header, chunks)).ok_or_else(|| format!("it is the checkpoint of index {}", header.index))
+            named.then_some((header, state)).ok_or_else(|| format!("it is the checkpoint of index {}", header.index))
         });
         match checkpoint {
             Ok(checkpoint) => {

@@ -32,6 +32,10 @@ impl Group {
         events.extend(lagging.map(|to| Event::SnapshotNeeded { group: self.id, to }));
     }
 
+    pub(crate) fn tolerate_lag(&mut self, bytes: usize) {
+        self.node.mut_store().tolerate_lag(bytes);
+    }
+
     /// Retains the entries after `index` for a follower that is receiving a snapshot up to it.
     pub(crate) fn retain_for_snapshot(&mut self, index: LogIndex, state_bytes: usize) {
         if let Some(peers) = &mut self.peers {

@@ -357,6 +357,13 @@ impl Host {
         self.groups.get(&group).is_none_or(|state| state.quorum_has_space(own_has_space))
     }
 
+    /// Retains about `bytes` of entries for lagging followers, where a snapshot would cost far more.
+    pub fn tolerate_lag(&mut self, group: GroupId, bytes: usize) {
+        if let Some(state) = self.groups.get_mut(&group) {
+            state.tolerate_lag(bytes);
+        }
+    }
+
     /// Temporarily retains the entries after `index` beyond the usual limit, for a follower that is receiving a
     /// snapshot. Up to `state_bytes` of them are cheaper to keep than to transfer the state again.
     pub fn retain_for_snapshot(&mut self, group: GroupId, index: LogIndex, state_bytes: usize) {

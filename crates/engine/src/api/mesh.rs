@@ -79,6 +79,8 @@ pub(crate) enum Message {
     },
     /// Another replica of a partition of the target has compacted its log.
     Compacted(PartitionId, proto::Compacted),
+    /// A cache replica on another node reports its memory limit.
+    CacheLimit(PartitionId, proto::CacheLimit),
     /// A replica of the target needs a snapshot transfer.
     Lagging {
         from: NodeId,
@@ -168,6 +170,7 @@ impl fmt::Debug for MeshFrame {
                 write!(f, "{} leaderless replicas; {}", health.leaderless.len(), health.impairment)
             }
             Message::Replicas { from, envelopes } => write!(f, "{} Raft messages from node {from}", envelopes.len()),
+            Message::CacheLimit(partition, report) => write!(f, "partition {partition}: {report:?}"),
             Message::Compacted(partition, report) => write!(f, "partition {partition}: {report:?}"),
             Message::Lagging { from, partition, .. } => write!(f, "partition {partition} lags behind node {from}"),
             Message::LeaderIs { partition, term, node } => {

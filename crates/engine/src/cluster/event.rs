@@ -60,6 +60,8 @@ pub(crate) enum PeerEvent {
     Lagging { from: NodeId, partition: PartitionId, replica: ReplicaId },
     /// Another replica has compacted its log.
     Compacted(PartitionId, proto::Compacted),
+    /// A cache replica on the peer reports its memory limit.
+    CacheLimit(PartitionId, proto::CacheLimit),
     /// A replica on the peer requests a snapshot chunk.
     Copy { by: ConnectionId, request_id: u64, partition: PartitionId, request: CopyRequest },
     /// A snapshot chunk that this shard requested.

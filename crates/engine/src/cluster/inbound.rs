@@ -187,6 +187,10 @@ fn decode_request(node: NodeId, by: ConnectionId, frame: Frame) -> Result<PeerEv
             let proto::DescribePartition { topic_id, partition: number } = frame.message()?;
             PeerEvent::Describe { by, request_id, partition: partition(topic_id, number) }
         }
+        Some(Op::CacheLimit) => {
+            let report: proto::CacheLimit = frame.message()?;
+            PeerEvent::CacheLimit(partition(report.topic_id, report.partition), report)
+        }
         Some(Op::Compacted) => {
             let report: proto::Compacted = frame.message()?;
             PeerEvent::Compacted(partition(report.topic_id, report.partition), report)

@@ -2,6 +2,7 @@
 
 pub(crate) mod credential;
 pub mod limits;
+pub(crate) mod memory_budget;
 pub(crate) mod placement;
 pub(crate) mod resume_key;
 pub mod settings;

@@ -5,6 +5,7 @@
 //! committed entries, or by a snapshot transfer.
 
 mod files;
+mod memory;
 pub(crate) mod replicas;
 mod requests;
 mod round;
@@ -24,6 +25,7 @@ use lockgate_wire::proto::CloseReason;
 use lockgate_wire::{Error, ErrorKind, GroupId, PartitionId, ReplicaId, Term};
 
 use self::files::Files;
+use self::memory::MemoryShare;
 use self::schedule::MaintenanceSchedule;
 use self::snapshot_transfer::{Receiver, Sender};
 use self::staging::Staging;
@@ -50,12 +52,15 @@ pub(crate) struct Partition {
     service: Option<Box<dyn Service>>,
     pub(crate) files: Files,
     pub(crate) tombstones: TombstoneRelease,
+    pub(crate) memory: MemoryShare,
     staging: Staging,
     sender: Sender,
     receiver: Receiver,
     schedule: MaintenanceSchedule,
     /// At the last visit it was the leader without a lease, so another leader may have been elected.
     lacks_lease: bool,
+    /// In this round, the service's writes wait for a checkpoint or a snapshot transfer to advance.
+    is_paced: bool,
 }
 
 impl Partition {
@@ -75,11 +80,13 @@ impl Partition {
             service: None,
             files: Files::new(id),
             tombstones: TombstoneRelease::default(),
+            memory: MemoryShare::default(),
             staging: Staging::default(),
             sender: Sender::default(),
             receiver: Receiver::default(),
             schedule: MaintenanceSchedule::default(),
             lacks_lease: false,
+            is_paced: false,
         }
     }
 
@@ -127,11 +134,25 @@ impl Partition {
         act: impl FnOnce(&mut dyn Service, &mut Leader<'_>),
     ) {
         let Self { id, replica, log, state, clock, service: Some(service), .. } = self else { return };
+        let (memory_limit, is_paced) = (self.memory.limit(env.now.mono), self.is_paced);
         if let Some((term, topic)) = replica.leads_in().zip(replica.topic()) {
             let time = clock.stamp(env.now).0;
             act(
                 &mut **service,
-                &mut Leader { env, outbox, raft: raft.into(), id: *id, replica, term, topic, log, state, time },
+                &mut Leader {
+                    env,
+                    outbox,
+                    raft: raft.into(),
+                    id: *id,
+                    replica,
+                    term,
+                    topic,
+                    log,
+                    state,
+                    time,
+                    memory_limit,
+                    is_paced,
+                },
             );
         }
     }
@@ -192,6 +213,19 @@ impl Partition {
     /// Fails the replica, and all pending requests with it.
     pub(crate) fn fail(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft, why: String) {
         self.fail_as(env, outbox, raft, ErrorKind::StorageFailed, why);
+    }
+
+    fn record_memory(&mut self, env: &Env) {
+        self.memory.record(env, &self.replica, self.state.data_bytes(), self.receiver.incoming_bytes());
+    }
+
+    /// Fails the replica to save the process. Its files and journal records remain for a start with more memory.
+    fn unload(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
+        self.fail(env, outbox, raft, env.node.limits.cache_memory.shortage());
+        self.files.checkpoints.abandon();
+        self.receiver.end();
+        self.state.drop_data();
+        self.memory = MemoryShare::default();
     }
 
     /// Fails the replica after data loss, which no restart can repair.

@@ -84,7 +84,7 @@ impl Partition {
             if matches!(self.replica.phase, Phase::Failed(_)) {
                 return;
             }
-            let (index, term) = (entry.index, entry.term);
+            let (index, term, data_bytes) = (entry.index, entry.term, self.state.data_bytes());
             if let Err(why) = self.apply(env, outbox, raft, entry) {
                 self.fail_permanently(
                     env,
@@ -94,11 +94,19 @@ impl Partition {
                 );
                 return;
             }
+            // A serving leader has checked the budget. Other entries may have been written for a larger node.
+            if self.state.data_bytes() > data_bytes && !self.replica.is_serving() {
+                self.record_memory(env);
+                if self.memory.is_exhausted(env) {
+                    return self.unload(env, outbox, raft);
+                }
+            }
             outbox.metrics.entries_applied += 1;
             self.stream.pipeline.applied(outbox, self.id.partition, index, term);
         }
         // Not the state's index: a checkpoint may have it beyond what the log has handed out since the start.
         raft.host.applied(self.replica.group, last);
+        self.memory.replayed();
         self.readers.wake_all();
         self.deliveries().into_iter().for_each(Deliveries::wake);
     }
@@ -140,6 +148,10 @@ impl Partition {
         if is_new {
             (self.state.index, self.state.term) = (entry.index, entry.term);
             self.files.checkpoints.applied(bytes);
+            if self.state.has_data() {
+                raft.state_entry_bytes += bytes;
+                self.sender.applied(self.state.index, bytes);
+            }
         }
         Ok(())
     }

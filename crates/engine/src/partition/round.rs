@@ -22,7 +22,12 @@ impl Partition {
     pub(crate) fn begin_round(&mut self, env: &Env, outbox: &mut Outbox, raft: &mut Raft) {
         self.with_stream(env, outbox, raft, StreamService::begin_round);
         self.start_service(false);
-        if self.service.as_ref().is_some_and(|service| service.is_storing()) {
+        self.record_memory(env);
+        let (now, is_storing) = (env.now.mono, self.service.as_ref().is_some_and(|service| service.is_storing()));
+        let is_paced = is_storing && (self.files.checkpoints.is_outpaced(now) || self.sender.is_outpaced(now));
+        outbox.metrics.cache.paced += u64::from(is_paced && !self.is_paced);
+        self.is_paced = is_paced;
+        if is_storing {
             self.with_stream(env, outbox, raft, |stream, cx| stream.loss.record(cx));
         }
         self.with_service(env, outbox, raft, |service, leader| service.propose(leader));
@@ -89,8 +94,19 @@ impl Partition {
             self.replica.durability.choose_journal(raft, self.replica.group);
         }
         self.replica.advance_move(env, outbox, raft, self.damaged.is_of_log(&self.log));
-        self.sender.maintain(env, raft, self.replica.group);
+        self.sender.maintain(env, raft, self.replica.group, &self.state);
         self.maintain_receiver(env, outbox, raft);
+        self.record_memory(env);
+        if self.memory.refuses_snapshot(env) {
+            let why = env.node.limits.cache_memory.shortage();
+            outbox.log(Level::Warn, format!("partition {} cannot be rebuilt: {why}", self.id));
+            self.receiver.end();
+            self.record_memory(env);
+        }
+        self.memory.maintain(env, outbox, &self.replica);
+        if let Some(bytes) = self.memory.replay_limit(env) {
+            self.files.checkpoints.bound_replay(raft, &self.replica, &self.state, bytes);
+        }
         self.files.run(env, outbox, raft, &self.replica, &mut self.log, &self.state);
     }
 
@@ -108,6 +124,9 @@ impl Partition {
                 stream.producer_expiry.propose(cx);
                 expire_ids(cx);
             });
+        }
+        if self.files.checkpoints.is_oversized(&self.state) && !is_stopping {
+            self.files.flush_all(&self.replica, &self.log, env.now.mono);
         }
         self.files.checkpoints.checkpoint(raft, &self.replica, &self.state, is_stopping);
         self.replica.follow_assignment(env, raft, self.damaged.is_of_log(&self.log));
@@ -206,6 +225,7 @@ impl Partition {
     pub(crate) fn start_transfer(&mut self, env: &Env, raft: &mut Raft, node: NodeId, replica: ReplicaId) -> bool {
         // The leader repeats its message, so the transfer starts once the stage is empty.
         let starts = self.receiver.should_start(&self.replica, node, replica)
+            && !self.memory.postpones_transfer()
             && self.staging.empty(env, raft, &self.replica, &mut self.log, &mut self.files);
         if starts {
             self.receiver.start(&mut self.files, self.id, node);

@@ -5,7 +5,7 @@ use lockgate_wire::{Error, LogIndex, MonoTime, Now, Offset, ReplicaId, WallMs, p
 
 use super::Partition;
 use crate::api::metrics::{ShardMetrics, TopicMetrics};
-use crate::config::limits::TRANSFER_RESTART_MS;
+use crate::config::limits::{PACE_AGAIN_MS, TRANSFER_RESTART_MS};
 use crate::recovery::set_aside::Applied;
 use crate::replica::{Phase, is_placed};
 use crate::runtime::{Env, Raft};
@@ -49,8 +49,10 @@ impl Partition {
         let deadlines = [
             (is_busy || was_used).then(|| self.schedule.deadline(is_busy)),
             self.readers.deadline().into_iter().chain(service).min().filter(|_| !self.lacks_lease),
-            self.files.deadline(&self.log, now),
+            self.files.deadline(&self.log),
             self.receiver.deadline(),
+            self.memory.deadline(),
+            self.is_paced.then(|| now.plus_ms(PACE_AGAIN_MS)),
             self.stream.fencing.deadline(&self.replica),
             self.replica.mover.deadline(),
         ];
@@ -106,7 +108,15 @@ impl Partition {
     /// Whether it is unfit to lead: its log is damaged, its disk does not keep up, or it is being moved away.
     pub(super) fn avoids_leadership(&self, env: &Env) -> bool {
         let bound = env.node.limits.unflushed_bytes_per_partition;
-        self.damaged.is_of_log(&self.log) || self.log.unflushed_bytes() >= bound || self.replica.is_leaving()
+        self.damaged.is_of_log(&self.log)
+            || self.log.unflushed_bytes() >= bound
+            || self.replica.is_leaving()
+            || (self.state.has_data() && self.files.is_out_of_space())
+    }
+
+    /// The size of the users' data that only checkpoints store.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.state.data_bytes()
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {

@@ -8,9 +8,10 @@ use lockgate_storage::segment::{
 };
 use lockgate_wire::{LogIndex, PartitionId};
 
-use super::{RecoveredFiles, RecoveryError, RecoveryReport, load, staged};
+use super::state::{Restored, restore};
+use super::{RecoveredFiles, RecoveryError, RecoveryReport, staged};
+use crate::config::memory_budget::MemoryBudget;
 use crate::config::{copying_file, partition_directory};
-use crate::service::State;
 use crate::service::entry::{self, Content};
 
 /// The errno of a device read failure.
@@ -50,17 +51,12 @@ pub(crate) fn recover_files(
     group: &mut RecoveredGroup,
     beyond: Beyond,
     surveyed: Option<Survey>,
+    budget: &MemoryBudget,
     report: &mut RecoveryReport,
 ) -> Result<RecoveredFiles, RecoveryError> {
-    let directory = partition_directory(id);
     let last = group.last_index();
     let mut survey = survey(disk, id, group, beyond, surveyed)?;
-    let loaded = load(disk, &directory, report)?;
-    let state = match &loaded.checkpoint {
-        Some((header, chunks)) => State::from_chunks(header, chunks)
-            .ok_or_else(|| RecoveryError::Malformed(format!("partition {id}: its checkpoint cannot be read")))?,
-        None => State::default(),
-    };
+    let (Restored { account, state }, checkpoints) = restore(disk, id, budget, report)?;
     // A snapshot transfer begins with an empty stage.
     if beyond != Beyond::Copied {
         staged::restore(disk, &mut survey, group, state.index).map_err(|error| RecoveryError::Segments(id, error))?;
@@ -81,7 +77,7 @@ pub(crate) fn recover_files(
         (survey.into_unrepaired(), OpenReport::default())
     };
     report.findings.extend(opened.findings().into_iter().map(|what| format!("partition {id}: {what}")));
-    Ok(RecoveredFiles { segments, state, checkpoints: loaded.indices, make: opened.create_ops, applied })
+    Ok(RecoveredFiles { segments, state, account, checkpoints, make: opened.create_ops, applied })
 }
 
 /// Whether the device cannot read one file or directory, which implies nothing about the others.

@@ -8,15 +8,22 @@ use lockgate_storage::checkpoint;
 use lockgate_storage::disk::Disk;
 use lockgate_storage::journal::{self, Damage, JournalKind, Lost, RecordKind, Recovered, RecoveredRecord};
 use lockgate_storage::segment::{self, Limit, Segments, Survey};
-use lockgate_wire::{GroupId, LogIndex, PartitionId, ShardId};
+use lockgate_wire::{GroupId, LogIndex, PartitionId, ReplicaId, ShardId};
 
 use super::files::{is_being_copied, is_unreadable, segment_config};
+use super::state::Replays;
 use super::{RecoveryError, RecoveryReport, Tag};
-use crate::config::{NodeConfig, partition_directory};
+use crate::config::memory_budget::MemoryBudget;
+use crate::config::placement::shard_of;
+use crate::config::{NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory};
+
+/// Beyond this many bytes of entries that precede their group's bootstrap record, checkpoints identify the caches.
+const UNIDENTIFIED_BYTES: usize = 8 << 20;
 
 /// Both journals of a shard as they were read.
 pub(crate) struct ReadJournals {
     pub(super) groups: Recovery,
+    pub(super) replays: Replays,
     pub(super) surveyed: BTreeMap<GroupId, Survey>,
     /// Groups whose entries may have gone to the buffered journal.
     pub(super) marked: BTreeSet<GroupId>,
@@ -26,13 +33,28 @@ pub(crate) struct ReadJournals {
 }
 
 /// Reads a shard's journals from `disk`, and makes their ends durable.
-pub(crate) fn read_journals(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<ReadJournals, RecoveryError> {
-    let mut journals = Journals { disk, groups: Recovery::new(), marked: BTreeSet::new(), surveyed: BTreeMap::new() };
+pub(crate) fn read_journals(
+    disk: &dyn Disk,
+    node: &NodeConfig,
+    shard: ShardId,
+    budget: &MemoryBudget,
+) -> Result<ReadJournals, RecoveryError> {
+    let mut journals = Journals {
+        disk,
+        budget,
+        replays: Replays::default(),
+        groups: Recovery::new(),
+        marked: BTreeSet::new(),
+        surveyed: BTreeMap::new(),
+        unidentified_bytes: 0,
+        recordless: None,
+        identified: BTreeSet::new(),
+    };
     let mut report = RecoveryReport { ended_cleanly: true, ..RecoveryReport::default() };
     let synced = journals.recover(node, shard, JournalKind::Synced, &mut report)?;
     let buffered = journals.recover(node, shard, JournalKind::Buffered, &mut report)?;
-    let Journals { groups, surveyed, marked, .. } = journals;
-    Ok(ReadJournals { groups, surveyed, marked, synced, buffered, report })
+    let Journals { groups, replays, surveyed, marked, .. } = journals;
+    Ok(ReadJournals { groups, replays, surveyed, marked, synced, buffered, report })
 }
 
 impl ReadJournals {
@@ -69,11 +91,18 @@ impl ReadJournals {
 /// Both journals of a shard while they are read.
 struct Journals<'a> {
     disk: &'a dyn Disk,
+    budget: &'a MemoryBudget,
+    replays: Replays,
     groups: Recovery,
     /// Groups whose entries may have gone to the buffered journal.
     marked: BTreeSet<GroupId>,
     /// Segments surveyed during the read, to determine which entries need not stay in memory.
     surveyed: BTreeMap<GroupId, Survey>,
+    unidentified_bytes: usize,
+    /// The partitions without records, as their checkpoints name them; `None` until that is needed.
+    recordless: Option<BTreeMap<(GroupId, ReplicaId), PartitionId>>,
+    /// Those whose checkpoints have been verified.
+    identified: BTreeSet<(GroupId, ReplicaId)>,
 }
 
 impl Journals<'_> {
@@ -88,7 +117,7 @@ impl Journals<'_> {
         let disk = self.disk;
         let recovered = journal::recover(disk, &node.journal(shard, kind), &mut |record| {
             if failed.is_none() {
-                failed = self.record(kind, record).err();
+                failed = self.record(kind, record, |id| shard_of(id, node.shards) == shard).err();
             }
         })?;
         if let Some(error) = failed {
@@ -103,21 +132,54 @@ impl Journals<'_> {
         Ok(recovered)
     }
 
-    fn record(&mut self, journal: JournalKind, record: RecoveredRecord) -> Result<(), RecoveryError> {
+    /// Finds the cache that an entry belongs to, once. A bootstrap record that was carried forward may come after
+    /// most of the journal, which would be held in memory until then.
+    fn identify(&mut self, entry: &RecoveredRecord, is_own: impl Fn(PartitionId) -> bool) -> Option<PartitionId> {
+        if entry.kind != RecordKind::Entry || self.groups.tag(entry.group, entry.replica).is_some() {
+            return None;
+        }
+        self.unidentified_bytes += entry.body.len();
+        if self.unidentified_bytes <= UNIDENTIFIED_BYTES {
+            return None;
+        }
+        let recordless = self.recordless.get_or_insert_with(|| {
+            let directories = self.disk.list(PARTITIONS_DIRECTORY).unwrap_or_default();
+            let own =
+                directories.iter().filter_map(|entry| partition_of_directory(&entry.name)).filter(|id| is_own(*id));
+            own.filter_map(|id| Some((checkpoint::peek_newest(self.disk, &partition_directory(id))?, id)))
+                .filter(|(header, _)| header.next_offset.0 == 0)
+                .map(|(header, id)| ((header.group, header.replica), id))
+                .collect()
+        });
+        let ids = (entry.group, entry.replica);
+        recordless.get(&ids).copied().filter(|_| self.identified.insert(ids))
+    }
+
+    fn record(
+        &mut self,
+        journal: JournalKind,
+        record: RecoveredRecord,
+        is_own: impl Fn(PartitionId) -> bool,
+    ) -> Result<(), RecoveryError> {
         let (group, replica, kind) = (record.group, record.replica, record.kind);
         if kind == RecordKind::CheckpointMark && record.body == BUFFERED_MARK {
             self.marked.insert(group);
         }
+        let mut partition = self.identify(&record, is_own);
         self.groups.fold(journal, record)?;
-        if kind == RecordKind::Bootstrap
-            && let Some(tag) = self.groups.tag(group, replica).and_then(Tag::decode)
-        {
-            let from = match self.held_up_to(group, tag.partition) {
+        if kind == RecordKind::Bootstrap && !self.identified.contains(&(group, replica)) {
+            partition = self.groups.tag(group, replica).and_then(Tag::decode).map(|tag| tag.partition);
+        }
+        if let Some(id) = partition {
+            let from = match self.held_up_to(group, id) {
                 // This must not block other partitions. Opening the partition later reports the error.
                 Err(RecoveryError::Disk(error)) if is_unreadable(&error) => LogIndex(0),
                 held => held?,
             };
             self.groups.keep_from(group, replica, from);
+        }
+        if kind == RecordKind::Entry {
+            self.replays.charge(self.budget, &mut self.groups, (group, replica));
         }
         Ok(())
     }
@@ -132,7 +194,7 @@ impl Journals<'_> {
         if is_being_copied(self.disk, &directory)? {
             return Ok(LogIndex(0));
         }
-        let header = match checkpoint::load_newest(self.disk, &directory) {
+        let header = match checkpoint::verify_newest(self.disk, &directory) {
             Ok(loaded) => loaded.checkpoint.map(|(header, _)| header),
             Err(error) if error.is_missing() => None,
             Err(error) => return Err(error.into()),

@@ -13,6 +13,7 @@ pub(crate) mod repair;
 pub(crate) mod resharding;
 pub mod set_aside;
 mod staged;
+mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,6 +34,7 @@ use self::files::{Beyond, is_being_copied, is_unreadable, recover_files, taken_f
 pub(crate) use self::follower::{CHANGES_PREFIX, Copy, Recovered};
 use self::journals::{ReadJournals, read_journals};
 pub(crate) use self::refusals::{UNLESS_OTHERS_HAVE_IT, files_do_not_go_with, not_in_journal};
+use crate::config::memory_budget::{Account, MemoryBudget};
 use crate::config::placement::{METADATA_GROUP, METADATA_SHARD, shard_of};
 use crate::config::{
     METADATA_DIRECTORY, NodeConfig, PARTITIONS_DIRECTORY, partition_directory, partition_of_directory,
@@ -93,6 +95,8 @@ pub(crate) struct RecoveredPartition {
     pub(crate) is_copied: bool,
     /// Its possible data loss.
     pub(crate) found: Found,
+    /// What a cache's entries are charged to.
+    pub(crate) replay: Option<Account>,
 }
 
 /// A replica that may have lost data.
@@ -114,6 +118,8 @@ impl RecoveredSuspect {
 pub(crate) struct RecoveredFiles {
     pub(crate) segments: Segments,
     pub(crate) state: State,
+    /// What a cache's state is charged to.
+    pub(crate) account: Option<Account>,
     pub(crate) checkpoints: Vec<LogIndex>,
     /// File operations deferred for lack of free space, which must run first.
     pub(crate) make: Vec<FileOp>,
@@ -134,6 +140,12 @@ pub struct RecoveryReport {
     pub findings: Vec<String>,
     /// Journal damage that a crash cannot explain, one per line. Any loss is reported for the affected groups.
     pub damage: Vec<String>,
+}
+
+impl RecoveryReport {
+    fn rejected(&mut self, directory: &str, checkpoints: &[(String, String)]) {
+        self.findings.extend(checkpoints.iter().map(|(file, why)| format!("{directory}/{file} is not used: {why}")));
+    }
 }
 
 /// Why a shard cannot start.
@@ -263,7 +275,7 @@ impl Tag {
 pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<RecoveredShard, RecoveryError> {
     let home = |id| if id == CATALOG { METADATA_SHARD } else { shard_of(id, node.shards) };
     let set_aside = set_aside::recover(disk, |id| home(id) == shard)?;
-    let mut read = read_journals(disk, node, shard)?;
+    let mut read = read_journals(disk, node, shard, &node.limits.cache_memory)?;
     let (of_catalog, suspects): (Vec<_>, Vec<_>) =
         read.take_suspects().into_iter().partition(|suspect| suspect.group == METADATA_GROUP);
     let (mut metadata, mut lost_catalog) = (None, None);
@@ -289,7 +301,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
                 Err(why) => lost_catalog = Some(lose_catalog(disk, node, can_be_replaced, [replica].into(), why)?),
             }
         } else {
-            partitions.push(recover_partition(disk, group, &mut read)?);
+            partitions.push(recover_partition(disk, group, &node.limits.cache_memory, &mut read)?);
         }
     }
     // A node that joined with a full disk may have replicas although it could never store its view.
@@ -327,7 +339,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
     for (id, has_data) in leftover.iter_mut().filter(|(_, has_data)| !**has_data) {
         let directory = partition_directory(*id);
         *has_data = segment::sealed_end(disk, &directory) != Ok(LogPoint::default())
-            || checkpoint::load_newest(disk, &directory) != Ok(checkpoint::Loaded::default());
+            || checkpoint::verify_newest(disk, &directory) != Ok(checkpoint::Loaded::default());
     }
     Ok(RecoveredShard {
         synced: read.synced.position,
@@ -349,6 +361,7 @@ pub fn recover(disk: &dyn Disk, node: &NodeConfig, shard: ShardId) -> Result<Rec
 fn recover_partition(
     disk: &dyn Disk,
     mut group: RecoveredGroup,
+    budget: &MemoryBudget,
     read: &mut ReadJournals,
 ) -> Result<RecoveredPartition, RecoveryError> {
     let tag = Tag::decode(group.tag.clone()).ok_or_else(|| {
@@ -363,8 +376,12 @@ fn recover_partition(
         false => Beyond::Damage,
     });
     let is_copied = matches!(beyond, Ok(Beyond::Copied));
-    let files =
-        beyond.and_then(|beyond| recover_files(disk, tag.partition, &mut group, beyond, surveyed, &mut read.report));
+    let (replay, beyond) = match read.replays.take(tag.partition, budget, (group.group, group.replica)) {
+        Ok(replay) => (replay, beyond),
+        Err(error) => (None, Err(error)),
+    };
+    let files = beyond
+        .and_then(|beyond| recover_files(disk, tag.partition, &mut group, beyond, surveyed, budget, &mut read.report));
     let can_be_replaced = group.configuration.members().count() > 2;
     let files = files.map_err(|why| if can_be_replaced { taken_for_damage(tag.partition, why) } else { why });
     // A replicated log receives only committed entries. A leader that knows this commit index can catch up lagging
@@ -378,7 +395,7 @@ fn recover_partition(
     // A buffered journal without a file had nothing to lose.
     let is_cut_off = read.buffered.files > 0 && !read.buffered.ended_cleanly;
     let found = Found { is_cut_off, repaired_in: group.accepted_in };
-    Ok(RecoveredPartition { tag, group, files, is_marked, is_copied, found })
+    Ok(RecoveredPartition { tag, group, files, is_marked, is_copied, found, replay })
 }
 
 /// The partitions that have a directory, and whether there is data in it.
@@ -404,7 +421,6 @@ fn directories(disk: &dyn Disk) -> Result<BTreeMap<PartitionId, bool>, RecoveryE
 
 fn load(disk: &dyn Disk, directory: &str, report: &mut RecoveryReport) -> Result<checkpoint::Loaded, RecoveryError> {
     let loaded = checkpoint::load_newest(disk, directory)?;
-    let rejected = loaded.rejected.iter();
-    report.findings.extend(rejected.map(|(file, why)| format!("{directory}/{file} is not used: {why}")));
+    report.rejected(directory, &loaded.rejected);
     Ok(loaded)
 }

@@ -35,6 +35,7 @@ use super::offline::{OfflineJournal, WriteError};
 use super::refusals::assigned;
 use super::staged::{drop_stale, forget_replaced};
 use super::{RecoveryError, RecoveryReport, Tag, recover};
+use crate::config::memory_budget::MemoryBudget;
 use crate::config::placement::METADATA_SHARD;
 use crate::config::{NodeConfig, partition_directory};
 
@@ -212,7 +213,7 @@ struct Plan {
 /// Repairs a shard's partitions that startup would refuse because of journal damage. Returns every affected partition;
 /// unrepairable ones are left unchanged.
 pub fn repair(disk: &dyn Disk, node: &NodeConfig, shard: ShardId, scope: Scope) -> Result<Repairs, RepairError> {
-    let mut read = read_journals(disk, node, shard)?;
+    let mut read = read_journals(disk, node, shard, &MemoryBudget::default())?;
     let suspects = read.take_suspects();
     let damage = read.report.damage.clone();
     if suspects.is_empty() && !read.synced.suspects.has_gap() {
@@ -363,7 +364,15 @@ fn plan(
     });
     let accepted = left.accept(base, up_to);
     // Recover as the next startup will.
-    let files = recover_files(trial, id, &mut left, Beyond::Cut, None, &mut RecoveryReport::default())?;
+    let files = recover_files(
+        trial,
+        id,
+        &mut left,
+        Beyond::Cut,
+        None,
+        &MemoryBudget::default(),
+        &mut RecoveryReport::default(),
+    )?;
     left.check(files.applied.0, files.applied.1)?;
     let accepted_buffered = (needs_buffered && left.is_marked()).then(|| left.accept_buffered());
     // Below the accepted base, no start could tell that frames are stale.
@@ -373,7 +382,7 @@ fn plan(
 
 /// A partition's newest checkpoint as a base, and a description of the unusable ones.
 fn newest_checkpoint(disk: &dyn Disk, id: PartitionId) -> Result<(Base, String), DiskError> {
-    let loaded = match checkpoint::load_newest(disk, &partition_directory(id)) {
+    let loaded = match checkpoint::verify_newest(disk, &partition_directory(id)) {
         Err(error) if error.is_missing() => return Ok((Base::default(), String::new())),
         loaded => loaded?,
     };

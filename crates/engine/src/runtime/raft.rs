@@ -21,6 +21,8 @@ pub(crate) struct Raft {
     pub(crate) without_file: [Option<MonoTime>; 2],
     /// Bytes that were proposed in this round and are not in the (synced, buffered) journal yet.
     pub(crate) proposed_bytes: [u64; 2],
+    /// Bytes of caches' entries that were applied since the journals were last reclaimed for them.
+    pub(crate) state_entry_bytes: u64,
 }
 
 impl Raft {
@@ -33,6 +35,7 @@ impl Raft {
             last_round: now,
             without_file: [None; 2],
             proposed_bytes: [0; 2],
+            state_entry_bytes: 0,
         }
     }
 

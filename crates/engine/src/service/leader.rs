@@ -140,6 +140,9 @@ pub(crate) struct Leader<'a> {
     pub(crate) state: &'a State,
     /// The partition time, in Unix milliseconds.
     pub(crate) time: i64,
+    /// The size of the state's data that all replicas have memory for.
+    pub(crate) memory_limit: u64,
+    pub(crate) is_paced: bool,
 }
 
 impl Leader<'_> {
@@ -208,9 +211,9 @@ impl Leader<'_> {
         self.raft.0.host.defer_transfer(self.replica.group, defers);
     }
 
-    /// Whether proposals would be held until the partition has changed its journal.
+    /// Whether clients' writes have to wait: the partition is changing its journal, or they outpace a snapshot.
     pub(crate) fn holds_proposals(&self) -> bool {
-        self.raft.0.host.holds_proposals(self.replica.group)
+        self.is_paced || self.raft.0.host.holds_proposals(self.replica.group)
     }
 
     /// Rejects a request for another service, which admission rules out.

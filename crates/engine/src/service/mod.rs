@@ -27,7 +27,7 @@ pub(crate) use self::clock::AppendClock;
 use self::entry::Stamp;
 use self::group::{Coordinator, GroupChange, GroupItem, Groups};
 pub(crate) use self::leader::{Deliveries, Leader, Round, Service};
-use self::machine::{Applying, Machine, Verdict};
+use self::machine::{Applying, Items, Machine, Verdict};
 use self::queue::{LedgerItem, Ledgers, WorkChange, WorkGroups};
 pub(crate) use self::snapshot::Snapshot;
 use self::stream::{
@@ -155,9 +155,18 @@ impl State {
     }
 
     pub(crate) fn snapshot(&self) -> Snapshot {
+        self.snapshot_with(self.cache.snapshot())
+    }
+
+    /// The lengths of a snapshot's chunks. This is much cheaper than encoding them.
+    pub(crate) fn chunk_lengths(&self) -> impl Iterator<Item = usize> + use<> {
+        self.snapshot_with(Box::new(self.cache.blank_items())).into_chunks().map(|chunk| chunk.len())
+    }
+
+    fn snapshot_with(&self, cache: Items<CacheItem>) -> Snapshot {
         let work = self.work.snapshot().map(|item| Chunk { ledgers: vec![item], ..Chunk::default() });
         let groups = self.groups.snapshot().map(|item| Chunk { groups: vec![item], ..Chunk::default() });
-        let cache = self.cache.snapshot().map(|item| Chunk { cache: vec![item], ..Chunk::default() });
+        let cache = cache.map(|item| Chunk { cache: vec![item], ..Chunk::default() });
         let others = work.chain(groups).chain(cache).map(|chunk| chunk.encode_to_vec());
         let items = self.stream.snapshot().map(|item| item.encode_to_vec()).chain(others);
         Snapshot::new(Base { index: self.index, term: self.term, next_offset: self.next_offset }, Box::new(items))
@@ -175,6 +184,11 @@ impl State {
     /// The size of the users' data that is in the state instead of in segments.
     pub(crate) fn data_bytes(&self) -> u64 {
         self.cache.table.bytes()
+    }
+
+    /// Frees that data. The state is useless afterwards.
+    pub(crate) fn drop_data(&mut self) {
+        self.cache = Cache::default();
     }
 
     /// Whether it has ever held such data.

@@ -67,6 +67,7 @@ impl Shard {
             Message::Replicas { from, envelopes } => {
                 envelopes.into_iter().for_each(|envelope| self.step(from, envelope))
             }
+            Message::CacheLimit(id, report) => replicas.with(id, |one| one.memory.reported(env, &one.replica, report)),
             Message::Compacted(id, report) => replicas.with(id, |one| one.tombstones.reported(&one.replica, report)),
             Message::Lagging { from, partition, replica } => {
                 replicas.lagging(env, outbox, raft, partition, from, replica);
@@ -172,6 +173,7 @@ impl Shard {
             PeerEvent::Described { request_id, response } => {
                 self.router.descriptions.responded(outbox, &self.view, request_id, response)
             }
+            PeerEvent::CacheLimit(id, report) => self.notify_shard_of(id, Message::CacheLimit(id, report)),
             PeerEvent::Compacted(id, report) => self.notify_shard_of(id, Message::Compacted(id, report)),
             PeerEvent::Lagging { from, partition, replica } => {
                 self.notify_shard_of(partition, Message::Lagging { from, partition, replica })

@@ -15,7 +15,7 @@ use super::{JOURNALS, bound_impairments};
 use crate::api::output::{About, EventKind, Level};
 use crate::config::limits::{
     CARRIED_AT_ONCE, CARRIED_ENTRIES_DIVISOR, CHECKPOINTS_AT_ONCE, CHECKPOINTS_DIVISOR, RECLAIM_EVERY_MS,
-    REPEAT_WARNING_MS,
+    REPEAT_WARNING_MS, STATE_ENTRIES_DIVISOR, STATE_ENTRY_BYTES_PER_PARTITION,
 };
 use crate::config::placement::METADATA_GROUP;
 use crate::metadata::controller::Controller;
@@ -35,6 +35,7 @@ struct Decision {
 #[derive(Default, Debug)]
 pub(crate) struct Reclaimer {
     next_step: MonoTime,
+    next_state_check: MonoTime,
     next_bound_warning: MonoTime,
     next_size_warning: MonoTime,
     decisions: [Option<Decision>; 2],
@@ -57,6 +58,7 @@ impl Reclaimer {
     ) {
         let now = env.now.mono;
         JOURNALS.into_iter().for_each(|kind| self.release(raft, kind));
+        self.follow_states(env, raft, replicas);
         let at_bound = (now >= self.next_bound_warning).then(|| bound_impairments(env, raft).next()).flatten();
         if let Some(message) = at_bound {
             self.next_bound_warning = now.plus_ms(REPEAT_WARNING_MS);
@@ -81,6 +83,21 @@ impl Reclaimer {
 
     pub(super) fn deadline(&self, raft: &Raft, replicas: &Replicas) -> Option<MonoTime> {
         (!raft.host.is_poisoned() && wants_space(raft, replicas)).then_some(self.next_step)
+    }
+
+    /// Keeps the journals in proportion to the caches, whose entries mostly overwrite each other.
+    fn follow_states(&mut self, env: &Env, raft: &mut Raft, replicas: &Replicas) {
+        let least = env.node.journal.file_bytes.max(replicas.partitions.len() as u64 * STATE_ENTRY_BYTES_PER_PARTITION);
+        if raft.state_entry_bytes < least || env.now.mono < self.next_state_check {
+            return;
+        }
+        self.next_state_check = env.now.mono.plus_ms(RECLAIM_EVERY_MS);
+        let live: u64 = replicas.partitions.values().map(Partition::state_bytes).sum();
+        let bytes = least.max(live / STATE_ENTRIES_DIVISOR);
+        if raft.state_entry_bytes >= bytes {
+            raft.state_entry_bytes = 0;
+            JOURNALS.into_iter().for_each(|kind| raft.journals.get_mut(kind).reclaim_early(bytes));
+        }
     }
 
     fn release(&mut self, raft: &mut Raft, kind: JournalKind) {

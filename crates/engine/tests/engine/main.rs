@@ -6,6 +6,7 @@ mod access;
 mod assignments;
 mod audit;
 mod bounded_replicas;
+mod cache_resources;
 mod cluster;
 mod copies;
 mod credentials;

@@ -1,14 +1,21 @@
-//! The memory available to this process: physical memory, capped by its cgroup and that cgroup's ancestors.
+//! The memory available to this process: physical memory, capped by its cgroups and its resource limits.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
+
+use rustix::process::{Resource, getrlimit};
 
 /// The lowest limit in bytes, or `None` if `/proc` reports none.
 pub(super) fn available_bytes() -> Option<u64> {
     let read = |path| read_to_string(path).unwrap_or_default();
     let (groups, mounts) = (read("/proc/self/cgroup"), read("/proc/self/mountinfo"));
     let directories = mounts.lines().filter_map(|mount| hierarchy(mount, &groups)).flatten();
-    directories.filter_map(|directory| limit(&directory)).chain(physical_bytes(&read("/proc/meminfo"))).min()
+    let resources = [Resource::Data, Resource::As].into_iter().filter_map(|resource| getrlimit(resource).current);
+    directories
+        .filter_map(|directory| limit(&directory))
+        .chain(resources)
+        .chain(physical_bytes(&read("/proc/meminfo")))
+        .min()
 }
 
 fn physical_bytes(meminfo: &str) -> Option<u64> {

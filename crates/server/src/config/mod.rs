@@ -30,7 +30,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lockgate_engine::{
-    AccessSettings, ClusterLimits, JournalSettings, Limits, NodeConfig, ResumeKey, RoutingLimits, ScrubSettings,
+    AccessSettings, ClusterLimits, JournalSettings, Limits, MemoryBudget, NodeConfig, ResumeKey, RoutingLimits,
+    ScrubSettings,
 };
 use lockgate_wire::{HostPort, NodeId};
 
@@ -281,7 +282,12 @@ impl Config {
         }
         let mut warnings = warnings::collect(&values, &sources.environment);
         warnings.extend(metadata::warning(&values));
-        Ok(Config { cluster, metadata, warnings, ..Config::from_values(values, placement, listeners) })
+        Ok(Config {
+            cluster,
+            metadata,
+            warnings,
+            ..Config::from_values(values, &sources.machine, placement, listeners)
+        })
     }
 
     /// Whether other machines can reach any of the listeners.
@@ -322,7 +328,7 @@ impl Config {
         runtime.collect()
     }
 
-    fn from_values(values: Values, placement: Placement, listeners: Vec<ListenerConfig>) -> Config {
+    fn from_values(values: Values, machine: &Machine, placement: Placement, listeners: Vec<ListenerConfig>) -> Config {
         let shards = values.number("shards.count");
         let drain_timeout_ms = values.number("shutdown.drain_timeout");
         let node = NodeId(values.number("node.id") as u32);
@@ -377,6 +383,7 @@ impl Config {
                 every_ms: values.number("scrub.every"),
             },
             limits: Limits {
+                cache_memory: MemoryBudget::new(values.number("cache.max_memory_bytes"), machine.memory_bytes),
                 compaction_bytes_per_second: values.number("compaction.bytes_per_second"),
                 compaction_memory_bytes: values.number("compaction.memory_bytes"),
                 connections_per_shard: values.number("limits.connections_per_shard") as u32,

@@ -554,6 +554,7 @@ pub const SETTINGS: &[Setting] = &[
         "64MiB",
         "Memory per shard for caching the tails of partition logs, which serves tailing readers.",
     ),
+    runtime("cache.max_memory_bytes"),
     runtime("compaction.bytes_per_second"),
     runtime("compaction.memory_bytes"),
     runtime("groups.expire_after"),

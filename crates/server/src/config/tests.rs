@@ -37,7 +37,8 @@ fn every_default_is_one_of_its_allowed_values() {
 #[test]
 fn the_engines_defaults_are_the_tables_defaults() {
     let config = Config::load(&sources("", &[], &[])).unwrap();
-    assert_eq!(config.limits, Limits::default());
+    let cache_memory = lockgate_engine::MemoryBudget::new(0, sources("", &[], &[]).machine.memory_bytes);
+    assert_eq!(config.limits, Limits { cache_memory, ..Limits::default() });
     assert_eq!(config.journal, JournalSettings { allocates_on_demand: true, ..JournalSettings::default() });
     assert_eq!(config.scrub, ScrubSettings::default());
 }

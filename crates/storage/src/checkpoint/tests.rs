@@ -1,5 +1,8 @@
 //! A checkpoint is loaded as it was written, or not at all.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -43,6 +46,42 @@ fn a_checkpoint_is_read_as_it_was_written() {
     assert_eq!((loaded.rejected, loaded.indices), (vec![], vec![LogIndex(42)]));
     assert_eq!(disk.paths(), ["partitions/7-0/state.00000000000000000042"]);
     assert_eq!(decode(encode(&header(1), &[]).concat().into()), Ok((header(1), vec![])));
+}
+
+fn finish(writer: &Writer, disk: &MemoryDisk) -> Progress {
+    while let Progress::Writing(_) = writer.progress() {
+        writer.step().execute(disk).unwrap();
+    }
+    writer.progress()
+}
+
+#[test]
+fn a_streamed_checkpoint_has_the_same_bytes_and_holds_no_chunk_between_steps() {
+    let (disk, taken) = (MemoryDisk::new(), Arc::new(AtomicUsize::new(0)));
+    disk.create_directory(DIRECTORY).unwrap();
+    let all: Vec<Bytes> = chunks().into_iter().cycle().take(400).collect();
+    let (lengths, counter) = (all.clone().into_iter().map(|chunk| chunk.len()), taken.clone());
+    let counted = all.clone().into_iter().inspect(move |chunk| _ = counter.fetch_add(chunk.len(), Ordering::Relaxed));
+    let writer = Writer::new(DIRECTORY, header(4), lengths, counted);
+    while writer.progress() == Progress::Writing(0) {
+        writer.step().execute(&disk).unwrap();
+    }
+    assert!(matches!(writer.progress(), Progress::Writing(bytes) if bytes as usize > taken.load(Ordering::Relaxed)));
+    assert_eq!(peek_newest(&disk, DIRECTORY), None);
+    let expected = encode(&header(4), &all).concat();
+    assert_eq!(finish(&writer, &disk), Progress::Written(expected.len() as u64));
+    assert!(disk.file(&path(DIRECTORY, LogIndex(4))) == Some(expected));
+    assert!(load_newest(&disk, DIRECTORY).unwrap().checkpoint == Some((header(4), all)));
+    assert_eq!(peek_newest(&disk, DIRECTORY), Some(header(4)));
+}
+
+#[test]
+fn a_streamed_checkpoint_that_differs_from_its_measure_leaves_no_file() {
+    let disk = MemoryDisk::new();
+    disk.create_directory(DIRECTORY).unwrap();
+    let writer = Writer::new(DIRECTORY, header(4), [1].into_iter(), chunks().into_iter().cycle().take(100));
+    assert!(matches!(finish(&writer, &disk), Progress::Failed(_)));
+    assert!(disk.paths().is_empty());
 }
 
 #[test]

@@ -75,6 +75,10 @@ pub(super) struct Files {
     file_bytes: u64,
     /// Files before this one are reclaimed regardless of the limit.
     unwanted_before: u64,
+    /// So are those before this one, of which some are recycled…
+    early_before: u64,
+    /// …until this many are ready for use.
+    early_spares: usize,
 }
 
 impl Files {
@@ -87,6 +91,8 @@ impl Files {
         let unwanted_before = other_size.map_or(0, |file| file.sequence + 1);
         Self {
             unwanted_before,
+            early_before: 0,
+            early_spares: 0,
             in_use,
             max,
             most,
@@ -130,6 +136,12 @@ impl Files {
         self.unwanted_before = self.unwanted_before.max(self.in_use.back().map_or(0, |newest| newest.sequence));
     }
 
+    /// Like [`Self::shrink`], but recycles files for `bytes` of further records.
+    pub(super) fn reclaim_early(&mut self, bytes: u64) {
+        self.early_before = self.in_use.back().map_or(0, |newest| newest.sequence);
+        self.early_spares = bytes.div_ceil(self.file_bytes) as usize + 1;
+    }
+
     /// A record went into the newest file.
     pub(super) fn grew(&mut self, last: u64) {
         if let Some(newest) = self.in_use.back_mut() {
@@ -160,7 +172,8 @@ impl Files {
     /// Whether to reclaim files: from half of the limit on, or as soon as an unwanted file has a successor.
     pub(super) fn needs_reclaim(&self) -> bool {
         let kept = self.in_use.iter().filter(|file| file.sequence >= self.needed).count();
-        kept >= (self.max / 2).max(RESERVE_FILES) || (kept >= 2 && self.needed < self.unwanted_before)
+        kept >= (self.max / 2).max(RESERVE_FILES)
+            || (kept >= 2 && self.needed < self.unwanted_before.max(self.early_before))
     }
 
     /// The last record of the oldest file that is not released, unless that is the newest one.
@@ -193,8 +206,9 @@ impl Files {
         let oldest = self.in_use.front().filter(|oldest| oldest.sequence < self.declared)?;
         self.removing = true;
         self.retry_at = None;
-        let has_space =
-            upcoming == 0 || (self.in_use.len() + upcoming <= self.max && oldest.sequence >= self.unwanted_before);
+        let is_wanted = oldest.sequence >= self.unwanted_before
+            && (oldest.sequence >= self.early_before || upcoming < self.early_spares);
+        let has_space = upcoming == 0 || (self.in_use.len() + upcoming <= self.max && is_wanted);
         Some((oldest.path.clone(), has_space && oldest.bytes == self.file_bytes))
     }
 

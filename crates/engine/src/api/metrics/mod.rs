@@ -432,6 +432,12 @@ pub struct CacheMetrics {
     pub keys: u64,
     /// Their size, as counted against `max_bytes`.
     pub bytes: u64,
+    /// On shard 0: the size of all the node's replicas.
+    pub memory_bytes: u64,
+    /// On shard 0: the budget for that.
+    pub memory_limit_bytes: u64,
+    /// Times that writes were held for a checkpoint or a snapshot transfer.
+    pub paced: u64,
     /// Reads that found their key.
     pub hits: u64,
     /// Reads that did not.

@@ -6,6 +6,7 @@ use lockgate_catalog::limits::MAX_PARTITIONS_PER_TOPIC;
 use lockgate_wire::frame;
 
 pub use self::cluster::*;
+use super::memory_budget::MemoryBudget;
 
 /// The bounds of one node. The server fills them from its settings; the defaults are those of the documentation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,6 +67,8 @@ pub struct Limits {
     pub compaction_bytes_per_second: u64,
     /// The memory of the key maps of all shards.
     pub compaction_memory_bytes: u64,
+    /// The memory of all cache replicas. At the bound, keys are evicted or writes are rejected.
+    pub cache_memory: MemoryBudget,
     /// Payload of one delivery; one batch is always delivered whole.
     pub delivery_bytes: u32,
     /// Longest wait of a fetch.
@@ -147,6 +150,7 @@ impl Default for Limits {
             seal_after_ms: 30_000,
             compaction_bytes_per_second: 64 << 20,
             compaction_memory_bytes: 384 << 20,
+            cache_memory: MemoryBudget::default(),
             delivery_bytes: 1 << 20,
             fetch_wait_ms: 30_000,
             drain_ms: 10_000,
@@ -266,6 +270,15 @@ pub const CLOCKS_APART_MS: u64 = 60_000;
 pub const CHECKPOINT_ENTRIES: u64 = 50_000;
 /// …or this many bytes, so that a start never has to hold more of a log than this and an unsealed segment.
 pub const CHECKPOINT_BYTES: u64 = 64 << 20;
+/// A shard's caches are checkpointed, and their journal files released, once their entries reach 1/N of their size. A
+/// restart holds those entries in memory beside the keys.
+pub const STATE_ENTRIES_DIVISOR: u64 = 6;
+/// That flushes every partition of the shard, so it also waits for this many bytes of entries per partition.
+pub const STATE_ENTRY_BYTES_PER_PARTITION: u64 = 1 << 20;
+/// A checkpoint or a snapshot transfer never slows a cache partition's writes below this rate.
+pub const PACED_BYTES_PER_MS_MIN: u64 = 1 << 10;
+/// How often paced writes check whether they may continue.
+pub const PACE_AGAIN_MS: u64 = 2;
 /// How often to check for reclaimable journal files while a journal needs space.
 pub const RECLAIM_EVERY_MS: u64 = 20;
 /// How often a persistent condition is logged: publishes rejected at a journal's bound, publisher backpressure, a
@@ -318,7 +331,7 @@ pub const TRANSFER_CHUNK_BYTES: usize = 4 << 20;
 /// The most bytes of batches and partition state in one chunk, which must fit one frame with the per-batch metadata. A
 /// partition with more cursor and producer state could not be transferred; the settings prevent that.
 pub const CHUNK_BYTES_MAX: usize = frame::HARD_MAX_FRAME_BYTES as usize - TRANSFER_CHUNK_BYTES;
-/// The state that is encoded at once: for one chunk of a snapshot transfer, or in one round of a checkpoint.
+/// The state that a shard encodes at once: one chunk of a snapshot transfer, or a small checkpoint.
 pub const STATE_CHUNK_BYTES: usize = 256 << 10;
 /// Partitions of a shard that fetch a chunk from one node concurrently. Other lagging partitions are queued.
 pub const TRANSFERS_AT_ONCE: usize = 4;

@@ -1,46 +1,54 @@
-//! Turns a snapshot into the bytes of a checkpoint, a little in each round.
+//! Turns a state into the file operations of its checkpoint.
 
-use bytes::Bytes;
-use lockgate_consensus::Base;
-use lockgate_storage::checkpoint::{CheckpointHeader, Encoder};
+use lockgate_storage::checkpoint::{self, CheckpointHeader, Progress, Writer};
+use lockgate_storage::disk::FileOp;
 
 use crate::config::limits::STATE_CHUNK_BYTES;
+use crate::config::partition_directory;
 use crate::replica::Replica;
-use crate::service::Snapshot;
+use crate::service::State;
 
-/// Checksumming is several times faster than encoding.
-const CHECKSUMMED_BYTES: usize = 4 * STATE_CHUNK_BYTES;
-
-/// The header states the total size and starts the checksum chain, so all chunks are encoded first.
 pub(super) enum Encoding {
-    Chunks(Snapshot, Vec<Bytes>),
-    Checksums(Base, Encoder),
-    Done(Base, Vec<Bytes>),
+    /// A small state with its size. It takes one operation, which is retried until it succeeds.
+    Whole(FileOp, u64),
+    /// A cache or another large state, which a file worker encodes while it writes.
+    Streamed(Writer),
 }
 
 impl Encoding {
-    pub(super) fn new(snapshot: Snapshot) -> Self {
-        Self::Chunks(snapshot, Vec::new())
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        matches!(self, Self::Done(..))
-    }
-
-    /// A small state takes one call.
-    pub(super) fn advance(&mut self, replica: &Replica) {
-        if let Self::Chunks(snapshot, chunks) = self {
-            chunks.extend(snapshot.take(STATE_CHUNK_BYTES));
+    pub(super) fn new(replica: &Replica, state: &State) -> Self {
+        let (State { index, term, next_offset, .. }, directory) = (state, partition_directory(replica.partition));
+        let header = CheckpointHeader {
+            group: replica.group,
+            replica: replica.id,
+            index: *index,
+            term: *term,
+            next_offset: *next_offset,
+        };
+        if !state.has_data() {
+            let mut snapshot = state.snapshot();
+            let chunks = snapshot.take(STATE_CHUNK_BYTES);
             if snapshot.is_done() {
-                let base @ Base { index, term, next_offset } = snapshot.base;
-                let header = CheckpointHeader { group: replica.group, replica: replica.id, index, term, next_offset };
-                *self = Self::Checksums(base, Encoder::new(&header, std::mem::take(chunks)));
+                let pieces = checkpoint::encode(&header, &chunks);
+                let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+                return Self::Whole(FileOp::Replace { path: checkpoint::path(&directory, *index), pieces }, bytes);
             }
         }
-        if let Self::Checksums(base, encoder) = self
-            && let Some(pieces) = encoder.advance(CHECKSUMMED_BYTES)
-        {
-            *self = Self::Done(*base, pieces);
+        Self::Streamed(Writer::new(&directory, header, state.chunk_lengths(), state.snapshot().into_chunks()))
+    }
+
+    pub(super) fn step(&self) -> FileOp {
+        match self {
+            Self::Whole(op, _) => op.clone(),
+            Self::Streamed(writer) => writer.step(),
+        }
+    }
+
+    /// The outcome of the step that has just ended.
+    pub(super) fn progress(&self) -> Progress {
+        match self {
+            Self::Whole(_, bytes) => Progress::Written(*bytes),
+            Self::Streamed(writer) => writer.progress(),
         }
     }
 }

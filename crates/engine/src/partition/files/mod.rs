@@ -9,7 +9,7 @@ use bytes::Bytes;
 use lockgate_consensus::Base;
 use lockgate_storage::disk::{DiskError, DiskResult, FileOp};
 use lockgate_storage::segment::LogPoint;
-use lockgate_wire::{LogIndex, MonoTime, PartitionId};
+use lockgate_wire::{MonoTime, PartitionId};
 
 use self::checkpoint::Checkpointer;
 use self::compactor::Compactor;
@@ -31,7 +31,7 @@ enum Done {
     Sealed,
     StartMoved,
     Expired,
-    Checkpointed(LogIndex),
+    CheckpointStep,
     Removed,
     /// The marker file of a snapshot transfer was created or removed.
     CopyingMarked,
@@ -90,7 +90,7 @@ impl Files {
 
     /// The error that stalls the partition's file operations, if any.
     pub(crate) fn error(&self) -> Option<&DiskError> {
-        self.background.error().or(self.discard_error.as_ref())
+        self.background.error().or(self.discard_error.as_ref()).or(self.checkpoints.error())
     }
 
     /// Whether the marker file of a snapshot transfer is about to be created or removed.
@@ -248,10 +248,11 @@ impl Files {
         log: &mut Log,
         state: &State,
     ) {
+        self.checkpoints.retry(env.now.mono, raft, replica, state);
         if self.may_flush {
             self.checkpoints.advance_full_flush(env, raft, &mut self.background, replica, log, state);
         }
-        self.checkpoints.write_checkpoint(raft, &mut self.background, replica);
+        self.checkpoints.write_checkpoint(env.now.mono, raft, &mut self.background);
         // On a full disk, the pass only removes its temporary files, ahead of the writes that need their space.
         if self.is_out_of_space() {
             self.compactor.cancel();
@@ -294,8 +295,8 @@ impl Files {
             Done::StartMoved => self.segments.start_moved(raft, &mut self.background, replica, log),
             Done::Expired => log.segments.expired(),
             Done::CompactionStep => self.compactor.stepped(env, outbox, replica.partition, log),
-            Done::Checkpointed(index) => {
-                let base = self.checkpoints.checkpointed(outbox, &mut self.background, replica.partition, log, index);
+            Done::CheckpointStep => {
+                let base = self.checkpoints.stepped(env, outbox, raft, &mut self.background, replica.partition, log);
                 return base.map(FileEvent::Durable);
             }
         }
@@ -311,12 +312,11 @@ impl Files {
         self.segments.awaits_seal() || self.compactor.is_waiting || !self.checkpoints.is_idle()
     }
 
-    pub(crate) fn deadline(&self, log: &Log, now: MonoTime) -> Option<MonoTime> {
-        let encoding = self.checkpoints.is_encoding().then_some(now);
+    pub(crate) fn deadline(&self, log: &Log) -> Option<MonoTime> {
         let slack = MonoTime(0).plus_ms(FLUSH_TIMER_SLACK_MS).0;
         let flush = self.flush_deadline(log).map(|at| MonoTime(at.0.next_multiple_of(slack)));
         let compaction = self.compactor.deadline().filter(|_| self.may_compact());
-        [flush, self.background.deadline(), encoding, compaction].into_iter().flatten().min()
+        [flush, self.background.deadline(), compaction].into_iter().flatten().min()
     }
 }
 

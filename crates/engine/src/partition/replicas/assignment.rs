@@ -305,9 +305,9 @@ impl Replicas {
 }
 
 fn reopen(env: &Env, outbox: &mut Outbox, raft: &mut Raft, recovered: RecoveredPartition) -> Partition {
-    let RecoveredPartition { tag, group, files, is_marked, is_copied, found } = recovered;
+    let RecoveredPartition { tag, group, files, is_marked, is_copied, found, replay } = recovered;
     let (id, ids) = (tag.partition, (group.group, group.replica));
-    let RecoveredFiles { segments, state, checkpoints, make, applied } = match files {
+    let RecoveredFiles { segments, state, account, checkpoints, make, applied } = match files {
         Ok(files) => files,
         Err(why) => {
             raft.host.hold(group);
@@ -321,7 +321,8 @@ fn reopen(env: &Env, outbox: &mut Outbox, raft: &mut Raft, recovered: RecoveredP
         }
     };
     let mut partition = Partition::new(id, ids, segments, state);
-    partition.files.checkpoints.found_checkpoints(checkpoints);
+    partition.files.checkpoints.found_checkpoints(checkpoints, &partition.state);
+    partition.memory.adopt(account, replay);
     partition.stream.loss.found = found;
     if !make.is_empty() {
         partition.files.create_directory(env, outbox, raft, make);

@@ -15,7 +15,9 @@ use crate::config::limits::{
     CATCH_UP_MS, CLOCK_AHEAD_MS, CLOCKS_APART_MS, JOURNAL_STALL_MS, LEADERLESS_REPORTED, LEADERLESS_REPORTED_AFTER_MS,
     NAMED_MAX, REPLACE_EVERY_MS,
 };
+use crate::config::placement::METADATA_SHARD;
 use crate::partition::Partition;
+use crate::partition::memory::budget_impairment;
 use crate::recovery::set_aside::SetAside;
 use crate::routing::Leaders;
 use crate::runtime::{Env, Outbox, Raft};
@@ -53,6 +55,10 @@ impl Health<'_> {
         metrics.tail_bytes = partitions.clone().map(|partition| partition.log.tail_bytes()).sum();
         metrics.unflushed_bytes = partitions.clone().map(|partition| partition.log.unflushed_bytes()).sum();
         metrics.reset_service_gauges();
+        if env.shard == METADATA_SHARD {
+            metrics.cache.memory_bytes = env.own.limits.cache_memory.totals().bytes;
+            metrics.cache.memory_limit_bytes = env.node.limits.cache_memory.bytes();
+        }
         let (mut topics, mut unreported) = (BTreeMap::new(), TopicMetrics::default());
         for partition in partitions.clone() {
             let topic = view.topic(partition.id.topic).filter(|_| env.node.limits.per_topic_metrics);
@@ -114,6 +120,13 @@ impl Health<'_> {
         let failed = partitions.clone().filter_map(|partition| partition.replica.failure());
         let failed = failed.map(move |error| format!("shard {shard}: {}", error.message));
         let uncompacted = partitions.clone().filter_map(|partition| partition.files.compactor.error.clone());
+        let postponed = partitions.clone().find(|partition| partition.memory.postpones_transfer()).map(|partition| {
+            let (id, topic) = (partition.id, of_topic(&env.view, partition.id));
+            format!(
+                "shard {shard}: partition {id}{topic} cannot be rebuilt: {}",
+                env.node.limits.cache_memory.shortage()
+            )
+        });
         let damaged = partitions.filter_map(move |partition| {
             let (id, (places, first)) = (partition.id, partition.damaged_places());
             Some(format!(
@@ -126,6 +139,8 @@ impl Health<'_> {
             .chain(failed.take(NAMED_MAX))
             .chain(damaged.take(NAMED_MAX))
             .chain(uncompacted.take(NAMED_MAX))
+            .chain(postponed)
+            .chain(budget_impairment(env).filter(|_| shard == METADATA_SHARD))
             .chain(self.set_aside.impairments())
     }
 

@@ -9,6 +9,7 @@
 //! of the journal. Without it, recovery would conclude that the journal has lost data.
 
 mod pacer;
+mod rebuild;
 mod receiver;
 mod sender;
 mod state;

@@ -89,6 +89,11 @@ impl Receiver {
         self.is_marked
     }
 
+    /// The size of the users' data in the state that is being received.
+    pub(crate) fn incoming_bytes(&self) -> u64 {
+        self.from.as_ref().and_then(|source| source.state.as_ref()).map_or(0, |incoming| incoming.state.data_bytes())
+    }
+
     /// Whether a leader's notice that a replica lags should start a transfer. Another leader has what the last one had.
     pub(crate) fn should_start(&self, own: &Replica, node: NodeId, replica: ReplicaId) -> bool {
         let is_in_flight = self.from.as_ref().is_some_and(|source| source.node == node);

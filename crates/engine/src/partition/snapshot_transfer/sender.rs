@@ -87,7 +87,6 @@ impl Sender {
         if let Some(at) = request.state {
             match self.outgoing.next_piece(env, request.replica, at) {
                 Some(piece) => self.send_chunk(
-                    env,
                     outbox,
                     raft,
                     source,
@@ -124,13 +123,12 @@ impl Sender {
                 self.refuse_state(env, outbox, source.replica, origin, replica);
                 continue;
             }
-            self.send_chunk(env, outbox, raft, source, Chunk { origin, replica, batches }, state);
+            self.send_chunk(outbox, raft, source, Chunk { origin, replica, batches }, state);
         }
     }
 
     fn send_chunk(
-        &mut self,
-        env: &Env,
+        &self,
         outbox: &mut Outbox,
         raft: &mut Raft,
         source: Source<'_>,
@@ -149,7 +147,6 @@ impl Sender {
         if let Some(state) = &state {
             let (index, bytes) = (LogIndex(state.index), source.state.data_bytes());
             raft.host.retain_for_snapshot(source.replica.group, index, bytes as usize);
-            self.outgoing.retain_entries(env.now.mono, replica, (index, bytes));
         }
         let (topic_id, partition) = (source.replica.partition.topic.0, source.replica.partition.partition);
         let body = proto::CopyLogOk {
@@ -176,8 +173,18 @@ impl Sender {
         outbox.reject(origin, &Error::new(ErrorKind::LimitReached, message));
     }
 
-    pub(crate) fn maintain(&mut self, env: &Env, raft: &mut Raft, group: GroupId) {
-        self.outgoing.maintain(env, raft, group);
+    pub(crate) fn maintain(&mut self, env: &Env, raft: &mut Raft, group: GroupId, state: &State) {
+        self.outgoing.maintain(env, raft, group, state);
+    }
+
+    /// Counts an entry that the followers need after their snapshots.
+    pub(crate) fn applied(&mut self, index: LogIndex, bytes: u64) {
+        self.outgoing.applied(index, bytes);
+    }
+
+    /// Whether writes have to wait for a follower's [rebuild](super::rebuild) to advance.
+    pub(crate) fn is_outpaced(&self, now: MonoTime) -> bool {
+        self.outgoing.is_outpaced(now)
     }
 }
 

@@ -9,20 +9,21 @@ use lockgate_consensus::Base;
 use lockgate_wire::proto::copy_log_ok;
 use lockgate_wire::{GroupId, LogIndex, MonoTime, ReplicaId};
 
+use super::rebuild::Rebuild;
 use crate::config::limits::{CHUNK_TIMEOUT_MS, STATE_CHUNK_BYTES};
 use crate::runtime::{Env, Raft};
 use crate::service::{Snapshot, State};
 
-/// A follower is expected to checkpoint a state, and then catch up, at least this fast.
-const SETTLED_BYTES_PER_MS: u64 = 8 << 10;
+/// A follower may lag by 1/N of the state's data before it needs a snapshot.
+const LAG_DIVISOR: u64 = 8;
 
 /// A leader's transfers.
 #[derive(Default)]
 pub(super) struct Outgoing {
     /// The snapshots that followers have only partly received, each with the time of its last chunk.
     snapshots: BTreeMap<ReplicaId, (Snapshot, MonoTime)>,
-    /// The index and size of each large snapshot, and until when the entries after it are kept.
-    retained: BTreeMap<ReplicaId, (LogIndex, u64, MonoTime)>,
+    /// The followers that got a large snapshot, until they have the entries after it.
+    rebuilds: BTreeMap<ReplicaId, Rebuild>,
 }
 
 /// A part of the state, as described in the response and as its payload.
@@ -30,6 +31,10 @@ pub(super) type StatePiece = (copy_log_ok::State, Vec<Bytes>);
 
 impl Outgoing {
     pub(super) fn first_piece(&mut self, env: &Env, replica: ReplicaId, state: &State) -> StatePiece {
+        self.rebuilds.remove(&replica);
+        if state.data_bytes() > STATE_CHUNK_BYTES as u64 {
+            self.rebuilds.insert(replica, Rebuild::new(env.now.mono, state.index, state.data_bytes()));
+        }
         self.piece(env, replica, state.snapshot())
     }
 
@@ -51,27 +56,36 @@ impl Outgoing {
             first_chunk,
             more: !snapshot.is_done(),
         };
+        if let Some(rebuild) = self.rebuilds.get_mut(&replica) {
+            rebuild.sent(env.now.mono, chunks.iter().map(|chunk| chunk.len() as u64).sum(), !description.more);
+        }
         self.snapshots.remove(&replica);
         self.snapshots.extend(description.more.then_some((replica, (snapshot, env.now.mono))));
         (description, chunks)
     }
 
-    /// A large state takes longer to checkpoint than the log keeps entries for a transfer by itself.
-    pub(super) fn retain_entries(&mut self, now: MonoTime, replica: ReplicaId, (index, bytes): (LogIndex, u64)) {
-        if bytes > STATE_CHUNK_BYTES as u64 {
-            self.retained.insert(replica, (index, bytes, now.plus_ms(CHUNK_TIMEOUT_MS + bytes / SETTLED_BYTES_PER_MS)));
-        }
+    pub(super) fn applied(&mut self, index: LogIndex, bytes: u64) {
+        self.rebuilds.values_mut().for_each(|rebuild| rebuild.applied(index, bytes));
+    }
+
+    pub(super) fn is_outpaced(&self, now: MonoTime) -> bool {
+        self.rebuilds.values().any(|rebuild| rebuild.is_outpaced(now))
     }
 
     /// Keeps entries for the replicas that have not caught up, and releases the snapshots of those that stopped asking.
-    pub(super) fn maintain(&mut self, env: &Env, raft: &mut Raft, group: GroupId) {
+    pub(super) fn maintain(&mut self, env: &Env, raft: &mut Raft, group: GroupId, state: &State) {
         let now = env.now.mono;
-        self.retained.retain(|replica, (.., until)| {
-            now < *until && raft.host.followers(group).any(|other| other.replica == *replica && !other.is_in_sync)
+        if state.has_data() {
+            raft.host.tolerate_lag(group, (state.data_bytes() / LAG_DIVISOR) as usize);
+        }
+        self.rebuilds.retain(|replica, rebuild| {
+            let follower = raft.host.followers(group).find(|other| other.replica == *replica);
+            let Some((follower, status)) = follower.zip(raft.host.status(group)) else { return false };
+            let matched = LogIndex(follower.lag.map_or(0, |lag| status.last.0.saturating_sub(lag)));
+            rebuild.matched(now, matched, follower.is_unreachable);
+            raft.host.retain_for_snapshot(group, rebuild.index, rebuild.state_bytes as usize);
+            !rebuild.is_over(now)
         });
-        self.retained
-            .values()
-            .for_each(|(index, bytes, _)| raft.host.retain_for_snapshot(group, *index, *bytes as usize));
         self.snapshots.retain(|_, (_, used)| now.ms_since(*used) < 2 * CHUNK_TIMEOUT_MS);
     }
 }

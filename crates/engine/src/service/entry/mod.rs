@@ -142,6 +142,13 @@ pub(crate) fn command(change: Change) -> (Bytes, Bytes) {
     (Bytes::from_static(&[COMMAND]), prost::Message::encode_to_vec(&command).into())
 }
 
+/// Whether an entry changes a cache's keys. It is not decoded.
+pub(crate) fn changes_data(context: &[u8], data: &[u8]) -> bool {
+    /// The protobuf key of that command: tag 10, length-delimited.
+    const KEY: u8 = 10 << 3 | 2;
+    context == [COMMAND] && data.first() == Some(&KEY)
+}
+
 /// Reads an entry back. The text says what is wrong with one that no build of ours wrote.
 pub(crate) fn decode(mut context: Bytes, mut data: Bytes) -> Result<Content, &'static str> {
     if context.is_empty() {

@@ -34,7 +34,11 @@ impl Snapshot {
             while let Some(item) =
                 self.next.take_if(|item| chunk.is_empty() || chunk.len() + item.len() <= MAX_CHUNK_BYTES)
             {
-                chunk.extend_from_slice(&item);
+                if chunk.is_empty() {
+                    chunk = item;
+                } else {
+                    chunk.extend_from_slice(&item);
+                }
                 self.next = self.items.next();
             }
             total += chunk.len();
@@ -42,6 +46,10 @@ impl Snapshot {
         }
         self.taken += chunks.len() as u64;
         chunks
+    }
+
+    pub(crate) fn into_chunks(mut self) -> impl Iterator<Item = Bytes> {
+        std::iter::from_fn(move || self.take(1).pop())
     }
 
     pub(crate) fn is_done(&self) -> bool {

@@ -1,5 +1,6 @@
 //! What the stream service borrows from its partition.
 
+use lockgate_catalog::TopicKind;
 use lockgate_storage::disk::DiskError;
 use lockgate_storage::journal::Purpose;
 use lockgate_wire::{Error, ErrorKind, Term};
@@ -63,6 +64,18 @@ pub(crate) fn storage_refusal(
         let message = format!(
             "a majority of the replicas of partition {} have no journal space: their disks are full, or they are \
                  at journal.max_bytes; publishes resume automatically once space is available",
+            replica.partition
+        );
+        return Some(Error::new(ErrorKind::StorageFull, message));
+    }
+    // The rest of the journal is left for the deletes that make the checkpoint fit.
+    if purpose == Purpose::Publish
+        && let Some(error) = file_error.filter(|error| error.is_full())
+        && replica.topic().is_some_and(|topic| topic.kind == TopicKind::Cache)
+    {
+        let message = format!(
+            "no disk space for the checkpoint of partition {} ({error}); delete keys or free space, and writes resume \
+             automatically",
             replica.partition
         );
         return Some(Error::new(ErrorKind::StorageFull, message));

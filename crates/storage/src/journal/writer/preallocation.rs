@@ -46,6 +46,11 @@ impl JournalWriter {
         }
     }
 
+    /// Reclaims every file before the newest one, and keeps enough of them for `bytes` of further records.
+    pub fn reclaim_early(&mut self, bytes: u64) {
+        self.files.reclaim_early(bytes);
+    }
+
     /// Whether one more file may be created: beyond the limit only if the next write does not fit in the newest one.
     pub(super) fn may_prepare(&self) -> bool {
         let waits = !self.pending.is_empty();
