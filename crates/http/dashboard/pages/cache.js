@@ -182,7 +182,7 @@ export function cachePage(scope, given) {
       tiles(
         ["Keys", count(cache.keys)],
         ["Size", bytes(cache.bytes), `in ${plural(cache.partitions.length, "partition")}`],
-        ["Limit per partition", limit === "none" ? "4GiB" : limit, limit && policy],
+        ["Limit per partition", limit === "none" ? "4GiB" : limit, limit && `${policy}; sooner if memory is low`],
         ["Default TTL", setting("ttl_ms")],
       ),
       browser?.view() ?? h("div.card", empty("Keys are hidden", "Reading them needs a subscribe grant on this cache.")),
