@@ -152,6 +152,7 @@ async fn a_full_cache_rejects_or_evicts_and_the_metrics_say_so() {
         ("lockgate_cache_rejected_total", 1),
         ("lockgate_cache_keys", 2),
         ("lockgate_cache_bytes", 2 * 400_081),
+        ("lockgate_cache_memory_bytes", 2 * 400_081),
         ("lockgate_topic_cache_keys{topic=\"default/default/c\"}", 2),
     ] {
         wait_until(series, || broker.metric(series) == f64::from(expected));

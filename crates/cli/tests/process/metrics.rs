@@ -82,6 +82,7 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
     ("lockgate_group_commits_total", "process/group_metrics.rs"),
     ("lockgate_cache_keys", "process/caches.rs"),
     ("lockgate_cache_bytes", "process/caches.rs"),
+    ("lockgate_cache_memory_bytes", "process/caches.rs"),
     ("lockgate_cache_reads_total", "process/caches.rs"),
     ("lockgate_cache_writes_total", "process/caches.rs"),
     ("lockgate_cache_rejected_total", "process/caches.rs"),
@@ -107,6 +108,7 @@ const MOVED_ELSEWHERE: &[(&str, &str)] = &[
 
 /// What stays as it is in a broker that does what it should, and why.
 const NOT_MOVED: &[(&str, &str)] = &[
+    ("lockgate_cache_paced_total", "it needs a slow disk or follower; the engine's tests move it"),
     ("lockgate_internal_errors_total", "it counts bugs"),
     ("lockgate_placement_failures_total", "it takes a plan that races with another change of the catalog"),
     ("lockgate_mesh_misrouted_total", "it counts bugs"),

@@ -43,8 +43,8 @@ impl MemoryBudget {
 
     /// The effective budget. By default, every replica can receive a snapshot beside its old state.
     pub(crate) fn bytes(&self) -> u64 {
-        let third = self.usable_bytes() / 3;
-        if self.max_bytes == 0 { third } else { self.max_bytes.min(2 * third) }
+        let usable = self.usable_bytes();
+        if self.max_bytes == 0 { usable / 3 } else { self.max_bytes.min(usable / 2) }
     }
 
     /// Beyond this, a replica is not held in memory at all.
@@ -54,8 +54,9 @@ impl MemoryBudget {
 
     /// Whether the states are above the ceiling, or leave no space for the entries that they have yet to replay.
     pub(crate) fn is_exhausted(&self, totals: Totals) -> bool {
-        totals.state_bytes > self.ceiling_bytes()
-            || totals.state_bytes + totals.replay_bytes > self.usable_bytes() / 8 * 7
+        // An entry keeps the whole journal write in memory that it was read with.
+        let held = totals.state_bytes + totals.replay_bytes * 3 / 2;
+        totals.state_bytes > self.ceiling_bytes() || held > self.usable_bytes() / 8 * 7
     }
 
     /// Why a replica is not held in memory, and the remedy.
@@ -267,7 +268,7 @@ mod tests {
     #[test]
     fn the_budget_stays_below_the_ceiling_whatever_is_set() {
         let mib = |max_bytes: u64| MemoryBudget::new(max_bytes << 20, 512 << 20).bytes() >> 20;
-        assert_eq!([0, 10, 9_000].map(mib), [128, 10, 256]);
+        assert_eq!([0, 10, 9_000].map(mib), [128, 10, 192]);
         assert_eq!(MemoryBudget::new(0, 512 << 20).ceiling_bytes(), 288 << 20);
     }
 }

@@ -1,7 +1,7 @@
 //! Caches stay within their brokers' memory and disks.
 
 use bytes::Bytes;
-use lockgate_engine::NodeConfig;
+use lockgate_engine::{MemoryBudget, NodeConfig};
 use lockgate_storage::disk::{Disk, DiskError};
 use lockgate_wire::proto::{self, CacheAction, CacheOp, CacheStatus};
 use lockgate_wire::{Error, ErrorKind};
@@ -99,18 +99,18 @@ fn a_leader_obeys_the_budget_of_a_follower_while_that_is_running() {
 #[test]
 fn a_broker_starts_with_any_amount_of_memory_and_loses_no_key() {
     // After a kill the keys are in the journal, and after a graceful shutdown in a checkpoint.
-    for end in [Brokers::kill, Brokers::stop] {
+    for (end, too_little) in [Brokers::kill, Brokers::stop].into_iter().zip([12, 7]) {
         let brokers = &mut Brokers::new(Layout::Standalone);
         let cache = Cache::create(brokers, "cache", &[]);
         cache.each(brokers, CacheAction::Put, 0..48);
 
         // With the first, not even the entries fit.
-        for mib in [4, 7] {
+        for mib in [4, too_little] {
             restart(brokers, 0, end, |node| node.limits.cache_memory.process_bytes = mib * MIB);
             assert!(reports(brokers, 0, "restart it with more memory") && memory(brokers, 0) == 0);
         }
 
-        restart(brokers, 0, Brokers::stop, |node| node.limits.cache_memory.process_bytes = 16 * MIB);
+        restart(brokers, 0, Brokers::stop, |node| node.limits.cache_memory = MemoryBudget::new(2 * MIB, 32 * MIB));
         assert_eq!(cache.each(brokers, CacheAction::Get, 0..48), 48);
         assert_eq!(cache.one(brokers, CacheAction::Put, 50), Ok(CacheStatus::Full));
         cache.each(brokers, CacheAction::Delete, 0..20);
@@ -199,6 +199,7 @@ fn a_rebuild_finishes_under_writes_that_are_faster_than_its_link() {
         assert!(written < 64 * MIB, "the leader retains no more entries than that");
         if has_started && brokers.cluster.node(slow).disk.files("copying").is_empty() {
             assert!(written > 8 * MIB, "{written}");
+            assert!((0..2).any(|shard| brokers.cluster.node(leader).metrics(shard).cache.paced > 0));
             brokers.cluster.release_links(slow);
             brokers.advance(2_000);
             assert_eq!(memory(brokers, slow), memory(brokers, leader));
