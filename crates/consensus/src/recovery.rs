@@ -302,6 +302,14 @@ impl Recovery {
         self.replicas.get(&(group, replica))?.entries.last_key_value().map(|(_, (_, written))| &written.entry)
     }
 
+    /// Copies that entry, so that it does not keep the whole journal write in memory that it was read with.
+    pub fn detach_last_entry(&mut self, group: GroupId, replica: ReplicaId) {
+        let state = self.replicas.get_mut(&(group, replica));
+        if let Some((_, Written { entry, .. })) = state.and_then(|state| state.entries.values_mut().next_back()) {
+            (entry.context, entry.data) = (Bytes::copy_from_slice(&entry.context), Bytes::copy_from_slice(&entry.data));
+        }
+    }
+
     /// Frees the data of the replica's entries, now and later. Its records stay live, but the recovered group may only
     /// be [held](crate::Host::hold).
     pub fn discard_data(&mut self, group: GroupId, replica: ReplicaId) {

@@ -54,7 +54,7 @@ impl MemoryBudget {
 
     /// Whether the states are above the ceiling, or leave no space for the entries that they have yet to replay.
     pub(crate) fn is_exhausted(&self, totals: Totals) -> bool {
-        // An entry keeps the whole journal write in memory that it was read with.
+        // The allocator cannot reuse all the memory of replayed entries for keys at once.
         let held = totals.state_bytes + totals.replay_bytes * 3 / 2;
         totals.state_bytes > self.ceiling_bytes() || held > self.usable_bytes() / 8 * 7
     }

@@ -60,6 +60,11 @@ impl MemoryShare {
         (self.account, self.replay) = (account, replay);
     }
 
+    /// The state was dropped. The Raft log still holds the entries that were not applied.
+    pub(super) fn unloaded(&mut self) {
+        *self = Self { replay: self.replay.take(), ..Self::default() };
+    }
+
     pub(super) fn replayed(&mut self) {
         self.replay = None;
     }

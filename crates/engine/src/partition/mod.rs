@@ -225,7 +225,7 @@ impl Partition {
         self.files.checkpoints.abandon();
         self.receiver.end();
         self.state.drop_data();
-        self.memory = MemoryShare::default();
+        self.memory.unloaded();
     }
 
     /// Fails the replica after data loss, which no restart can repair.

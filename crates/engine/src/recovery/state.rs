@@ -70,6 +70,8 @@ impl Replays {
         let usage = Usage { replay_bytes: replay.bytes, ..Usage::default() };
         if replay.account.take_if(|account| budget.is_exhausted(account.record(usage))).is_some() {
             groups.discard_data(group, replica);
+        } else {
+            groups.detach_last_entry(group, replica);
         }
     }
 
