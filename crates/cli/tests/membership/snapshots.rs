@@ -12,6 +12,12 @@ use crate::support::{LOCKGATE, Scratch, bootstrap, shown, wait_until};
 fn snapshot(members: &Members, id: u32) -> Scratch {
     let copy = Scratch::new();
     members.broker(id).signal(Signal::STOP);
+    // A thread first finishes its system call, which may remove a file.
+    wait_until("every thread has stopped", || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", members.broker(id).pid())).unwrap();
+        let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+        states.all(|stat| stat.contains(") T ") || stat.contains("(iou-"))
+    });
     let copied = copy.program("cp").arg("-a").arg(members.nodes[&id].scratch.file("data")).arg(".").status();
     members.broker(id).signal(Signal::CONT);
     assert!(copied.unwrap().success());

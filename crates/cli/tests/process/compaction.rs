@@ -12,7 +12,7 @@ fn run(scratch: &Scratch, broker: &Broker, line: &str) -> String {
 fn a_failed_compaction_is_reported_and_readers_cross_the_gaps_of_the_next() {
     let scratch = Scratch::new();
     let mut broker = scratch.broker();
-    run(&scratch, &broker, "topic create t --set segment_ms=1s");
+    run(&scratch, &broker, "topic create t");
     for lines in ["a:1\n", "a:2\nb:1\nc:1\n", "a:3\nc:2\n"] {
         fs::write(scratch.file("input"), lines).unwrap();
         run(&scratch, &broker, "produce t -K : --file input");
@@ -20,7 +20,7 @@ fn a_failed_compaction_is_reported_and_readers_cross_the_gaps_of_the_next() {
     let partition = fs::read_dir(scratch.file("data/partitions")).unwrap().next().unwrap().unwrap().path();
     let obstacle = partition.join(format!("{:020}.log.new", 0));
     fs::create_dir(&obstacle).unwrap();
-    run(&scratch, &broker, "topic alter t --set cleanup=compact --set min_dirty_ratio=0");
+    run(&scratch, &broker, "topic alter t --set cleanup=compact --set min_dirty_ratio=0 --set segment_ms=1s");
     wait_until("a failure is counted", || broker.metric_sum("lockgate_compaction_failures_total") > 0.0);
     wait_until("it is logged", || broker.log().contains("cannot be compacted"));
 

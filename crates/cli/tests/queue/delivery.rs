@@ -68,7 +68,7 @@ fn retries_count_attempts_until_the_message_is_dead() {
 fn a_full_queue_rejects_messages_until_workers_make_room() {
     let fixture = Fixture::new("--set max_messages=10");
     fixture.pipe("queue put q", &numbers(10));
-    let rejected = fixture.output("queue put q --timeout 1", "extra\n");
+    let rejected = fixture.output(&format!("queue put q --timeout {}", bound_arg(4)), "extra\n");
     assert_eq!(rejected.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&rejected.stderr).contains("max_messages"), "{rejected:?}");
     // Far more than fits at once, so the producer has to cap its batches.
