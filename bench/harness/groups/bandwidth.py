@@ -1,15 +1,18 @@
 """Large batches on a default broker, against bare loops."""
 
+import mmap
 import os
 import tempfile
 import time
 
 from harness.context import Context
 from harness.groups.streams import bytes_ratio
-from harness.model import Group, Report, Row, at_least
+from harness.model import Figure, Group, Report, Row, at_least, number
 
 RECORD_BYTES = 1024
 BATCH_RECORDS = 1_000_000 // RECORD_BYTES
+# The default of journal.max_write_bytes.
+WRITE_BYTES = 4 << 20
 RECENT_RECORDS = 600_000_000 // RECORD_BYTES
 
 
@@ -22,13 +25,37 @@ def buffered_writes(batches: int) -> Report:
         return {"bytes_per_second": written / (time.monotonic() - start)}
 
 
+def direct_writes(seconds: float) -> float:
+    """Bytes per second of the broker's system calls alone: a direct append and a journal block, each with a sync."""
+    memory = mmap.mmap(-1, WRITE_BYTES, flags=mmap.MAP_PRIVATE)
+    memory.madvise(mmap.MADV_HUGEPAGE)
+    memory.write(os.urandom(WRITE_BYTES))
+    with tempfile.TemporaryDirectory() as directory:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_DIRECT
+        segment, journal = os.open(f"{directory}/segment", flags), os.open(f"{directory}/journal", flags | os.O_DSYNC)
+        start, written = time.monotonic(), 0
+        while (elapsed := time.monotonic() - start) < seconds:
+            written += os.write(segment, memory)
+            os.fdatasync(segment)
+            os.pwrite(journal, memoryview(memory)[:4096], 0)
+        os.close(segment)
+        os.close(journal)
+    return written / elapsed
+
+
+def against_plain(run: Report) -> Figure:
+    figure = bytes_ratio(run["plain"])
+    return Figure(figure.value, f"{figure.detail}; bare direct loop: {number(run['direct'] / 1e6)} MB/s")
+
+
 def interval(context: Context) -> Report:
     load = ("--own", "--idempotent", "off", "--producers", 4, "--batch-records", BATCH_RECORDS)
     always, relaxed = (
         context.bench("produce", *load, "--seconds", context.seconds, "--fsync", fsync)
         for fsync in ("always", "interval:1000")
     )
-    return {"always": [always, relaxed], "plain": [buffered_writes(relaxed["records"] // BATCH_RECORDS), relaxed]}
+    plain = buffered_writes(relaxed["records"] // BATCH_RECORDS)
+    return {"always": [always, relaxed], "plain": [plain, relaxed], "direct": direct_writes(context.seconds)}
 
 
 def recent(context: Context) -> Report:
@@ -43,7 +70,7 @@ GROUPS = (
         (
             Row(
                 "1 MB batches from 4 producers, `fsync = interval`, against plain buffered writes",
-                lambda run: bytes_ratio(run["plain"]),
+                against_plain,
                 at_least(0.8),
             ),
             Row("… against `always`", lambda run: bytes_ratio(run["always"]), at_least(1)),
