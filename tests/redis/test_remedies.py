@@ -101,7 +101,6 @@ def test_a_large_transaction(resp):
     advises(last, "split it")
     advises(ended, "EXECABORT")
     advises(resp.transaction(*writes[:4]), "split")
-    advises(resp.call("MSET", *pairs(TAGGED, value)), "split")
     assert resp.call("DBSIZE") == 0
     assert [resp.transaction(*writes[at : at + 2]) for at in (0, 2, 4)] == [["OK", "OK"]] * 3
     advises(resp.transaction(*reads), "read less")

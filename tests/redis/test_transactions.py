@@ -75,3 +75,10 @@ def test_the_command_line_finds_tagged_keys(single, cache, resp):
     assert resp.transaction(("MSET", *pairs(keys, "v"))) == ["OK"]
     assert single.cli("cache", "get", cache.topic, *keys).split() == ["v"] * 8
     assert sorted(one["keys"] for one in single.json("cache", "stats", cache.topic)["partitions"]) == [0, 0, 0, 8]
+
+
+@pytest.mark.parametrize("count", [3, 6])
+def test_an_mset_beyond_the_limits_of_a_transaction_is_stored(single, count):
+    with create_cache(single).connect() as connection:
+        assert connection.call("MSET", *pairs(list(range(count)), bytes(900 * KIB))) == "OK"
+        assert connection.call("DBSIZE") == count

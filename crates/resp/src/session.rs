@@ -264,7 +264,6 @@ impl Session {
                 });
             }
             (b"flush", modes @ ([] | [_])) if modes.iter().all(|mode| is(mode, "sync") || is(mode, "async")) => {
-                scripts.flush(topic.id);
                 runner.run_each(vec![words[..2].to_vec()]).await;
             }
             (b"flush", _) => return Err("SCRIPT FLUSH only support SYNC|ASYNC option".into()),

@@ -78,7 +78,7 @@ impl Interpreter {
                 return Err(Error::new(ErrorKind::RequestTooLarge, message));
             }
             let start = replies.bytes.len();
-            match self.command(request.topic_id, &mut execution, &words, &mut replies) {
+            match self.command(request, &mut execution, &words, &mut replies) {
                 Ok(()) => {}
                 Err(Stop::Abort(error)) => return Err(error),
                 Err(Stop::Fail(failure)) => {
@@ -95,7 +95,7 @@ impl Interpreter {
 
     fn command(
         &mut self,
-        topic_id: u64,
+        request: &CacheTransaction,
         execution: &mut Execution<'_>,
         words: &[Bytes],
         replies: &mut Replies,
@@ -108,16 +108,17 @@ impl Interpreter {
                 if by_digest {
                     return Err(Failure("NOSCRIPT No matching script. Please use EVAL.".into()).into());
                 }
-                self.with_sandbox(topic_id, |sandbox| {
+                self.with_sandbox(request.topic_id, |sandbox| {
                     sandbox.eval(&words[1], arguments, is_read_only, execution, replies)
                 })
             }
-            Handler::Session(SessionCommand::Script) => self.script(topic_id, &words[1..], replies),
+            Handler::Session(SessionCommand::Script) => self.script(request, &words[1..], replies),
             _ => execution.run(command, words, replies),
         }
     }
 
-    fn script(&mut self, topic_id: u64, arguments: &[Bytes], replies: &mut Replies) -> Result<(), Stop> {
+    fn script(&mut self, request: &CacheTransaction, arguments: &[Bytes], replies: &mut Replies) -> Result<(), Stop> {
+        let topic_id = request.topic_id;
         match arguments {
             [word, source] if is(word, "load") => {
                 self.with_sandbox(topic_id, |sandbox| sandbox.load(source, replies))?;
@@ -127,7 +128,7 @@ impl Interpreter {
                 Some(source) => replies.bulk(source),
                 None => replies.null(),
             },
-            [word] if is(word, "flush") => {
+            [word] if is(word, "flush") && request.writer.is_some() => {
                 self.scripts.flush(topic_id);
                 replies.status("OK");
             }

@@ -257,6 +257,9 @@ impl Runner<'_> {
                 match outcome {
                     Ok(reply) => {
                         self.forget_if_invalid(&one.statement, &reply[0]);
+                        if plan::flushes_scripts(&one.statement.words) {
+                            self.target.scripts.flush(self.target.topic.id);
+                        }
                         self.io.reply(|replies| replies.bytes.extend_from_slice(&reply[0]));
                     }
                     Err(error) => self.io.reply(|replies| replies.error(&error.into())),
@@ -267,21 +270,22 @@ impl Runner<'_> {
     }
 
     /// Runs a command on keys that is too large for one request of a wave. Returns false if it has to run in parts after
-    /// all, which an MSET within one partition never does once the cluster has transactions.
+    /// all: its keys span partitions, or it exceeds the limits of a transaction, which released clients may do.
     pub(crate) async fn run_large(&mut self, words: &[Bytes]) -> Result<bool, Failure> {
         let statement = Statement::new(words.to_vec(), self.target)?;
         let (1, Some(&partition)) = (statement.partitions.len(), statement.partitions.first()) else {
             return Ok(false);
         };
-        let (block, is_mset) = (encoded(|block| block.strings(words)), is(&words[0], "mset"));
-        if block.len() > MAX_BLOCK_BYTES || (!is_mset && words.len() - 1 > MAX_BLOCK_OPS) {
-            return if is_mset { Err(too_large()) } else { Ok(false) };
+        let block = encoded(|block| block.strings(words));
+        if block.len() > MAX_BLOCK_BYTES || (!is(&words[0], "mset") && words.len() - 1 > MAX_BLOCK_OPS) {
+            return Ok(false);
         }
         let results = self.send(partition, statement.needs, vec![block], Vec::new()).await;
         match results.and_then(|mut results| replies_of(results.swap_remove(0), 1)) {
             Ok(reply) => self.io.reply(|replies| replies.bytes.extend_from_slice(&reply[0])),
-            Err(error) if error.kind == ErrorKind::NotSupported => return Ok(false),
-            Err(error) if error.kind == ErrorKind::RequestTooLarge && !is_mset => return Ok(false),
+            Err(error) if matches!(error.kind, ErrorKind::NotSupported | ErrorKind::RequestTooLarge) => {
+                return Ok(false);
+            }
             Err(error) => return Err(error.into()),
         }
         Ok(true)

@@ -71,7 +71,8 @@ impl Statement {
                 if let (Script, [_, _, source]) = (command, &words[..]) {
                     scripts.insert(topic.id, source);
                 }
-                (needs(matches!(command, DbSize | Flush | Keys | Scan), command == Flush, false), BTreeSet::new())
+                let writes = command == Flush || flushes_scripts(&words);
+                (needs(matches!(command, DbSize | Flush | Keys | Scan), writes, false), BTreeSet::new())
             }
         };
         Ok(Self { words, needs, partitions })
@@ -93,6 +94,11 @@ impl Statement {
         };
         Some((merge, self.words[1..].chunks(width).map(|arguments| [&[name.into()], arguments].concat()).collect()))
     }
+}
+
+/// Whether a command is `SCRIPT FLUSH`. It counts as a write, because it makes other clients' commands fail.
+pub(super) fn flushes_scripts(words: &[Bytes]) -> bool {
+    matches!(words, [name, word] if is(name, "script") && is(word, "flush"))
 }
 
 pub(super) fn spans_partitions(topic: Topic, partitions: usize, may_split: bool) -> Failure {
