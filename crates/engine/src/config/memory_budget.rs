@@ -41,10 +41,11 @@ impl MemoryBudget {
         self.process_bytes - BASE_BYTES.min(self.process_bytes / 2)
     }
 
-    /// The effective budget. By default, every replica can receive a snapshot beside its old state.
+    /// The effective budget. It stays below half of the ceiling, so that a replica can receive a snapshot beside its old
+    /// state.
     pub(crate) fn bytes(&self) -> u64 {
         let usable = self.usable_bytes();
-        if self.max_bytes == 0 { usable / 3 } else { self.max_bytes.min(usable / 2) }
+        if self.max_bytes == 0 { usable / 3 } else { self.max_bytes.min(usable / 100 * 36) }
     }
 
     /// Beyond this, a replica is not held in memory at all.
@@ -63,7 +64,7 @@ impl MemoryBudget {
     pub(crate) fn shortage(&self) -> String {
         format!(
             "the caches of this broker need more than {} bytes, the most that its memory limit of {} bytes allows; \
-             restart it with more memory, or delete a cache topic and restart it",
+             restart it with more memory, or delete a cache topic and restart it, before the shard's journal fills up",
             self.ceiling_bytes(),
             self.process_bytes
         )
@@ -134,6 +135,16 @@ impl Totals {
     }
 }
 
+/// The size that a replica may have.
+#[derive(Clone, Copy)]
+pub(crate) struct Limit {
+    /// With the memory that is free.
+    pub(crate) now: u64,
+    /// Once larger evicting replicas have given way. Followers report this: one that starts empty would otherwise make its
+    /// leader evict keys that will fit.
+    pub(crate) share: u64,
+}
+
 /// A replica's row in the ledger, until it is dropped.
 pub(crate) struct Account {
     ledger: Arc<Mutex<Ledger>>,
@@ -149,16 +160,18 @@ impl Account {
 
     /// The size that the replica may have. All replicas are offered the same free memory, so the writes in flight may
     /// exceed the budget.
-    pub(crate) fn limit(&self, budget: u64) -> u64 {
+    pub(crate) fn limit(&self, budget: u64) -> Limit {
         let mut ledger = lock(&self.ledger);
         let (usage, totals) = (ledger.rows.get(&self.id).copied().unwrap_or_default(), ledger.totals);
         let reserved = if totals.evicting_replicas > 0 { budget / RESERVED_PART } else { 0 };
         if usage.evicts {
             let possible = usage.bytes() + budget.saturating_sub(totals.bytes);
-            ledger.level(budget).min(possible).max(reserved / totals.evicting_replicas)
+            let (level, least) = (ledger.level(budget), reserved / totals.evicting_replicas);
+            Limit { now: level.min(possible).max(least), share: level.max(least) }
         } else {
             let others = totals.fixed_bytes() - usage.bytes() + totals.evictable_bytes.max(reserved);
-            budget.saturating_sub(others)
+            let left = budget.saturating_sub(others);
+            Limit { now: left, share: left }
         }
     }
 }
@@ -250,7 +263,7 @@ mod tests {
             account.record(Usage { state_bytes, evicts, ..Usage::default() });
             account
         });
-        let limits = accounts.each_ref().map(|account| account.limit(1_600));
+        let limits = accounts.each_ref().map(|account| account.limit(1_600).now);
         drop(accounts);
         assert_eq!((budget.totals().replicas, budget.totals().bytes), (0, 0));
         limits
@@ -266,9 +279,20 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_replica_beside_a_full_one_is_promised_a_fair_share() {
+        let budget = MemoryBudget::default();
+        let (full, empty) = (budget.open_account(), budget.open_account());
+        full.record(Usage { state_bytes: 1_400, evicts: true, ..Usage::default() });
+        empty.record(Usage { evicts: true, ..Usage::default() });
+        let limit = empty.limit(1_600);
+        assert!(limit.now == 200 && limit.share >= 700);
+    }
+
+    #[test]
     fn the_budget_stays_below_the_ceiling_whatever_is_set() {
         let mib = |max_bytes: u64| MemoryBudget::new(max_bytes << 20, 512 << 20).bytes() >> 20;
-        assert_eq!([0, 10, 9_000].map(mib), [128, 10, 192]);
+        assert_eq!([0, 10, 9_000].map(mib), [128, 10, 138]);
+        assert!(2 * mib(9_000) < 288, "a snapshot fits beside the old state");
         assert_eq!(MemoryBudget::new(0, 512 << 20).ceiling_bytes(), 288 << 20);
     }
 }

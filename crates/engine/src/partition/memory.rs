@@ -9,7 +9,7 @@ use lockgate_catalog::features::CACHE_LIMITS;
 use lockgate_catalog::settings::Eviction;
 use lockgate_wire::{MonoTime, OutFrame, ReplicaId, proto};
 
-use crate::config::memory_budget::{Account, Totals, Usage};
+use crate::config::memory_budget::{Account, Limit, Totals, Usage};
 use crate::replica::{Replica, is_placed};
 use crate::runtime::{Env, Outbox};
 
@@ -44,7 +44,7 @@ pub(crate) struct MemoryShare {
     recorded: (Usage, MonoTime),
     totals: Totals,
     /// This node's limit for the replica.
-    limit: Option<u64>,
+    limit: Option<Limit>,
     /// The last limit that was reported, and when.
     sent: Option<(u64, MonoTime)>,
     /// The other replicas' limits, and when they lapse.
@@ -99,7 +99,9 @@ impl MemoryShare {
     /// Reports the limit if the node is short of memory. Every replica gets it, so that a new leader knows it too.
     pub(super) fn maintain(&mut self, env: &Env, outbox: &mut Outbox, own: &Replica) {
         self.next_refresh = None;
-        let (Some(max_bytes), Some((assignment, _)), false) = (self.limit, &own.placed, own.is_failed()) else {
+        let (Some(Limit { share: max_bytes, .. }), Some((assignment, _)), false) =
+            (self.limit, &own.placed, own.is_failed())
+        else {
             return;
         };
         let (now, budget, (usage, at)) = (env.now.mono, env.node.limits.cache_memory.bytes(), self.recorded);
@@ -134,7 +136,7 @@ impl MemoryShare {
     /// The size that all replicas have memory for.
     pub(super) fn limit(&self, now: MonoTime) -> u64 {
         let reported = self.reports.values().filter(|(_, until)| now < *until).map(|(bytes, _)| *bytes);
-        reported.chain(self.limit).min().unwrap_or(u64::MAX)
+        reported.chain(self.limit.map(|limit| limit.now)).min().unwrap_or(u64::MAX)
     }
 
     /// Whether the node's states are above the ceiling, and this is one of the larger ones.

@@ -72,7 +72,7 @@ pub const SETTINGS: &[RuntimeSetting] = &[
         Plain::Bytes { min: 0, max: 64 << 40, multiple_of: 1 },
         "0B",
         limits.cache_memory.max_bytes: u64,
-        "Maximum size of all cache replicas on a broker; at the limit, keys are evicted or writes are rejected. 0 means a third of its memory beyond 128MiB, and at most half applies."
+        "Maximum size of all cache replicas on a broker; at the limit, keys are evicted or writes are rejected. 0 means a third of its memory beyond 128MiB, and at most 36% applies."
     ),
     number!(
         "cluster.controllers",
