@@ -47,7 +47,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("storage", &["bytes", "crc32c", "rustc-hash"]),
     ("consensus", &["bytes", "raft", "rustc-hash", "slog"]),
     ("catalog", &["bytes", "prost", "sha2", "subtle"]),
-    ("engine", &["bytes", "hmac", "prost", "ring", "roaring", "rustc-hash", "sha2", "subtle"]),
+    ("engine", &["allocator-api2", "bytes", "hmac", "prost", "ring", "roaring", "rustc-hash", "sha2", "subtle"]),
 ];
 
 /// Pure sources beside the pure crates: the client's decisions.

@@ -15,7 +15,7 @@ use super::{JOURNALS, bound_impairments};
 use crate::api::output::{About, EventKind, Level};
 use crate::config::limits::{
     CARRIED_AT_ONCE, CARRIED_ENTRIES_DIVISOR, CHECKPOINTS_AT_ONCE, CHECKPOINTS_DIVISOR, RECLAIM_EVERY_MS,
-    REPEAT_WARNING_MS, STATE_ENTRIES_DIVISOR, STATE_ENTRY_BYTES_PER_PARTITION,
+    REPEAT_WARNING_MS, STATE_ENTRIES_DIVISOR, STATE_ENTRY_BYTES_PER_PARTITION, STATE_ENTRY_FILES,
 };
 use crate::config::placement::METADATA_GROUP;
 use crate::metadata::controller::Controller;
@@ -93,7 +93,8 @@ impl Reclaimer {
         }
         self.next_state_check = env.now.mono.plus_ms(RECLAIM_EVERY_MS);
         let live: u64 = replicas.partitions.values().map(Partition::state_bytes).sum();
-        let bytes = least.max(live / STATE_ENTRIES_DIVISOR);
+        let bytes =
+            least.max(live / STATE_ENTRIES_DIVISOR).max(live.min(STATE_ENTRY_FILES * env.node.journal.file_bytes));
         if raft.state_entry_bytes >= bytes {
             raft.state_entry_bytes = 0;
             JOURNALS.into_iter().for_each(|kind| raft.journals.get_mut(kind).reclaim_early(bytes));

@@ -273,6 +273,8 @@ pub const CHECKPOINT_BYTES: u64 = 64 << 20;
 /// A shard's caches are checkpointed, and their journal files released, once their entries reach 1/N of their size. A
 /// restart holds those entries in memory beside the keys.
 pub const STATE_ENTRIES_DIVISOR: u64 = 6;
+/// Smaller caches wait for this many journal files, or for their own size, because each checkpoint rewrites them whole.
+pub const STATE_ENTRY_FILES: u64 = 2;
 /// That flushes every partition of the shard, so it also waits for this many bytes of entries per partition.
 pub const STATE_ENTRY_BYTES_PER_PARTITION: u64 = 1 << 20;
 /// A checkpoint or a snapshot transfer never slows a cache partition's writes below this rate.

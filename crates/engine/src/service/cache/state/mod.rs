@@ -3,6 +3,7 @@
 
 mod decimal;
 mod draft;
+mod item_bytes;
 mod rules;
 mod stored;
 mod table;

@@ -14,6 +14,8 @@ use lockgate_wire::cache::split_database;
 use lockgate_wire::partitioner::murmur2;
 use lockgate_wire::proto::CacheDatabase;
 
+use super::item_bytes::ItemBytes;
+
 /// The expiry of an item that has none.
 pub(crate) const NEVER: i64 = i64::MAX;
 /// What an item counts against `max_bytes` beyond its key and value. Replicas must agree on it.
@@ -49,15 +51,12 @@ pub(crate) struct Item {
     pub(crate) expires: i64,
     used: Recency,
     /// The key, then the value.
-    data: Arc<[u8]>,
+    data: ItemBytes,
 }
 
 impl Item {
     pub(crate) fn new(key: &[u8], value: &[u8], version: u64, expires: i64) -> Self {
-        let mut data: Arc<[u8]> = std::iter::repeat_n(0, key.len() + value.len()).collect();
-        let (head, tail) = Arc::get_mut(&mut data).expect("it is not shared yet").split_at_mut(key.len());
-        head.copy_from_slice(key);
-        tail.copy_from_slice(value);
+        let data = ItemBytes::concat(key, value);
         let version_and_length = version << LENGTH_BITS | key.len() as u64;
         Self { hash: murmur2(key), version_and_length, expires, used: Recency::default(), data }
     }
@@ -91,11 +90,11 @@ impl Item {
     }
 
     pub(crate) fn key(&self) -> &[u8] {
-        &self.data[..self.key_bytes()]
+        &self.data.as_ref()[..self.key_bytes()]
     }
 
     pub(crate) fn value(&self) -> &[u8] {
-        &self.data[self.key_bytes()..]
+        &self.data.as_ref()[self.key_bytes()..]
     }
 
     pub(crate) fn shared_value(&self) -> Bytes {
@@ -107,7 +106,7 @@ impl Item {
 
     /// What it counts against `max_bytes`.
     pub(crate) fn size(&self) -> u64 {
-        self.data.len() as u64 + ITEM_OVERHEAD_BYTES
+        self.data.as_ref().len() as u64 + ITEM_OVERHEAD_BYTES
     }
 
     /// `None`: it does not expire.
